@@ -74,12 +74,17 @@ fn list() {
     }
 }
 
-/// Programs of tests by their crates' folders and their targets.
-type Programs = BTreeMap<(String, String), PathBuf>;
+/// Test programs by the names of their crates' folders and their targets.
+type Programs = BTreeMap<(String, String), TestProgram>;
+
+struct TestProgram {
+    executable: PathBuf,
+    /// Its crate's folder, in which cargo runs it.
+    working_dir: PathBuf,
+}
 
 /// The harnesses' programs, built once for all bugs.
 struct Builds {
-    root: PathBuf,
     runs: PathBuf,
     programs: Programs,
 }
@@ -105,7 +110,7 @@ impl Builds {
         }
         let runs = target.join("mutants");
         fs::create_dir_all(&runs).map_err(|error| format!("{}: {error}", runs.display()))?;
-        Ok(Self { root: root.to_path_buf(), runs, programs })
+        Ok(Self { runs, programs })
     }
 
     /// Runs a harness with a bug, or without one.
@@ -116,8 +121,8 @@ impl Builds {
         let bug_name = bug.map_or("none", SeededBug::name);
         let log = self.runs.join(format!("{}-{}-{bug_name}.log", recipe.folder, recipe.target));
         let begun = Instant::now();
-        let ended = start(&self.root, program, &recipe, bug, seeds, &log)
-            .map_err(|error| format!("{}: {error}", program.display()))?;
+        let ended = start(program, &recipe, bug, seeds, &log)
+            .map_err(|error| format!("{}: {error}", program.executable.display()))?;
         let took = begun.elapsed();
         let said = fs::read(&log).map_err(|error| format!("{}: {error}", log.display()))?;
         let said = String::from_utf8_lossy(&said);
@@ -167,25 +172,25 @@ fn build(
     Ok(artifacts.filter_map(|artifact| program_of(&artifact)).collect())
 }
 
-fn program_of(artifact: &serde_json::Value) -> Option<((String, String), PathBuf)> {
-    let program = artifact.get("executable")?.as_str()?;
+fn program_of(artifact: &serde_json::Value) -> Option<((String, String), TestProgram)> {
+    let executable = PathBuf::from(artifact.get("executable")?.as_str()?);
     let name = artifact.get("target")?.get("name")?.as_str()?;
     let manifest = Path::new(artifact.get("manifest_path")?.as_str()?);
-    let folder = manifest.parent()?.file_name()?.to_str()?;
-    Some(((folder.to_owned(), name.to_owned()), PathBuf::from(program)))
+    let working_dir = manifest.parent()?.to_path_buf();
+    let folder = working_dir.file_name()?.to_str()?.to_owned();
+    Some(((folder, name.to_owned()), TestProgram { executable, working_dir }))
 }
 
 fn start(
-    root: &Path,
-    program: &Path,
+    program: &TestProgram,
     recipe: &Recipe,
     bug: Option<SeededBug>,
     seeds: Option<u32>,
     log: &Path,
 ) -> io::Result<Ended> {
     let said = File::create(log)?;
-    let mut command = Command::new(program);
-    command.current_dir(root.join(recipe.folder)).args(["--test-threads=1", "--exact"]).args(recipe.tests);
+    let mut command = Command::new(&program.executable);
+    command.current_dir(&program.working_dir).args(["--test-threads=1", "--exact"]).args(recipe.tests);
     command.stdin(Stdio::null()).stdout(said.try_clone()?).stderr(said);
     // Random cases repeat, and a failing one need not be made small.
     command.env("PROPTEST_RNG_SEED", "1").env("PROPTEST_MAX_SHRINK_ITERS", "0");
