@@ -1,4 +1,5 @@
-//! Starts a controller: opens its directory, starts Raft, the single writer and the listener, and ties them together.
+//! Starts a controller: opens its directory, starts Raft, the single writer and the listener, and ties them
+//! together.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -16,91 +17,89 @@ use vltava_raft_store::{Opened, RaftOptions, VoterId, raft_config};
 use vltava_storage::calls::{Finding, Standstill};
 use vltava_transport::Listener;
 
-use crate::decide::{FirstUser, Refusal};
+use crate::active_term::ActiveTerm;
+use crate::decide::FirstUser;
 use crate::feed::Feed;
 use crate::handle::ControllerHandle;
-use crate::home::{self, Home, StartError};
 use crate::identity::Identity;
 use crate::listener::{self, Services};
+use crate::metadata_directory::{self, MetadataDirectory, StartError};
 use crate::options::{ConfiguredVoter, ControllerOptions, ControllerSettings, FatalHook, Listen};
 use crate::queue::{Job, Queue};
 use crate::raft::addresses::Addresses;
-use crate::raft::elections::{self, Link};
-use crate::raft::leadership::{self, Heard, Leadership, Situation};
-use crate::raft::local::Local;
+use crate::raft::elections::{self, LeaderLink};
+use crate::raft::leadership::{self, LeaderContact, LeaderState, Leadership};
+use crate::raft::local_node::LocalNode;
 use crate::raft::membership::Members;
 use crate::raft::network::Network;
 use crate::raft::peers::Peers;
-use crate::raft::{Raft, forming, heartbeats, lookup, observing};
+use crate::raft::{Raft, discovery, formation, heartbeats, observer};
 use crate::services::access::AccessService;
 use crate::services::admin::AdminService;
 use crate::services::controller::ControllerService;
 use crate::services::raft::Server as RaftServer;
 use crate::session::Sessions;
-use crate::tenure::Tenure;
 use crate::timing::Timing;
 use crate::writer::Writer;
-use crate::{snapshots, upkeep};
+use crate::{maintenance, snapshots};
 
-/// The part of a snapshot that one message to a follower holds, in bytes.
-const SNAPSHOT_CHUNK: u64 = 1 << 20;
+/// Bytes of a snapshot in one message to a follower.
+const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
 
-/// A controller that is being started. It is boxed for the compiler's sake: what an `async fn` calls is compiled once more in each
-/// program that awaits it, and here that is all of Raft.
-pub type Starting = Pin<Box<dyn Future<Output = Result<ControllerHandle, StartError>> + Send>>;
+/// Boxed to save compile time: what an `async fn` calls is compiled again in each program that awaits it, and
+/// here that is all of Raft.
+pub type StartFuture = Pin<Box<dyn Future<Output = Result<ControllerHandle, StartError>> + Send>>;
 
 /// Starts controllers.
 #[derive(Debug)]
 pub struct Controller;
 
-/// What the parts of a controller share.
-struct Core {
+struct Components {
     raft: Raft,
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
     identity: Arc<Mutex<Identity>>,
     feed: Arc<Feed>,
     peers: Peers,
     members: Members,
-    heard: Heard,
+    leader_contact: LeaderContact,
     queue: Queue,
-    situation: watch::Receiver<Situation>,
+    leader_state: watch::Receiver<LeaderState>,
     settings: ControllerSettings,
     timing: Timing,
     fatal: FatalHook,
 }
 
-/// The ends of channels that have one owner.
-struct Ends {
-    situation: watch::Sender<Situation>,
-    tenure: watch::Sender<Option<Arc<Tenure>>>,
+/// Channel ends with a single owner, which move into the background tasks.
+struct ChannelEnds {
+    leader_state: watch::Sender<LeaderState>,
+    active_term: watch::Sender<Option<Arc<ActiveTerm>>>,
     jobs: mpsc::Receiver<Box<dyn Job>>,
     failure: vltava_raft_store::Failure,
 }
 
 impl Controller {
-    /// Starts a controller. It forms its cluster, or joins it, in the background: see [`ControllerHandle::readiness`].
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub fn start(options: ControllerOptions) -> Starting {
-        Box::pin(Self::start_here(options))
+    /// Starts a controller. It forms its cluster, or joins it, in the background: see
+    /// [`ControllerHandle::readiness`].
+    pub fn start(options: ControllerOptions) -> StartFuture {
+        Box::pin(Self::start_unboxed(options))
     }
 
-    async fn start_here(options: ControllerOptions) -> Result<ControllerHandle, StartError> {
+    async fn start_unboxed(options: ControllerOptions) -> Result<ControllerHandle, StartError> {
         let ControllerOptions { node_id, storage, directory, log_engine, cluster_id, .. } = options;
         let ControllerOptions { voters, listen, advertised, settings, fatal, .. } = options;
         let ControllerOptions { door, dialer, first_user, .. } = options;
         if let Some(user) = &first_user {
-            let unfit = |refusal: Refusal| {
+            user.check().map_err(|refusal| {
                 StartError::Settings(format!("the first user {}: {}", user.name, refusal.message))
-            };
-            user.check().map_err(unfit)?;
+            })?;
         }
         let (socket, address) = bind(listen).await?;
         let config = config(&settings)?;
-        let place = home::Place { storage, directory, engine: log_engine, node: node_id };
-        let Home { opened, identity, published, feed } = home::open(place, settings.feed_bytes).await?;
-        let local = Arc::new(Local {
+        let directory_options =
+            metadata_directory::DirectoryOptions { storage, directory, engine: log_engine, node: node_id };
+        let MetadataDirectory { opened, identity, published, feed } =
+            metadata_directory::open(directory_options, settings.feed_bytes).await?;
+        let local = Arc::new(LocalNode {
             voter: VoterId::new(node_id.get(), identity.directory.get()),
             incarnation: IncarnationId::new(rand::rng().random()),
             address: advertised,
@@ -118,22 +117,22 @@ impl Controller {
         let peers = Peers::new(local, addresses, dialer);
         let (stop, stopping) = watch::channel(false);
         let fatal = while_running(fatal, stopping.clone());
-        let (core, ends) = Core::new(raft, peers, identity, feed, settings, fatal, failure);
-        let rules = listener::follow(door.access.clone(), core.local.published.clone());
-        let (cut, cutting) = watch::channel(false);
-        let listener = core.serve(socket, door, stopping, cutting);
-        let mut tasks = core.spawn(ends, voters, first_user);
-        tasks.push(guard(core.fatal.clone(), rules));
-        tracing::info!(voter = %core.local.voter, %address, "the controller runs");
+        let (components, ends) = Components::new(raft, peers, identity, feed, settings, fatal, failure);
+        let access_updates = listener::update_access(door.access.clone(), components.local.published.clone());
+        let (disconnect, disconnect_receiver) = watch::channel(false);
+        let listener = components.serve(socket, door, stopping, disconnect_receiver);
+        let mut tasks = components.spawn(ends, voters, first_user);
+        tasks.push(spawn_critical(components.fatal.clone(), access_updates));
+        tracing::info!(voter = %components.local.voter, %address, "the controller runs");
         Ok(ControllerHandle {
-            raft_metrics: core.raft.metrics(),
-            raft: Some(core.raft),
-            local: core.local,
+            raft_metrics: components.raft.metrics(),
+            raft: Some(components.raft),
+            local: components.local,
             address,
-            queue: core.queue,
-            situation: core.situation,
+            queue: components.queue,
+            leader_state: components.leader_state,
             stop,
-            cut,
+            disconnect,
             listener: Some(listener),
             tasks,
             closer: Some(closer),
@@ -141,7 +140,7 @@ impl Controller {
     }
 }
 
-impl Core {
+impl Components {
     fn new(
         raft: Raft,
         peers: Peers,
@@ -150,34 +149,35 @@ impl Core {
         settings: ControllerSettings,
         fatal: FatalHook,
         failure: vltava_raft_store::Failure,
-    ) -> (Self, Ends) {
+    ) -> (Self, ChannelEnds) {
         let local = peers.local().clone();
         let members = Members::new(raft.clone(), local.clone(), peers.clone());
-        let start = Situation { term: 0, leadership: Leadership::Unknown };
-        let (situation_sender, situation) = watch::channel(start);
-        let (tenure_sender, tenure) = watch::channel(None);
+        let start = LeaderState { term: 0, leadership: Leadership::Unknown };
+        let (leader_state_sender, leader_state) = watch::channel(start);
+        let (active_term_sender, active_term) = watch::channel(None);
         let (jobs_sender, jobs) = mpsc::channel(settings.queue_capacity.max(1));
         let timeout = settings.request_timeout;
-        let queue = Queue::new(jobs_sender, tenure, situation.clone(), local.node(), timeout);
+        let queue = Queue::new(jobs_sender, active_term, leader_state.clone(), local.node(), timeout);
         let identity = Arc::new(Mutex::new(identity));
-        let heard = Heard::default();
-        let ends = Ends { situation: situation_sender, tenure: tenure_sender, jobs, failure };
+        let leader_contact = LeaderContact::default();
+        let ends =
+            ChannelEnds { leader_state: leader_state_sender, active_term: active_term_sender, jobs, failure };
         let timing = Timing::new(local.published.clone(), settings.decisions.file.clone());
-        let core = Self {
+        let components = Self {
             raft,
             local,
             identity,
             feed,
             peers,
             members,
-            heard,
+            leader_contact,
             queue,
-            situation,
+            leader_state,
             settings,
             timing,
             fatal,
         };
-        (core, ends)
+        (components, ends)
     }
 
     fn serve(
@@ -185,14 +185,14 @@ impl Core {
         socket: Listener,
         door: Door,
         mut stop: watch::Receiver<bool>,
-        cut: watch::Receiver<bool>,
+        disconnect: watch::Receiver<bool>,
     ) -> JoinHandle<()> {
         let (_, health) = tonic_health::server::health_reporter();
         let stop = async move {
-            // Whoever could stop it is gone: that stops it too.
+            // A dropped sender also means stop.
             let _ = stop.wait_for(|stop| *stop).await;
         };
-        let serving = listener::serve(self.services(health), socket, door, stop, cut);
+        let serving = listener::serve(self.services(health), socket, door, stop, disconnect);
         let fatal = self.fatal.clone();
         tokio::spawn(async move {
             if let Err(error) = serving.await {
@@ -213,7 +213,7 @@ impl Core {
             raft: RaftServer {
                 raft: self.raft.clone(),
                 local: self.local.clone(),
-                heard: self.heard.clone(),
+                leader_contact: self.leader_contact.clone(),
                 identity: self.identity.clone(),
                 fatal: self.fatal.clone(),
             },
@@ -221,7 +221,7 @@ impl Core {
                 sessions: Arc::new(sessions),
                 raft: self.raft.clone(),
                 members: self.members.clone(),
-                situation: self.situation.clone(),
+                leader_state: self.leader_state.clone(),
             },
             admin: AdminService {
                 me: self.local.node(),
@@ -236,21 +236,24 @@ impl Core {
 
     fn spawn(
         &self,
-        ends: Ends,
+        ends: ChannelEnds,
         voters: Vec<ConfiguredVoter>,
         first_user: Option<FirstUser>,
     ) -> Vec<JoinHandle<()>> {
-        let Ends { situation, tenure, jobs, failure } = ends;
-        let (raft, local, peers, settings) = (&self.raft, &self.local, &self.peers, &self.settings);
-        let election = settings.election_timeout;
-        let (link_sender, link) = watch::channel(Link::Unknown);
-        let mark = home::before_first_write(self.identity.clone(), self.fatal.clone());
+        let ChannelEnds { leader_state, active_term, jobs, failure } = ends;
+        let raft = &self.raft;
+        let local = &self.local;
+        let peers = &self.peers;
+        let settings = &self.settings;
+        let election_timeout = settings.election_timeout;
+        let (link_sender, link) = watch::channel(LeaderLink::Unknown);
+        let mark_used = metadata_directory::before_first_write(self.identity.clone(), self.fatal.clone());
         let writer = Writer {
             raft: raft.clone(),
             published: local.published.clone(),
             jobs,
-            situation: self.situation.clone(),
-            tenure,
+            leader_state: self.leader_state.clone(),
+            active_term,
             settings: settings.decisions.clone(),
             first_user,
             timing: self.timing.clone(),
@@ -259,97 +262,103 @@ impl Core {
             peers: peers.clone(),
         };
         let fatal = || self.fatal.clone();
-        let upkeep = upkeep::run(self.queue.clone(), self.members.clone(), self.timing.clone());
+        let maintenance = maintenance::run(self.queue.clone(), self.members.clone(), self.timing.clone());
         vec![
-            guard(fatal(), watch_failure(failure, fatal())),
-            guard(
+            spawn_critical(fatal(), watch_failure(failure, fatal())),
+            spawn_critical(
                 fatal(),
-                observe(
+                track_leadership(
                     raft.clone(),
                     peers.addresses().clone(),
-                    self.heard.clone(),
-                    election,
-                    situation,
+                    self.leader_contact.clone(),
+                    election_timeout,
+                    leader_state,
                     fatal(),
                 ),
             ),
-            guard(fatal(), elections::watch_leader(raft.clone(), peers.clone(), link_sender)),
-            guard(fatal(), elections::stand(raft.clone(), local.clone(), peers.clone(), election, link)),
-            guard(fatal(), forming::form(raft.clone(), local.clone(), peers.clone(), voters.clone(), mark)),
-            guard(
+            spawn_critical(fatal(), elections::watch_leader(raft.clone(), peers.clone(), link_sender)),
+            spawn_critical(
                 fatal(),
-                observing::observe(
-                    raft.clone(),
-                    local.clone(),
-                    peers.clone(),
-                    voters,
-                    self.situation.clone(),
-                ),
+                elections::run(raft.clone(), local.clone(), peers.clone(), election_timeout, link),
             ),
-            guard(fatal(), heartbeats::run(raft.clone(), settings.heartbeat)),
-            guard(fatal(), lookup::run(raft.clone(), local.clone(), peers.clone(), self.situation.clone())),
-            guard(fatal(), writer.run()),
-            guard(fatal(), upkeep),
-            guard(
+            spawn_critical(
+                fatal(),
+                formation::form(raft.clone(), local.clone(), peers.clone(), voters.clone(), mark_used),
+            ),
+            spawn_critical(
+                fatal(),
+                observer::run(raft.clone(), local.clone(), peers.clone(), voters, self.leader_state.clone()),
+            ),
+            spawn_critical(fatal(), heartbeats::run(raft.clone(), settings.heartbeat)),
+            spawn_critical(
+                fatal(),
+                discovery::run(raft.clone(), local.clone(), peers.clone(), self.leader_state.clone()),
+            ),
+            spawn_critical(fatal(), writer.run()),
+            spawn_critical(fatal(), maintenance),
+            spawn_critical(
                 fatal(),
                 snapshots::run(raft.clone(), local.published.clone(), settings.records_between_snapshots),
             ),
-            guard(fatal(), check_cluster(local.clone(), fatal())),
+            spawn_critical(fatal(), check_cluster(local.clone(), fatal())),
         ]
     }
 }
 
 async fn bind(listen: Listen) -> Result<(Listener, SocketAddr), StartError> {
-    let io = |what: String| move |source| StartError::Io { what, source };
     let listener = match listen {
         Listen::Address(address) => {
-            TcpListener::bind(address).await.map_err(io(format!("could not listen on {address}")))?
+            TcpListener::bind(address).await.map_err(io_error(format!("could not listen on {address}")))?
         }
         Listen::Bound(socket) => {
-            socket.set_nonblocking(true).map_err(io("could not use the CONTROLLER socket".into()))?;
-            TcpListener::from_std(socket).map_err(io("could not use the CONTROLLER socket".into()))?
+            socket.set_nonblocking(true).map_err(io_error("could not use the CONTROLLER socket".into()))?;
+            TcpListener::from_std(socket).map_err(io_error("could not use the CONTROLLER socket".into()))?
         }
         Listen::Other(address, listener) => return Ok((listener, address)),
     };
-    let address = listener.local_addr().map_err(io("the CONTROLLER listener has no address".into()))?;
+    let address = listener.local_addr().map_err(io_error("the CONTROLLER listener has no address".into()))?;
     Ok((listener.into(), address))
 }
 
+fn io_error(what: String) -> impl FnOnce(std::io::Error) -> StartError {
+    move |source| StartError::Io { what, source }
+}
+
 fn config(settings: &ControllerSettings) -> Result<openraft::Config, StartError> {
-    // How long the leader waits for a follower's answer. A longer wait is no use: openraft sends the next message after it, and a
-    // leader whose quorum answered nothing within the election timeout leads no more.
-    let answer = settings.election_timeout / 2;
+    // How long the leader waits for a follower's response. A longer timeout is useless: openraft sends the
+    // next message only after it, and a leader without a response from its quorum within the election timeout
+    // steps down.
+    let response_timeout = settings.election_timeout / 2;
     let options = RaftOptions {
-        heartbeat: answer,
-        // Only how long a vote is waited for, since its election timer is off.
-        election_min: answer + Duration::from_millis(1),
-        // openraft's lease is this: nobody votes against a leader that it heard of within it.
+        heartbeat: response_timeout,
+        // Only the timeout of vote requests, since openraft's election timer is off.
+        election_min: response_timeout + Duration::from_millis(1),
+        // This is openraft's leader lease: no voter votes against a leader that it heard from within it.
         election_max: settings.election_timeout,
         snapshot_every: settings.records_between_snapshots,
         keep_entries: settings.entries_kept,
         ..RaftOptions::default()
     };
     let config = raft_config(&options).map_err(|error| StartError::Settings(error.to_string()))?;
-    // `raft/elections.rs` decides when to stand, `raft/heartbeats.rs` sends heartbeats.
+    // `raft/elections.rs` starts elections, `raft/heartbeats.rs` sends heartbeats.
     Ok(openraft::Config {
         enable_elect: false,
         enable_heartbeat: false,
-        snapshot_max_chunk_size: SNAPSHOT_CHUNK,
+        snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
         ..config
     })
 }
 
-/// Aborts a task with its owner.
-struct Owned(JoinHandle<()>);
+struct AbortOnDrop(JoinHandle<()>);
 
-impl Drop for Owned {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-/// Passes a fatal failure on unless this controller is stopping: its parts then end in any order, and each may find another gone.
-/// What that looks like must not hide why it stops.
+/// Passes a fatal failure on unless this controller is stopping: its tasks then end in any order, and each
+/// may find another gone. Those errors must not hide the real reason for the stop.
 fn while_running(fatal: FatalHook, stopping: watch::Receiver<bool>) -> FatalHook {
     Arc::new(move |why| {
         if *stopping.borrow() {
@@ -360,10 +369,10 @@ fn while_running(fatal: FatalHook, stopping: watch::Receiver<bool>) -> FatalHook
     })
 }
 
-/// Runs a task without which nothing works: a controller whose writer panicked must not look as if it lived.
-fn guard(fatal: FatalHook, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+/// Spawns a task whose panic is fatal: a controller whose writer panicked must not look healthy.
+fn spawn_critical(fatal: FatalHook, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     tokio::spawn(async move {
-        let mut task = Owned(tokio::spawn(work));
+        let mut task = AbortOnDrop(tokio::spawn(work));
         if let Err(error) = (&mut task.0).await
             && error.is_panic()
         {
@@ -372,20 +381,19 @@ fn guard(fatal: FatalHook, work: impl Future<Output = ()> + Send + 'static) -> J
     })
 }
 
-/// How long one call of the metadata log's disk may take. A disk that answers later than this is not to be lived with: an active
-/// controller would go on sending heartbeats, and decide nothing.
-const DISK_ANSWERS: Duration = Duration::from_secs(10);
+/// The longest time that one call to the metadata log's disk may take. A slower disk is fatal: an active
+/// controller would keep sending heartbeats and commit nothing.
+const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often it is looked whether it answers.
-const LOOK: Duration = Duration::from_secs(1);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 async fn watch_failure(mut failure: vltava_raft_store::Failure, fatal: FatalHook) {
-    let mut standstill = Standstill::new(DISK_ANSWERS);
+    let mut standstill = Standstill::new(DISK_TIMEOUT);
     let why = loop {
-        match tokio::time::timeout(LOOK, failure.wait()).await {
+        match tokio::time::timeout(DISK_CHECK_INTERVAL, failure.wait()).await {
             Ok(why) => break why,
             Err(_) if standstill.look(failure.disk_call()) == Finding::Stands => {
-                break format!("its disk has not answered for {DISK_ANSWERS:?}");
+                break format!("its disk has not answered for {DISK_TIMEOUT:?}");
             }
             Err(_) => {}
         }
@@ -393,21 +401,23 @@ async fn watch_failure(mut failure: vltava_raft_store::Failure, fatal: FatalHook
     fatal(format!("the metadata log failed: {why}"));
 }
 
-async fn observe(
+async fn track_leadership(
     raft: Raft,
     addresses: Arc<Addresses>,
-    heard: Heard,
+    leader_contact: LeaderContact,
     election_timeout: Duration,
-    situation: watch::Sender<Situation>,
+    leader_state: watch::Sender<LeaderState>,
     fatal: FatalHook,
 ) {
-    if let Some(why) = leadership::observe(raft, addresses, heard, election_timeout, situation).await {
+    if let Some(why) =
+        leadership::track(raft, addresses, leader_contact, election_timeout, leader_state).await
+    {
         fatal(format!("Raft stopped: {why}"));
     }
 }
 
-/// Dies when the cluster that this controller finds itself in is not the configured one.
-async fn check_cluster(local: Arc<Local>, fatal: FatalHook) {
+/// Reports a fatal error if the cluster id in the metadata is not the configured one.
+async fn check_cluster(local: Arc<LocalNode>, fatal: FatalHook) {
     let Some(configured) = local.configured_cluster else { return };
     let mut offsets = local.published.offsets();
     loop {

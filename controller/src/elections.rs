@@ -1,31 +1,35 @@
 //! The next state of one partition: ISR, eligible replicas outside it, and leader (KIP-966).
 //!
-//! Pure, and independent of the reason for a change: the caller names the ISR that it wants and the replicas whose logs
-//! are in doubt. It must not know brokers, sessions or configs.
+//! Pure, and independent of the reason for a change: the caller names the target ISR and the replicas whose
+//! logs may have lost records. It must not know brokers, sessions or configs.
 //!
 //! The rules, in the order in which they apply:
-//! - A leader that stays in the ISR stays the leader. A replica that must not lead is removed from the ISR first.
-//! - Otherwise the first replica, in the order of the assignment, that is in the ISR and may lead; one on a drained broker only where
-//!   no other can.
+//! - A leader that stays in the ISR stays the leader. A replica that must not lead is removed from the ISR
+//!   first.
+//! - Otherwise the first replica, in the order of the assignment, that is in the ISR and may lead; one on a
+//!   drained broker only where no other can.
 //! - Otherwise, with an empty ISR, the first eligible replica (ELR) that may lead; it becomes the ISR.
-//! - Otherwise, with no eligible replica at all, the last leader if it may lead: every replica that could have had more
-//!   records reported that it may have lost some, so waiting gains nothing. The partition recovers. But if a formerly
-//!   eligible replica is damaged, an operator may still restore it: then there is no such election.
-//! - Otherwise, only if an unclean election is allowed, any replica that may lead: formerly eligible ones first, those
-//!   known to have started empty last. The partition recovers, and no other replica is eligible. New replicas that never were in
-//!   sync are elected only if an administrator asks for it: the old ones may come back.
+//! - Otherwise, with no eligible replica at all, the last leader if it may lead: every replica that could
+//!   have had more records reported that it may have lost some, so waiting gains nothing. The partition
+//!   recovers. But if a formerly eligible replica is damaged, an operator may still restore it: then there is
+//!   no such election.
+//! - Otherwise, only if an unclean election is allowed, any replica that may lead: formerly eligible ones
+//!   first, those known to have started empty last. The partition recovers, and no other replica is eligible.
+//!   New replicas that never were in sync are elected only if an administrator asks for it: the old ones may
+//!   come back.
 //!
-//! A damaged replica is neither in the ISR nor in the ELR, and is never elected. When one is reported, the leader epoch
-//! is raised even if the leader stays: earlier reports of the replica's log must not count any more, since its broker
-//! will replace it by an empty one. While the partition has no leader, the replica is remembered as formerly eligible,
-//! so that it counts again if it is restored.
+//! A damaged replica is neither in the ISR nor in the ELR, and is never elected. When one is reported, the
+//! leader epoch is raised even if the leader stays: earlier reports of the replica's log must not count any
+//! more, since its broker will replace it by an empty one. While the partition has no leader, the replica is
+//! remembered as formerly eligible, so that it counts again if it is restored.
 //!
-//! The ELR holds replicas that left the ISR, or were never in it, while it was smaller than `min.insync.replicas`: no
-//! record was committed without them, because a leader advances its high watermark only with an ISR of at least that
-//! size. An ISR that is large enough empties it.
+//! The ELR holds replicas that left the ISR, or were never in it, while it was smaller than
+//! `min.insync.replicas`: no record was committed without them, because a leader advances its high watermark
+//! only with an ISR of at least that size. An ISR that is large enough empties it.
 //!
-//! A reassignment ends with the change that completes its ISR ([`crate::reassignment`]). Whenever a replica is dropped, the leader
-//! epoch is raised: the same broker may get an empty one before the leader has heard of that.
+//! A reassignment ends with the change that completes its ISR ([`crate::reassignment`]). Whenever a replica
+//! is dropped, the leader epoch is raised: the same broker may get a new, empty replica before the leader
+//! learns of the drop.
 
 use std::sync::Arc;
 
@@ -37,36 +41,35 @@ use crate::reassignment;
 
 /// Whether a replica that lacks committed records may lead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Unclean {
-    /// Never.
+pub enum UncleanElection {
     Forbidden,
-    /// When nobody else can.
+    /// When no clean candidate can lead.
     Allowed,
-    /// Also when it never was in sync: an administrator asks for it.
-    Demanded,
+    /// Requested by an administrator: even a new replica that never was in sync may lead.
+    Forced,
 }
 
-/// Why a replica that leaves the ISR or ELR may not be eligible.
+/// Why a replica that leaves the ISR or ELR is not eligible any more.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Doubt {
+pub enum LogDefect {
     /// Its process died without closing its log, and its topic does not sync what it acknowledges.
     MayLackRecords,
-    /// Its directory is gone, or was deleted since it was damaged: it begins anew.
-    IsEmpty,
-    /// Bytes of it are not what was written.
-    IsDamaged,
+    /// Its directory is gone, or it was deleted after damage: it starts from an empty log.
+    Empty,
+    /// Its bytes on disk are not those that were written.
+    Damaged,
 }
 
-/// What a partition's topic says about its elections.
+/// The topic configs that affect elections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Rules {
+pub struct ElectionRules {
     /// `min.insync.replicas`.
     pub min_insync_replicas: u32,
     /// `unclean.leader.election.enable`.
-    pub unclean: Unclean,
+    pub unclean: UncleanElection,
 }
 
-impl Rules {
+impl ElectionRules {
     /// Whether an ISR of that size can commit records of a partition with so many replicas.
     pub fn is_enough(self, isr: usize, replicas: usize) -> bool {
         let least = usize::try_from(self.min_insync_replicas).unwrap_or(usize::MAX);
@@ -77,32 +80,35 @@ impl Rules {
 /// Builds a partition's next state.
 pub struct PartitionChange<'a> {
     before: &'a PartitionImage,
-    /// The partition with other replicas, where they change.
+    /// The partition with its new replica set, if that changes.
     reassigned: Option<PartitionImage>,
-    rules: Rules,
+    rules: ElectionRules,
     may_lead: &'a dyn Fn(NodeId) -> bool,
     /// Brokers that lead only what no other replica in sync can lead.
     drained: Vec<NodeId>,
     isr: Vec<NodeId>,
-    doubted: Option<(NodeId, Doubt)>,
+    defective: Option<(NodeId, LogDefect)>,
     damaged: Vec<DamagedReplica>,
     restored: Option<NodeId>,
-    prefer: Option<NodeId>,
+    preferred: Option<NodeId>,
     recovery: LeaderRecovery,
-    may_arrive: bool,
+    may_complete_reassignment: bool,
 }
 
-/// Who leads next.
-enum Elected {
-    Nobody,
+enum ElectionOutcome {
+    NoLeader,
     Clean(NodeId),
     Unclean(NodeId),
 }
 
 impl<'a> PartitionChange<'a> {
-    /// Begins with the state as it is. `may_lead` says whether a replica may be elected: its broker lives, is not shutting
-    /// down, and the directory works.
-    pub fn of(before: &'a PartitionImage, rules: Rules, may_lead: &'a dyn Fn(NodeId) -> bool) -> Self {
+    /// Starts from the current state. `may_lead` says whether a replica may be elected: its broker is alive,
+    /// is not shutting down, and the directory works.
+    pub fn of(
+        before: &'a PartitionImage,
+        rules: ElectionRules,
+        may_lead: &'a dyn Fn(NodeId) -> bool,
+    ) -> Self {
         Self {
             before,
             reassigned: None,
@@ -110,23 +116,23 @@ impl<'a> PartitionChange<'a> {
             may_lead,
             drained: Vec::new(),
             isr: before.isr.clone(),
-            doubted: None,
+            defective: None,
             damaged: before.damaged.clone(),
             restored: None,
-            prefer: None,
+            preferred: None,
             recovery: before.leader_recovery,
-            may_arrive: true,
+            may_complete_reassignment: true,
         }
     }
 
     /// Elects replicas on these brokers only where no other in sync may lead.
     #[must_use]
-    pub fn sparing(mut self, drained: Vec<NodeId>) -> Self {
+    pub fn with_drained(mut self, drained: Vec<NodeId>) -> Self {
         self.drained = drained;
         self
     }
 
-    /// Sets the replicas as they are on the way to others; see [`reassignment::towards`].
+    /// Sets the replica set of a reassignment in progress; see [`reassignment::towards`].
     #[must_use]
     pub fn reassigned(mut self, after: PartitionImage) -> Self {
         self.damaged.retain(|damaged| after.has_replica(damaged.node));
@@ -134,14 +140,13 @@ impl<'a> PartitionChange<'a> {
         self
     }
 
-    /// Does not end a reassignment, even if it could.
+    /// Does not complete a reassignment, even if it could.
     #[must_use]
     pub fn keeping_replicas(mut self) -> Self {
-        self.may_arrive = false;
+        self.may_complete_reassignment = false;
         self
     }
 
-    /// Sets the ISR that is wanted.
     #[must_use]
     pub fn with_isr(mut self, isr: Vec<NodeId>) -> Self {
         self.isr = isr;
@@ -155,10 +160,10 @@ impl<'a> PartitionChange<'a> {
         self
     }
 
-    /// Takes a replica out of the ISR whose log is in doubt.
+    /// Takes a replica that may have lost records out of the ISR.
     #[must_use]
-    pub fn doubting(mut self, node: NodeId, doubt: Doubt) -> Self {
-        self.doubted = Some((node, doubt));
+    pub fn with_defect(mut self, node: NodeId, defect: LogDefect) -> Self {
+        self.defective = Some((node, defect));
         self.without(node)
     }
 
@@ -170,10 +175,11 @@ impl<'a> PartitionChange<'a> {
         let was_eligible = known || before.isr.contains(&node) || before.elr.contains(&node);
         self.damaged.retain(|damaged| damaged.node != node);
         self.damaged.push(DamagedReplica { node, what, was_eligible });
-        self.doubting(node, Doubt::IsDamaged)
+        self.with_defect(node, LogDefect::Damaged)
     }
 
-    /// A damaged replica was restored to what it was: eligible if it was, and nobody has led since.
+    /// Marks a damaged replica as restored. It is eligible again if it was before and the partition has had
+    /// no leader since.
     #[must_use]
     pub fn restored(mut self, node: NodeId) -> Self {
         let was_eligible = |damaged: &DamagedReplica| damaged.node == node && damaged.was_eligible;
@@ -185,11 +191,10 @@ impl<'a> PartitionChange<'a> {
     /// Elects the first replica of the assignment if it is in the ISR, even if another leads.
     #[must_use]
     pub fn preferring_first(mut self) -> Self {
-        self.prefer = self.before.preferred_leader();
+        self.preferred = self.before.preferred_leader();
         self
     }
 
-    /// Sets how far the leader has recovered.
     #[must_use]
     pub fn with_recovery(mut self, recovery: LeaderRecovery) -> Self {
         self.recovery = recovery;
@@ -202,24 +207,24 @@ impl<'a> PartitionChange<'a> {
         after.isr.clone_from(&self.isr);
         after.leader_recovery = self.recovery;
         after.damaged.clone_from(&self.damaged);
-        match self.doubted {
-            Some((node, Doubt::IsEmpty)) => {
+        match self.defective {
+            Some((node, LogDefect::Empty)) => {
                 after.damaged.retain(|damaged| damaged.node != node);
                 after.emptied.retain(|emptied| *emptied != node);
                 after.emptied.push(node);
             }
-            Some((node, Doubt::MayLackRecords)) => {
+            Some((node, LogDefect::MayLackRecords)) => {
                 let of_node = after.damaged.iter_mut().filter(|damaged| damaged.node == node);
                 of_node.for_each(|damaged| damaged.was_eligible = false);
             }
-            Some((_, Doubt::IsDamaged)) | None => {}
+            Some((_, LogDefect::Damaged)) | None => {}
         }
-        self.keep_eligible(&mut after);
+        self.update_elr(&mut after);
         let elected = self.elect(&after);
         match elected {
-            Elected::Nobody => after.leader = None,
-            Elected::Clean(leader) => after.leader = Some(leader),
-            Elected::Unclean(leader) => {
+            ElectionOutcome::NoLeader => after.leader = None,
+            ElectionOutcome::Clean(leader) => after.leader = Some(leader),
+            ElectionOutcome::Unclean(leader) => {
                 after.leader = Some(leader);
                 after.leader_recovery = LeaderRecovery::Recovering;
             }
@@ -228,68 +233,69 @@ impl<'a> PartitionChange<'a> {
             && !after.isr.contains(&leader)
         {
             after.isr = vec![leader];
-            self.keep_eligible(&mut after);
+            self.update_elr(&mut after);
         }
-        if matches!(elected, Elected::Unclean(_)) {
+        if matches!(elected, ElectionOutcome::Unclean(_)) {
             after.last_known_elr.append(&mut after.elr);
         }
-        self.maybe_arrive(&mut after);
+        self.maybe_complete_reassignment(&mut after);
         self.remember_last_leader(&mut after);
         if after.leader.is_some() {
-            // They will begin anew.
+            // With a leader, damaged replicas are deleted and copied from it.
             after.damaged.iter_mut().for_each(|damaged| damaged.was_eligible = false);
         }
-        let found_damaged = matches!(self.doubted, Some((_, Doubt::IsDamaged)));
-        if after == *self.before && !found_damaged {
+        let is_damage_reported = matches!(self.defective, Some((_, LogDefect::Damaged)));
+        if after == *self.before && !is_damage_reported {
             return None;
         }
-        let drops_one = self.before.replicas.iter().any(|node| !after.has_replica(*node));
-        let begins_anew = found_damaged || (drops_one && !seeded(SeededBug::KeepsEpochOfDropped));
-        let is_other = after.leader != self.before.leader || begins_anew;
-        if is_other && !seeded(SeededBug::KeepsLeaderEpoch) {
+        let drops_replica = self.before.replicas.iter().any(|node| !after.has_replica(*node));
+        let resets_replica = is_damage_reported || (drops_replica && !seeded(SeededBug::KeepsEpochOfDropped));
+        let needs_new_epoch = after.leader != self.before.leader || resets_replica;
+        if needs_new_epoch && !seeded(SeededBug::KeepsLeaderEpoch) {
             after.leader_epoch = after.leader_epoch.next();
         }
         after.partition_epoch = after.partition_epoch.next();
         Some(after)
     }
 
-    /// Ends the reassignment if its last condition is met, with another leader if this one goes.
-    fn maybe_arrive(&self, after: &mut PartitionImage) {
+    /// Completes the reassignment if it is ready, and elects another leader if the current one is being
+    /// removed.
+    fn maybe_complete_reassignment(&self, after: &mut PartitionImage) {
         let Some(leader) = after.leader else { return };
-        if !self.may_arrive || !reassignment::has_arrived(after, self.rules) {
+        if !self.may_complete_reassignment || !reassignment::is_complete(after, self.rules) {
             return;
         }
         let may_lead = |node: &NodeId| after.isr.contains(node) && (self.may_lead)(*node);
         let next = match after.removing.contains(&leader) {
-            true => self.first(after.target().filter(may_lead)),
+            true => self.first_undrained(after.target().filter(may_lead)),
             false => Some(leader),
         };
         if next.is_some() {
             after.leader = next;
-            reassignment::end(after);
+            reassignment::complete(after);
         }
     }
 
-    fn elect(&self, after: &PartitionImage) -> Elected {
+    fn elect(&self, after: &PartitionImage) -> ElectionOutcome {
         let in_order = || after.replicas.iter().copied();
         let may_lead = |node: &NodeId| (self.may_lead)(*node) && !after.is_damaged(*node);
         let is_preferred = |node: &NodeId| after.isr.contains(node) && !self.drained.contains(node);
-        if let Some(first) = self.prefer.filter(is_preferred).filter(may_lead) {
-            return Elected::Clean(first);
+        if let Some(first) = self.preferred.filter(is_preferred).filter(may_lead) {
+            return ElectionOutcome::Clean(first);
         }
         if let Some(leader) = self.before.leader.filter(|leader| after.isr.contains(leader)) {
-            return Elected::Clean(leader);
+            return ElectionOutcome::Clean(leader);
         }
         let in_sync = in_order().filter(|node| after.isr.contains(node)).filter(may_lead);
-        if let Some(member) = self.first(in_sync) {
-            return Elected::Clean(member);
+        if let Some(member) = self.first_undrained(in_sync) {
+            return ElectionOutcome::Clean(member);
         }
         if !after.isr.is_empty() {
-            return Elected::Nobody;
+            return ElectionOutcome::NoLeader;
         }
         let eligible = in_order().filter(|node| after.elr.contains(node)).filter(may_lead);
-        if let Some(eligible) = self.first(eligible) {
-            return Elected::Clean(eligible);
+        if let Some(eligible) = self.first_undrained(eligible) {
+            return ElectionOutcome::Clean(eligible);
         }
         let last_leader = self.last_leader(after).filter(|node| after.has_replica(*node)).filter(may_lead);
         let may_be_restored = after.damaged.iter().any(|damaged| damaged.was_eligible);
@@ -297,34 +303,34 @@ impl<'a> PartitionChange<'a> {
             && !may_be_restored
             && let Some(leader) = last_leader
         {
-            return Elected::Unclean(leader);
+            return ElectionOutcome::Unclean(leader);
         }
         if seeded(SeededBug::ElectsOutOfSync) {
-            return in_order().find(may_lead).map_or(Elected::Nobody, Elected::Clean);
+            return in_order().find(may_lead).map_or(ElectionOutcome::NoLeader, ElectionOutcome::Clean);
         }
         match self.rules.unclean {
-            Unclean::Forbidden => Elected::Nobody,
-            Unclean::Allowed | Unclean::Demanded => {
-                // Who is in the ISR or ELR and may lead has been elected by now.
-                let lacks =
+            UncleanElection::Forbidden => ElectionOutcome::NoLeader,
+            UncleanElection::Allowed | UncleanElection::Forced => {
+                // A member of the ISR or ELR that may lead would have been elected above.
+                let data_loss_rank =
                     |node: &NodeId| (after.emptied.contains(node), !after.last_known_elr.contains(node));
                 let is_new = |node: &NodeId| after.adding.contains(node) && after.emptied.contains(node);
-                let is_demanded = self.rules.unclean == Unclean::Demanded;
-                let candidates = in_order().filter(may_lead).filter(|node| is_demanded || !is_new(node));
-                let least = candidates.min_by_key(lacks);
-                least.map_or(Elected::Nobody, Elected::Unclean)
+                let is_forced = self.rules.unclean == UncleanElection::Forced;
+                let candidates = in_order().filter(may_lead).filter(|node| is_forced || !is_new(node));
+                let least = candidates.min_by_key(data_loss_rank);
+                least.map_or(ElectionOutcome::NoLeader, ElectionOutcome::Unclean)
             }
         }
     }
 
     /// The first candidate that is not on a drained broker, or else the first one.
-    fn first(&self, candidates: impl Iterator<Item = NodeId>) -> Option<NodeId> {
-        // The first of equals.
+    fn first_undrained(&self, candidates: impl Iterator<Item = NodeId>) -> Option<NodeId> {
+        // `min_by_key` returns the first of equal elements.
         candidates.min_by_key(|node| self.drained.contains(node))
     }
 
-    /// Brings ELR and last known ELR in line with the ISR.
-    fn keep_eligible(&self, after: &mut PartitionImage) {
+    /// Brings the ELR and the last known ELR in line with the ISR.
+    fn update_elr(&self, after: &mut PartitionImage) {
         let PartitionImage { isr, emptied, .. } = &mut *after;
         emptied.retain(|node| !isr.contains(node));
         if self.rules.is_enough(after.isr.len(), after.settled_replicas()) {
@@ -332,8 +338,9 @@ impl<'a> PartitionChange<'a> {
             after.last_known_elr.clear();
             return;
         }
-        let doubt =
-            |node: NodeId| self.doubted.filter(|(doubted, _)| *doubted == node).map(|(_, doubt)| doubt);
+        let defect = |node: NodeId| {
+            self.defective.filter(|(defective, _)| *defective == node).map(|(_, defect)| defect)
+        };
         let before = self.before;
         let was_eligible = |node: &NodeId| {
             before.isr.contains(node) || before.elr.contains(node) || self.restored == Some(*node)
@@ -342,12 +349,12 @@ impl<'a> PartitionChange<'a> {
         let elr: Vec<_> = (after.replicas.iter().copied())
             .filter(was_eligible)
             .filter(outside)
-            .filter(|node| doubt(*node).is_none())
+            .filter(|node| defect(*node).is_none())
             .collect();
-        let given_up = before.replicas.iter().copied().filter(was_eligible);
+        let formerly_eligible = before.replicas.iter().copied().filter(was_eligible);
         let mut last_known: Vec<NodeId> = Vec::new();
-        for node in before.last_known_elr.iter().copied().chain(given_up) {
-            let stays = outside(&node) && !elr.contains(&node) && doubt(node) != Some(Doubt::IsEmpty);
+        for node in before.last_known_elr.iter().copied().chain(formerly_eligible) {
+            let stays = outside(&node) && !elr.contains(&node) && defect(node) != Some(LogDefect::Empty);
             if stays && !last_known.contains(&node) {
                 last_known.push(node);
             }
@@ -356,17 +363,17 @@ impl<'a> PartitionChange<'a> {
         after.last_known_elr = last_known;
     }
 
-    /// Who led last, unless its log is empty now.
+    /// The last leader, unless its log is empty now.
     fn last_leader(&self, after: &PartitionImage) -> Option<NodeId> {
         let last = match self.before.leader {
             Some(leader) => Some(leader),
             None => self.before.last_known_elr.first().copied(),
         };
-        last.filter(|node| !self.doubted.is_some_and(|doubted| doubted == (*node, Doubt::IsEmpty)))
+        last.filter(|node| !self.defective.is_some_and(|defective| defective == (*node, LogDefect::Empty)))
             .filter(|node| after.has_replica(*node))
     }
 
-    /// Without a leader, the last one heads the last known ELR, even while it is still eligible.
+    /// Without a leader, the last leader comes first in the last known ELR, even while it is still eligible.
     fn remember_last_leader(&self, after: &mut PartitionImage) {
         if after.leader.is_none()
             && let Some(last) = self.last_leader(after)

@@ -1,4 +1,4 @@
-//! A running controller, as its process sees it: figures, readiness, stop.
+//! The handle of a running controller: metrics, readiness, shutdown.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -10,28 +10,28 @@ use tokio::task::JoinHandle;
 use vltava_model::{DirectoryId, MetadataOffset, NodeId, TopicPartition};
 use vltava_raft_store::{LogCloser, Position};
 
-use crate::machine::Published;
 use crate::queue::Queue;
-use crate::raft::leadership::{Leadership, Situation};
-use crate::raft::local::Local;
+use crate::raft::leadership::{LeaderState, Leadership};
+use crate::raft::local_node::LocalNode;
 use crate::raft::{Metrics, Raft};
+use crate::state_machine::Published;
 
-/// How long connections get to end by themselves at a stop.
-const DRAIN: Duration = Duration::from_millis(500);
-/// How long the log may take to be closed.
-const CLOSE: Duration = Duration::from_secs(10);
+/// How long connections get to close by themselves at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long closing the log may take.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A running controller. Dropping it is a crash: connections break, nothing is handed over.
 pub struct ControllerHandle {
-    pub(crate) local: Arc<Local>,
+    pub(crate) local: Arc<LocalNode>,
     pub(crate) address: SocketAddr,
-    /// Gone once this controller has stopped.
+    /// `None` once this controller has stopped.
     pub(crate) raft: Option<Raft>,
     pub(crate) raft_metrics: watch::Receiver<Metrics>,
     pub(crate) queue: Queue,
-    pub(crate) situation: watch::Receiver<Situation>,
+    pub(crate) leader_state: watch::Receiver<LeaderState>,
     pub(crate) stop: watch::Sender<bool>,
-    pub(crate) cut: watch::Sender<bool>,
+    pub(crate) disconnect: watch::Sender<bool>,
     pub(crate) listener: Option<JoinHandle<()>>,
     pub(crate) tasks: Vec<JoinHandle<()>>,
     pub(crate) closer: Option<LogCloser>,
@@ -46,47 +46,39 @@ impl fmt::Debug for ControllerHandle {
     }
 }
 
-/// Figures of a controller at one moment.
+/// A snapshot of a controller's metrics.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ControllerMetrics {
-    /// The Raft term.
     pub term: u64,
     /// The active controller, where it is known.
     pub leader: Option<NodeId>,
-    /// Whether that is this one.
+    /// Whether this is the active controller.
     pub active: bool,
-    /// The last index of the Raft log.
     pub last_log_index: Option<u64>,
-    /// The last index that was applied.
     pub last_applied_index: Option<u64>,
     /// How many metadata records were applied.
     pub metadata_offset: MetadataOffset,
-    /// How many controllers vote.
     pub voters: usize,
-    /// How many requests wait to be decided.
+    /// Requests that wait for a decision.
     pub queue_depth: usize,
     /// Registered brokers.
     pub brokers: usize,
     /// Registered brokers that may lead.
     pub active_brokers: usize,
-    /// Topics.
     pub topics: usize,
-    /// Partitions.
     pub partitions: usize,
-    /// Partitions without a leader.
     pub leaderless_partitions: usize,
     /// Partitions with fewer in-sync replicas than replicas, without new ones that have not been in sync yet.
     pub under_replicated_partitions: usize,
-    /// Partitions that are on the way to other replicas.
+    /// Partitions with a reassignment in progress.
     pub reassigned_partitions: usize,
 }
 
-/// What a controller's Raft says of itself at one moment.
+/// A snapshot of a controller's Raft state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct QuorumView {
-    /// Its term.
     pub term: u64,
-    /// Whether it leads in that term, though perhaps without a quorum behind it.
+    /// Whether it is the leader of that term, possibly without a quorum.
     pub leads: bool,
     /// The last index of its log.
     pub last_index: Option<u64>,
@@ -95,12 +87,11 @@ pub struct QuorumView {
 }
 
 impl ControllerHandle {
-    /// Where the CONTROLLER listener is.
+    /// The address of the CONTROLLER listener.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// This controller's number.
     pub fn node_id(&self) -> NodeId {
         self.local.node()
     }
@@ -120,16 +111,13 @@ impl ControllerHandle {
         &self.queue
     }
 
-    /// Ready when the quorum can commit, as far as this controller can know: it leads with a quorum behind it, or heard of
-    /// the leader within the election timeout.
-    ///
-    /// # Errors
-    /// Why it is not.
+    /// Ready when the quorum can commit, as far as this controller knows: it leads with a quorum, or heard
+    /// from the leader within the election timeout. The error is the reason why it is not ready.
     pub fn readiness(&self) -> Result<(), String> {
-        let situation = self.situation.borrow();
-        match situation.leadership {
+        let leader_state = self.leader_state.borrow();
+        match leader_state.leadership {
             Leadership::Unknown => Err("no leader of the controller quorum is known".into()),
-            Leadership::Following { .. } | Leadership::Leading if self.cluster_is_formed() => Ok(()),
+            Leadership::Following { .. } | Leadership::Leading if self.is_cluster_formed() => Ok(()),
             Leadership::Following { .. } | Leadership::Leading => Err("the cluster is not formed yet".into()),
         }
     }
@@ -139,21 +127,20 @@ impl ControllerHandle {
         self.readiness().is_ok()
     }
 
-    fn cluster_is_formed(&self) -> bool {
+    fn is_cluster_formed(&self) -> bool {
         self.local.published.image().cluster_id().is_some()
     }
 
-    /// Figures.
     pub fn metrics(&self) -> ControllerMetrics {
         let raft = self.raft_metrics.borrow().clone();
-        let situation = self.situation.borrow().clone();
+        let leader_state = self.leader_state.borrow().clone();
         let image = self.local.published.image();
-        let is_behind = |of: &TopicPartition| {
+        let is_under_replicated = |of: &TopicPartition| {
             image.partition(*of).is_some_and(|partition| partition.isr.len() < partition.settled_replicas())
         };
         ControllerMetrics {
-            term: situation.term,
-            leader: situation.leader(self.node_id()),
+            term: leader_state.term,
+            leader: leader_state.leader(self.node_id()),
             active: self.queue.active().is_ok(),
             last_log_index: raft.last_log_index,
             last_applied_index: raft.last_applied.map(|id| id.index),
@@ -165,12 +152,14 @@ impl ControllerHandle {
             topics: image.topic_count(),
             partitions: image.partition_count(),
             leaderless_partitions: image.leaderless_partitions().count(),
-            under_replicated_partitions: image.under_replicated_partitions().filter(is_behind).count(),
+            under_replicated_partitions: image
+                .under_replicated_partitions()
+                .filter(is_under_replicated)
+                .count(),
             reassigned_partitions: image.reassigned_partitions().count(),
         }
     }
 
-    /// What Raft says of itself.
     pub fn quorum(&self) -> QuorumView {
         let raft = self.raft_metrics.borrow();
         QuorumView {
@@ -181,29 +170,30 @@ impl ControllerHandle {
         }
     }
 
-    /// Stops: takes no more requests, ends sessions so that brokers look for the next active controller, closes the log.
+    /// Stops: takes no more requests, ends sessions so that brokers look for the next active controller,
+    /// closes the log.
     pub async fn shutdown(mut self) {
         if let Some(raft) = &self.raft {
-            // It fails only when it has stopped already.
+            // Fails only if Raft has stopped already.
             let _ = raft.shutdown().await;
         }
         self.stop.send_replace(true);
         if let Some(mut listener) = self.listener.take() {
-            // Streams that peers keep open end when their connection is cut.
-            if tokio::time::timeout(DRAIN, &mut listener).await.is_err() {
+            // Streams that peers keep open end only when their connections are aborted.
+            if tokio::time::timeout(DRAIN_TIMEOUT, &mut listener).await.is_err() {
                 self.listener = Some(listener);
             }
         }
-        self.end().await;
+        self.abort_and_close().await;
     }
 
     /// Stops as a killed process does, and waits until its files are closed. For tests.
     pub async fn kill(mut self) {
-        self.end().await;
+        self.abort_and_close().await;
     }
 
-    async fn end(&mut self) {
-        self.break_off();
+    async fn abort_and_close(&mut self) {
+        self.abort_tasks();
         if let Some(listener) = self.listener.take() {
             let _ = listener.await;
         }
@@ -217,15 +207,15 @@ impl ControllerHandle {
             let _ = raft.shutdown().await;
         }
         let Some(closer) = self.closer.take() else { return };
-        // Tasks of connections that were cut still hold parts of the log for a moment.
+        // Tasks of aborted connections still hold parts of the log for a moment.
         let closing = vltava_threads::offload_waiting(move || closer.wait());
-        if tokio::time::timeout(CLOSE, closing).await.is_err() {
+        if tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_err() {
             tracing::warn!("the metadata log is still in use while this controller stops");
         }
     }
 
-    fn break_off(&mut self) {
-        self.cut.send_replace(true);
+    fn abort_tasks(&mut self) {
+        self.disconnect.send_replace(true);
         self.stop.send_replace(true);
         for task in self.tasks.iter().chain(&self.listener) {
             task.abort();
@@ -235,7 +225,7 @@ impl ControllerHandle {
 
 impl Drop for ControllerHandle {
     fn drop(&mut self) {
-        self.break_off();
+        self.abort_tasks();
     }
 }
 
@@ -256,20 +246,20 @@ mod tests {
     use vltava_transport::Dialer;
 
     use super::*;
-    use crate::machine::Outcome;
+    use crate::state_machine::ApplyOutcome;
     use crate::{ConfiguredVoter, Controller, ControllerOptions, ControllerSettings, Listen};
 
-    async fn alone(directory: &tempfile::TempDir) -> (ControllerHandle, Arc<Mutex<Vec<String>>>) {
-        alone_on(RealStorage::shared(), directory.path(), None).await
+    async fn start_single(directory: &tempfile::TempDir) -> (ControllerHandle, Arc<Mutex<Vec<String>>>) {
+        start_single_on(RealStorage::shared(), directory.path(), None).await
     }
 
-    async fn alone_on(
+    async fn start_single_on(
         storage: Arc<dyn Storage>,
         directory: &Path,
         log_engine: Option<LogEngine>,
     ) -> (ControllerHandle, Arc<Mutex<Vec<String>>>) {
-        let deaths = Arc::new(Mutex::new(Vec::new()));
-        let sink = deaths.clone();
+        let fatal_errors = Arc::new(Mutex::new(Vec::new()));
+        let sink = fatal_errors.clone();
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap().to_string();
         let options = ControllerOptions {
@@ -289,67 +279,67 @@ mod tests {
         };
         let handle = Controller::start(options).await.unwrap();
         until(|| handle.metrics().active).await;
-        (handle, deaths)
+        (handle, fatal_errors)
     }
 
-    async fn until(mut is: impl FnMut() -> bool) {
+    async fn until(mut condition: impl FnMut() -> bool) {
         let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
-        while !is() {
-            assert!(tokio::time::Instant::now() < deadline, "in vain");
+        while !condition() {
+            assert!(tokio::time::Instant::now() < deadline, "timed out");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_stale_proposal_is_refused_and_the_controller_serves_on() {
+    async fn a_stale_proposal_is_refused_and_the_controller_keeps_serving() {
         let directory = tempfile::tempdir().unwrap();
-        let (handle, deaths) = alone(&directory).await;
+        let (handle, fatal_errors) = start_single(&directory).await;
         let before = handle.published().image().offset();
         let stale = MetadataEntry { base_offset: 0, records: vec![vltava_metadata::record::feature("f", 1)] };
         let raft = handle.raft.clone().unwrap();
         let written = raft.client_write(Command(stale.encode_to_vec().into())).await.unwrap();
-        assert_eq!(Outcome::from_bytes(&written.data.outcome), Outcome::Stale);
+        assert_eq!(ApplyOutcome::from_bytes(&written.data.outcome), ApplyOutcome::Stale);
         assert_eq!(handle.published().image().offset(), before);
         let decided = handle.queue().decide(|_| Ok(crate::decide::Decision::unchanged(7))).await.unwrap();
         assert_eq!((decided.response, decided.offset), (7, before));
         drop(raft);
         handle.shutdown().await;
-        assert!(deaths.lock().unwrap().is_empty());
+        assert!(fatal_errors.lock().unwrap().is_empty());
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn an_entry_that_can_not_be_applied_ends_the_process() {
         let directory = tempfile::tempdir().unwrap();
-        let (handle, deaths) = alone(&directory).await;
+        let (handle, fatal_errors) = start_single(&directory).await;
         let raft = handle.raft.clone().unwrap();
         let written = raft.client_write(Command(Bytes::from_static(b"\xff\xff"))).await;
         assert!(written.is_err());
-        until(|| !deaths.lock().unwrap().is_empty()).await;
+        until(|| !fatal_errors.lock().unwrap().is_empty()).await;
         until(|| !handle.metrics().active).await;
         assert!(!handle.is_ready());
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_controller_on_a_disk_in_memory_survives_that_disk_s_power_cuts() {
+    async fn a_controller_survives_power_failures_of_its_disk() {
         let directory = Path::new("/metadata");
         let mut storage = MemoryStorage::new();
         let mut id = None;
-        for life in 0..4u64 {
+        for run in 0..4u64 {
             let disk = Arc::new(storage.clone());
-            let (handle, deaths) = alone_on(disk, directory, Some(LogEngine::Wal)).await;
+            let (handle, fatal_errors) = start_single_on(disk, directory, Some(LogEngine::Wal)).await;
             let voter = handle.local.voter;
-            assert_eq!(*id.get_or_insert(voter), voter, "life {life}: it is who it was");
+            assert_eq!(*id.get_or_insert(voter), voter, "run {run}: the voter id is stable");
             let image = handle.published().image();
-            for before in 0..life {
-                assert_eq!(image.features().level(&format!("f{before}")), Some(1), "life {life}");
+            for before in 0..run {
+                assert_eq!(image.features().level(&format!("f{before}")), Some(1), "run {run}");
             }
-            let records = vec![vltava_metadata::record::feature(&format!("f{life}"), 1)];
+            let records = vec![vltava_metadata::record::feature(&format!("f{run}"), 1)];
             let decided =
                 handle.queue().decide(move |_| Ok(crate::decide::Decision { response: (), records }));
             decided.await.unwrap();
-            assert!(deaths.lock().unwrap().is_empty());
-            let mode = CrashMode::ALL[life as usize];
-            let survivor = storage.crash(&mut StdRng::seed_from_u64(life), mode);
+            assert!(fatal_errors.lock().unwrap().is_empty());
+            let mode = CrashMode::ALL[run as usize];
+            let survivor = storage.crash(&mut StdRng::seed_from_u64(run), mode);
             handle.kill().await;
             storage = survivor;
         }

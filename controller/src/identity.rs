@@ -1,10 +1,11 @@
-//! Identity of the metadata directory: a random id, written once and durably, that makes this disk a voter of its own.
+//! Identity of the metadata directory: a random id, written once and durably, that makes this disk a voter of
+//! its own.
 //!
-//! An emptied disk gets another id, and so never votes as the old one. The file also records whether the directory has
-//! taken part in Raft: if it has, and its log is gone, it must not start as if it were new.
+//! An emptied disk gets another id, and so never votes as the old one. The file also records whether the
+//! directory has taken part in Raft: if it has, and its log is gone, it must not start as if it were new.
 //!
-//! `identity` is text: one `name=value` a line, the last one the CRC-32C of all before it. Knows no Raft and no
-//! network.
+//! `identity` is text: one `name=value` a line, the last one the CRC-32C of all before it. Knows no Raft and
+//! no network.
 
 use std::fmt;
 use std::io;
@@ -15,75 +16,54 @@ use vltava_model::{DirectoryId, NodeId};
 use vltava_storage::{Storage, is_full, read_file, replace_file};
 
 const FILE: &str = "identity";
-const HEAD: &str = "vltava metadata directory, version 1";
-/// A longer file is none of ours.
+const HEADER: &str = "vltava metadata directory, version 1";
+/// A longer file can't be an identity file.
 const BYTES_MAX: u64 = 4096;
-const HEAD_OF_ANY: &str = "vltava metadata directory, version ";
+const HEADER_PREFIX: &str = "vltava metadata directory, version ";
 
-/// Why a metadata directory's identity is not to be trusted.
+/// Why a metadata directory's identity can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The operating system said no.
     #[error("{}: {source}", path.display())]
-    Io {
-        /// The file.
-        path: PathBuf,
-        /// Its words.
-        source: io::Error,
-    },
-    /// The file is not what was written.
+    Io { path: PathBuf, source: io::Error },
     #[error(
-        "{} is damaged: {what}. This controller can not know who it was. Run `vltava quorum remove` for this node on \
+        "{} is damaged: {what}. This controller has lost its identity. Run `vltava quorum remove` for this node on \
          another controller, delete the directory, start this node, then run `vltava quorum add`",
         path.display()
     )]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        what: &'static str,
-    },
+    Damaged { path: PathBuf, what: &'static str },
     /// A later release wrote it.
     #[error("{} has format version {version}, which this release does not know: start a newer one", path.display())]
-    TooNew {
-        /// The file.
-        path: PathBuf,
-        /// The version that it states.
-        version: u32,
-    },
-    /// The directory is another node's.
+    TooNew { path: PathBuf, version: u32 },
+    /// The directory belongs to another node.
     #[error(
         "{} belongs to node {found}, but this is node {node}: correct `node.id` or `metadata.log.dir`",
         path.display()
     )]
     ForeignNode {
-        /// The file.
         path: PathBuf,
-        /// Whose directory it is.
+        /// The node in the file.
         found: NodeId,
-        /// Who wants to use it.
+        /// This node.
         node: NodeId,
     },
 }
 
 impl IdentityError {
-    /// Whether there was no room on the disk, and nothing else is wrong.
-    pub fn is_no_room(&self) -> bool {
+    /// Whether the only problem is a full disk.
+    pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_full(source))
     }
 }
 
-/// A directory's identity.
 #[derive(Clone)]
 pub struct Identity {
     storage: Arc<dyn Storage>,
     path: PathBuf,
-    /// The node that it belongs to.
     pub node: NodeId,
-    /// The random id.
     pub directory: DirectoryId,
-    /// Whether a vote or an entry may ever have been written beside it.
-    pub used: bool,
+    /// Whether a vote or an entry may ever have been written to the directory.
+    pub is_used: bool,
 }
 
 impl fmt::Debug for Identity {
@@ -92,13 +72,13 @@ impl fmt::Debug for Identity {
             .field("path", &self.path)
             .field("node", &self.node)
             .field("directory", &self.directory)
-            .field("used", &self.used)
+            .field("used", &self.is_used)
             .finish_non_exhaustive()
     }
 }
 
 impl Identity {
-    /// Reads the identity of `directory`; `None` when it has none yet. The directory must be there.
+    /// Reads the identity of `directory`; `None` when it has none yet. The directory must exist.
     pub fn read(
         storage: Arc<dyn Storage>,
         directory: &Path,
@@ -110,15 +90,15 @@ impl Identity {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => return Err(IdentityError::Io { path, source }),
         };
-        let text = std::str::from_utf8(&bytes).map_err(|_| Unreadable::Damaged("it is no text"));
+        let text = std::str::from_utf8(&bytes).map_err(|_| ParseError::Damaged("it is not UTF-8 text"));
         let (found, directory, used) = text.and_then(parse).map_err(|why| match why {
-            Unreadable::Damaged(what) => IdentityError::Damaged { path: path.clone(), what },
-            Unreadable::TooNew(version) => IdentityError::TooNew { path: path.clone(), version },
+            ParseError::Damaged(what) => IdentityError::Damaged { path: path.clone(), what },
+            ParseError::TooNew(version) => IdentityError::TooNew { path: path.clone(), version },
         })?;
         if found != node {
             return Err(IdentityError::ForeignNode { path, found, node });
         }
-        Ok(Some(Self { storage, path, node, directory, used }))
+        Ok(Some(Self { storage, path, node, directory, is_used: used }))
     }
 
     /// Gives `directory` an identity, durably.
@@ -128,52 +108,53 @@ impl Identity {
         node: NodeId,
         id: DirectoryId,
     ) -> Result<Self, IdentityError> {
-        let identity = Self { storage, path: directory.join(FILE), node, directory: id, used: false };
+        let identity = Self { storage, path: directory.join(FILE), node, directory: id, is_used: false };
         identity.write()?;
         Ok(identity)
     }
 
-    /// Remembers, durably, that the directory takes part in Raft from now on.
+    /// Records durably that the directory takes part in Raft from now on.
     pub fn mark_used(&mut self) -> Result<(), IdentityError> {
-        if !self.used {
-            Self { used: true, ..self.clone() }.write()?;
-            self.used = true;
+        if !self.is_used {
+            Self { is_used: true, ..self.clone() }.write()?;
+            self.is_used = true;
         }
         Ok(())
     }
 
     fn write(&self) -> Result<(), IdentityError> {
         let io = |source| IdentityError::Io { path: self.path.clone(), source };
-        let body =
-            format!("{HEAD}\nnode.id={}\ndirectory.id={}\nused={}\n", self.node, self.directory, self.used);
+        let body = format!(
+            "{HEADER}\nnode.id={}\ndirectory.id={}\nused={}\n",
+            self.node, self.directory, self.is_used
+        );
         let text = format!("{body}crc32c={:08x}\n", crc32c::crc32c(body.as_bytes()));
         replace_file(&*self.storage, &self.path, &[text.as_bytes()]).map_err(io)
     }
 }
 
-/// Why a text is no identity for this release.
-enum Unreadable {
+enum ParseError {
     Damaged(&'static str),
     TooNew(u32),
 }
 
-impl From<&'static str> for Unreadable {
+impl From<&'static str> for ParseError {
     fn from(what: &'static str) -> Self {
         Self::Damaged(what)
     }
 }
 
-/// Whose directory it is, its id, and whether it was used.
-fn parse(text: &str) -> Result<(NodeId, DirectoryId, bool), Unreadable> {
+/// Returns the node id, the directory id, and whether the directory was used.
+fn parse(text: &str) -> Result<(NodeId, DirectoryId, bool), ParseError> {
     let (body, crc) = text.rsplit_once("crc32c=").ok_or("its checksum is missing")?;
     if crc.trim_end_matches('\n') != format!("{:08x}", crc32c::crc32c(body.as_bytes())) {
         return Err("its checksum is wrong".into());
     }
     let mut lines = body.lines();
-    let head = lines.next().unwrap_or_default();
-    if head != HEAD {
-        let version = head.strip_prefix(HEAD_OF_ANY).and_then(|version| version.parse().ok());
-        return Err(version.map_or("it is no identity".into(), Unreadable::TooNew));
+    let header = lines.next().unwrap_or_default();
+    if header != HEADER {
+        let version = header.strip_prefix(HEADER_PREFIX).and_then(|version| version.parse().ok());
+        return Err(version.map_or("it is not an identity file".into(), ParseError::TooNew));
     }
     let mut value = |name: &str| {
         lines.next().and_then(|line| line.strip_prefix(name)).and_then(|rest| rest.strip_prefix('='))
@@ -208,18 +189,18 @@ mod tests {
     fn an_identity_survives_and_remembers_its_use() {
         let dir = tempfile::tempdir().unwrap();
         assert!(read(dir.path(), NODE).unwrap().is_none());
-        let mut made = create(dir.path());
+        let mut created = create(dir.path());
         let found = read(dir.path(), NODE).unwrap().unwrap();
-        assert_eq!((found.node, found.directory, found.used), (NODE, ID, false));
-        made.mark_used().unwrap();
+        assert_eq!((found.node, found.directory, found.is_used), (NODE, ID, false));
+        created.mark_used().unwrap();
         let found = read(dir.path(), NODE).unwrap().unwrap();
-        assert!(found.used && found.directory == ID);
+        assert!(found.is_used && found.directory == ID);
     }
 
     #[test]
     fn an_identity_of_a_later_release_is_refused_and_left_alone() {
         let dir = tempfile::tempdir().unwrap();
-        let body = format!("{HEAD_OF_ANY}2\nsomething new\n");
+        let body = format!("{HEADER_PREFIX}2\nsomething new\n");
         let text = format!("{body}crc32c={:08x}\n", crc32c::crc32c(body.as_bytes()));
         fs::write(dir.path().join(FILE), &text).unwrap();
         let refused = read(dir.path(), NODE).unwrap_err();
@@ -240,7 +221,7 @@ mod tests {
             changed[bit / 8] ^= 1 << (bit % 8);
             fs::write(&path, &changed).unwrap();
             let read = read(dir.path(), NODE);
-            // The last byte is the line's end.
+            // The last byte is the newline.
             assert!(bit / 8 == whole.len() - 1 || read.is_err(), "bit {bit}: {read:?}");
         }
         for length in 0..whole.len() - 1 {

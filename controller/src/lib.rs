@@ -3,36 +3,40 @@
 //! | module | contents |
 //! |---|---|
 //! | [`decide`] | one pure function for each request: image in, records and response out |
-//! | [`placement`], [`reassignment`], [`elections`], [`liveness`] | pure parts of decisions: where replicas go, how they get there, who leads, who is alive |
-//! | [`queue`], `writer` | the single writer: rounds of decisions become entries, answers wait until they are applied |
-//! | `tenure` | state of the active controller, for one term |
-//! | `session`, `feed`, `clocks` | brokers: registration, heartbeats, the metadata as it is committed, wall clocks |
-//! | `upkeep` | fencing, rebalancing, changes of voters that were left half-done |
+//! | [`placement`], [`reassignment`], [`elections`], [`liveness`] | pure parts of decisions |
+//! | [`queue`], `writer` | the single writer: proposes rounds of decisions, responds once they are applied |
+//! | `active_term` | state of the active controller, for one term |
+//! | `session`, `feed`, `clocks` | brokers: registration, heartbeats, committed metadata, wall clocks |
+//! | `maintenance` | fencing, leader rebalancing, unfinished changes of voters |
 //! | `upgrade` | raising the feature level |
-//! | `machine`, `snapshots` | committed entries become the image, and the image a snapshot |
-//! | `raft` | openraft's network, forming a cluster, who votes, who leads, when to stand for election |
+//! | `state_machine`, `snapshots` | committed entries become the image, and the image a snapshot |
+//! | `raft` | openraft's network, cluster formation, membership, leadership, elections |
 //! | `services`, `listener` | gRPC |
 //! | [`identity`] | the metadata directory's own id |
-//! | `home` | the metadata directory at start |
-//! | [`controller`], [`handle`], [`options`] | start, figures, stop |
+//! | `metadata_directory` | opening the metadata directory |
+//! | [`controller`], [`handle`], [`options`] | start, metrics, stop |
 //!
-//! What holds:
-//! - Metadata changes only by a committed entry. Every answer about a change comes after it was applied.
-//! - An entry names the offset that it follows. One that was decided on an older state is refused by all nodes alike.
-//! - This controller acts as the active one only while a quorum answers it and it has applied everything before its term.
-//! - A voter is a node with its directory. One whose disk was wiped is another, and does not vote until it is added.
+//! Invariants:
+//! - Metadata changes only by a committed entry. The response to a change is sent after it was applied.
+//! - An entry names the offset that it follows. One that was decided on an older state is refused by all
+//!   nodes alike.
+//! - This controller is active only while a quorum responds to it and it has applied all entries before its
+//!   term.
+//! - A voter is a node with its directory. A node whose disk was wiped is a new member, and does not vote
+//!   until it is added.
 
+mod active_term;
 mod clocks;
 pub mod controller;
 pub mod decide;
 pub mod elections;
 mod feed;
 pub mod handle;
-mod home;
 pub mod identity;
 mod listener;
 pub mod liveness;
-mod machine;
+mod maintenance;
+mod metadata_directory;
 pub mod options;
 pub mod placement;
 pub mod queue;
@@ -41,21 +45,20 @@ pub mod reassignment;
 mod services;
 mod session;
 mod snapshots;
-mod tenure;
+mod state_machine;
 mod timing;
 mod upgrade;
-mod upkeep;
 mod writer;
 
-pub use controller::{Controller, Starting};
+pub use controller::{Controller, StartFuture};
 pub use decide::FirstUser;
 pub use handle::{ControllerHandle, ControllerMetrics, QuorumView};
-pub use home::StartError;
-pub use machine::Published;
+pub use metadata_directory::StartError;
 pub use options::{ConfiguredVoter, ControllerOptions, ControllerSettings, FatalHook, Listen};
+pub use state_machine::Published;
 pub use vltava_raft_store::Position;
 
-/// For fuzzing only: what reads bytes that another controller sent.
+/// For fuzzing only: the decoders of messages from other controllers.
 #[doc(hidden)]
 pub mod probe {
     pub use crate::raft::wire::decode_any as decode_raft_bodies;

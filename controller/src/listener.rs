@@ -1,4 +1,5 @@
-//! The CONTROLLER listener: all services of a controller on one port, with reflection and the standard health service.
+//! The CONTROLLER listener: all services of a controller on one port, with reflection and the standard health
+//! service.
 
 use std::future::Future;
 use std::io;
@@ -22,40 +23,40 @@ use vltava_proto::v1::controller_server::ControllerServer;
 use vltava_proto::v1::raft_server::RaftServer;
 use vltava_transport::{Connection, Late, Listener, PeerInfo, Places};
 
-use crate::machine::Published;
 use crate::raft::network::{KEEPALIVE, MAX_MESSAGE_BYTES};
 use crate::services::access::AccessService;
 use crate::services::admin::AdminService;
 use crate::services::controller::ControllerService;
 use crate::services::raft::Server as RaftService;
+use crate::state_machine::Published;
 
 /// Streams that one connection may have open.
 const STREAMS_MAX: u32 = 1_000;
 
 /// Connections that may be open at once: brokers, other controllers, and people.
 const CONNECTIONS_MAX: usize = 4_096;
-/// What to do when there are more.
-const REMEDY: &str = "each broker and controller needs a few: see which address has many";
+/// The advice that is logged when the limit is reached.
+const LIMIT_ADVICE: &str = "each broker and controller needs a few: see which address has many";
 
-/// A connection that ends at once when it is cut: a stream that a peer keeps open does not hold up a stop.
-struct Cuttable {
+/// A connection that can be aborted, so that a stream that a peer keeps open does not delay shutdown.
+struct AbortableConnection {
     connection: Connection,
-    cut: Pin<Box<dyn Future<Output = ()> + Send>>,
+    disconnect: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-impl Cuttable {
-    fn new(connection: Connection, mut cut: watch::Receiver<bool>) -> Self {
-        let cut = async move {
-            // Whoever could cut it is gone: so is the listener.
-            let _ = cut.wait_for(|cut| *cut).await;
+impl AbortableConnection {
+    fn new(connection: Connection, mut disconnect: watch::Receiver<bool>) -> Self {
+        let disconnect = async move {
+            // A dropped sender means that the listener is gone, too.
+            let _ = disconnect.wait_for(|disconnect| *disconnect).await;
         };
-        Self { connection, cut: Box::pin(cut) }
+        Self { connection, disconnect: Box::pin(disconnect) }
     }
 
-    fn poll_cut(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        match self.cut.as_mut().poll(context) {
+    fn poll_disconnect(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        match self.disconnect.as_mut().poll(context) {
             Poll::Ready(()) => {
-                self.cut = Box::pin(std::future::ready(()));
+                self.disconnect = Box::pin(std::future::ready(()));
                 Err(io::ErrorKind::ConnectionAborted.into())
             }
             Poll::Pending => Ok(()),
@@ -63,18 +64,18 @@ impl Cuttable {
     }
 }
 
-impl AsyncRead for Cuttable {
+impl AsyncRead for AbortableConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.poll_cut(context)?;
+        self.poll_disconnect(context)?;
         Pin::new(&mut self.connection).poll_read(context, buffer)
     }
 }
 
-impl AsyncWrite for Cuttable {
+impl AsyncWrite for AbortableConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -104,7 +105,7 @@ impl AsyncWrite for Cuttable {
     }
 }
 
-impl Connected for Cuttable {
+impl Connected for AbortableConnection {
     type ConnectInfo = PeerInfo;
 
     fn connect_info(&self) -> PeerInfo {
@@ -112,22 +113,22 @@ impl Connected for Cuttable {
     }
 }
 
-/// Keeps the rules of the listener as the metadata have them. They change a moment after the metadata: long lists are sorted beside
-/// the runtime's workers, and once for all changes that came meanwhile.
+/// Keeps the listener's access rules in line with the metadata. They lag slightly: long lists are sorted off
+/// the runtime's workers, once for all changes that arrived meanwhile.
 ///
-/// To be called when Raft runs: it has then applied again what it knows to be committed. Metadata that are still empty are those of a
-/// new node, whose peers must get in to form the cluster.
-pub(crate) async fn follow(access: Arc<Access>, published: Published) {
+/// Call this after Raft has started: it has then replayed what it knows to be committed. If the metadata is
+/// still empty, this is a new node, whose peers must get in to form the cluster.
+pub(crate) async fn update_access(access: Arc<Access>, published: Published) {
     let mut offsets = published.offsets();
-    let mut known = None;
+    let mut applied = None;
     loop {
         offsets.mark_unchanged();
         let image = published.image().access().clone();
-        if !known.as_ref().is_some_and(|known| Arc::ptr_eq(known, &image)) {
-            known = Some(image.clone());
+        if !applied.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, &image)) {
+            applied = Some(image.clone());
             let access = access.clone();
-            let followed = vltava_threads::offload(move || access.follow(&image)).await;
-            followed.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+            let result = vltava_threads::offload(move || access.follow(&image)).await;
+            result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         }
         if offsets.changed().await.is_err() {
             return;
@@ -135,7 +136,6 @@ pub(crate) async fn follow(access: Arc<Access>, published: Published) {
     }
 }
 
-/// What the listener serves.
 pub(crate) struct Services<H> {
     pub raft: RaftService,
     pub controller: ControllerService,
@@ -144,16 +144,13 @@ pub(crate) struct Services<H> {
     pub health: H,
 }
 
-/// Serves those whom the door lets in, until `stop` is done.
-///
-/// # Errors
-/// When the transport fails.
+/// Serves the clients that `door` admits, until `stop` completes.
 pub(crate) async fn serve<H: Health>(
     services: Services<HealthServer<H>>,
     listener: Listener,
     door: Door,
     stop: impl Future<Output = ()>,
-    cut: watch::Receiver<bool>,
+    disconnect: watch::Receiver<bool>,
 ) -> Result<(), tonic::transport::Error> {
     let raft = RaftServer::new(services.raft)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -176,8 +173,8 @@ pub(crate) async fn serve<H: Health>(
             .expect("the descriptors are compiled into this binary")
     });
     let incoming = listener
-        .incoming(Places::new(CONNECTIONS_MAX).for_listener("CONTROLLER", REMEDY))
-        .map(move |connection| Ok::<_, io::Error>(Cuttable::new(connection?, cut.clone())));
+        .incoming(Places::new(CONNECTIONS_MAX).for_listener("CONTROLLER", LIMIT_ADVICE))
+        .map(move |connection| Ok::<_, io::Error>(AbortableConnection::new(connection?, disconnect.clone())));
     Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE))

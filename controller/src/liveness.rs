@@ -1,185 +1,201 @@
-//! Which broker processes are alive, from their sessions. Time is an argument: the time since any fixed moment, monotonic.
-//! Reports expired sessions; knows no metadata and decides nothing.
+//! Tracks which broker processes are alive, from their sessions. Time is an argument: monotonic, from any
+//! fixed origin. Reports expired sessions; knows no metadata and decides nothing.
 //!
-//! A session that closes gives its process a short grace to come back; one that falls silent has the session timeout. A
-//! controller that becomes active begins with a full session for every broker, since it heard of none.
+//! After a session closes, its process has a short grace period to reconnect; a silent one has the session
+//! timeout. A newly active controller gives every broker a full session timeout, since it has heard from
+//! none.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use vltava_model::{IncarnationId, LevelRange, NodeId};
 
-/// How long silence is forgiven.
+/// How long a broker may be silent before it is fenced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Patience {
-    /// After a sign of life (`broker.session.timeout.ms`).
+pub struct SessionTimeouts {
+    /// After a heartbeat (`broker.session.timeout.ms`).
     pub session: Duration,
     /// After a session closed.
     pub closed: Duration,
 }
 
-impl Default for Patience {
+impl Default for SessionTimeouts {
     fn default() -> Self {
         Self { session: Duration::from_secs(3), closed: Duration::from_millis(150) }
     }
 }
 
-/// Names one session; a later one of the same broker is greater.
+/// Identifies a session; a later session of the same broker has a greater id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub struct SessionId(u64);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Link {
-    /// Not heard of since this controller became active.
+enum SessionState {
+    /// Has not connected since this controller became active.
     Expected,
     Open(SessionId),
     Closed,
 }
 
 #[derive(Clone, Debug)]
-struct Entry {
+struct BrokerSession {
     incarnation: IncarnationId,
-    link: Link,
-    /// The last sign of life, on a link that is open.
-    heard: Duration,
+    state: SessionState,
+    /// The last heartbeat or registration; meaningful only while the session is open.
+    last_contact: Duration,
     deadline: Duration,
-    /// How long the process may be silent as far as it was told.
-    told: Duration,
-    /// The feature levels that the process can read, as it said in this session.
+    /// The session timeout that was last sent to the process.
+    announced_timeout: Duration,
+    /// The feature levels that the process reported in this session.
     levels: Option<LevelRange>,
 }
 
 /// The sessions of all brokers.
 #[derive(Clone, Debug, Default)]
 pub struct Liveness {
-    patience: Patience,
-    brokers: BTreeMap<NodeId, Entry>,
+    timeouts: SessionTimeouts,
+    brokers: BTreeMap<NodeId, BrokerSession>,
     sessions: u64,
 }
 
 impl Liveness {
     /// The table of a controller that becomes active at `now`: every unfenced broker gets a full session.
     pub fn new(
-        patience: Patience,
+        timeouts: SessionTimeouts,
         now: Duration,
         brokers: impl IntoIterator<Item = (NodeId, IncarnationId)>,
     ) -> Self {
-        let deadline = now + patience.session;
-        let expected = |incarnation| Entry {
+        let deadline = now + timeouts.session;
+        let expected = |incarnation| BrokerSession {
             incarnation,
-            link: Link::Expected,
-            heard: now,
+            state: SessionState::Expected,
+            last_contact: now,
             deadline,
-            told: patience.session,
+            announced_timeout: timeouts.session,
             levels: None,
         };
         Self {
-            patience,
+            timeouts,
             brokers: brokers.into_iter().map(|(node, process)| (node, expected(process))).collect(),
             sessions: 0,
         }
     }
 
-    /// A process opened a session; older sessions of the broker mean nothing from now on.
+    /// Opens a session, which supersedes all older sessions of the broker.
     pub fn connected(&mut self, node: NodeId, incarnation: IncarnationId, now: Duration) -> SessionId {
         self.sessions += 1;
         let session = SessionId(self.sessions);
-        let told = self.patience.session;
-        let (link, deadline) = (Link::Open(session), now + told);
-        self.brokers.insert(node, Entry { incarnation, link, heard: now, deadline, told, levels: None });
+        let announced_timeout = self.timeouts.session;
+        let state = SessionState::Open(session);
+        let deadline = now + announced_timeout;
+        self.brokers.insert(
+            node,
+            BrokerSession {
+                incarnation,
+                state,
+                last_contact: now,
+                deadline,
+                announced_timeout,
+                levels: None,
+            },
+        );
         session
     }
 
-    /// The process said in this session which feature levels it can read.
-    pub fn reads(&mut self, node: NodeId, session: SessionId, levels: LevelRange) {
-        if let Some(entry) = self.brokers.get_mut(&node).filter(|entry| entry.link == Link::Open(session)) {
+    /// Records the feature levels that the process can read.
+    pub fn set_levels(&mut self, node: NodeId, session: SessionId, levels: LevelRange) {
+        if let Some(entry) =
+            self.brokers.get_mut(&node).filter(|entry| entry.state == SessionState::Open(session))
+        {
             entry.levels = Some(levels);
         }
     }
 
-    /// The feature levels that a broker can read whose session is open.
+    /// The feature levels that a broker can read, if its session is open.
     pub fn levels(&self, node: NodeId, now: Duration) -> Option<LevelRange> {
         self.connected_process(node, now)?;
         self.brokers.get(&node)?.levels
     }
 
-    /// Silence is forgiven for so long from now on. A process is told in the answer to its next sign of life; until the one after
-    /// that it has the longer of both times.
-    pub fn set_session(&mut self, session: Duration) {
-        self.patience.session = session;
+    /// Changes the session timeout. A process learns of it in the response to its next heartbeat; until the
+    /// heartbeat after that, the longer of both timeouts applies.
+    pub fn set_session_timeout(&mut self, session: Duration) {
+        self.timeouts.session = session;
     }
 
-    /// A sign of life; `false` when the session is not the broker's latest, and must end.
+    /// Extends a session. Returns `false` if it is not the broker's latest session, and must end.
     #[must_use]
     pub fn heartbeat(&mut self, node: NodeId, session: SessionId, now: Duration) -> bool {
-        let told = self.patience.session;
+        let announced_timeout = self.timeouts.session;
         match self.brokers.get_mut(&node) {
-            Some(entry) if entry.link == Link::Open(session) => {
-                entry.heard = now;
-                entry.deadline = now + std::mem::replace(&mut entry.told, told).max(told);
+            Some(entry) if entry.state == SessionState::Open(session) => {
+                entry.last_contact = now;
+                entry.deadline = now
+                    + std::mem::replace(&mut entry.announced_timeout, announced_timeout)
+                        .max(announced_timeout);
                 true
             }
             _ => false,
         }
     }
 
-    /// A session closed. Nothing happens when a later one is open.
+    /// Closes a session. Does nothing if a later one is open.
     pub fn disconnected(&mut self, node: NodeId, session: SessionId, now: Duration) {
-        let grace = now + self.patience.closed;
+        let grace = now + self.timeouts.closed;
         if let Some(entry) = self.brokers.get_mut(&node)
-            && entry.link == Link::Open(session)
+            && entry.state == SessionState::Open(session)
         {
-            entry.link = Link::Closed;
+            entry.state = SessionState::Closed;
             entry.deadline = grace.min(entry.deadline);
         }
     }
 
-    /// Brokers that were not heard of since this controller became active.
+    /// Brokers that have not connected since this controller became active.
     pub fn expected(&self) -> impl Iterator<Item = NodeId> {
-        self.brokers.iter().filter(|(_, entry)| entry.link == Link::Expected).map(|(node, _)| *node)
+        self.brokers.iter().filter(|(_, entry)| entry.state == SessionState::Expected).map(|(node, _)| *node)
     }
 
-    /// Nothing listens any more where a broker that is still expected should: its process is gone, as if its session had
+    /// The address of an expected broker refuses connections: its process is gone, as if its session had
     /// closed.
-    pub fn vanished(&mut self, node: NodeId, now: Duration) {
-        let grace = now + self.patience.closed;
+    pub fn mark_unreachable(&mut self, node: NodeId, now: Duration) {
+        let grace = now + self.timeouts.closed;
         if let Some(entry) = self.brokers.get_mut(&node)
-            && entry.link == Link::Expected
+            && entry.state == SessionState::Expected
         {
-            entry.link = Link::Closed;
+            entry.state = SessionState::Closed;
             entry.deadline = grace.min(entry.deadline);
         }
     }
 
-    /// The process whose session is open and not overdue.
+    /// The process whose session is open and not expired.
     pub fn connected_process(&self, node: NodeId, now: Duration) -> Option<IncarnationId> {
         let entry = self.brokers.get(&node)?;
-        let lives = matches!(entry.link, Link::Open(_)) && now < entry.deadline;
-        lives.then_some(entry.incarnation)
+        let is_alive = matches!(entry.state, SessionState::Open(_)) && now < entry.deadline;
+        is_alive.then_some(entry.incarnation)
     }
 
-    /// Whether a broker gave a sign of life within the last half of a session: one that is gone without a word is told from
-    /// one that lives before its time is up.
-    pub fn is_heard(&self, node: NodeId, now: Duration) -> bool {
-        let is_recent = |entry: &Entry| {
-            matches!(entry.link, Link::Open(_))
-                && now.saturating_sub(entry.heard) <= self.patience.session / 2
+    /// Whether a broker sent a heartbeat within half of the session timeout. This tells a broker that died
+    /// silently from a live one before its session expires.
+    pub fn has_recent_heartbeat(&self, node: NodeId, now: Duration) -> bool {
+        let is_recent = |entry: &BrokerSession| {
+            matches!(entry.state, SessionState::Open(_))
+                && now.saturating_sub(entry.last_contact) <= self.timeouts.session / 2
         };
         self.brokers.get(&node).is_some_and(is_recent)
     }
 
-    /// Brokers whose time is up, to be fenced. They stay in the table until [`Self::forget`].
-    pub fn overdue(&self, now: Duration) -> impl Iterator<Item = NodeId> {
+    /// Brokers whose session has expired, to be fenced. They stay in the table until [`Self::forget`].
+    pub fn expired(&self, now: Duration) -> impl Iterator<Item = NodeId> {
         self.brokers.iter().filter(move |(_, entry)| entry.deadline <= now).map(|(node, _)| *node)
     }
 
-    /// When [`Self::overdue`] may name somebody, if nothing else happens.
+    /// When the next session expires, unless a heartbeat arrives.
     pub fn next_deadline(&self) -> Option<Duration> {
         self.brokers.values().map(|entry| entry.deadline).min()
     }
 
-    /// Drops a broker that was fenced or unregistered. A session of its that is still open must end: its next heartbeat is
-    /// refused.
+    /// Drops a broker that was fenced or unregistered. If its session is still open, the next heartbeat is
+    /// refused, which ends it.
     pub fn forget(&mut self, node: NodeId) {
         self.brokers.remove(&node);
     }
@@ -197,95 +213,95 @@ mod tests {
     }
 
     #[test]
-    fn one_that_vanished_before_it_was_heard_of_is_not_waited_for() {
-        let patience = Patience { session: ms(3000), closed: ms(150) };
-        let mut table = Liveness::new(patience, ms(0), [(NODE, PROCESS)]);
+    fn an_expected_broker_that_refuses_connections_expires_early() {
+        let timeouts = SessionTimeouts { session: ms(3000), closed: ms(150) };
+        let mut table = Liveness::new(timeouts, ms(0), [(NODE, PROCESS)]);
         assert_eq!(table.expected().collect::<Vec<_>>(), [NODE]);
-        table.vanished(NODE, ms(100));
-        assert_eq!(overdue(&table, 249), []);
-        assert_eq!(overdue(&table, 250), [NODE]);
+        table.mark_unreachable(NODE, ms(100));
+        assert_eq!(expired(&table, 249), []);
+        assert_eq!(expired(&table, 250), [NODE]);
         table.connected(NODE, PROCESS, ms(260));
-        table.vanished(NODE, ms(270));
-        assert_eq!(overdue(&table, 500), [], "one that is connected has not vanished");
+        table.mark_unreachable(NODE, ms(270));
+        assert_eq!(expired(&table, 500), [], "a connected broker is not affected");
     }
 
-    fn overdue(table: &Liveness, at: u64) -> Vec<NodeId> {
-        table.overdue(ms(at)).collect()
+    fn expired(table: &Liveness, at: u64) -> Vec<NodeId> {
+        table.expired(ms(at)).collect()
     }
 
     #[test]
-    fn everybody_gets_a_full_session_from_a_new_controller() {
-        let table = Liveness::new(Patience::default(), ms(1_000), [(NODE, PROCESS)]);
-        assert_eq!(overdue(&table, 3_999), []);
-        assert_eq!(overdue(&table, 4_000), [NODE]);
+    fn a_new_controller_gives_every_broker_a_full_session() {
+        let table = Liveness::new(SessionTimeouts::default(), ms(1_000), [(NODE, PROCESS)]);
+        assert_eq!(expired(&table, 3_999), []);
+        assert_eq!(expired(&table, 4_000), [NODE]);
         assert_eq!(table.next_deadline(), Some(ms(4_000)));
-        assert_eq!(table.connected_process(NODE, ms(1_001)), None, "it was not heard of yet");
+        assert_eq!(table.connected_process(NODE, ms(1_001)), None, "it has not connected yet");
     }
 
     #[test]
-    fn a_silent_session_is_overdue_and_a_heartbeat_prolongs_it() {
+    fn a_silent_session_expires_and_a_heartbeat_extends_it() {
         let mut table = Liveness::default();
         let session = table.connected(NODE, PROCESS, ms(0));
         assert!(table.heartbeat(NODE, session, ms(2_000)));
-        assert_eq!(overdue(&table, 4_999), []);
+        assert_eq!(expired(&table, 4_999), []);
         assert_eq!(table.connected_process(NODE, ms(4_999)), Some(PROCESS));
-        assert_eq!(overdue(&table, 5_000), [NODE]);
+        assert_eq!(expired(&table, 5_000), [NODE]);
         assert_eq!(table.connected_process(NODE, ms(5_000)), None);
         table.forget(NODE);
-        assert_eq!(overdue(&table, 5_000), []);
-        assert!(!table.heartbeat(NODE, session, ms(5_001)), "a fenced broker must register anew");
+        assert_eq!(expired(&table, 5_000), []);
+        assert!(!table.heartbeat(NODE, session, ms(5_001)), "a fenced broker must register again");
     }
 
     #[test]
-    fn one_is_heard_while_it_gave_a_sign_of_life_lately() {
-        let mut table = Liveness::new(Patience::default(), ms(0), [(NODE, PROCESS)]);
-        assert!(!table.is_heard(NODE, ms(1)), "it is expected, not heard");
+    fn a_heartbeat_is_recent_for_half_a_session_timeout() {
+        let mut table = Liveness::new(SessionTimeouts::default(), ms(0), [(NODE, PROCESS)]);
+        assert!(!table.has_recent_heartbeat(NODE, ms(1)), "it has not connected yet");
         let session = table.connected(NODE, PROCESS, ms(100));
-        assert!(table.is_heard(NODE, ms(1_600)));
-        assert!(!table.is_heard(NODE, ms(1_601)));
+        assert!(table.has_recent_heartbeat(NODE, ms(1_600)));
+        assert!(!table.has_recent_heartbeat(NODE, ms(1_601)));
         assert!(table.heartbeat(NODE, session, ms(2_000)));
-        assert!(table.is_heard(NODE, ms(3_500)));
+        assert!(table.has_recent_heartbeat(NODE, ms(3_500)));
         table.disconnected(NODE, session, ms(2_100));
-        assert!(!table.is_heard(NODE, ms(2_100)));
-        assert!(!table.is_heard(NodeId::new(2), ms(2_100)));
+        assert!(!table.has_recent_heartbeat(NODE, ms(2_100)));
+        assert!(!table.has_recent_heartbeat(NodeId::new(2), ms(2_100)));
     }
 
     #[test]
-    fn a_closed_session_leaves_a_short_grace() {
+    fn a_closed_session_has_a_short_grace_period() {
         let mut table = Liveness::default();
         let session = table.connected(NODE, PROCESS, ms(0));
         table.disconnected(NODE, session, ms(100));
         assert_eq!(table.connected_process(NODE, ms(100)), None);
-        assert_eq!(overdue(&table, 249), []);
-        assert_eq!(overdue(&table, 250), [NODE]);
+        assert_eq!(expired(&table, 249), []);
+        assert_eq!(expired(&table, 250), [NODE]);
         let again = table.connected(NODE, PROCESS, ms(200));
-        assert_eq!(overdue(&table, 250), []);
+        assert_eq!(expired(&table, 250), []);
         table.disconnected(NODE, session, ms(300));
-        assert_eq!(overdue(&table, 1_000), [], "the end of an older session means nothing");
+        assert_eq!(expired(&table, 1_000), [], "the end of an older session means nothing");
         assert!(!table.heartbeat(NODE, session, ms(400)));
         assert!(table.heartbeat(NODE, again, ms(400)));
     }
 
     #[test]
-    fn a_shorter_session_holds_when_the_process_was_told_and_a_longer_one_at_once() {
+    fn a_shorter_timeout_applies_once_announced_and_a_longer_one_at_once() {
         let mut table = Liveness::default();
         let session = table.connected(NODE, PROCESS, ms(0));
-        table.set_session(ms(500));
+        table.set_session_timeout(ms(500));
         assert!(table.heartbeat(NODE, session, ms(1_000)));
-        assert_eq!(overdue(&table, 3_999), [], "the answer to this is the first that it hears of it");
+        assert_eq!(expired(&table, 3_999), [], "only this response announces the new timeout");
         assert!(table.heartbeat(NODE, session, ms(1_100)));
-        assert_eq!(overdue(&table, 1_599), []);
-        assert_eq!(overdue(&table, 1_600), [NODE]);
-        table.set_session(ms(9_000));
+        assert_eq!(expired(&table, 1_599), []);
+        assert_eq!(expired(&table, 1_600), [NODE]);
+        table.set_session_timeout(ms(9_000));
         assert!(table.heartbeat(NODE, session, ms(1_200)));
-        assert_eq!(overdue(&table, 10_199), []);
+        assert_eq!(expired(&table, 10_199), []);
     }
 
     #[test]
-    fn closing_never_prolongs() {
+    fn closing_never_extends_a_session() {
         let mut table = Liveness::default();
         let session = table.connected(NODE, PROCESS, ms(0));
         table.disconnected(NODE, session, ms(2_950));
-        assert_eq!(overdue(&table, 3_000), [NODE]);
+        assert_eq!(expired(&table, 3_000), [NODE]);
     }
 }

@@ -14,7 +14,7 @@ use vltava_transport::Dialer;
 
 use crate::decide::{self, FirstUser};
 
-/// Ends the process for a named reason; injected, so that tests can watch it.
+/// Ends the process with a reason; injected, so that tests can observe it.
 pub type FatalHook = Arc<dyn Fn(String) + Send + Sync>;
 
 /// A controller of `controller.quorum.voters`.
@@ -33,7 +33,7 @@ pub enum Listen {
     Address(SocketAddr),
     /// Serve on a socket that was bound already, so that its port is known before anything starts.
     Bound(std::net::TcpListener),
-    /// Serve what comes from elsewhere, under an address that is only told.
+    /// Serve a listener that the caller built. The address is only reported.
     Other(SocketAddr, vltava_transport::Listener),
 }
 
@@ -41,29 +41,29 @@ pub enum Listen {
 pub struct ControllerOptions {
     /// `node.id`.
     pub node_id: NodeId,
-    /// The disk that `directory` lies on. A log on sled lies on the operating system's files, whatever is said here.
+    /// The disk that holds `directory`. A log on sled always uses the operating system's files.
     pub storage: Arc<dyn Storage>,
     /// `metadata.log.dir`: the Raft log, its snapshots and this directory's identity.
     pub directory: PathBuf,
-    /// `metadata.log.engine`: on what a Raft log lies; `None` leaves that to what is there, and to the store.
+    /// `metadata.log.engine`; `None` leaves the choice to the existing log, or to the store.
     pub log_engine: Option<LogEngine>,
     /// `cluster.id`, when the config file pins it.
     pub cluster_id: Option<ClusterId>,
-    /// `controller.quorum.voters`: who forms the cluster at its first start.
+    /// `controller.quorum.voters`: the controllers that form the cluster at its first start.
     pub voters: Vec<ConfiguredVoter>,
     /// The CONTROLLER listener.
     pub listen: Listen,
     /// `HOST:PORT` under which the other nodes reach it.
     pub advertised: String,
-    /// Intervals, timeouts and bounds.
     pub settings: ControllerSettings,
-    /// What the CONTROLLER listener asks of those who connect. Its rules follow this controller's metadata.
+    /// Authentication and authorisation on the CONTROLLER listener. Its rules follow this controller's
+    /// metadata.
     pub door: Door,
     /// How this controller connects to others.
     pub dialer: Dialer,
     /// A user that the cluster begins with, if this controller forms it.
     pub first_user: Option<FirstUser>,
-    /// What to do when going on would be wrong.
+    /// Called on an error after which the process must not continue.
     pub fatal: FatalHook,
 }
 
@@ -81,28 +81,30 @@ impl fmt::Debug for ControllerOptions {
 /// Intervals, timeouts and bounds of a controller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ControllerSettings {
-    /// `controller.quorum.heartbeat.interval.ms`: how often the leader of the quorum is heard of.
+    /// `controller.quorum.heartbeat.interval.ms`: how often the leader sends heartbeats.
     pub heartbeat: Duration,
-    /// `controller.quorum.election.timeout.ms`: so long after its last sign of life a leader is left alone. After it a
-    /// voter stands for election; at once where the leader's connection broke, else after another half to whole of it.
+    /// `controller.quorum.election.timeout.ms`: the leader's lease after its last message. After it a voter
+    /// starts an election: at once if the connection to the leader broke, else after another half to whole
+    /// timeout.
     pub election_timeout: Duration,
-    /// `controller.quorum.request.timeout.ms`: how long a request waits for its commit before its outcome is called
-    /// unknown.
+    /// `controller.quorum.request.timeout.ms`: how long a request waits for its commit before its outcome is
+    /// reported as unknown.
     pub request_timeout: Duration,
     /// How many requests may wait to be decided.
     pub queue_capacity: usize,
-    /// `metadata.log.max.records.between.snapshots`: a snapshot is made after so many records, or entries without any.
+    /// `metadata.log.max.records.between.snapshots`: a snapshot is made after so many records, or entries
+    /// without any.
     pub records_between_snapshots: u64,
     /// How many entries before the newest snapshot stay in the log at most, for followers that lag a little.
     pub entries_kept: u64,
     /// How many bytes of recent records are kept for brokers that lag a little; others get a snapshot.
     pub feed_bytes: usize,
-    /// How long after its session closed a broker's process may come back before it is fenced.
+    /// How long after its session closed a broker may reconnect before it is fenced.
     pub closed_session_grace: Duration,
-    /// The feature levels that this controller says it can read. Tests let it pass for one of another release.
+    /// The feature levels that this controller reports. Tests use it to imitate another release.
     pub levels: LevelRange,
-    /// What decisions are told of the config file. What it sets of the configs that can be changed while the cluster runs holds for
-    /// the controller itself, too.
+    /// The part of the config file that decisions read. Its values for dynamic configs also apply to the
+    /// controller itself.
     pub decisions: decide::Settings,
 }
 

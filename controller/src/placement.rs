@@ -1,10 +1,11 @@
-//! Placement of new partitions' replicas. Pure: the brokers, their present load and a random source are arguments.
+//! Placement of new partitions' replicas. Pure: the brokers, their present load and a random source are
+//! arguments.
 //!
-//! Each partition's replicas are on distinct brokers, in as many racks as there are. Within that, a topic's replicas
-//! and leaders are spread evenly over the brokers, and the brokers' present load breaks ties. Brokers that can't serve
-//! now are used only if there are too few others, and never lead. Cordoned ones are given nothing, and drained ones lead only where
-//! there is no other. Remaining ties are
-//! broken at random, anew for each round over the brokers, so that no two brokers share all their partitions.
+//! Each partition's replicas are on distinct brokers, in as many racks as there are. Within that, a topic's
+//! replicas and leaders are spread evenly over the brokers, and the brokers' current load breaks ties.
+//! Unavailable brokers are used only if there are too few others, and never lead. Cordoned brokers get no
+//! replicas, and drained ones lead only if no other can. Remaining ties are broken at random, reshuffled for
+//! each round over the brokers, so that no two brokers share all their partitions.
 
 use std::fmt;
 
@@ -19,31 +20,28 @@ pub struct Candidate {
     pub node: NodeId,
     /// `broker.rack`; brokers without one share a rack without a name.
     pub rack: Option<String>,
-    /// Whether it can serve now.
-    pub standing: Standing,
-    /// Whether it keeps what it has, and is given nothing more.
+    pub availability: Availability,
+    /// Whether it keeps its replicas and gets no new ones.
     pub is_cordoned: bool,
     /// Whether it leads only where no other broker can.
     pub is_drained: bool,
-    /// How many replicas it carries already.
+    /// How many replicas it has already.
     pub replicas: usize,
     /// How many partitions it leads already.
     pub leaders: usize,
 }
 
-/// Whether a broker can serve.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Standing {
+pub enum Availability {
     /// It may lead and follow.
     Active,
     /// It is registered, but fenced or shutting down.
-    Away,
+    Unavailable,
 }
 
 /// Why replicas cannot be placed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PlacementError {
-    /// A partition has at least one replica.
     #[error("the replication factor must be at least 1")]
     NoReplicas,
     /// More replicas than brokers.
@@ -52,50 +50,44 @@ pub enum PlacementError {
          {registered} broker(s) are registered."
     )]
     TooFewBrokers {
-        /// Replicas of each partition.
+        /// The replication factor.
         wanted: usize,
-        /// Brokers.
         registered: usize,
     },
-    /// More replicas than brokers that are given any.
+    /// More replicas than brokers that are not cordoned.
     #[error("{wanted} replicas need as many brokers, and {open} can be given any: {cordoned}")]
-    TooFewOpen {
-        /// Replicas of each partition.
+    TooFewUncordoned {
+        /// The replication factor.
         wanted: usize,
         /// Brokers that are not cordoned.
         open: usize,
-        /// The others.
-        cordoned: Cordoned,
+        cordoned: CordonedBrokers,
     },
-    /// Nobody could lead.
     #[error("no broker is active")]
-    NobodyActive,
-    /// Nobody could lead but those that are given nothing.
+    NoActiveBroker,
+    /// All active brokers are cordoned.
     #[error("no other broker is active, and {cordoned}")]
-    NobodyOpen {
-        /// Those.
-        cordoned: Cordoned,
-    },
+    AllActiveCordoned { cordoned: CordonedBrokers },
 }
 
-/// Brokers that are given no new replicas, in words, with the remedy.
+/// Displays a list of cordoned brokers, with the remedy.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Cordoned(pub Vec<NodeId>);
+pub struct CordonedBrokers(pub Vec<NodeId>);
 
-impl fmt::Display for Cordoned {
+impl fmt::Display for CordonedBrokers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let named: Vec<String> = self.0.iter().map(ToString::to_string).collect();
+        let listed: Vec<String> = self.0.iter().map(ToString::to_string).collect();
         let (brokers, are, their) =
-            if named.len() == 1 { ("broker", "is", "its") } else { ("brokers", "are", "their") };
-        let named = named.join(", ");
+            if listed.len() == 1 { ("broker", "is", "its") } else { ("brokers", "are", "their") };
+        let listed = listed.join(", ");
         write!(
             f,
-            "{brokers} {named} {are} cordoned and given no new replicas until {their} `cordoned.log.dirs` is cleared"
+            "{brokers} {listed} {are} cordoned and given no new replicas until {their} `cordoned.log.dirs` is cleared"
         )
     }
 }
 
-/// What one broker was given in this run.
+/// A broker's load within the current topic, with its rack and its random rank.
 #[derive(Clone)]
 struct Load {
     rack: usize,
@@ -113,7 +105,6 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Begins with what the cluster carries.
     pub fn new(candidates: Vec<Candidate>, random: StdRng) -> Self {
         let mut names: Vec<_> = candidates.iter().map(|candidate| &candidate.rack).collect();
         names.sort();
@@ -126,7 +117,8 @@ impl Placement {
         Self { loads, racks: names.len(), candidates, random }
     }
 
-    /// Begins another topic: evenness counts from here. Partitions that the topic has already are given as `existing`.
+    /// Starts another topic: evenness counts from here. `existing` are the partitions that the topic has
+    /// already.
     pub fn begin_topic<'a>(&mut self, existing: impl IntoIterator<Item = &'a [NodeId]>) {
         for load in &mut self.loads {
             load.topic_replicas = 0;
@@ -143,9 +135,6 @@ impl Placement {
     }
 
     /// Places `partitions` partitions of the topic, each with the preferred leader first.
-    ///
-    /// # Errors
-    /// When there are not enough brokers.
     pub fn place(
         &mut self,
         partitions: u32,
@@ -161,15 +150,17 @@ impl Placement {
         }
         let (cordoned, open): (Vec<&Candidate>, Vec<&Candidate>) =
             self.candidates.iter().partition(|candidate| candidate.is_cordoned);
-        let is_active = |candidate: &&Candidate| candidate.standing == Standing::Active;
-        let named = |some: Vec<&Candidate>| Cordoned(some.iter().map(|candidate| candidate.node).collect());
         if wanted > open.len() {
-            return Err(PlacementError::TooFewOpen { wanted, open: open.len(), cordoned: named(cordoned) });
+            return Err(PlacementError::TooFewUncordoned {
+                wanted,
+                open: open.len(),
+                cordoned: cordoned_brokers(cordoned),
+            });
         }
         if !open.iter().any(is_active) {
             return Err(match cordoned.iter().any(is_active) {
-                true => PlacementError::NobodyOpen { cordoned: named(cordoned) },
-                false => PlacementError::NobodyActive,
+                true => PlacementError::AllActiveCordoned { cordoned: cordoned_brokers(cordoned) },
+                false => PlacementError::NoActiveBroker,
             });
         }
         let round = u32::try_from(registered).unwrap_or(u32::MAX);
@@ -183,8 +174,8 @@ impl Placement {
         Ok(placed)
     }
 
-    /// Places more replicas of a partition that has some, so that `wanted` are on registered brokers, or as many as can be. Another one may
-    /// become the preferred leader.
+    /// Adds replicas to a partition until `wanted` are on registered brokers, or as many as possible. The
+    /// preferred leader may change.
     pub fn add(&mut self, replicas: &[NodeId], wanted: usize) -> Vec<NodeId> {
         let place = |node: &NodeId| self.candidates.iter().position(|candidate| candidate.node == *node);
         let known: Vec<usize> = replicas.iter().filter_map(place).collect();
@@ -195,8 +186,8 @@ impl Placement {
         }
         self.shuffle_ranks();
         let mut all = self.place_one(wanted, &known);
-        let gone: Vec<NodeId> = replicas.iter().copied().filter(|node| !all.contains(node)).collect();
-        all.extend(gone);
+        let unregistered: Vec<NodeId> = replicas.iter().copied().filter(|node| !all.contains(node)).collect();
+        all.extend(unregistered);
         all
     }
 
@@ -208,23 +199,26 @@ impl Placement {
         }
     }
 
-    /// Chooses the brokers of a partition, which `has` some already. At least `wanted` are open to it.
-    fn place_one(&mut self, wanted: usize, has: &[usize]) -> Vec<NodeId> {
-        let is_closed = |at: usize| self.candidates[at].is_cordoned && !has.contains(&at);
+    /// Chooses the brokers of a partition that is on `existing` already. At least `wanted` brokers must be
+    /// able to hold it.
+    fn place_one(&mut self, wanted: usize, existing: &[usize]) -> Vec<NodeId> {
+        let is_excluded = |at: usize| self.candidates[at].is_cordoned && !existing.contains(&at);
         let leader = self.best(|at| {
-            let (candidate, load) = (&self.candidates[at], &self.loads[at]);
-            let fitness = (is_closed(at), candidate.standing, candidate.is_drained);
+            let candidate = &self.candidates[at];
+            let load = &self.loads[at];
+            let fitness = (is_excluded(at), candidate.availability, candidate.is_drained);
             (fitness, load.topic_leaders, load.topic_replicas, candidate.leaders, load.rank)
         });
         let mut chosen = vec![leader];
-        chosen.extend(has.iter().copied().filter(|at| *at != leader));
+        chosen.extend(existing.iter().copied().filter(|at| *at != leader));
         let mut in_rack = vec![0_usize; self.racks];
         chosen.iter().for_each(|at| in_rack[self.loads[*at].rack] += 1);
         while chosen.len() < wanted {
             let follower = self.best(|at| {
-                let (candidate, load) = (&self.candidates[at], &self.loads[at]);
+                let candidate = &self.candidates[at];
+                let load = &self.loads[at];
                 let taken = chosen.contains(&at);
-                let spread = (taken || is_closed(at), in_rack[load.rack], candidate.standing);
+                let spread = (taken || is_excluded(at), in_rack[load.rack], candidate.availability);
                 (spread, load.topic_replicas, candidate.replicas, load.rank)
             });
             in_rack[self.loads[follower].rack] += 1;
@@ -243,6 +237,14 @@ impl Placement {
     fn best<K: Ord>(&self, key: impl Fn(usize) -> K) -> usize {
         (0..self.candidates.len()).min_by_key(|at| key(*at)).expect("place() checked that there are brokers")
     }
+}
+
+fn cordoned_brokers(candidates: Vec<&Candidate>) -> CordonedBrokers {
+    CordonedBrokers(candidates.iter().map(|candidate| candidate.node).collect())
+}
+
+fn is_active(candidate: &&Candidate) -> bool {
+    candidate.availability == Availability::Active
 }
 
 #[cfg(test)]

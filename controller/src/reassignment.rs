@@ -1,25 +1,28 @@
-//! The replicas of one partition on its way to other brokers (KIP-455): which it has meanwhile, and when it has arrived.
+//! The replica set of a partition during a reassignment (KIP-455), and when the reassignment is complete.
 //!
-//! Pure, and independent of elections: `elections` asks with each change of the ISR whether the reassignment ends by it.
+//! Pure, and independent of elections: `elections` checks at each ISR change whether it completes the
+//! reassignment.
 //!
 //! | replicas | in `adding` | in `removing` | afterwards |
 //! |---|---|---|---|
 //! | stay | | | kept |
 //! | are new | yes | | kept |
-//! | go | | yes | dropped |
-//! | were wanted by an earlier request, and are not any more | yes | yes | dropped; at once where they have nothing that others lack |
+//! | leave | | yes | dropped |
+//! | added by a superseded request | yes | yes | dropped; at once if they have nothing that others lack |
 //!
-//! So `replicas` without `removing` is where the partition goes, and without `adding` where it came from. A cancelled reassignment is one
-//! that goes where it came from. It need not wait for all of the old replicas, of which some may be down: enough is enough.
+//! So `replicas` without `removing` is the target, and without `adding` the original assignment. A cancelled
+//! reassignment is one whose target is the original assignment. It does not wait for all of the old replicas,
+//! which may be down, but only for `min.insync.replicas`.
 
 use vltava_metadata::PartitionImage;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{DirectoryId, NodeId};
 
-use crate::elections::Rules;
+use crate::elections::ElectionRules;
 
-/// The partition with the replicas that it has while it goes to `target`. Its ISR and leader are as before; new replicas count for nothing
-/// until they have been in sync. `directory` names the directory of a new replica, where that is known.
+/// The partition with the replica set that it has while it moves to `target`. Its ISR and leader are
+/// unchanged; new replicas do not count until they have been in sync. `directory` gives the directory of a
+/// new replica, if known.
 pub fn towards(
     before: &PartitionImage,
     target: &[NodeId],
@@ -27,33 +30,37 @@ pub fn towards(
 ) -> PartitionImage {
     let original: Vec<NodeId> = before.original().collect();
     let mut replicas = merged(&original, target);
-    let given_up = before.adding.iter().copied().filter(|node| !target.contains(node));
-    replicas.extend(given_up.filter(|node| may_be_needed(before, *node)));
+    let superseded = before.adding.iter().copied().filter(|node| !target.contains(node));
+    replicas.extend(superseded.filter(|node| may_be_needed(before, *node)));
     let outside =
         |of: &[NodeId]| replicas.iter().copied().filter(|node| !of.contains(node)).collect::<Vec<_>>();
-    let (adding, removing) = (outside(&original), outside(target));
-    let is_held = |node: &NodeId| before.has_replica(*node);
-    let directory = |node: &NodeId| if is_held(node) { before.directory_of(*node) } else { directory(*node) };
+    let adding = outside(&original);
+    let removing = outside(target);
+    let has_existing_replica = |node: &NodeId| before.has_replica(*node);
+    let directory = |node: &NodeId| {
+        if has_existing_replica(node) { before.directory_of(*node) } else { directory(*node) }
+    };
     let mut after = before.clone();
     after.directories = replicas.iter().map(directory).collect();
-    after.emptied.extend(replicas.iter().filter(|node| !is_held(node)));
+    after.emptied.extend(replicas.iter().filter(|node| !has_existing_replica(node)));
     after.emptied.retain(|node| replicas.contains(node));
     after.damaged.retain(|damaged| replicas.contains(&damaged.node));
     (after.replicas, after.adding, after.removing) = (replicas, adding, removing);
     after
 }
 
-/// Both assignments in one: each can be read from it in its own order, unless replicas that stay are to change places. Then the new order
-/// holds. What goes is named before what comes, so that the preferred leader changes last.
+/// Merges both assignments so that each keeps its order, unless replicas that stay change places: then the
+/// new order wins. Leaving replicas come before new ones, so that the preferred leader changes last.
 fn merged(original: &[NodeId], target: &[NodeId]) -> Vec<NodeId> {
-    let stay: Vec<NodeId> = target.iter().copied().filter(|node| original.contains(node)).collect();
-    if !original.iter().filter(|node| target.contains(node)).eq(&stay) {
-        let go = original.iter().copied().filter(|node| !target.contains(node));
-        return target.iter().copied().chain(go).collect();
+    let staying: Vec<NodeId> = target.iter().copied().filter(|node| original.contains(node)).collect();
+    if !original.iter().filter(|node| target.contains(node)).eq(&staying) {
+        let leaving = original.iter().copied().filter(|node| !target.contains(node));
+        return target.iter().copied().chain(leaving).collect();
     }
-    let (mut old, mut new) = (original.iter().copied(), target.iter().copied());
+    let mut old = original.iter().copied();
+    let mut new = target.iter().copied();
     let mut merged = Vec::with_capacity(original.len() + target.len());
-    for kept in stay {
+    for kept in staying {
         merged.extend(old.by_ref().take_while(|node| *node != kept));
         merged.extend(new.by_ref().take_while(|node| *node != kept));
         merged.push(kept);
@@ -69,18 +76,19 @@ fn may_be_needed(partition: &PartitionImage, node: NodeId) -> bool {
         || damaged.iter().any(|damaged| damaged.node == node && damaged.was_eligible)
 }
 
-/// Whether the reassignment can end: all replicas that are to stay are in sync; after it was cancelled, as many as the partition needs.
-pub fn has_arrived(partition: &PartitionImage, rules: Rules) -> bool {
+/// Whether the reassignment can complete: all target replicas are in sync or, if it was cancelled, as many as
+/// the partition needs.
+pub fn is_complete(partition: &PartitionImage, rules: ElectionRules) -> bool {
     let PartitionImage { isr, adding, removing, .. } = partition;
     let in_sync = partition.target().filter(|node| isr.contains(node)).count();
     let all = partition.target().count();
     let is_cancelled = adding.len() == removing.len() && adding.iter().all(|node| removing.contains(node));
     let is_enough = in_sync == all || (is_cancelled && rules.is_enough(in_sync, all));
-    partition.is_reassigned() && (is_enough || seeded(SeededBug::ArrivesOutOfSync))
+    partition.is_reassigning() && (is_enough || seeded(SeededBug::ArrivesOutOfSync))
 }
 
-/// Ends the reassignment: the partition has the replicas to which it went, and nothing else is known of it.
-pub fn end(partition: &mut PartitionImage) {
+/// Completes the reassignment: keeps the target replicas and forgets all state of the others.
+pub fn complete(partition: &mut PartitionImage) {
     let target: Vec<NodeId> = partition.target().collect();
     partition.directories = target.iter().map(|node| partition.directory_of(*node)).collect();
     partition.isr.retain(|node| target.contains(node));

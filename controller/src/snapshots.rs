@@ -1,10 +1,10 @@
-//! Has snapshots of the metadata made by the number of records since the last one. openraft counts entries, and one that creates or
-//! deletes topics has thousands of records.
+//! Triggers snapshots by the number of records since the last one. openraft counts entries, and one that
+//! creates or deletes topics has thousands of records.
 
-use crate::machine::Published;
 use crate::raft::Raft;
+use crate::state_machine::Published;
 
-/// Works until Raft has stopped.
+/// Runs until Raft stops.
 pub(crate) async fn run(raft: Raft, published: Published, records_between: u64) {
     let mut offsets = published.offsets();
     let mut last = offsets.borrow_and_update().get();
@@ -19,7 +19,7 @@ pub(crate) async fn run(raft: Raft, published: Published, records_between: u64) 
         if raft.trigger().snapshot().await.is_err() {
             return;
         }
-        // What the last snapshot had stays until now, for followers that lag a little.
+        // Purges only up to the previous snapshot, for followers that lag a little.
         if let Some(before) = std::mem::replace(&mut index_before, index)
             && raft.trigger().purge_log(before).await.is_err()
         {

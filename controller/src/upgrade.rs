@@ -1,5 +1,5 @@
-//! Raises the feature level: queries the levels that the controllers support, then lets the queue decide, so that no broker can register
-//! in between.
+//! Raises the feature level: queries the levels that the controllers support, then lets the queue decide, so
+//! that no broker can register in between.
 
 use vltava_model::ErrorCode;
 use vltava_proto::v1::{FinalizeUpgradeRequest, FinalizeUpgradeResponse};
@@ -8,17 +8,17 @@ use crate::decide::{self, Refusal};
 use crate::queue::{Queue, QueueError};
 use crate::raft::membership::Members;
 
-/// Raises the level, or only looks who could follow. Goes on when whoever asked is gone: the members must not change until the
-/// entry has its fate.
+/// Raises the level, or only validates. Continues if the caller goes away: the membership must not change
+/// until the entry's outcome is known.
 pub(crate) async fn finalize(
     members: Members,
     queue: Queue,
     request: FinalizeUpgradeRequest,
 ) -> Result<FinalizeUpgradeResponse, QueueError> {
     let work = async move {
-        let _unchanged = match request.validate_only {
+        let _membership_lock = match request.validate_only {
             true => None,
-            false => Some(members.hold().await?),
+            false => Some(members.lock().await?),
         };
         let controllers = members.levels().await;
         let decide =
@@ -30,6 +30,6 @@ pub(crate) async fn finalize(
         Ok(decided)
     };
     tokio::spawn(work).await.unwrap_or_else(|error| {
-        Err(Refusal::new(ErrorCode::UnknownServerError, format!("the change ended: {error}")).into())
+        Err(Refusal::new(ErrorCode::UnknownServerError, format!("the change was aborted: {error}")).into())
     })
 }

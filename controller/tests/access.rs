@@ -1,4 +1,4 @@
-//! Who may ask a controller for what, and how somebody gets in at all.
+//! Authorisation and authentication on the CONTROLLER listener.
 
 #![allow(clippy::unwrap_used)]
 
@@ -32,7 +32,7 @@ use vltava_security::principal::Principal;
 use vltava_security::sasl::{Mechanism, scram};
 use vltava_transport::{ClientAuth, ClientTls, ClientTlsOptions, Dialer, Pem, ServerTls, ServerTlsOptions};
 
-/// What each method on the CONTROLLER listener needs. No other may be there.
+/// The permission that each method on the CONTROLLER listener needs. No other method may be served.
 const METHODS: &[(&str, Operation, &[&str])] = &[
     ("Raft", Operation::ClusterAction, &["AppendEntries", "Vote", "InstallSnapshot"]),
     (
@@ -89,29 +89,29 @@ fn all_methods() -> BTreeSet<String> {
 }
 
 /// Calls any method with an empty message.
-async fn call(channel: &Channel, method: &str, for_whom: Option<&Caller>) -> Result<(), Status> {
+async fn call(channel: &Channel, method: &str, on_behalf_of: Option<&Caller>) -> Result<(), Status> {
     let mut client = Grpc::new(channel.clone());
     client.ready().await.unwrap();
     let mut request = Request::new(());
-    if let Some(caller) = for_whom {
+    if let Some(caller) = on_behalf_of {
         on_behalf(caller, &mut request);
     }
     let path = PathAndQuery::try_from(method).unwrap();
     client.server_streaming(request, path, SizedCodec::<(), ()>::default()).await.map(drop)
 }
 
-fn is_refused(answer: &Result<(), Status>) -> bool {
-    answer.as_ref().is_err_and(|status| detail_of(status).name == "CLUSTER_AUTHORIZATION_FAILED")
+fn is_refused(response: &Result<(), Status>) -> bool {
+    response.as_ref().is_err_and(|status| detail_of(status).name == "CLUSTER_AUTHORIZATION_FAILED")
 }
 
-/// Rules by which only this principal may do everything.
-fn guarded(super_user: &str) -> Arc<Access> {
+/// Access rules with this principal as the only super user.
+fn with_super_user(super_user: &str) -> Arc<Access> {
     let super_users = [Principal::user(super_user)].into();
     let acls = acls::Settings { enabled: true, super_users, ..acls::Settings::default() };
     Access::new(Settings { acls, ..Settings::default() })
 }
 
-fn everybody_may(operation: Operation) -> Acl {
+fn allow_everyone(operation: Operation) -> Acl {
     Acl {
         resource: ResourceType::Cluster,
         pattern: PatternType::Literal,
@@ -124,22 +124,26 @@ fn everybody_may(operation: Operation) -> Acl {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_method_asks_for_the_right_that_it_needs() {
+async fn every_method_checks_its_permission() {
     let needs: BTreeMap<String, Operation> = METHODS
         .iter()
         .flat_map(|(service, operation, methods)| {
             methods.iter().map(move |method| (format!("/vltava.v1.{service}/{method}"), *operation))
         })
         .collect();
-    let access = guarded("admin");
+    let access = with_super_user("admin");
     let mut cluster = Cluster::prepare(1, settings());
     cluster.door = Door { access: access.clone(), ..Door::open("CONTROLLER") };
     cluster.run(1).await.unwrap();
     cluster.active().await;
     let channel = channel(cluster.node(1).address);
     for method in all_methods().iter().filter(|method| !needs.contains_key(*method)) {
-        let answer = call(&channel, method, None).await;
-        assert_eq!(answer.unwrap_err().code(), Code::Unimplemented, "{method} is served: what does it need?");
+        let response = call(&channel, method, None).await;
+        assert_eq!(
+            response.unwrap_err().code(),
+            Code::Unimplemented,
+            "{method} is served: what does it need?"
+        );
     }
 
     let queue = cluster.handle(1).unwrap().queue().clone();
@@ -154,8 +158,8 @@ async fn every_method_asks_for_the_right_that_it_needs() {
     ] {
         let removed = before.replace(allowed);
         let decided = queue.decide(move |_| {
-            let removed = removed.map(|removed| record::acl_removed(&everybody_may(removed)));
-            let records = removed.into_iter().chain([record::acl(&everybody_may(allowed))]).collect();
+            let removed = removed.map(|removed| record::acl_removed(&allow_everyone(removed)));
+            let records = removed.into_iter().chain([record::acl(&allow_everyone(allowed))]).collect();
             Ok(Decision { records, response: () })
         });
         decided.await.unwrap();
@@ -168,30 +172,31 @@ async fn every_method_asks_for_the_right_that_it_needs() {
         })
         .await;
         for (method, needed) in &needs {
-            let answer = call(&channel, method, None).await;
-            assert_eq!(is_refused(&answer), !may(*needed), "{method} with {allowed}: {answer:?}");
-            // Only who may act for the cluster can say that somebody else asks; and for nodes' own requests that says nothing.
-            let answer = call(&channel, method, Some(&alice)).await;
-            let is_believed = allowed == Operation::ClusterAction;
-            assert_eq!(is_refused(&answer), !is_believed, "{method} for alice with {allowed}: {answer:?}");
+            let response = call(&channel, method, None).await;
+            assert_eq!(is_refused(&response), !may(*needed), "{method} with {allowed}: {response:?}");
+            // Only a principal with ClusterAction may forward a request; for requests between nodes the
+            // forwarded caller is ignored.
+            let response = call(&channel, method, Some(&alice)).await;
+            let is_trusted = allowed == Operation::ClusterAction;
+            assert_eq!(is_refused(&response), !is_trusted, "{method} for alice with {allowed}: {response:?}");
         }
     }
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_user_gets_in_and_makes_others() {
+async fn the_first_user_can_log_in() {
     let credential =
         scram::credential(ScramMechanism::Sha512, "secret", "salt".into(), scram::ITERATIONS).unwrap();
     let mut cluster = Cluster::prepare(1, settings());
     let mechanisms = vec![Mechanism::Plain];
-    cluster.door = Door { mechanisms, access: guarded("admin"), ..Door::open("CONTROLLER") };
+    cluster.door = Door { mechanisms, access: with_super_user("admin"), ..Door::open("CONTROLLER") };
     cluster.first_user = Some(FirstUser { name: "admin".into(), credentials: vec![credential] });
     cluster.run(1).await.unwrap();
     cluster.active().await;
     let mut client = AccessClient::new(channel(cluster.node(1).address));
-    let stranger = client.describe_users(DescribeUsersRequest::default()).await.unwrap_err();
-    assert_eq!(stranger.code(), Code::Unauthenticated);
+    let unauthenticated = client.describe_users(DescribeUsersRequest::default()).await.unwrap_err();
+    assert_eq!(unauthenticated.code(), Code::Unauthenticated);
 
     let users = until("the first user is known to the listener", async || {
         let mut request = Request::new(DescribeUsersRequest::default());
@@ -201,11 +206,11 @@ async fn the_first_user_gets_in_and_makes_others() {
     let users = users.await.into_inner().users;
     assert_eq!(users.iter().map(|user| &*user.name).collect::<Vec<_>>(), ["admin"]);
     assert_eq!(users[0].credentials[0].iterations, scram::ITERATIONS);
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_has_no_authorizer_is_told_so() {
+async fn acl_requests_without_an_authorizer_get_security_disabled() {
     let cluster = Cluster::start(1, settings()).await;
     cluster.active().await;
     let mut client = AccessClient::new(channel(cluster.nodes[0].address));
@@ -215,7 +220,7 @@ async fn who_has_no_authorizer_is_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn controllers_know_each_other_by_certificate_and_elect_another_when_one_dies() {
+async fn controllers_authenticate_by_certificate_and_fail_over() {
     let mut cluster = Cluster::prepare(3, settings());
     let hosts: Vec<_> = cluster.addresses().iter().map(|address| address.ip().to_string()).collect();
     let mut subject = CertificateParams::new(hosts).unwrap();
@@ -240,7 +245,7 @@ async fn controllers_know_each_other_by_certificate_and_elect_another_when_one_d
     );
     cluster.dialer = dialer(Some(keystore()));
     for id in 1..=3 {
-        cluster.door = Door { access: guarded("CN=node"), ..Door::open("CONTROLLER") };
+        cluster.door = Door { access: with_super_user("CN=node"), ..Door::open("CONTROLLER") };
         cluster.run(id).await.unwrap();
     }
     let first = cluster.active().await;
@@ -255,12 +260,12 @@ async fn controllers_know_each_other_by_certificate_and_elect_another_when_one_d
         async move { client.identify(IdentifyRequest::default()).await.map(drop) }
     };
     identify(cluster.dialer.clone()).await.unwrap();
-    assert!(is_refused(&identify(dialer(None)).await), "nobody in particular may not speak as a node");
-    cluster.no_deaths();
+    assert!(is_refused(&identify(dialer(None)).await), "an anonymous client may not act as a node");
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_forms_and_starts_again_where_nobody_is_named_and_no_acl_exists() {
+async fn a_cluster_forms_and_restarts_without_super_users_and_acls() {
     let mut cluster = Cluster::prepare(3, settings());
     for _ in 0..2 {
         for id in 1..=3 {
@@ -274,5 +279,5 @@ async fn a_cluster_forms_and_starts_again_where_nobody_is_named_and_no_acl_exist
             cluster.kill(id).await;
         }
     }
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }

@@ -1,4 +1,4 @@
-//! What brokers, administrators and strangers get from a quorum of controllers.
+//! Broker sessions, admin requests and invalid Raft calls against running controllers.
 
 #![allow(clippy::unwrap_used)]
 
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use harness::{BrokerView, Cluster, FakeBroker, WithConfigs, channel, settings, until};
 use tonic::Code;
 use vltava_controller::ControllerSettings;
-use vltava_metadata::{BrokerState as Registered, PartitionImage};
+use vltava_metadata::{BrokerState as ImageState, PartitionImage};
 use vltava_model::{Level, NodeId, PartitionIndex};
 use vltava_proto::status::detail_of;
 use vltava_proto::v1::controller_client::ControllerClient;
@@ -42,9 +42,9 @@ fn partition(cluster: &Cluster) -> PartitionImage {
 async fn until_partition(
     cluster: &Cluster,
     what: &str,
-    is: impl Fn(&PartitionImage) -> bool,
+    condition: impl Fn(&PartitionImage) -> bool,
 ) -> PartitionImage {
-    until(what, async || Some(partition(cluster)).filter(|partition| is(partition))).await
+    until(what, async || Some(partition(cluster)).filter(|partition| condition(partition))).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,14 +56,14 @@ async fn a_dead_broker_is_fenced_at_once_and_leads_again_when_it_is_back() {
     let died = Instant::now();
     let moved = until_partition(&cluster, "broker 11 leads", |now| now.leader == Some(NodeId::new(11))).await;
     let took = died.elapsed();
-    assert!(took < Duration::from_millis(1_500), "noticed after {took:?}, not by the connection's end");
+    assert!(took < Duration::from_millis(1_500), "noticed after {took:?}, not from the closed connection");
     assert_eq!(moved.isr, [NodeId::new(11)]);
 
     // The same process: it keeps its epoch, however often it registers.
     let one = FakeBroker::start(10, 1, cluster.addresses());
     assert_eq!(one.active().await.epoch, epoch);
     let address = cluster.addresses()[0];
-    // By a statement of its own: two borrows in one deadlock with a writer that comes between them.
+    // A separate statement: two borrows in one deadlock with a writer that comes between them.
     let epoch_of_two = two.view.borrow().epoch;
     let request = AlterPartitionsRequest {
         broker_id: 11,
@@ -84,18 +84,18 @@ async fn a_dead_broker_is_fenced_at_once_and_leads_again_when_it_is_back() {
     assert_eq!(changed.partitions[0].error, None);
     assert!(changed.stamp.is_some());
     assert_eq!(partition(&cluster).leader, Some(NodeId::new(11)));
-    // Leadership goes back by itself where that is wanted.
+    // Leadership moves back by itself once that is enabled.
     alter(&cluster, &[("auto.leader.rebalance.enable", "true")]).await.unwrap();
     until_partition(&cluster, "broker 10 leads", |now| now.leader == Some(NodeId::new(10))).await;
-    // The same change again is compared with what is, and refused.
+    // The same change again fails the compare-and-set.
     let again = controller.alter_partitions(request).await.unwrap().into_inner();
     assert!(again.partitions[0].error.is_some());
-    two.until("the feed told the other broker", |view| {
+    two.until("the other broker has the change", |view| {
         let topic = view.image.topic_named("t").unwrap();
         topic.partition(PartitionIndex::new(0)).unwrap().leader == Some(NodeId::new(10))
     })
     .await;
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 fn topic_id(cluster: &Cluster) -> Bytes {
@@ -107,21 +107,21 @@ fn topic_id(cluster: &Cluster) -> Bytes {
 async fn a_silent_broker_is_fenced_and_comes_back() {
     let short = settings().with_configs(&[("broker.session.timeout.ms", "500")]);
     let (cluster, one, _two) = two_brokers(short).await;
-    one.beats.send_replace(false);
+    one.sends_heartbeats.send_replace(false);
     let before = one.view.borrow().clone();
-    // On a busy machine broker 11 may lead already, for a silence that is over.
+    // On a busy machine broker 11 may lead already, because of an earlier missed heartbeat.
     until("broker 10 is fenced", async || {
         let image = cluster.handle(1)?.published().image();
-        image.broker(NodeId::new(10)).filter(|broker| broker.state == Registered::Fenced).map(drop)
+        image.broker(NodeId::new(10)).filter(|broker| broker.state == ImageState::Fenced).map(drop)
     })
     .await;
     until_partition(&cluster, "broker 11 leads", |now| now.leader == Some(NodeId::new(11))).await;
-    one.beats.send_replace(true);
+    one.sends_heartbeats.send_replace(true);
     let is_back =
         |view: &BrokerView| view.answered > before.answered + 1 && view.state == BrokerState::Active as i32;
     let view = one.until("it is active again", is_back).await;
     assert_eq!(view.epoch, before.epoch);
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 async fn alter(cluster: &Cluster, configs: &[(&str, &str)]) -> Result<(), String> {
@@ -133,30 +133,30 @@ async fn alter(cluster: &Cluster, configs: &[(&str, &str)]) -> Result<(), String
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sessions_follow_the_configs_while_they_are_open() {
+async fn open_sessions_follow_config_changes() {
     let (cluster, one, two) =
         two_brokers(settings().with_configs(&[("broker.session.timeout.ms", "60000")])).await;
-    let before = one.until("it is told what holds", |view| view.pace == (50, 60_000)).await;
+    let before = one.until("it has the configured timing", |view| view.timing == (50, 60_000)).await;
     let refused = alter(&cluster, &[("broker.heartbeat.interval.ms", "40000")]).await.unwrap_err();
     assert!(refused.contains("at least twice broker.heartbeat.interval.ms (40000)"), "{refused}");
     alter(&cluster, &[("broker.heartbeat.interval.ms", "60"), ("broker.session.timeout.ms", "3000")])
         .await
         .unwrap();
     for broker in [&one, &two] {
-        broker.until("it is told of the change", |view| view.pace == (60, 3000)).await;
+        broker.until("it has the new timing", |view| view.timing == (60, 3000)).await;
     }
-    assert_eq!(one.view.borrow().sessions, before.sessions, "nobody has to register anew");
-    // The shorter time holds from the first heartbeat after that on.
+    assert_eq!(one.view.borrow().sessions, before.sessions, "no broker registers again");
+    // The shorter timeout applies from the next heartbeat on.
     let answered = one.view.borrow().answered;
     one.until("it sends another heartbeat", |view| view.answered > answered + 1).await;
-    one.beats.send_replace(false);
-    // As `until` waits for 20 s, not for 60.
+    one.sends_heartbeats.send_replace(false);
+    // `until` waits for 20 s, so this fails with the old timeout of 60 s.
     until_partition(&cluster, "broker 11 leads", |now| now.leader == Some(NodeId::new(11))).await;
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_processes_are_not_one_broker() {
+async fn a_second_process_with_the_same_node_id_is_refused() {
     let (cluster, one, _two) = two_brokers(settings()).await;
     let BrokerView { epoch, sessions, .. } = one.view.borrow().clone();
     let second = FakeBroker::start(10, 99, cluster.addresses());
@@ -165,7 +165,7 @@ async fn two_processes_are_not_one_broker() {
     drop(one);
     let view = second.active().await;
     assert!(view.epoch > epoch, "another process has another epoch");
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -175,13 +175,13 @@ async fn a_broker_that_stops_hands_over_first() {
     one.until("it may stop", |view| view.may_shut_down).await;
     let after = partition(&cluster);
     assert_eq!((after.leader, after.isr), (Some(NodeId::new(11)), vec![NodeId::new(11)]));
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_active_controller_decides_and_the_others_name_it() {
     let cluster = Cluster::start(3, settings()).await;
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     let active = cluster.active().await;
     let other = (1..=3).find(|id| *id != active).unwrap();
     until("the other follows", async || cluster.handle(other).unwrap().is_ready().then_some(())).await;
@@ -201,14 +201,14 @@ async fn only_the_active_controller_decides_and_the_others_name_it() {
     assert_eq!((quorum.leader_id, quorum.voters.len()), (Some(active), 3));
     assert!(knows_end_of(other) && !knows_end_of(active), "it knows itself: {quorum:?}");
     let address = cluster.nodes.iter().find(|node| node.id == other).unwrap().address;
-    let who = ControllerClient::new(channel(address))
+    let identity = ControllerClient::new(channel(address))
         .identify(IdentifyRequest::default())
         .await
         .unwrap()
         .into_inner();
-    assert_eq!((who.node_id, who.leader_id, who.voters.len()), (other, Some(active), 3));
+    assert_eq!((identity.node_id, identity.leader_id, identity.voters.len()), (other, Some(active), 3));
     let known = cluster.nodes.iter().find(|node| node.id == active).unwrap().address.to_string();
-    assert_eq!(who.leader_address, known);
+    assert_eq!(identity.leader_address, known);
     let described =
         cluster.admin().await.describe_cluster(DescribeClusterRequest {}).await.unwrap().into_inner();
     assert_eq!(described.controller_id, Some(active));
@@ -219,7 +219,7 @@ async fn only_the_active_controller_decides_and_the_others_name_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn raft_calls_that_mean_another_are_refused() {
+async fn misaddressed_raft_calls_are_refused() {
     let cluster = Cluster::start(1, settings()).await;
     cluster.active().await;
     let handle = cluster.handle(1).unwrap();
@@ -240,7 +240,7 @@ async fn raft_calls_that_mean_another_are_refused() {
         RaftRequest { target_node_id: 3, ..right.clone() },
         RaftRequest { target_directory_id: zero, ..right.clone() },
         RaftRequest { target_directory_id: Bytes::new(), ..right.clone() },
-        // Named rightly, and still nonsense.
+        // Correctly addressed, with a malformed body.
         right,
     ];
     let mut raft = RaftClient::new(channel(cluster.addresses()[0]));
@@ -255,7 +255,7 @@ async fn raft_calls_that_mean_another_are_refused() {
         }
     }
     assert_eq!((handle.metrics().term, handle.metrics().active), (term, true));
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -265,13 +265,13 @@ async fn requests_that_wait_together_share_an_entry() {
     broker.active().await;
     let handle = cluster.handle(1).unwrap();
     let before = handle.metrics().last_log_index.unwrap();
-    let mut asked = tokio::task::JoinSet::new();
+    let mut requests = tokio::task::JoinSet::new();
     let admin = cluster.admin().await;
     for i in 0..200 {
         let mut admin = admin.clone();
-        asked.spawn(async move {
+        requests.spawn(async move {
             let topic = NewTopic { name: format!("t{i}"), ..NewTopic::default() };
-            // Every name twice, once of them in vain.
+            // Every name twice, to provoke errors.
             let request = CreateTopicsRequest {
                 topics: vec![topic.clone(), topic],
                 validate_only: false,
@@ -283,8 +283,8 @@ async fn requests_that_wait_together_share_an_entry() {
         });
     }
     let mut created = 0;
-    while let Some(answer) = asked.join_next().await {
-        let (done, offset) = answer.unwrap();
+    while let Some(result) = requests.join_next().await {
+        let (done, offset) = result.unwrap();
         assert!(handle.published().image().offset().get() >= offset, "answered before it was applied");
         created += done;
     }
@@ -293,7 +293,7 @@ async fn requests_that_wait_together_share_an_entry() {
     assert_eq!(metrics.topics, created);
     assert!(entries < 150, "{entries} entries for 200 requests");
     broker.until("the feed has it all", |view| view.image.topic_count() == created).await;
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -305,15 +305,15 @@ async fn a_topic_of_very_many_partitions_takes_several_entries() {
     assert_eq!(created.partition_count, 10_000);
     broker.until("the feed has it", |view| view.image.partition_count() == 10_000).await;
     drop(broker);
-    until("all is without a leader", async || {
+    until("all partitions are leaderless", async || {
         (cluster.handle(1).unwrap().metrics().leaderless_partitions == 10_000).then_some(())
     })
     .await;
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_thousand_partitions_of_a_dead_broker_are_led_elsewhere_as_soon_as_one() {
+async fn a_thousand_partitions_of_a_dead_broker_fail_over_as_fast_as_one() {
     const COUNT: usize = 1_000;
     let cluster = Cluster::start(1, settings()).await;
     let one = FakeBroker::start(10, 1, cluster.addresses());
@@ -332,7 +332,7 @@ async fn a_thousand_partitions_of_a_dead_broker_are_led_elsewhere_as_soon_as_one
     let took = died.elapsed();
     println!("{COUNT} partitions of a dead broker are led by another after {took:?}");
     assert!(took < Duration::from_millis(1_500), "{took:?}");
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 async fn reassign(cluster: &Cluster, brokers: &[u32]) {
@@ -361,7 +361,7 @@ async fn cordon(cluster: &Cluster, id: u32, is_cordoned: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_leaves_while_it_runs_and_comes_back_when_it_is_asked_to() {
+async fn a_running_broker_is_decommissioned_and_rejoins_when_uncordoned() {
     let (cluster, one, two) = two_brokers(settings()).await;
     reassign(&cluster, &[11, 10]).await;
     until_partition(&cluster, "the new preferred replica leads", |now| now.leader == Some(NodeId::new(11)))
@@ -377,6 +377,6 @@ async fn a_broker_leaves_while_it_runs_and_comes_back_when_it_is_asked_to() {
 
     cordon(&cluster, 10, false).await;
     one.until("it registers by itself", |view| view.epoch > before).await;
-    two.until("the others hear of it", |view| view.image.active_brokers().count() == 2).await;
-    cluster.no_deaths();
+    two.until("the other broker sees it", |view| view.image.active_brokers().count() == 2).await;
+    cluster.assert_no_fatal_errors();
 }

@@ -1,4 +1,5 @@
-//! The feature level of a running quorum: raised when all can follow, kept through restarts and snapshots.
+//! The feature level of a running quorum: raised when all nodes support it, kept through restarts and
+//! snapshots.
 
 #![allow(clippy::unwrap_used)]
 
@@ -19,10 +20,10 @@ fn levels_of(cluster: &Cluster) -> Vec<Level> {
 }
 
 async fn finalize(cluster: &Cluster, validate_only: bool) -> Result<FinalizeUpgradeResponse, String> {
-    until("an answer of the active controller", async || {
-        let asked = cluster.admin().await.finalize_upgrade(FinalizeUpgradeRequest { validate_only }).await;
-        match asked {
-            Ok(answer) => Some(Ok(answer.into_inner())),
+    until("a response from the active controller", async || {
+        let result = cluster.admin().await.finalize_upgrade(FinalizeUpgradeRequest { validate_only }).await;
+        match result {
+            Ok(response) => Some(Ok(response.into_inner())),
             Err(status) if detail_of(&status).name == "NOT_CONTROLLER" => None,
             Err(status) => Some(Err(detail_of(&status).message)),
         }
@@ -30,9 +31,9 @@ async fn finalize(cluster: &Cluster, validate_only: bool) -> Result<FinalizeUpgr
     .await
 }
 
-/// Asks as a broker does.
-async fn make_internal_topic(cluster: &Cluster, broker: &FakeBroker) -> Result<(), ErrorDetail> {
-    until("an answer about the topic", async || {
+/// Sends the request that a broker would send.
+async fn create_internal_topic(cluster: &Cluster, broker: &FakeBroker) -> Result<(), ErrorDetail> {
+    until("a response about the topic", async || {
         let active = cluster.active().await;
         let address = cluster.nodes.iter().find(|node| node.id == active).unwrap().address;
         let request = CreateInternalTopicRequest {
@@ -64,12 +65,12 @@ async fn the_level_is_raised_when_the_last_controller_is_new_and_stays_through_r
     cluster.settings = new;
     let broker = FakeBroker::start(10, 1, cluster.addresses());
     broker.active().await;
-    cluster.settled().await;
-    assert_eq!(levels_of(&cluster), [Level::FIRST; 3], "one of the first voters reads no more");
-    let refused = make_internal_topic(&cluster, &broker).await.unwrap_err();
+    cluster.wait_until_settled().await;
+    assert_eq!(levels_of(&cluster), [Level::FIRST; 3], "one initial voter reads no higher level");
+    let refused = create_internal_topic(&cluster, &broker).await.unwrap_err();
     assert!(refused.message.contains("vltava upgrade finalize"), "{refused:?}");
 
-    // Whoever is active now, the others find that node 3 is old, and it finds that itself.
+    // Whichever controller is active, node 3 included, reports that node 3 is too old.
     let refused = finalize(&cluster, false).await.unwrap_err();
     let why = format!("controller 3: it reads feature levels up to 1, not {}", Level::HIGHEST);
     assert!(refused.contains(&why), "{refused}");
@@ -81,17 +82,17 @@ async fn the_level_is_raised_when_the_last_controller_is_new_and_stays_through_r
     assert_eq!(found.nodes.iter().filter(|node| !node.problem.is_empty()).count(), 1, "{found:?}");
 
     cluster.run(3).await.unwrap();
-    until("all can follow", async || {
+    until("all nodes support the level", async || {
         let found = finalize(&cluster, true).await.unwrap();
         found.nodes.iter().all(|node| node.problem.is_empty()).then_some(())
     })
     .await;
     assert_eq!(finalize(&cluster, false).await.unwrap().level, Level::HIGHEST.get());
-    make_internal_topic(&cluster, &broker).await.unwrap();
-    cluster.settled().await;
+    create_internal_topic(&cluster, &broker).await.unwrap();
+    cluster.wait_until_settled().await;
     assert_eq!(levels_of(&cluster), [Level::HIGHEST; 3]);
 
-    // Past snapshots, from which all three start again.
+    // Enough records for snapshots, from which all three restart.
     for topic in 0..30 {
         cluster.create_topic(&format!("t{topic}"), 1).await;
     }
@@ -102,12 +103,12 @@ async fn the_level_is_raised_when_the_last_controller_is_new_and_stays_through_r
         cluster.run(id).await.unwrap();
     }
     cluster.create_topic("after", 1).await;
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     assert_eq!(levels_of(&cluster), [Level::HIGHEST; 3]);
     let image = cluster.handle(1).unwrap().published().image();
     assert!(image.topic_named(TOPIC).unwrap().internal);
 
-    // One that is added later must be able to read what is written.
+    // A voter that is added later must be able to read the cluster's level.
     cluster.add_node(4);
     cluster.settings.levels = LevelRange::OF_FIRST_RELEASE;
     cluster.run(4).await.unwrap();
@@ -115,19 +116,19 @@ async fn the_level_is_raised_when_the_last_controller_is_new_and_stays_through_r
     let refused = cluster.admin().await.add_voter(AddVoterRequest { node_id: 4, address }).await.unwrap_err();
     let release = Level::HIGHEST.release().expect("it is this one");
     assert!(refused.message().contains(&format!("install release {release} or later")), "{refused}");
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_begins_at_the_highest_level() {
     let cluster = Cluster::start(3, settings()).await;
     cluster.active().await;
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     assert_eq!(levels_of(&cluster), [Level::HIGHEST; 3]);
     assert_eq!(
         finalize(&cluster, false).await.unwrap().level,
         Level::HIGHEST.get(),
         "there is nothing to do"
     );
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }

@@ -12,13 +12,13 @@ use vltava_model::ClusterId;
 use vltava_proto::v1::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_forms_fails_over_and_restarts_with_everything_there() {
+async fn a_cluster_forms_fails_over_and_restarts_without_loss() {
     let mut cluster = Cluster::start(3, settings()).await;
     let broker = FakeBroker::start(10, 1, cluster.addresses());
     let epoch = broker.active().await.epoch;
     let first = cluster.create_topic("first", 3).await;
     assert_eq!(first.partition_count, 3);
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
 
     let active = cluster.active().await;
     let killed = Instant::now();
@@ -32,7 +32,7 @@ async fn a_cluster_forms_fails_over_and_restarts_with_everything_there() {
     assert_eq!(again.snapshots, 0, "it lagged a little only");
 
     cluster.run(active).await.unwrap();
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     for id in 1..=3 {
         cluster.kill(id).await;
     }
@@ -40,12 +40,12 @@ async fn a_cluster_forms_fails_over_and_restarts_with_everything_there() {
         cluster.run(id).await.unwrap();
     }
     cluster.create_topic("third", 1).await;
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     for id in 1..=3 {
         assert_eq!(cluster.handle(id).unwrap().published().image().topic_count(), 3, "node {id}");
     }
     broker.active().await;
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,14 +63,14 @@ async fn one_controller_alone_is_a_quorum() {
     let image = cluster.handle(1).unwrap().published().image();
     assert!(image.topic_named("alone").is_some());
     assert_eq!(image.cluster_id(), Some(ClusterId::new(0xc1)));
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 
     cluster.kill(1).await;
     cluster.cluster_id = Some(ClusterId::new(0xc2));
     cluster.run(1).await.unwrap();
     until("it dies of the wrong cluster id", async || {
-        let deaths = cluster.deaths.lock().unwrap();
-        deaths.iter().any(|why| why.contains("cluster.id")).then_some(())
+        let fatal_errors = cluster.fatal_errors.lock().unwrap();
+        fatal_errors.iter().any(|why| why.contains("cluster.id")).then_some(())
     })
     .await;
 }
@@ -89,10 +89,10 @@ async fn nothing_forms_until_all_voters_are_there() {
     }
     cluster.cluster_id = Some(ClusterId::new(0xc3));
     cluster.run(3).await.unwrap();
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     let image = cluster.handle(1).unwrap().published().image();
     assert_eq!(image.cluster_id(), Some(ClusterId::new(0xc3)), "one voter's `cluster.id` is the cluster's");
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,7 +110,7 @@ async fn a_wiped_disk_does_not_vote_until_it_is_added_again() {
     let after = cluster.handle(wiped).unwrap().directory_id();
     assert_ne!(after, before);
 
-    // Were it to vote, it and one more would be a quorum of the three.
+    // If it voted, it and one more would be a quorum of the three.
     cluster.kill(other).await;
     until("the leader notices that it has no quorum", async || {
         (!cluster.handle(active).unwrap().metrics().active).then_some(())
@@ -130,7 +130,7 @@ async fn a_wiped_disk_does_not_vote_until_it_is_added_again() {
     assert!(error.message().starts_with("VOTER_NOT_FOUND"), "{error}");
     let added = cluster.admin().await.add_voter(add).await.unwrap().into_inner();
     assert_eq!(added.directory_id, after.to_bytes()[..]);
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
 
     let quorum = cluster.admin().await.describe_quorum(DescribeQuorumRequest {}).await.unwrap().into_inner();
     assert_eq!((quorum.voters.len(), quorum.observers.len()), (3, 0), "{quorum:?}");
@@ -139,7 +139,7 @@ async fn a_wiped_disk_does_not_vote_until_it_is_added_again() {
     // Now its vote counts.
     cluster.kill(other).await;
     cluster.create_topic("with-the-new-disk", 1).await;
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -164,12 +164,12 @@ async fn voters_are_added_and_removed_the_active_one_too() {
     })
     .await;
     cluster.create_topic("second", 1).await;
-    // It has no vote, but its process goes on to follow: it is ready, also after a restart.
-    follows(&cluster, active, 2).await;
+    // It has no vote, but continues as an observer: it is ready, also after a restart.
+    wait_until_following(&cluster, active, 2).await;
     cluster.kill(active).await;
     cluster.create_topic("third", 1).await;
     cluster.run(active).await.unwrap();
-    follows(&cluster, active, 3).await;
+    wait_until_following(&cluster, active, 3).await;
     let quorum = cluster.admin().await.describe_quorum(DescribeQuorumRequest {}).await.unwrap().into_inner();
     assert_eq!(quorum.observers.iter().map(|observer| observer.id).collect::<Vec<_>>(), [active]);
     cluster.kill(active).await;
@@ -182,11 +182,11 @@ async fn voters_are_added_and_removed_the_active_one_too() {
     let expected: Vec<u32> = (1..=4).filter(|id| *id != active).collect();
     assert_eq!(voters, expected);
     assert_eq!((quorum.leader_id, quorum.observers.len()), (Some(next), 0));
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
-async fn follows(cluster: &Cluster, id: u32, topics: usize) {
-    until("the one without a vote follows", async || {
+async fn wait_until_following(cluster: &Cluster, id: u32, topics: usize) {
+    until("the observer follows", async || {
         let handle = cluster.handle(id).unwrap();
         (handle.is_ready() && handle.published().image().topic_count() == topics).then_some(())
     })
@@ -204,21 +204,21 @@ async fn a_late_joiner_gets_a_snapshot() {
     }
     let late = FakeBroker::start(11, 2, cluster.addresses());
     let view = late.until("the late broker has it all", |view| view.image.topic_count() == 60).await;
-    assert!(view.snapshots > 0, "nobody keeps so many records");
+    assert!(view.snapshots > 0, "the feed does not keep so many records");
 
     cluster.add_node(4);
     cluster.run(4).await.unwrap();
     let address = cluster.node(4).address.to_string();
     cluster.admin().await.add_voter(AddVoterRequest { node_id: 4, address }).await.unwrap();
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     assert_eq!(cluster.handle(4).unwrap().published().image().topic_count(), 60);
     cluster.kill(4).await;
     cluster.run(4).await.unwrap();
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     assert_eq!(cluster.handle(4).unwrap().published().image().topic_count(), 60);
     let logs = std::fs::read_dir(cluster.node(4).directory.path().join("metadata/snapshots")).unwrap();
     assert!(logs.count() > 0);
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -232,8 +232,10 @@ async fn a_leader_without_a_quorum_serves_nobody() {
     for id in &others {
         cluster.kill(*id).await;
     }
-    until("it is active no more", async || (!cluster.handle(active).unwrap().metrics().active).then_some(()))
-        .await;
+    until("it is no longer active", async || {
+        (!cluster.handle(active).unwrap().metrics().active).then_some(())
+    })
+    .await;
     assert!(!cluster.handle(active).unwrap().is_ready());
     broker.until("the session ended", |view| view.last_error.contains("NOT_CONTROLLER")).await;
     let error = cluster.admin_of(active).describe_cluster(DescribeClusterRequest {}).await.unwrap_err();
@@ -247,19 +249,19 @@ async fn a_leader_without_a_quorum_serves_nobody() {
         .until("the broker is back", |view| view.sessions > sessions && view.image.topic_count() == 2)
         .await;
     broker.active().await;
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_nobody_reaches_does_not_disturb_the_others() {
+async fn an_unreachable_voter_does_not_depose_the_leader() {
     let mut cluster = Cluster::start_behind_proxies(3, settings()).await;
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     let active = cluster.active().await;
     let cut = (1..=3).find(|id| *id != active).unwrap();
     let term = cluster.handle(active).unwrap().metrics().term;
     cluster.node(cut).proxy.as_ref().unwrap().cut.send_replace(true);
     until("it hears of no leader", async || (!cluster.handle(cut).unwrap().is_ready()).then_some(())).await;
-    // It reaches the others all the time: were it to stand for election, it would unseat the leader.
+    // It can still reach the others: if it started an election, it would depose the leader.
     let waited = Instant::now();
     until("several election timeouts", async || {
         assert!(cluster.handle(active).unwrap().metrics().active);
@@ -269,37 +271,39 @@ async fn one_that_nobody_reaches_does_not_disturb_the_others() {
     let _broker = FakeBroker::start(10, 1, vec![cluster.node(active).address]);
     cluster.node(cut).proxy.as_ref().unwrap().cut.send_replace(false);
     until("it follows again", async || cluster.handle(cut).unwrap().is_ready().then_some(())).await;
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     for id in 1..=3 {
         assert_eq!(cluster.handle(id).unwrap().metrics().term, term, "node {id}");
     }
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
-/// Whoever asks whether to stand hears what was true when the others answered. Here answers take so long that another has been
-/// elected meanwhile: to stand then would unseat it, it would do the same in its turn, and nobody would decide anything.
+/// Pre-vote responses describe the past. Here they take so long that another leader is elected meanwhile. An
+/// election based on them would depose that leader, which would do the same in turn, and nothing would ever
+/// be committed.
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_unseats_one_that_was_elected_while_it_asked_whether_to_stand() {
+async fn a_stale_pre_vote_does_not_depose_a_new_leader() {
     const KILLS: u64 = 3;
     let slow = ControllerSettings {
         heartbeat: Duration::from_millis(250),
         election_timeout: Duration::from_millis(1_000),
         ..settings()
     };
-    let (way, election_timeout) = (slow.heartbeat * 3 / 5, slow.election_timeout);
+    let latency = slow.heartbeat * 3 / 5;
+    let election_timeout = slow.election_timeout;
     let mut cluster = Cluster::start_behind_proxies(5, slow).await;
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     for node in &cluster.nodes {
-        node.proxy.as_ref().unwrap().delay.send_replace(way);
+        node.proxy.as_ref().unwrap().delay.send_replace(latency);
     }
     let mut terms = Vec::new();
     for _ in 0..KILLS {
-        cluster.settled().await;
+        cluster.wait_until_settled().await;
         let active = cluster.active().await;
         let before = cluster.handle(active).unwrap().metrics().term;
         cluster.kill(active).await;
         let next = cluster.active().await;
-        // It stays in office: whoever stood beside it would have unseated it by now.
+        // It stays the leader: a competing candidate would have deposed it by now.
         let waited = Instant::now();
         until("several election timeouts", async || (waited.elapsed() > election_timeout * 2).then_some(()))
             .await;
@@ -311,18 +315,18 @@ async fn nobody_unseats_one_that_was_elected_while_it_asked_whether_to_stand() {
         terms.push(term - before);
         cluster.run(active).await.unwrap();
     }
-    // One each, and a few more where votes were split. Who is unseated costs another one each time.
-    let is_calm = terms.iter().sum::<u64>() <= 2 * KILLS || terms.contains(&1);
-    assert!(is_calm, "terms for each election: {terms:?}");
-    cluster.no_deaths();
+    // One term for each election, and a few more for split votes. Each deposed leader costs another term.
+    let is_stable = terms.iter().sum::<u64>() <= 2 * KILLS || terms.contains(&1);
+    assert!(is_stable, "terms for each election: {terms:?}");
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everybody_says_where_its_log_ends_and_nothing_comes_of_it() {
+async fn querying_the_log_end_starts_no_election() {
     let mut cluster = Cluster::start(3, settings()).await;
     let _broker = FakeBroker::start(10, 1, cluster.addresses());
     cluster.create_topic("a", 1).await;
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     let active = cluster.active().await;
     let behind = (1..=3).find(|id| *id != active).unwrap();
     let term = cluster.handle(active).unwrap().metrics().term;
@@ -333,10 +337,10 @@ async fn everybody_says_where_its_log_ends_and_nothing_comes_of_it() {
     let after = cluster.log_end_of(active).await;
     assert!(after.term == term && after.index > before.index, "{after:?} after {before:?}");
     cluster.run(behind).await.unwrap();
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     until("it has caught up", async || (cluster.log_end_of(behind).await == after).then_some(())).await;
     assert_eq!(cluster.handle(active).unwrap().metrics().term, term);
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -353,11 +357,11 @@ async fn five_controllers_lose_two_and_keep_everything() {
         cluster.run(first).await.unwrap();
         cluster.run(second).await.unwrap();
     }
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     for id in 1..=5 {
         assert_eq!(cluster.handle(id).unwrap().published().image().topic_count(), 6, "node {id}");
     }
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -382,13 +386,13 @@ async fn a_directory_whose_log_is_gone_does_not_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_the_default_settings_another_decides_within_two_seconds() {
+async fn failover_takes_less_than_two_seconds_with_default_settings() {
     let mut cluster = Cluster::start(3, ControllerSettings::default()).await;
     let _broker = FakeBroker::start(10, 1, cluster.addresses());
     cluster.create_topic("before", 1).await;
     let mut took = Vec::new();
     for round in 0..5 {
-        cluster.settled().await;
+        cluster.wait_until_settled().await;
         let active = cluster.active().await;
         let killed = Instant::now();
         cluster.kill(active).await;
@@ -400,11 +404,11 @@ async fn with_the_default_settings_another_decides_within_two_seconds() {
     // The median, since other tests compete for the same processors.
     assert!(took[2] < Duration::from_secs(2), "{took:?}");
     println!("failovers took {took:?}");
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
 /// Waits until the membership has every running node at its address.
-async fn addresses_are_corrected(cluster: &Cluster) {
+async fn wait_for_corrected_addresses(cluster: &Cluster) {
     until("the membership has the right addresses", async || {
         let quorum = cluster.admin().await.describe_quorum(DescribeQuorumRequest {}).await.ok()?.into_inner();
         let is_right = |voter: &QuorumReplica| {
@@ -415,8 +419,8 @@ async fn addresses_are_corrected(cluster: &Cluster) {
     .await;
 }
 
-/// Node 4 was added later: no config file names it. Meanwhile, another cluster's controller with the same node id listens at an
-/// old address.
+/// Node 4 was added later: no config file names it. Meanwhile, another cluster's controller with the same
+/// node id listens at an old address.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quorum_comes_back_when_all_addresses_changed_at_once() {
     let mut cluster = Cluster::start(3, settings()).await;
@@ -424,19 +428,19 @@ async fn a_quorum_comes_back_when_all_addresses_changed_at_once() {
     cluster.run(4).await.unwrap();
     let address = cluster.node(4).address.to_string();
     cluster.admin().await.add_voter(AddVoterRequest { node_id: 4, address }).await.unwrap();
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     for id in 1..=4 {
         cluster.kill(id).await;
     }
-    let mut stranger = Cluster::prepare(1, settings());
-    stranger.node(1).address = cluster.node(1).address;
-    stranger.voters[0].address = cluster.node(1).address.to_string();
-    stranger.run(1).await.unwrap();
-    let strange_term = async |stranger: &Cluster| {
-        stranger.active().await;
-        stranger.handle(1).unwrap().metrics().term
+    let mut other_cluster = Cluster::prepare(1, settings());
+    other_cluster.node(1).address = cluster.node(1).address;
+    other_cluster.voters[0].address = cluster.node(1).address.to_string();
+    other_cluster.run(1).await.unwrap();
+    let other_term = async |other_cluster: &Cluster| {
+        other_cluster.active().await;
+        other_cluster.handle(1).unwrap().metrics().term
     };
-    let before = strange_term(&stranger).await;
+    let before = other_term(&other_cluster).await;
 
     for id in 1..=4 {
         cluster.move_node(id);
@@ -446,16 +450,16 @@ async fn a_quorum_comes_back_when_all_addresses_changed_at_once() {
     }
     let _broker = FakeBroker::start(10, 1, cluster.addresses());
     cluster.create_topic("after", 1).await;
-    cluster.settled().await;
-    addresses_are_corrected(&cluster).await;
-    assert_eq!(strange_term(&stranger).await, before, "the other cluster was disturbed");
-    cluster.no_deaths();
-    stranger.no_deaths();
+    cluster.wait_until_settled().await;
+    wait_for_corrected_addresses(&cluster).await;
+    assert_eq!(other_term(&other_cluster).await, before, "the other cluster was disturbed");
+    cluster.assert_no_fatal_errors();
+    other_cluster.assert_no_fatal_errors();
 }
 
 /// All config files have all new addresses from the beginning, and running nodes still use the old ones.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quorum_goes_on_while_its_addresses_change_one_after_the_other() {
+async fn a_quorum_survives_a_rolling_change_of_addresses() {
     let mut cluster = Cluster::start(3, settings()).await;
     let old: Vec<_> = cluster.addresses();
     for id in 1..=3 {
@@ -474,39 +478,39 @@ async fn a_quorum_goes_on_while_its_addresses_change_one_after_the_other() {
         cluster.node(id).address = old[id as usize - 1];
         cluster.run(id).await.unwrap();
     }
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     cluster.voters = voters;
     for id in 1..=3 {
         cluster.kill(id).await;
         cluster.node(id).address = new[id as usize - 1];
         cluster.run(id).await.unwrap();
         until("it hears the leader", async || cluster.handle(id).unwrap().is_ready().then_some(())).await;
-        addresses_are_corrected(&cluster).await;
-        cluster.settled().await;
+        wait_for_corrected_addresses(&cluster).await;
+        cluster.wait_until_settled().await;
     }
     let _broker = FakeBroker::start(10, 1, cluster.addresses());
     cluster.create_topic("after", 1).await;
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }
 
-/// With the settings that a config file has by default, each answer takes longer than the interval of heartbeats.
+/// With the default settings, each response takes longer than the heartbeat interval.
 #[tokio::test(flavor = "multi_thread")]
 async fn controllers_that_are_far_apart_form_a_quorum() {
     let settings = ControllerSettings::default();
-    let way = Duration::from_millis(240);
-    assert!(way > settings.heartbeat);
+    let latency = Duration::from_millis(240);
+    assert!(latency > settings.heartbeat);
     let election_timeout = settings.election_timeout;
     let mut cluster = Cluster::prepare(3, settings);
-    cluster.stand_behind_proxies().await;
+    cluster.add_proxies().await;
     for node in &cluster.nodes {
-        node.proxy.as_ref().unwrap().delay.send_replace(way);
+        node.proxy.as_ref().unwrap().delay.send_replace(latency);
     }
     for id in 1..=3 {
         cluster.run(id).await.unwrap();
     }
     let _broker = FakeBroker::start(10, 1, cluster.addresses());
     cluster.create_topic("far", 1).await;
-    cluster.settled().await;
+    cluster.wait_until_settled().await;
     let active = cluster.active().await;
     let term = cluster.handle(active).unwrap().metrics().term;
     let waited = Instant::now();
@@ -514,5 +518,5 @@ async fn controllers_that_are_far_apart_form_a_quorum() {
         .await;
     assert_eq!(cluster.handle(active).unwrap().metrics().term, term, "the leader stays");
     cluster.create_topic("again", 1).await;
-    cluster.no_deaths();
+    cluster.assert_no_fatal_errors();
 }

@@ -1,11 +1,12 @@
-//! What holds for all changes of access control lists, users and quotas.
+//! Checks shared by all changes of ACLs, users and quotas.
 
-use vltava_metadata::error::Fault;
+use vltava_metadata::error::RecordError;
 use vltava_model::{ErrorCode, Level};
 
 use super::{Refusal, View};
 
-/// The longest name of a resource, principal, user or client, in bytes: the names in certificates are the longest ones that occur.
+/// The longest name of a resource, principal, user or client, in bytes: the names in certificates are the
+/// longest ones that occur.
 const NAME_MAX_BYTES: usize = 1_024;
 
 /// Refuses what release 0.1.0 could not read.
@@ -32,12 +33,12 @@ pub(super) fn invalid(what: impl Into<String>) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, what)
 }
 
-/// INVALID_REQUEST for a message that can't be read.
-pub(super) fn malformed(fault: Fault) -> Refusal {
-    invalid(fault.to_string())
+/// INVALID_REQUEST for a malformed message.
+pub(super) fn malformed(error: RecordError) -> Refusal {
+    invalid(error.to_string())
 }
 
-/// POLICY_VIOLATION for what would be too much.
-pub(super) fn too_many(most: usize, what: &str) -> Refusal {
-    Refusal::new(ErrorCode::PolicyViolation, format!("a cluster has at most {most} {what}"))
+/// POLICY_VIOLATION for an exceeded limit.
+pub(super) fn too_many(limit: usize, what: &str) -> Refusal {
+    Refusal::new(ErrorCode::PolicyViolation, format!("a cluster has at most {limit} {what}"))
 }

@@ -6,7 +6,7 @@ use vltava_proto::v1::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 
 use super::{Decision, Refusal, View};
 
-/// Gives out a block.
+/// Allocates the next block.
 ///
 /// # Errors
 /// STALE_BROKER_EPOCH, or UNKNOWN_SERVER_ERROR when all ids of Kafka's signed 64 bits are used up.
@@ -14,7 +14,8 @@ pub fn decide(
     view: &View,
     request: &AllocateProducerIdsRequest,
 ) -> Result<Decision<AllocateProducerIdsResponse>, Refusal> {
-    let (node, epoch) = (NodeId::new(request.broker_id), BrokerEpoch::new(request.broker_epoch));
+    let node = NodeId::new(request.broker_id);
+    let epoch = BrokerEpoch::new(request.broker_epoch);
     view.check_epoch(node, epoch)?;
     let first = view.image.next_producer_id().get();
     let count = view.settings.producer_id_block;

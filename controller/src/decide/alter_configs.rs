@@ -1,7 +1,7 @@
-//! Sets and clears configs of one resource, all or nothing, with what follows from it for partitions.
+//! Sets and clears configs of one resource, all or nothing, with the resulting partition changes.
 //!
-//! A smaller `min.insync.replicas` lets a leader commit with fewer replicas, so ELRs that grew under the larger one end
-//! before it is recorded. An unclean election that is allowed now happens at once.
+//! A smaller `min.insync.replicas` lets a leader commit with fewer replicas, so ELRs that grew under the
+//! larger value are cleared before it is recorded. An unclean election that becomes allowed happens at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,16 +13,17 @@ use vltava_proto::v1::{AlterConfigsRequest, AlterConfigsResponse, MetadataRecord
 
 use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View};
-use crate::elections::Unclean;
+use crate::elections::UncleanElection;
 
-/// The longest id of a group, in bytes: Kafka's protocol has no longer text.
+/// The longest group id, in bytes: the longest string of Kafka's protocol.
 const MAX_GROUP_BYTES: usize = i16::MAX as usize;
 
 /// Sets and clears configs.
 ///
 /// # Errors
-/// INVALID_REQUEST for a malformed target or a name that is both set and cleared; UNKNOWN_TOPIC_OR_PARTITION and
-/// RESOURCE_NOT_FOUND for a target that does not exist; INVALID_CONFIG for unknown names and illegal values.
+/// INVALID_REQUEST for a malformed target or a name that is both set and cleared; UNKNOWN_TOPIC_OR_PARTITION
+/// and RESOURCE_NOT_FOUND for a target that does not exist; INVALID_CONFIG for unknown names and illegal
+/// values.
 pub fn decide(view: &View, request: &AlterConfigsRequest) -> Result<Decision<AlterConfigsResponse>, Refusal> {
     let (target, scope) = read_target(view, request)?;
     let mut changes: BTreeMap<&str, Option<&str>> = BTreeMap::new();
@@ -38,7 +39,7 @@ pub fn decide(view: &View, request: &AlterConfigsRequest) -> Result<Decision<Alt
         }
     }
     if target == ConfigTarget::Cluster {
-        check_together(view, &changes)?;
+        check_consistency(view, &changes)?;
     }
     let known = view.image.configs();
     changes.retain(|name, value| known.value(&target, name) != *value);
@@ -49,29 +50,29 @@ pub fn decide(view: &View, request: &AlterConfigsRequest) -> Result<Decision<Alt
     }
     let mut records = Vec::new();
     if !request.validate_only && !changes.is_empty() {
-        records = consequences(view, &target, &changes);
+        records = records_for(view, &target, &changes);
     }
     let mut decision = Decision { records, response: AlterConfigsResponse::default() };
     decision.response.metadata_offset = decision.offset_after(view).get();
     Ok(decision)
 }
 
-/// What can be changed of the cluster's own topics.
-const OF_INTERNAL_TOPICS: &[&configs::ConfigKey] = &[
+/// The configs of internal topics that may be changed.
+const INTERNAL_TOPIC_CONFIGS: &[&configs::ConfigKey] = &[
     &table::SEGMENT_BYTES,
     &table::LEADER_REPLICATION_THROTTLED_REPLICAS,
     &table::FOLLOWER_REPLICATION_THROTTLED_REPLICAS,
 ];
 
-/// Refuses changes of one of the cluster's own topics by which it could lose offsets or transactions. What asks for the value that holds
-/// anyway is dropped, so that all configs of such a topic in Kafka can be set at once.
+/// Refuses changes to an internal topic that could lose offsets or transactions. A change to the value
+/// already in effect is dropped, so that all configs of such a topic in Kafka can be set at once.
 fn check_internal(
     view: &View,
     target: &ConfigTarget,
     topic: &str,
     changes: &mut BTreeMap<&str, Option<&str>>,
 ) -> Result<(), Refusal> {
-    let holds = |key: &configs::ConfigKey, name: &str| {
+    let effective_value = |key: &configs::ConfigKey, name: &str| {
         let set = view.image.configs();
         let of_cluster = set.value(&ConfigTarget::Cluster, key.cluster_name);
         let value =
@@ -81,10 +82,10 @@ fn check_internal(
     let mut refused = Vec::new();
     changes.retain(|name, value| {
         let Ok(key) = configs::find(ConfigScope::Topic, name) else { return true };
-        if !key.is_read || OF_INTERNAL_TOPICS.contains(&key) {
+        if !key.is_read || INTERNAL_TOPIC_CONFIGS.contains(&key) {
             return true;
         }
-        if value.is_none_or(|value| key.parse(value) != holds(key, name)) {
+        if value.is_none_or(|value| key.parse(value) != effective_value(key, name)) {
             refused.push(*name);
         }
         false
@@ -92,25 +93,25 @@ fn check_internal(
     if refused.is_empty() {
         return Ok(());
     }
-    let can_be: Vec<&str> = OF_INTERNAL_TOPICS.iter().map(|key| key.name()).collect();
+    let allowed: Vec<&str> = INTERNAL_TOPIC_CONFIGS.iter().map(|key| key.name()).collect();
     let what = format!(
         "{} can't be changed: {topic} is a topic of the cluster's own, which could lose offsets or transactions by it. Leave it out: only \
          {} can be",
         refused.join(", "),
-        can_be.join(", ")
+        allowed.join(", ")
     );
     Err(Refusal::new(ErrorCode::InvalidConfig, what))
 }
 
-/// Refuses changes after which the cluster's configs do not fit together any more.
-fn check_together(view: &View, changes: &BTreeMap<&str, Option<&str>>) -> Result<(), Refusal> {
+/// Refuses changes that make the cluster's configs inconsistent with each other.
+fn check_consistency(view: &View, changes: &BTreeMap<&str, Option<&str>>) -> Result<(), Refusal> {
     let known = |name: &str| view.image.configs().value(&ConfigTarget::Cluster, name);
     let of_cluster = |name: &str| changes.get(name).copied().unwrap_or_else(|| known(name));
     let of_file = |name: &str| view.settings.in_file(name);
     let after =
         ClusterConfig::resolve(&[&of_cluster, &of_file]).map_err(|error| invalid(error.to_string()))?;
     match after.check() {
-        // Whoever changes something else is not to answer for what was there.
+        // An inconsistency that existed before must not block an unrelated change.
         Err(error) if view.cluster_config().check().is_ok() => Err(invalid(error.to_string())),
         _ => Ok(()),
     }
@@ -120,17 +121,17 @@ fn check_together(view: &View, changes: &BTreeMap<&str, Option<&str>>) -> Result
 pub(super) fn check_value(view: &View, scope: ConfigScope, name: &str, value: &str) -> Result<(), Refusal> {
     let key = configs::find(scope, name).map_err(|error| invalid(error.to_string()))?;
     key.parse(value).map_err(|error| invalid(error.to_string()))?;
-    let most = key.kind.max_bytes();
-    if value.trim().len() > most {
-        return Err(invalid(format!("the value of {name} is longer than {most} bytes")));
+    let max_bytes = key.kind.max_bytes();
+    if value.trim().len() > max_bytes {
+        return Err(invalid(format!("the value of {name} is longer than {max_bytes} bytes")));
     }
     let value = value.trim();
-    let is_unreadable = |later: &Later| {
-        names_config(later.key, name)
-            && view.image.level() < later.level
-            && !(later.is_known)(later.key, value)
+    let is_unreadable = |gated: &GatedConfig| {
+        is_name_of(gated.key, name)
+            && view.image.level() < gated.level
+            && !(gated.is_readable)(gated.key, value)
     };
-    if LATER.iter().any(is_unreadable) {
+    if GATED_CONFIGS.iter().any(is_unreadable) {
         let what =
             format!("{name} can be set to {value} when the upgrade is final: `vltava upgrade finalize`");
         return Err(invalid(what));
@@ -138,38 +139,39 @@ pub(super) fn check_value(view: &View, scope: ConfigScope, name: &str, value: &s
     Ok(())
 }
 
-/// Values that earlier releases can't read. They let the defaults hold for all configs of such a topic, also for those that keep records.
-struct Later {
+/// A config with values that earlier releases can't read. They would fall back to the defaults for all
+/// configs of such a topic, including those that retain records.
+struct GatedConfig {
     key: &'static configs::ConfigKey,
-    /// From here on all nodes can read them.
+    /// From this level on all nodes can read every value.
     level: Level,
-    /// Whether a value can be read before.
-    is_known: fn(&configs::ConfigKey, &str) -> bool,
+    /// Whether a value is readable below that level.
+    is_readable: fn(&configs::ConfigKey, &str) -> bool,
 }
 
-const fn later(key: &'static configs::ConfigKey, level: Level) -> Later {
-    Later { key, level, is_known: |key, value| value == key.default }
+const fn gated(key: &'static configs::ConfigKey, level: Level) -> GatedConfig {
+    GatedConfig { key, level, is_readable: |key, value| value == key.default }
 }
 
 /// The largest `max.message.bytes` before [`Level::MESSAGES_OF_ANY_SIZE`].
 const FORMER_MESSAGE_MAX_BYTES: u64 = 100 << 20;
 
-const LATER: &[Later] = &[
-    later(&table::COMPRESSION_TYPE, Level::COMPRESSION),
-    later(&table::CLEANUP_POLICY, Level::COMPACTION),
-    later(&table::DELETE_RETENTION_MS, Level::COMPACTION),
-    later(&table::MIN_CLEANABLE_DIRTY_RATIO, Level::COMPACTION),
-    later(&table::MIN_COMPACTION_LAG_MS, Level::COMPACTION),
-    later(&table::MAX_COMPACTION_LAG_MS, Level::COMPACTION),
-    later(&table::RETENTION_UNTIL_CONSUMED, Level::RETENTION_UNTIL_CONSUMED),
-    later(&table::RETENTION_UNTIL_CONSUMED_MAX_BYTES, Level::RETENTION_UNTIL_CONSUMED),
-    later(&table::CORDONED_LOG_DIRS, Level::CORDONED_BROKERS),
-    later(&table::DRAINED, Level::DRAINED_BROKERS),
-    later(&table::DELETE_PROTECTION, Level::DELETE_PROTECTION),
-    Later {
+const GATED_CONFIGS: &[GatedConfig] = &[
+    gated(&table::COMPRESSION_TYPE, Level::COMPRESSION),
+    gated(&table::CLEANUP_POLICY, Level::COMPACTION),
+    gated(&table::DELETE_RETENTION_MS, Level::COMPACTION),
+    gated(&table::MIN_CLEANABLE_DIRTY_RATIO, Level::COMPACTION),
+    gated(&table::MIN_COMPACTION_LAG_MS, Level::COMPACTION),
+    gated(&table::MAX_COMPACTION_LAG_MS, Level::COMPACTION),
+    gated(&table::RETENTION_UNTIL_CONSUMED, Level::RETENTION_UNTIL_CONSUMED),
+    gated(&table::RETENTION_UNTIL_CONSUMED_MAX_BYTES, Level::RETENTION_UNTIL_CONSUMED),
+    gated(&table::CORDONED_LOG_DIRS, Level::CORDONED_BROKERS),
+    gated(&table::DRAINED, Level::DRAINED_BROKERS),
+    gated(&table::DELETE_PROTECTION, Level::DELETE_PROTECTION),
+    GatedConfig {
         key: &table::MAX_MESSAGE_BYTES,
         level: Level::MESSAGES_OF_ANY_SIZE,
-        is_known: |_, value| value.parse().is_ok_and(|bytes: u64| bytes <= FORMER_MESSAGE_MAX_BYTES),
+        is_readable: |_, value| value.parse().is_ok_and(|bytes: u64| bytes <= FORMER_MESSAGE_MAX_BYTES),
     },
 ];
 
@@ -180,12 +182,12 @@ fn invalid(what: String) -> Refusal {
 fn read_target(view: &View, request: &AlterConfigsRequest) -> Result<(ConfigTarget, ConfigScope), Refusal> {
     let named = request.target.clone().unwrap_or_default();
     let target = ConfigTarget::from_proto(named.resource, &named.name)
-        .map_err(|fault| Refusal::new(ErrorCode::InvalidRequest, fault.to_string()))?;
+        .map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))?;
     match &target {
         ConfigTarget::Topic(name) if view.image.topic_named(name).is_none() => {
             Err(Refusal::unknown_topic(name))
         }
-        // One that was decommissioned is not registered, and has a config that keeps it out.
+        // A decommissioned broker is not registered, but has a config that keeps it out.
         ConfigTarget::Broker(node)
             if view.image.broker(*node).is_none() && view.image.configs().of(&target).next().is_none() =>
         {
@@ -205,22 +207,23 @@ fn read_target(view: &View, request: &AlterConfigsRequest) -> Result<(ConfigTarg
             ErrorCode::InvalidRequest,
             format!("a group's id has at most {MAX_GROUP_BYTES} bytes"),
         )),
-        // Whether there is such a group, its coordinator knows; it may come later.
+        // Only its coordinator knows whether the group exists, and it may be created later.
         ConfigTarget::Group(_) => Ok((target, ConfigScope::Group)),
     }
 }
 
-/// All records: partitions that must change first, the configs, partitions that can change then.
-fn consequences(
+/// All records, in order: partition changes that must precede the configs, the configs, and partition changes
+/// that they allow.
+fn records_for(
     view: &View,
     target: &ConfigTarget,
     changes: &BTreeMap<&str, Option<&str>>,
 ) -> Vec<MetadataRecord> {
     let values = changes.iter().map(|(name, value)| record::config(target, name, *value));
-    let weighty = [&table::MIN_INSYNC_REPLICAS, &table::UNCLEAN_LEADER_ELECTION_ENABLE];
-    let elections = weighty.iter().any(|key| changes.keys().any(|name| names_config(key, name)));
+    let election_keys = [&table::MIN_INSYNC_REPLICAS, &table::UNCLEAN_LEADER_ELECTION_ENABLE];
+    let affects_elections = election_keys.iter().any(|key| changes.keys().any(|name| is_name_of(key, name)));
     let affected: Vec<&Arc<TopicImage>> = match target {
-        _ if !elections => Vec::new(),
+        _ if !affects_elections => Vec::new(),
         ConfigTarget::Topic(name) => view.image.topic_named(name).into_iter().collect(),
         ConfigTarget::Cluster => view.image.topics().collect(),
         ConfigTarget::Broker(_) | ConfigTarget::Group(_) => Vec::new(),
@@ -231,8 +234,9 @@ fn consequences(
         let before = TopicRules::of(view, topic);
         let Some(after) = rules_after(view, topic, target, changes) else { continue };
         let shrinks = after.min_insync_replicas < before.min_insync_replicas;
-        let opens = after.unclean == Unclean::Allowed && before.unclean == Unclean::Forbidden;
-        if !shrinks && !opens {
+        let allows_unclean =
+            after.unclean == UncleanElection::Allowed && before.unclean == UncleanElection::Forbidden;
+        if !shrinks && !allows_unclean {
             continue;
         }
         for (index, image) in topic.partitions() {
@@ -246,9 +250,9 @@ fn consequences(
                 Some(changed) => first.push(record(changed)),
                 None => {}
             }
-            // What was cancelled may have waited for more in-sync replicas than are needed now.
+            // A cancelled reassignment may have waited for more in-sync replicas than are needed now.
             let kept = changed.as_ref().unwrap_or(image);
-            if kept.is_reassigned() {
+            if kept.is_reassigning() {
                 then.extend(change(kept).build().map(|ended| record(&ended)));
             }
         }
@@ -256,11 +260,11 @@ fn consequences(
     first.into_iter().chain(values).chain(then).collect()
 }
 
-fn names_config(key: &configs::ConfigKey, name: &str) -> bool {
+fn is_name_of(key: &configs::ConfigKey, name: &str) -> bool {
     key.topic_name == Some(name) || key.cluster_name == name
 }
 
-/// What would hold for a topic after the changes; `None` when this version cannot tell.
+/// A topic's rules after the changes; `None` if this version can't read its configs.
 fn rules_after(
     view: &View,
     topic: &TopicImage,

@@ -16,8 +16,8 @@ const QUOTAS_MAX: usize = 100_000;
 /// Sets quotas, and removes those without a value.
 ///
 /// # Errors
-/// UNSUPPORTED_VERSION while the cluster's feature level is too low; INVALID_REQUEST for a quota that nobody can have, or that is
-/// named twice; POLICY_VIOLATION for too many.
+/// UNSUPPORTED_VERSION while the cluster's feature level is too low; INVALID_REQUEST for an invalid quota, or
+/// one that is named twice; POLICY_VIOLATION for too many.
 pub fn decide(view: &View, request: &AlterQuotasRequest) -> Result<Decision<AlterQuotasResponse>, Refusal> {
     check_level(view)?;
     let known = view.image.access();
@@ -33,7 +33,7 @@ pub fn decide(view: &View, request: &AlterQuotasRequest) -> Result<Decision<Alte
         value.is_some() && known.quota(entity, *key).is_none()
     };
     let new = changes.iter().filter(is_new).count();
-    // What is removed by the same request makes room only for the next one.
+    // Quotas that this request removes make room only for the next request.
     if new > 0 && known.quota_count() + new > QUOTAS_MAX {
         return Err(too_many(QUOTAS_MAX, "quotas: one for all users or client ids stands for many"));
     }

@@ -1,4 +1,4 @@
-//! Sets and deletes the passwords of users. What arrives here are keys: no server sees a password.
+//! Sets and deletes the passwords of users. Requests carry SCRAM keys: no server sees a password.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,11 +27,11 @@ const USERS_MAX: usize = 100_000;
 pub fn decide(view: &View, request: &AlterUsersRequest) -> Result<Decision<AlterUsersResponse>, Refusal> {
     check_level(view)?;
     let known = view.image.access();
-    let mut named: BTreeMap<(&str, i32), u32> = BTreeMap::new();
+    let mut counts: BTreeMap<(&str, i32), u32> = BTreeMap::new();
     let set = request.set.iter().map(|change| (&*change.name, change.mechanism));
     let delete = request.delete.iter().map(|change| (&*change.name, change.mechanism));
-    set.chain(delete).for_each(|change| *named.entry(change).or_default() += 1);
-    let once = |name: &str, mechanism: i32| match named.get(&(name, mechanism)) {
+    set.chain(delete).for_each(|change| *counts.entry(change).or_default() += 1);
+    let check_unique = |name: &str, mechanism: i32| match counts.get(&(name, mechanism)) {
         Some(2..) => Err(Refusal::new(
             ErrorCode::DuplicateResource,
             "the request changes this password more than once",
@@ -42,13 +42,13 @@ pub fn decide(view: &View, request: &AlterUsersRequest) -> Result<Decision<Alter
     let mut new = BTreeSet::new();
     let mut records = Vec::new();
     let mut results = Vec::with_capacity(request.set.len() + request.delete.len());
-    let mut conclude = |name: &str, decided: Result<MetadataRecord, Refusal>| {
+    let mut add_result = |name: &str, decided: Result<MetadataRecord, Refusal>| {
         let error = decided.map(|record| records.push(record)).err().map(Into::into);
         results.push(UserResult { name: name.to_owned(), error });
     };
     for change in &request.set {
         let name = &*change.name;
-        let record = once(name, change.mechanism).and_then(|()| {
+        let record = check_unique(name, change.mechanism).and_then(|()| {
             let credential = check(change)?;
             if known.credentials(name).is_empty() && !new.contains(name) {
                 if known.user_count() + new.len() >= USERS_MAX {
@@ -58,17 +58,17 @@ pub fn decide(view: &View, request: &AlterUsersRequest) -> Result<Decision<Alter
             }
             Ok(record::scram(name, &credential))
         });
-        conclude(name, record);
+        add_result(name, record);
     }
     for change in &request.delete {
-        let record = once(&change.name, change.mechanism).and_then(|()| {
+        let record = check_unique(&change.name, change.mechanism).and_then(|()| {
             let mechanism = mechanism(change.mechanism)?;
             match known.credential(&change.name, mechanism) {
                 Some(_) => Ok(record::scram_removed(&change.name, mechanism)),
                 None => Err(missing(change, mechanism)),
             }
         });
-        conclude(&change.name, record);
+        add_result(&change.name, record);
     }
     let secret = if new.is_empty() { None } else { login_secret(view) };
     let records = secret.into_iter().chain(records).collect();
@@ -82,7 +82,7 @@ fn missing(change: &ScramRemovedRecord, mechanism: ScramMechanism) -> Refusal {
     Refusal::new(ErrorCode::ResourceNotFound, what)
 }
 
-/// The secret that has to be there before the first user; nothing where it is.
+/// The record of the login secret, which must precede the first user; `None` if it exists.
 pub(super) fn login_secret(view: &View) -> Option<MetadataRecord> {
     let is_missing = view.image.access().login_secret().is_none();
     is_missing.then(|| record::login_secret(&view.random().random()))
@@ -96,30 +96,35 @@ fn mechanism(number: i32) -> Result<ScramMechanism, Refusal> {
     })
 }
 
-/// Checks what a user is to log in with.
+/// Validates a user's name and credential.
 pub(super) fn check(change: &ScramRecord) -> Result<ScramCredential, Refusal> {
-    let unacceptable = |what: String| Err(Refusal::new(ErrorCode::UnacceptableCredential, what));
     mechanism(change.mechanism)?;
     let name = &*change.name;
     if name.is_empty() || name.len() > MAX_NAME || name.contains('\0') {
-        return unacceptable(format!("a user's name has 1 to {MAX_NAME} bytes, none of them zero"));
+        return Err(unacceptable(format!("a user's name has 1 to {MAX_NAME} bytes, none of them zero")));
     }
     if name == Principal::anonymous().name() {
-        return unacceptable(format!("{name} stands for all who have not logged in: choose another name"));
+        return Err(unacceptable(format!(
+            "{name} stands for all who have not logged in: choose another name"
+        )));
     }
     if !ALLOWED_ITERATIONS.contains(&change.iterations) {
-        return unacceptable(format!(
+        return Err(unacceptable(format!(
             "{} iterations, where {} to {} are allowed",
             change.iterations,
             ALLOWED_ITERATIONS.start(),
             ALLOWED_ITERATIONS.end()
-        ));
+        )));
     }
     if change.salt.len() > MAX_SALT {
-        return unacceptable(format!("a salt has at most {MAX_SALT} bytes"));
+        return Err(unacceptable(format!("a salt has at most {MAX_SALT} bytes")));
     }
     match credential_of(change) {
         Ok((_, credential)) => Ok(credential),
-        Err(fault) => unacceptable(fault.to_string()),
+        Err(error) => Err(unacceptable(error.to_string())),
     }
+}
+
+fn unacceptable(what: String) -> Refusal {
+    Refusal::new(ErrorCode::UnacceptableCredential, what)
 }

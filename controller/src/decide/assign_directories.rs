@@ -1,6 +1,7 @@
 //! Records the directories in which a broker placed its replicas.
 //!
-//! A replica that was in another directory before has started empty there: it is neither in sync nor eligible.
+//! A replica that was in another directory before has started empty there: it is neither in sync nor
+//! eligible.
 
 use vltava_metadata::{PartitionImage, record};
 use vltava_model::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, PartitionIndex, TopicId, TopicPartition};
@@ -8,9 +9,9 @@ use vltava_proto::v1::{AssignDirectoriesRequest, AssignDirectoriesResponse, Dire
 
 use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View};
-use crate::elections::Doubt;
+use crate::elections::LogDefect;
 
-/// Records directories. Partitions that are gone, or not on the broker any more, are passed over.
+/// Records directories. Partitions that are deleted, or no longer on the broker, are skipped.
 ///
 /// # Errors
 /// STALE_BROKER_EPOCH; INVALID_REQUEST for a directory that is not the broker's, or a partition named twice.
@@ -28,13 +29,13 @@ pub fn decide(
         if !broker.directories.contains(&directory) {
             return Err(Refusal::new(
                 ErrorCode::InvalidRequest,
-                format!("directory {directory} is none of broker {node}'s working ones"),
+                format!("directory {directory} is not a working directory of broker {node}"),
             ));
         }
         if !seen.insert(of) {
             return Err(Refusal::new(ErrorCode::InvalidRequest, format!("partition {of} is named twice")));
         }
-        let after = reassigned(view, node, of, directory);
+        let after = with_directory(view, node, of, directory);
         records.extend(after.map(|after| record::partition(of, &after)));
     }
     let mut decision = Decision { records, response: AssignDirectoriesResponse::default() };
@@ -43,7 +44,6 @@ pub fn decide(
 }
 
 fn read(assignment: &DirectoryAssignment) -> Result<(TopicPartition, DirectoryId), Refusal> {
-    let invalid = |what: &str| Refusal::new(ErrorCode::InvalidRequest, what);
     let topic = TopicId::from_slice(&assignment.topic_id);
     let topic = topic.ok_or_else(|| invalid("a topic id is 16 bytes"))?;
     let directory = DirectoryId::from_slice(&assignment.directory_id);
@@ -51,8 +51,12 @@ fn read(assignment: &DirectoryAssignment) -> Result<(TopicPartition, DirectoryId
     Ok((TopicPartition::new(topic, PartitionIndex::new(assignment.partition)), directory))
 }
 
+fn invalid(what: &str) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, what)
+}
+
 /// The partition with the replica in that directory; `None` when nothing changes.
-fn reassigned(
+fn with_directory(
     view: &View,
     node: NodeId,
     of: TopicPartition,
@@ -66,11 +70,11 @@ fn reassigned(
         return None;
     }
     let may_lead = |other: NodeId| other != node && view.may_lead(other, image);
-    let begun_anew = before.is_some().then(|| {
+    let emptied = before.is_some().then(|| {
         let rules = TopicRules::of(view, topic).elections();
-        view.change(image, rules, &may_lead).doubting(node, Doubt::IsEmpty).build()
+        view.change(image, rules, &may_lead).with_defect(node, LogDefect::Empty).build()
     });
-    let mut after = begun_anew.flatten().unwrap_or_else(|| PartitionImage {
+    let mut after = emptied.flatten().unwrap_or_else(|| PartitionImage {
         partition_epoch: image.partition_epoch.next(),
         ..PartitionImage::clone(image)
     });

@@ -7,28 +7,24 @@ use vltava_model::{ClusterId, ErrorCode, Level, MetadataOffset};
 
 use super::{Decision, Refusal, View, alter_users};
 
-/// A user that a new cluster begins with: somebody must be able to log in to make the others.
+/// The initial user of a new cluster: somebody must be able to log in to create the others.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FirstUser {
-    /// The name.
     pub name: String,
-    /// What it logs in with, one for a mechanism.
+    /// One credential for each mechanism.
     pub credentials: Vec<ScramCredential>,
 }
 
 impl FirstUser {
-    /// Whether a cluster can begin with it.
-    ///
-    /// # Errors
-    /// As for a user that is made later.
+    /// Validates it like a user that is created later.
     pub fn check(&self) -> Result<(), Refusal> {
         let mut credentials = self.credentials.iter();
         credentials.try_for_each(|it| alter_users::check(&credential_to(&self.name, it)).map(drop))
     }
 }
 
-/// Gives a cluster its identity and the feature level at which it begins: one that all of its voters can read. It begins with the first
-/// user, if there are users at that level.
+/// Gives a cluster its id and its initial feature level, one that all voters can read. Creates the first
+/// user, if that level supports users.
 ///
 /// # Errors
 /// When the log is not empty.

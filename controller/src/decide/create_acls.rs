@@ -1,4 +1,4 @@
-//! Adds entries to the access control lists.
+//! Creates ACLs.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ use vltava_proto::v1::{self, AclResult, CreateAclsRequest, CreateAclsResponse};
 use super::access_rules::{check_level, check_names, invalid, malformed, too_many};
 use super::{Decision, Refusal, View};
 
-/// How many entries a cluster may have: each node keeps all of them, sorted for its decisions.
+/// How many ACLs a cluster may have: each node keeps all of them, sorted for authorisation.
 const ACLS_MAX: usize = 100_000;
 
-/// Adds entries; each succeeds or fails by itself. One that is there already is no error.
+/// Adds ACLs; each succeeds or fails by itself. An existing one is no error.
 ///
 /// # Errors
 /// UNSUPPORTED_VERSION while the cluster's feature level is too low.
@@ -33,17 +33,19 @@ pub fn decide(view: &View, request: &CreateAclsRequest) -> Result<Decision<Creat
         new.insert(acl);
         Ok(())
     };
-    let result =
-        |added: Result<(), Refusal>| AclResult { error: added.err().map(Into::into), deleted: Vec::new() };
-    let results = request.acls.iter().map(|acl| result(add(acl))).collect();
+    let results = request
+        .acls
+        .iter()
+        .map(|acl| AclResult { error: add(acl).err().map(Into::into), deleted: Vec::new() })
+        .collect();
     let records = new.iter().map(record::acl).collect();
     let mut decision = Decision { records, response: CreateAclsResponse { results, metadata_offset: 0 } };
     decision.response.metadata_offset = decision.offset_after(view).get();
     Ok(decision)
 }
 
-/// Reads an entry. One that decides nothing is taken as well, such as Write on a group: Kafka takes it, so lists that come from there have
-/// some.
+/// Validates an ACL. One without any effect, such as Write on a group, is accepted: Kafka accepts it, so
+/// lists imported from Kafka contain some.
 fn check(view: &View, acl: &v1::Acl) -> Result<Acl, Refusal> {
     check_names([&*acl.name, &*acl.principal, &*acl.host])?;
     let acl = acl_of(acl).map_err(malformed)?;

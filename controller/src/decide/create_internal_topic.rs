@@ -1,5 +1,5 @@
-//! Makes a topic that the cluster itself needs, such as `__consumer_offsets`, when the first broker asks for it, on the brokers that there are
-//! by then. When more come, brokers ask again, and it gets more replicas.
+//! Creates an internal topic, such as `__consumer_offsets`, when the first broker asks for it, on the brokers
+//! registered by then. When more join, brokers ask again, and it gets more replicas.
 
 use vltava_metadata::{PartitionImage, TopicImage, record};
 use vltava_model::{BrokerEpoch, ErrorCode, Level, NodeId, topic_name};
@@ -10,17 +10,20 @@ use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View, create_topics};
 use crate::reassignment;
 
-/// Makes the topic, or adds replicas that it lacks: brokers ask without looking first.
+/// Creates the topic, or adds missing replicas: brokers ask without checking first.
 ///
 /// # Errors
-/// STALE_BROKER_EPOCH; UNSUPPORTED_VERSION while the cluster's feature level is too low; TOPIC_ALREADY_EXISTS where a client
-/// made a topic of that name under an earlier release; INVALID_REQUEST for another name; as for other topics from the placement.
+/// STALE_BROKER_EPOCH; UNSUPPORTED_VERSION while the cluster's feature level is too low; TOPIC_ALREADY_EXISTS
+/// where a client made a topic of that name under an earlier release; INVALID_REQUEST for another name; as
+/// for other topics from the placement.
 pub fn decide(
     view: &View,
     request: &CreateInternalTopicRequest,
 ) -> Result<Decision<CreateInternalTopicResponse>, Refusal> {
     view.check_epoch(NodeId::new(request.broker_id), BrokerEpoch::new(request.broker_epoch))?;
-    let (name, level, needs) = (&request.name, view.image.level(), Level::INTERNAL_TOPICS);
+    let name = &request.name;
+    let level = view.image.level();
+    let needs = Level::INTERNAL_TOPICS;
     if level < needs {
         let what = format!(
             "{name} needs feature level {needs}, the cluster is at {level}: run `vltava upgrade finalize` when all nodes \
@@ -42,8 +45,8 @@ pub fn decide(
             return Err(Refusal::new(ErrorCode::TopicAlreadyExists, what));
         }
         None => {
-            let open = view.image.brokers().filter(|broker| !view.image.is_cordoned(broker.node_id));
-            let brokers = u32::try_from(open.count()).unwrap_or(u32::MAX);
+            let uncordoned = view.image.brokers().filter(|broker| !view.image.is_cordoned(broker.node_id));
+            let brokers = u32::try_from(uncordoned.count()).unwrap_or(u32::MAX);
             create_topics::internal(
                 view,
                 &NewTopic {
@@ -61,23 +64,24 @@ pub fn decide(
     Ok(decision)
 }
 
-/// The changes that give each partition `wanted` replicas on registered brokers, or one on each that is not cordoned. The new ones count for
-/// nothing until they have copied it.
+/// The changes that give each partition `wanted` replicas on registered brokers, or one on each that is not
+/// cordoned. The new replicas do not count until they are in sync.
 fn add_replicas(view: &View, topic: &TopicImage, wanted: u32) -> Vec<MetadataRecord> {
     if !view.image.lacks_replicas(topic, wanted) {
         return Vec::new();
     }
     let mut placement = placement(view, &mut view.random());
-    // As if all were placed anew: what was made on the first broker is led by all of them in the end.
+    // Places as if the topic were new, so that a topic created on the first broker ends up led by all
+    // brokers.
     placement.begin_topic([]);
     let rules = TopicRules::of(view, topic).elections();
     let add = |(index, before): (_, &std::sync::Arc<PartitionImage>)| {
-        let has: Vec<NodeId> = before.target().collect();
-        let mut target = placement.add(&has, wanted as usize);
-        if target == has {
+        let current: Vec<NodeId> = before.target().collect();
+        let mut target = placement.add(&current, wanted as usize);
+        if target == current {
             return None;
         }
-        // Nobody waits for a broker that left for good.
+        // A reassignment must not wait for a broker that left for good.
         target.retain(|node| view.image.broker(*node).is_some());
         let may_lead = |node: NodeId| view.may_lead(node, before);
         let reassigned = reassignment::towards(before, &target, |node| only_directory(view, node));

@@ -11,8 +11,9 @@ use super::{Decision, Refusal, View};
 /// Adds partitions.
 ///
 /// # Errors
-/// UNKNOWN_TOPIC_OR_PARTITION; INVALID_PARTITIONS when the total is not greater than today's; POLICY_VIOLATION beyond the
-/// bound of one request; INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR, BROKER_NOT_AVAILABLE from the placement.
+/// UNKNOWN_TOPIC_OR_PARTITION; INVALID_PARTITIONS when the total is not greater than the current count;
+/// POLICY_VIOLATION beyond the limit of one request; INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR,
+/// BROKER_NOT_AVAILABLE from the placement.
 pub fn decide(
     view: &View,
     request: &CreatePartitionsRequest,
@@ -33,11 +34,11 @@ pub fn decide(
         };
         Refusal::new(ErrorCode::InvalidPartitions, what)
     })?;
-    let most = view.settings.max_partitions_per_request;
-    if added > most {
+    let limit = view.settings.max_partitions_per_request;
+    if added > limit {
         return Err(Refusal::new(
             ErrorCode::PolicyViolation,
-            format!("a request creates at most {most} partitions: add them in several steps"),
+            format!("a request creates at most {limit} partitions: add them in several steps"),
         ));
     }
     let factor = topic.replication_factor();

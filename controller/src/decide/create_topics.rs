@@ -14,34 +14,35 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 pub(super) use assignment::{check_assignments, check_brokers, new_partition, only_directory, placement};
-use names::Names;
+use names::TopicNames;
 
 use super::alter_configs::check_value;
 use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View, offset_after};
 use crate::placement::{Placement, PlacementError};
 
-/// Creates topics; each succeeds or fails by itself.
-///
-/// # Errors
-/// None of the whole request.
+/// Creates topics; each succeeds or fails by itself, and the request as a whole never fails.
 pub fn decide(view: &View, request: &CreateTopicsRequest) -> Result<Decision<CreateTopicsResponse>, Refusal> {
-    let mut round = Round::new(view, &request.topics);
+    let mut creator = TopicCreator::new(view, &request.topics);
     let mut records = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
-    for (at, wanted) in request.topics.iter().enumerate() {
-        let chosen = request.topic_ids.get(at).and_then(|id| TopicId::from_slice(id));
-        topics.push(match not_reserved(&wanted.name).and_then(|()| round.create(wanted, chosen, false)) {
-            Ok(created) => {
-                records.extend(created.records);
-                created.response
-            }
-            Err(refusal) => CreatedTopic {
-                name: wanted.name.clone(),
-                error: Some(refusal.into()),
-                ..CreatedTopic::default()
+    for (at, new_topic) in request.topics.iter().enumerate() {
+        let requested_id = request.topic_ids.get(at).and_then(|id| TopicId::from_slice(id));
+        topics.push(
+            match check_not_reserved(&new_topic.name)
+                .and_then(|()| creator.create(new_topic, requested_id, false))
+            {
+                Ok(created) => {
+                    records.extend(created.records);
+                    created.response
+                }
+                Err(refusal) => CreatedTopic {
+                    name: new_topic.name.clone(),
+                    error: Some(refusal.into()),
+                    ..CreatedTopic::default()
+                },
             },
-        });
+        );
     }
     if request.validate_only {
         records.clear();
@@ -53,12 +54,12 @@ pub fn decide(view: &View, request: &CreateTopicsRequest) -> Result<Decision<Cre
     Ok(Decision { records, response: CreateTopicsResponse { topics, metadata_offset } })
 }
 
-/// The records of a topic of the cluster's own.
-pub(super) fn internal(view: &View, wanted: &NewTopic) -> Result<Vec<MetadataRecord>, Refusal> {
-    Ok(Round::new(view, std::slice::from_ref(wanted)).create(wanted, None, true)?.records)
+/// The records of an internal topic.
+pub(super) fn internal(view: &View, new_topic: &NewTopic) -> Result<Vec<MetadataRecord>, Refusal> {
+    Ok(TopicCreator::new(view, std::slice::from_ref(new_topic)).create(new_topic, None, true)?.records)
 }
 
-fn not_reserved(name: &str) -> Result<(), Refusal> {
+fn check_not_reserved(name: &str) -> Result<(), Refusal> {
     if topic_name::RESERVED.contains(&name) {
         let what = format!("{name} is a topic of the cluster's own, which makes it when it needs it");
         return Err(Refusal::new(ErrorCode::InvalidTopicException, what));
@@ -66,26 +67,30 @@ fn not_reserved(name: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
+fn nonzero_or(count: u32, default: u32) -> u32 {
+    if count == 0 { default } else { count }
+}
+
 /// The state of one request.
-struct Round<'a> {
+struct TopicCreator<'a> {
     view: &'a View<'a>,
     placement: Placement,
-    names: Names,
+    names: TopicNames,
     partitions_left: u32,
     random: StdRng,
 }
 
-struct Created {
+struct TopicCreation {
     records: Vec<MetadataRecord>,
     response: CreatedTopic,
 }
 
-impl<'a> Round<'a> {
+impl<'a> TopicCreator<'a> {
     fn new(view: &'a View<'a>, topics: &[NewTopic]) -> Self {
         let mut random = view.random();
         Self {
             placement: placement(view, &mut random),
-            names: Names::of(view.image, topics.iter().map(|topic| topic.name.as_str())),
+            names: TopicNames::of(view.image, topics.iter().map(|topic| topic.name.as_str())),
             partitions_left: view.settings.max_partitions_per_request,
             random,
             view,
@@ -94,21 +99,21 @@ impl<'a> Round<'a> {
 
     fn create(
         &mut self,
-        wanted: &NewTopic,
-        chosen: Option<TopicId>,
+        new_topic: &NewTopic,
+        requested_id: Option<TopicId>,
         internal: bool,
-    ) -> Result<Created, Refusal> {
-        if let Some(response) = chosen.and_then(|id| self.created_before(wanted, id)) {
-            return Ok(Created { records: Vec::new(), response });
+    ) -> Result<TopicCreation, Refusal> {
+        if let Some(response) = requested_id.and_then(|id| self.created_before(new_topic, id)) {
+            return Ok(TopicCreation { records: Vec::new(), response });
         }
-        self.names.check(&wanted.name)?;
-        let configs = check_configs(self.view, wanted)?;
-        let assignments = match wanted.assignments.is_empty() {
-            true => self.place(wanted)?,
-            false => self.assigned(wanted)?,
+        self.names.check(&new_topic.name)?;
+        let configs = check_configs(self.view, new_topic)?;
+        let assignments = match new_topic.assignments.is_empty() {
+            true => self.place(new_topic)?,
+            false => self.assigned(new_topic)?,
         };
-        let partition_count = self.claim(assignments.len())?;
-        let id = chosen.filter(|id| self.is_free(*id)).unwrap_or_else(|| self.fresh_id());
+        let partition_count = self.reserve_partitions(assignments.len())?;
+        let id = requested_id.filter(|id| self.is_free(*id)).unwrap_or_else(|| self.fresh_id());
         let rules = TopicRules::of_new(self.view, &configs).elections();
         let min_insync_replicas = Some(rules.min_insync_replicas);
         let mut records: Vec<_> = (0..)
@@ -116,28 +121,27 @@ impl<'a> Round<'a> {
             .zip(&assignments)
             .map(|(of, replicas)| record::partition(of, &new_partition(self.view, rules, replicas)))
             .collect();
-        records.push(record::topic_of_kind(id, &wanted.name, internal));
-        let target = ConfigTarget::Topic(wanted.name.as_str().into());
+        records.push(record::topic_of_kind(id, &new_topic.name, internal));
+        let target = ConfigTarget::Topic(new_topic.name.as_str().into());
         records.extend(configs.iter().map(|(name, value)| record::config(&target, name, Some(value))));
-        self.names.take(&wanted.name);
+        self.names.reserve(&new_topic.name);
         let replication_factor = assignments.first().map_or(0, Vec::len);
         let response = CreatedTopic {
-            name: wanted.name.clone(),
+            name: new_topic.name.clone(),
             topic_id: id.to_bytes().to_vec().into(),
             partition_count,
             replication_factor: u32::try_from(replication_factor).expect("replicas are distinct u32 numbers"),
             error: None,
             min_insync_replicas,
         };
-        Ok(Created { records, response })
+        Ok(TopicCreation { records, response })
     }
 
     /// Lets the controller choose the brokers.
-    fn place(&mut self, wanted: &NewTopic) -> Result<Vec<Vec<NodeId>>, Refusal> {
+    fn place(&mut self, new_topic: &NewTopic) -> Result<Vec<Vec<NodeId>>, Refusal> {
         let defaults = self.view.cluster_config();
-        let or_default = |count: u32, default: u32| if count == 0 { default } else { count };
-        let partitions = or_default(wanted.partition_count, defaults.num_partitions);
-        let factor = or_default(wanted.replication_factor, defaults.default_replication_factor);
+        let partitions = nonzero_or(new_topic.partition_count, defaults.num_partitions);
+        let factor = nonzero_or(new_topic.replication_factor, defaults.default_replication_factor);
         if partitions > self.partitions_left {
             return Err(self.too_many());
         }
@@ -146,45 +150,46 @@ impl<'a> Round<'a> {
     }
 
     /// Takes the brokers that the request names.
-    fn assigned(&self, wanted: &NewTopic) -> Result<Vec<Vec<NodeId>>, Refusal> {
-        let assignments = check_assignments(self.view, &wanted.assignments, None)?;
+    fn assigned(&self, new_topic: &NewTopic) -> Result<Vec<Vec<NodeId>>, Refusal> {
+        let assignments = check_assignments(self.view, &new_topic.assignments, None)?;
         let count = u32::try_from(assignments.len()).unwrap_or(u32::MAX);
-        if wanted.partition_count != 0 && wanted.partition_count != count {
+        if new_topic.partition_count != 0 && new_topic.partition_count != count {
             return Err(Refusal::new(
                 ErrorCode::InvalidPartitions,
-                format!("{count} assignments were given for {} partitions", wanted.partition_count),
+                format!("{count} assignments were given for {} partitions", new_topic.partition_count),
             ));
         }
         let factor = assignments[0].len();
-        if wanted.replication_factor != 0 && wanted.replication_factor as usize != factor {
+        if new_topic.replication_factor != 0 && new_topic.replication_factor as usize != factor {
             return Err(Refusal::new(
                 ErrorCode::InvalidReplicationFactor,
-                format!("assignments of {factor} replicas were given for {}", wanted.replication_factor),
+                format!("assignments of {factor} replicas were given for {}", new_topic.replication_factor),
             ));
         }
         Ok(assignments)
     }
 
-    /// Counts partitions against the request's bound.
-    fn claim(&mut self, partitions: usize) -> Result<u32, Refusal> {
+    /// Counts partitions against the request's limit.
+    fn reserve_partitions(&mut self, partitions: usize) -> Result<u32, Refusal> {
         let count = u32::try_from(partitions).unwrap_or(u32::MAX);
         self.partitions_left = self.partitions_left.checked_sub(count).ok_or_else(|| self.too_many())?;
         Ok(count)
     }
 
     fn too_many(&self) -> Refusal {
-        let most = self.view.settings.max_partitions_per_request;
+        let limit = self.view.settings.max_partitions_per_request;
         Refusal::new(
             ErrorCode::PolicyViolation,
-            format!("a request creates at most {most} partitions: send the rest in another one"),
+            format!("a request creates at most {limit} partitions: send the rest in another one"),
         )
     }
 
-    /// The answer to a request that is repeated because nobody knew whether it had been obeyed.
-    fn created_before(&self, wanted: &NewTopic, id: TopicId) -> Option<CreatedTopic> {
-        let topic = self.view.image.topic(id).filter(|topic| *topic.name == *wanted.name)?;
+    /// The response to a retry of a request that had succeeded, recognised by the topic id that the client
+    /// chose.
+    fn created_before(&self, new_topic: &NewTopic, id: TopicId) -> Option<CreatedTopic> {
+        let topic = self.view.image.topic(id).filter(|topic| *topic.name == *new_topic.name)?;
         Some(CreatedTopic {
-            name: wanted.name.clone(),
+            name: new_topic.name.clone(),
             topic_id: id.to_bytes().to_vec().into(),
             partition_count: topic.partition_count(),
             replication_factor: topic.replication_factor(),
@@ -209,21 +214,22 @@ impl<'a> Round<'a> {
     }
 }
 
-/// What a placement error is to a client.
 pub(super) fn refuse_placement(error: PlacementError) -> Refusal {
     let code = match error {
         PlacementError::NoReplicas
         | PlacementError::TooFewBrokers { .. }
-        | PlacementError::TooFewOpen { .. } => ErrorCode::InvalidReplicationFactor,
-        PlacementError::NobodyActive | PlacementError::NobodyOpen { .. } => ErrorCode::BrokerNotAvailable,
+        | PlacementError::TooFewUncordoned { .. } => ErrorCode::InvalidReplicationFactor,
+        PlacementError::NoActiveBroker | PlacementError::AllActiveCordoned { .. } => {
+            ErrorCode::BrokerNotAvailable
+        }
     };
     Refusal::new(code, error.to_string())
 }
 
-/// The topic's configs by name, in order.
-fn check_configs<'a>(view: &View, wanted: &'a NewTopic) -> Result<Vec<(&'a str, &'a str)>, Refusal> {
-    let mut checked = Vec::with_capacity(wanted.configs.len());
-    for (name, value) in &wanted.configs {
+/// Validates the topic's configs and returns them sorted by name.
+fn check_configs<'a>(view: &View, new_topic: &'a NewTopic) -> Result<Vec<(&'a str, &'a str)>, Refusal> {
+    let mut checked = Vec::with_capacity(new_topic.configs.len());
+    for (name, value) in &new_topic.configs {
         check_value(view, ConfigScope::Topic, name, value)?;
         checked.push((name.as_str(), value.trim()));
     }

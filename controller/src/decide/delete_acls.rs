@@ -1,4 +1,4 @@
-//! Deletes entries of the access control lists.
+//! Deletes ACLs.
 
 use std::collections::BTreeMap;
 
@@ -10,56 +10,57 @@ use vltava_proto::v1::{AclResult, DeleteAclsRequest, DeleteAclsResponse};
 use super::access_rules::{invalid, malformed};
 use super::{Decision, Refusal, View};
 
-/// How many filters of a request may have to be held against every entry: with all entries that a cluster may have, this takes a
-/// good part of a second, in which nothing else is decided.
-const SEARCHES_MAX: usize = 1_000;
+/// How many filters of a request may need a scan of all ACLs. With the most ACLs that a cluster may have,
+/// this takes a good part of a second, in which nothing else is decided.
+const SCANS_MAX: usize = 1_000;
 
-/// Deletes what filters find; each succeeds or fails by itself. What several of them find is the first one's.
+/// Deletes the ACLs that the filters match; each filter succeeds or fails by itself. An ACL that several
+/// filters match is reported for the first.
 ///
 /// # Errors
-/// INVALID_REQUEST for too many filters that do not name one entry each.
+/// INVALID_REQUEST for too many filters that do not name one ACL each.
 pub fn decide(view: &View, request: &DeleteAclsRequest) -> Result<Decision<DeleteAclsResponse>, Refusal> {
     let known = view.image.access();
     let mut results = Vec::with_capacity(request.filters.len());
-    let mut searches = Vec::new();
-    // Each entry with the filter that it is deleted by.
-    let mut found: BTreeMap<Acl, usize> = BTreeMap::new();
+    let mut scans = Vec::new();
+    // Each ACL with the index of the filter that deletes it.
+    let mut matched: BTreeMap<Acl, usize> = BTreeMap::new();
     for (at, filter) in request.filters.iter().enumerate() {
         let filter = filter_of(filter).map_err(malformed);
         results.push(AclResult { error: filter.as_ref().err().map(Into::into), deleted: Vec::new() });
         let Ok(filter) = filter else { continue };
-        match only_one(&filter) {
-            Some(acl) if known.contains(&acl) => drop(found.entry(acl).or_insert(at)),
+        match exact_acl(&filter) {
+            Some(acl) if known.contains(&acl) => drop(matched.entry(acl).or_insert(at)),
             Some(_) => {}
-            None => searches.push((at, filter)),
+            None => scans.push((at, filter)),
         }
     }
-    if searches.len() > SEARCHES_MAX {
+    if scans.len() > SCANS_MAX {
         return Err(invalid(format!(
-            "a request deletes by at most {SEARCHES_MAX} filters that do not say everything of an entry: send several requests"
+            "a request deletes by at most {SCANS_MAX} filters that do not specify every field of an ACL: send several requests"
         )));
     }
-    if !searches.is_empty() {
+    if !scans.is_empty() {
         for acl in known.acls() {
-            let Some((at, _)) = searches.iter().find(|(_, filter)| filter.matches(acl)) else { continue };
-            let first = found.entry(acl.clone()).or_insert(*at);
+            let Some((at, _)) = scans.iter().find(|(_, filter)| filter.matches(acl)) else { continue };
+            let first = matched.entry(acl.clone()).or_insert(*at);
             *first = (*first).min(*at);
         }
     }
-    for (acl, at) in &found {
+    for (acl, at) in &matched {
         results[*at].deleted.push(acl_to(acl));
     }
     let records = match request.validate_only {
         true => Vec::new(),
-        false => found.keys().map(record::acl_removed).collect(),
+        false => matched.keys().map(record::acl_removed).collect(),
     };
     let mut decision = Decision { records, response: DeleteAclsResponse { results, metadata_offset: 0 } };
     decision.response.metadata_offset = decision.offset_after(view).get();
     Ok(decision)
 }
 
-/// The one entry that a filter can find, if it says everything of it.
-fn only_one(filter: &AclFilter) -> Option<Acl> {
+/// The only ACL that a filter can match, if it specifies every field.
+fn exact_acl(filter: &AclFilter) -> Option<Acl> {
     let PatternFilter::Exactly(pattern) = filter.pattern else { return None };
     Some(Acl {
         resource: filter.resource?,

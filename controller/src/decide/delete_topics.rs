@@ -8,7 +8,7 @@ use vltava_proto::v1::{DeleteTopicsRequest, DeleteTopicsResponse, TopicResult};
 
 use super::{Decision, Refusal, View};
 
-fn deletable(view: &View, topic: &TopicImage) -> Result<TopicId, Refusal> {
+fn check_deletable(view: &View, topic: &TopicImage) -> Result<TopicId, Refusal> {
     if topic.internal {
         return Err(Refusal::internal_topic(&topic.name));
     }
@@ -29,17 +29,17 @@ fn deletable(view: &View, topic: &TopicImage) -> Result<TopicId, Refusal> {
     Ok(topic.id)
 }
 
-fn named(view: &View, name: &str) -> Result<TopicId, Refusal> {
-    deletable(view, view.image.topic_named(name).ok_or_else(|| Refusal::unknown_topic(name))?)
+fn find_by_name(view: &View, name: &str) -> Result<TopicId, Refusal> {
+    check_deletable(view, view.image.topic_named(name).ok_or_else(|| Refusal::unknown_topic(name))?)
 }
 
-/// The topic's name, empty when it is not there, and its id.
-fn with_id(view: &View, id: &[u8]) -> (String, Result<TopicId, Refusal>) {
+/// The topic's name, empty if it does not exist, and its id.
+fn find_by_id(view: &View, id: &[u8]) -> (String, Result<TopicId, Refusal>) {
     let Some(id) = TopicId::from_slice(id) else {
         return (String::new(), Err(Refusal::new(ErrorCode::InvalidRequest, "a topic id has 16 bytes")));
     };
     match view.image.topic(id) {
-        Some(topic) => (topic.name.to_string(), deletable(view, topic)),
+        Some(topic) => (topic.name.to_string(), check_deletable(view, topic)),
         None => {
             let missing = Refusal::new(
                 ErrorCode::UnknownTopicId,
@@ -50,16 +50,13 @@ fn with_id(view: &View, id: &[u8]) -> (String, Result<TopicId, Refusal>) {
     }
 }
 
-/// Deletes topics by name or id; each succeeds or fails by itself.
-///
-/// # Errors
-/// None of the whole request.
+/// Deletes topics by name or id; each succeeds or fails by itself, and the request as a whole never fails.
 pub fn decide(view: &View, request: &DeleteTopicsRequest) -> Result<Decision<DeleteTopicsResponse>, Refusal> {
     let mut taken = BTreeSet::new();
     let mut records = Vec::new();
     let mut topics = Vec::with_capacity(request.names.len() + request.topic_ids.len());
-    let by_name = request.names.iter().map(|name| (name.clone(), named(view, name)));
-    let by_id = request.topic_ids.iter().map(|id| with_id(view, id));
+    let by_name = request.names.iter().map(|name| (name.clone(), find_by_name(view, name)));
+    let by_id = request.topic_ids.iter().map(|id| find_by_id(view, id));
     for (name, found) in by_name.chain(by_id) {
         let taken = found.and_then(|id| {
             let twice = || Refusal::new(ErrorCode::InvalidRequest, format!("topic {name} is named twice"));

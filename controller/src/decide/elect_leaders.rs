@@ -1,5 +1,5 @@
-//! Elections requested by an administrator: of the preferred replica, or, at the price of lost records, of any living
-//! one.
+//! Elections requested by an administrator: of the preferred replica, or, at the price of lost records, of
+//! any live one.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,10 @@ use vltava_proto::v1::{
 
 use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View};
-use crate::elections::{Rules, Unclean};
+use crate::elections::{ElectionRules, UncleanElection};
 
-/// Elects leaders; each partition succeeds or fails by itself. Asked for all partitions, those where nothing is to be
-/// elected are not in the response.
+/// Elects leaders; each partition succeeds or fails by itself. A request for all partitions reports only
+/// those that need an election.
 ///
 /// # Errors
 /// INVALID_REQUEST for an unknown kind of election.
@@ -24,14 +24,14 @@ pub fn decide(view: &View, request: &ElectLeadersRequest) -> Result<Decision<Ele
     let mut records = Vec::new();
     let mut results = Vec::new();
     if request.partitions.is_empty() {
-        for (named, elected) in all(view, kind) {
+        for (named, elected) in elect_all(view, kind) {
             results.push(result(named, elected, &mut records));
         }
     }
     let mut seen = BTreeSet::new();
     for named in &request.partitions {
         let elected = match seen.insert((&named.topic, named.partition)) {
-            true => one(view, kind, named),
+            true => elect_named(view, kind, named),
             false => Err(Refusal::new(ErrorCode::InvalidRequest, "the partition is named twice")),
         };
         results.push(result(named.clone(), elected, &mut records));
@@ -41,11 +41,11 @@ pub fn decide(view: &View, request: &ElectLeadersRequest) -> Result<Decision<Ele
     Ok(decision)
 }
 
-type Elected = (MetadataRecord, NodeId);
+type Election = (MetadataRecord, NodeId);
 
 fn result(
     partition: NamedPartition,
-    elected: Result<Elected, Refusal>,
+    elected: Result<Election, Refusal>,
     records: &mut Vec<MetadataRecord>,
 ) -> ElectionResult {
     let partition = Some(partition);
@@ -59,7 +59,7 @@ fn result(
 }
 
 /// Every partition in which that kind of election could change something.
-fn all(view: &View, kind: ElectionType) -> Vec<(NamedPartition, Result<Elected, Refusal>)> {
+fn elect_all(view: &View, kind: ElectionType) -> Vec<(NamedPartition, Result<Election, Refusal>)> {
     let candidates: Vec<_> = match kind {
         ElectionType::Preferred => {
             view.image.displaced_partitions().chain(view.image.leaderless_partitions()).collect()
@@ -75,7 +75,7 @@ fn all(view: &View, kind: ElectionType) -> Vec<(NamedPartition, Result<Elected, 
     candidates.into_iter().map(elect_one).collect()
 }
 
-fn one(view: &View, kind: ElectionType, named: &NamedPartition) -> Result<Elected, Refusal> {
+fn elect_named(view: &View, kind: ElectionType, named: &NamedPartition) -> Result<Election, Refusal> {
     let (topic, index, image) = view.partition_named(named)?;
     elect(view, kind, topic, index, image)
 }
@@ -86,18 +86,14 @@ fn elect(
     topic: &TopicImage,
     index: PartitionIndex,
     image: &PartitionImage,
-) -> Result<Elected, Refusal> {
+) -> Result<Election, Refusal> {
     let rules = TopicRules::of(view, topic).elections();
     let may_lead = |node: NodeId| view.may_lead(node, image);
-    let not_needed = |why: String| {
-        let what = format!("Leader election not needed for topic partition: {why}");
-        Err(Refusal::new(ErrorCode::ElectionNotNeeded, what))
-    };
     let change = match (kind, image.leader) {
         (ElectionType::Preferred, leader) => {
             let preferred = image.preferred_leader();
             if leader.is_some() && leader == preferred {
-                return not_needed("the preferred replica leads".into());
+                return Err(not_needed("the preferred replica leads"));
             }
             if let Some(drained) = preferred.filter(|node| view.is_drained(*node)) {
                 let what = format!(
@@ -113,9 +109,9 @@ fn elect(
             }
             view.change(image, rules, &may_lead).preferring_first()
         }
-        (ElectionType::Unclean, Some(leader)) => return not_needed(format!("broker {leader} leads")),
+        (ElectionType::Unclean, Some(leader)) => return Err(not_needed(&format!("broker {leader} leads"))),
         (ElectionType::Unclean, None) => {
-            let rules = Rules { unclean: Unclean::Demanded, ..rules };
+            let rules = ElectionRules { unclean: UncleanElection::Forced, ..rules };
             view.change(image, rules, &may_lead)
         }
     };
@@ -127,4 +123,9 @@ fn elect(
             "Eligible topic partition leaders are not available: no replica may lead now",
         )),
     }
+}
+
+fn not_needed(why: &str) -> Refusal {
+    let what = format!("Leader election not needed for topic partition: {why}");
+    Refusal::new(ErrorCode::ElectionNotNeeded, what)
 }

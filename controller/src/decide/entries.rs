@@ -3,11 +3,12 @@
 use prost::Message;
 use vltava_proto::v1::{MetadataRecord, metadata_record::Record};
 
-/// The largest entry, as encoded. A group of records that belong together may exceed it: the largest one is bounded by the
-/// limits on configs.
+/// The largest entry, as encoded. A group of records that belong together may exceed it: the largest one is
+/// bounded by the limits on configs.
 pub const MAX_ENTRY_BYTES: usize = 512 * 1024;
 
-/// Cuts records into entries, in order. Each entry leaves a legal state behind that a later controller can carry on from.
+/// Splits records into entries, in order. Each entry leaves a legal state from which a later controller can
+/// continue.
 pub fn entries(records: Vec<MetadataRecord>) -> Vec<Vec<MetadataRecord>> {
     entries_of(records, MAX_ENTRY_BYTES)
 }
@@ -37,7 +38,8 @@ fn encoded_len(record: &MetadataRecord) -> usize {
     1 + prost::length_delimiter_len(body) + body
 }
 
-/// Records that take effect together: a topic with its configs, all configs or quotas of one request, the first records of a log.
+/// Records that take effect together: a topic with its configs, all configs or quotas of one request, the
+/// first records of a log.
 fn groups(records: Vec<MetadataRecord>) -> Vec<Vec<MetadataRecord>> {
     let mut groups: Vec<Vec<MetadataRecord>> = Vec::new();
     for record in records {

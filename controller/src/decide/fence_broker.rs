@@ -5,7 +5,7 @@ use std::sync::Arc;
 use vltava_metadata::{BrokerImage, BrokerState, record};
 use vltava_model::NodeId;
 
-use super::departure::{Fate, depart};
+use super::isr_removal::{ReplicaAction, remove_from_isrs};
 use super::{Decision, View};
 
 /// Fences a broker; nothing to do when it is fenced already, or not registered.
@@ -13,7 +13,7 @@ pub fn decide(view: &View, node: NodeId) -> Decision<()> {
     let Some(broker) = view.image.broker(node).filter(|broker| broker.state != BrokerState::Fenced) else {
         return Decision::unchanged(());
     };
-    let mut records = depart(*view, node, |_| Fate::Leaves);
+    let mut records = remove_from_isrs(*view, node, |_| ReplicaAction::LeaveIsr);
     records.push(record::broker(&with_state(broker, BrokerState::Fenced)));
     Decision { records, response: () }
 }

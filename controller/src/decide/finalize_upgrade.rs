@@ -1,6 +1,6 @@
 //! Raises the cluster's feature level to the highest that any of its nodes can read, when all of them can.
 //!
-//! A node that is down may be of any release, so it counts as one that can't follow. What is raised is never lowered.
+//! A node that is down may be of any release, so it blocks the upgrade. The level is never lowered.
 
 use vltava_metadata::record;
 use vltava_model::{ErrorCode, Level, LevelRange, NodeId};
@@ -8,24 +8,23 @@ use vltava_proto::v1::{FinalizeUpgradeRequest, FinalizeUpgradeResponse, NodeRole
 
 use super::{Decision, Refusal, View};
 
-/// A controller of the quorum, as it was found just now.
+/// A controller of the quorum, with the levels that it just reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Controller {
+pub struct ControllerLevels {
     /// `node.id`.
     pub node: NodeId,
-    /// Whether it has a vote.
     pub is_voter: bool,
-    /// The feature levels that it can read; `None` when it does not answer.
+    /// The feature levels that it can read; `None` when it does not respond.
     pub levels: Option<LevelRange>,
 }
 
-struct Node {
+struct NodeLevels {
     id: NodeId,
     role: NodeRole,
     levels: Option<LevelRange>,
 }
 
-impl Node {
+impl NodeLevels {
     /// Why the cluster can't be raised to `level` because of this node.
     fn problem(&self, level: Level) -> Option<String> {
         let id = self.id;
@@ -41,20 +40,20 @@ impl Node {
     }
 }
 
-/// Raises the level, or only says what would come of it.
+/// Raises the level, or only validates.
 ///
 /// # Errors
-/// INVALID_REQUEST, which names every node that can't follow. To only look is never refused.
+/// INVALID_REQUEST, which names every node that blocks the upgrade. Validation alone is never refused.
 pub fn decide(
     view: &View,
-    controllers: &[Controller],
+    controllers: &[ControllerLevels],
     request: &FinalizeUpgradeRequest,
 ) -> Result<Decision<FinalizeUpgradeResponse>, Refusal> {
     let nodes = nodes(view, controllers);
     let level = view.image.level();
     let highest = nodes.iter().filter_map(|node| Some(node.levels?.highest())).fold(level, Level::max);
-    // A cluster that is there already asks nothing of anybody.
-    let problem = |node: &Node| if highest > level { node.problem(highest) } else { None };
+    // If the cluster is at the highest level already, no node can block it.
+    let problem = |node: &NodeLevels| if highest > level { node.problem(highest) } else { None };
     let problems: Vec<String> = nodes
         .iter()
         .filter_map(|node| Some(format!("{} {}: {}", name(node.role), node.id, problem(node)?)))
@@ -89,13 +88,13 @@ pub fn decide(
     Ok(decision)
 }
 
-fn nodes(view: &View, controllers: &[Controller]) -> Vec<Node> {
-    let brokers = view.image.brokers().map(|broker| Node {
+fn nodes(view: &View, controllers: &[ControllerLevels]) -> Vec<NodeLevels> {
+    let brokers = view.image.brokers().map(|broker| NodeLevels {
         id: broker.node_id,
         role: NodeRole::Broker,
         levels: view.liveness.levels(broker.node_id, view.now),
     });
-    let controllers = controllers.iter().map(|controller| Node {
+    let controllers = controllers.iter().map(|controller| NodeLevels {
         id: controller.node,
         role: if controller.is_voter { NodeRole::Voter } else { NodeRole::Observer },
         levels: controller.levels,

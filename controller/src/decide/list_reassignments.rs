@@ -1,4 +1,4 @@
-//! Shows the partitions that are being reassigned, and why each of them has not arrived yet. Changes nothing.
+//! Lists the reassignments in progress, and why each of them is not complete yet. Changes nothing.
 
 use vltava_metadata::{BrokerState, PartitionImage, TopicImage};
 use vltava_model::{NodeId, PartitionIndex};
@@ -9,10 +9,8 @@ use vltava_proto::v1::{
 
 use super::{Decision, Refusal, View};
 
-/// Lists reassignments. Partitions that are not being reassigned, or do not exist, are passed over.
-///
-/// # Errors
-/// None.
+/// Lists reassignments, and never fails. Partitions that are not being reassigned, or do not exist, are
+/// skipped.
 pub fn decide(
     view: &View,
     request: &ListReassignmentsRequest,
@@ -33,19 +31,22 @@ pub fn decide(
 }
 
 fn describe(view: &View, topic: &TopicImage, index: PartitionIndex) -> Option<Reassignment> {
-    let image = topic.partition(index).filter(|image| image.is_reassigned())?;
-    let raw = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
+    let image = topic.partition(index).filter(|image| image.is_reassigning())?;
     let awaited = image
         .target()
         .filter(|node| !image.isr.contains(node))
         .map(|node| AwaitedReplica { broker_id: node.get(), obstacle: obstacle(view, image, node).into() });
     Some(Reassignment {
         partition: Some(NamedPartition { topic: topic.name.to_string(), partition: index.get() }),
-        replicas: raw(&image.replicas),
-        adding_replicas: raw(&image.adding),
-        removing_replicas: raw(&image.removing),
+        replicas: node_ids(&image.replicas),
+        adding_replicas: node_ids(&image.adding),
+        removing_replicas: node_ids(&image.removing),
         awaited_replicas: awaited.collect(),
     })
+}
+
+fn node_ids(nodes: &[NodeId]) -> Vec<u32> {
+    nodes.iter().map(|node| node.get()).collect()
 }
 
 /// What keeps a replica from getting in sync.

@@ -1,24 +1,29 @@
 //! The decisions of the active controller: one pure function for each request.
 //!
-//! A decision reads a [`View`] and returns metadata records, with the response that is true once they are applied; or a
-//! [`Refusal`], and then nothing changes. Decisions know no Raft, no sessions' streams, no clock.
+//! A decision reads a [`View`] and returns metadata records, with the response that is true once they are
+//! applied; or a [`Refusal`], and then nothing changes. Decisions know no Raft, no sessions' streams, no
+//! clock.
 //!
-//! Several requests are decided in one round: each decision's records are applied to a working image (cheap, images
-//! share unchanged parts) before the next is decided on it. So `metadata_offset` in a response is exact.
+//! Several requests are decided in one round: each decision's records are applied to a working image (cheap,
+//! images share unchanged parts) before the next is decided on it. So `metadata_offset` in a response is
+//! exact.
 //!
 //! # Large decisions
-//! A decision may have more records than one entry of the Raft log should hold. [`entries`] splits them where each
-//! prefix is a legal state from which a later controller can continue. Every decision orders its records for that:
+//! A decision may have more records than one entry of the Raft log should hold. [`entries`] splits them where
+//! each prefix is a legal state from which a later controller can continue. Every decision orders its records
+//! for that:
 //! - a topic's partitions come before its own record, and are invisible until then; its configs come with it;
-//! - a broker's partitions move away before it is recorded as fenced, shutting down, removed, or under a new epoch: if
-//!   the rest is never written, its session ends again, or its heartbeat asks again, and the rest is decided anew;
-//! - a broker becomes active before it is elected: [`activate`] finds leaderless partitions that it could lead;
+//! - a broker's partitions move away before it is recorded as fenced, shutting down, removed, or under a new
+//!   epoch: if the rest is never written, its session expires again, or its heartbeat repeats the request,
+//!   and the rest is decided again;
+//! - a broker becomes active before it is elected: [`activate`] finds leaderless partitions that it could
+//!   lead;
 //! - ELRs shrink before a smaller `min.insync.replicas` is recorded;
 //! - the login secret comes before the first user.
 
 mod access_rules;
-mod departure;
 mod entries;
+mod isr_removal;
 mod topic_rules;
 mod view;
 
@@ -53,18 +58,17 @@ pub mod unregister_broker;
 pub use bootstrap::FirstUser;
 pub use entries::{MAX_ENTRY_BYTES, entries};
 pub use view::{Settings, View};
-/// Why a request is not done. Nothing changed.
+/// Why a request was refused. Nothing changed.
 pub use vltava_model::Refusal;
 
 use vltava_model::MetadataOffset;
 use vltava_proto::v1::MetadataRecord;
 
-/// What was decided.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Decision<T> {
-    /// The facts to commit; none when nothing changes.
+    /// The records to commit; none when nothing changes.
     pub records: Vec<MetadataRecord>,
-    /// What to answer once they are applied.
+    /// The response to send once they are applied.
     pub response: T,
 }
 
@@ -74,7 +78,7 @@ impl<T> Decision<T> {
         Self { records: Vec::new(), response }
     }
 
-    /// The metadata offset from which on the decision holds.
+    /// The metadata offset from which the decision is visible.
     pub fn offset_after(&self, view: &View) -> MetadataOffset {
         offset_after(view, self.records.len())
     }

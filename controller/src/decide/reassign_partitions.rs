@@ -1,8 +1,8 @@
-//! Gives partitions other replicas, or cancels that (KIP-455).
+//! Starts or cancels partition reassignments (KIP-455).
 //!
-//! This only begins it. The change of the ISR with which the last replica is in sync ends it, in the same record. Both are facts about the
-//! partition, so it goes on under any controller, and whichever broker dies. A request for a partition that is under way gives it
-//! another target.
+//! This only starts a reassignment. The ISR change that brings the last replica in sync completes it, in the
+//! same record. All state is in the partition's record, so a reassignment survives the failure of any
+//! controller or broker. A request for a partition that is being reassigned replaces its target.
 
 use std::collections::BTreeSet;
 
@@ -16,23 +16,24 @@ use vltava_proto::v1::{
 use super::create_topics::{check_brokers, only_directory};
 use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View};
-use crate::elections::Rules;
-use crate::placement::Cordoned;
+use crate::elections::ElectionRules;
+use crate::placement::CordonedBrokers;
 use crate::reassignment;
 
-/// So many partitions are named that are under way.
-const NAMED: usize = 3;
+/// How many reassignments in progress an error message names.
+const NAMES_SHOWN: usize = 3;
 
 /// Reassigns partitions; each succeeds or fails by itself.
 ///
 /// # Errors
-/// UNSUPPORTED_VERSION while the cluster's feature level is too low; POLICY_VIOLATION beyond the bound of one request;
-/// REASSIGNMENT_IN_PROGRESS when it is to be alone, and is not.
+/// UNSUPPORTED_VERSION while the cluster's feature level is too low; POLICY_VIOLATION beyond the limit of one
+/// request; REASSIGNMENT_IN_PROGRESS when `alone` is set and other reassignments are in progress.
 pub fn decide(
     view: &View,
     request: &ReassignPartitionsRequest,
 ) -> Result<Decision<ReassignPartitionsResponse>, Refusal> {
-    let (level, needs) = (view.image.level(), Level::REASSIGNMENT);
+    let level = view.image.level();
+    let needs = Level::REASSIGNMENT;
     if level < needs {
         let what = format!(
             "partitions can be reassigned from feature level {needs} on, the cluster is at {level}: run `vltava upgrade finalize` when \
@@ -40,14 +41,14 @@ pub fn decide(
         );
         return Err(Refusal::new(ErrorCode::UnsupportedVersion, what));
     }
-    let most = view.settings.max_partitions_per_request;
-    if request.partitions.len() > most as usize {
-        let what = format!("a request reassigns at most {most} partitions: send the rest in another one");
+    let limit = view.settings.max_partitions_per_request;
+    if request.partitions.len() > limit as usize {
+        let what = format!("a request reassigns at most {limit} partitions: send the rest in another one");
         return Err(Refusal::new(ErrorCode::PolicyViolation, what));
     }
-    let mut round = Round::new(view, request);
+    let mut reassigner = Reassigner::new(view, request);
     if request.alone {
-        round.check_alone()?;
+        reassigner.check_alone()?;
     }
     let mut seen = BTreeSet::new();
     let mut records = Vec::new();
@@ -55,7 +56,7 @@ pub fn decide(
     for wanted in &request.partitions {
         let named = wanted.partition.clone().unwrap_or_default();
         let reassigned = match seen.insert((named.topic.clone(), named.partition)) {
-            true => round.reassign(&named, wanted),
+            true => reassigner.reassign(&named, wanted),
             false => Err(Refusal::new(ErrorCode::InvalidRequest, "the partition is named twice")),
         };
         let error = reassigned.map(|record| records.extend(record)).err();
@@ -70,23 +71,23 @@ pub fn decide(
     Ok(decision)
 }
 
-/// What is the same for all partitions of a request.
-struct Round<'a> {
+/// The state shared by all partitions of a request.
+struct Reassigner<'a> {
     view: &'a View<'a>,
     request: &'a ReassignPartitionsRequest,
     cordoned: BTreeSet<NodeId>,
-    /// Of the last partition's topic: requests name one topic after the other.
-    rules: Option<(TopicId, Rules)>,
+    /// Cached for the last partition's topic: requests name one topic after the other.
+    rules: Option<(TopicId, ElectionRules)>,
 }
 
-impl<'a> Round<'a> {
+impl<'a> Reassigner<'a> {
     fn new(view: &'a View<'a>, request: &'a ReassignPartitionsRequest) -> Self {
         let brokers = view.image.brokers().map(|broker| broker.node_id);
         let cordoned = brokers.filter(|node| view.image.is_cordoned(*node)).collect();
         Self { view, request, cordoned, rules: None }
     }
 
-    fn rules_of(&mut self, topic: &TopicImage) -> Rules {
+    fn rules_of(&mut self, topic: &TopicImage) -> ElectionRules {
         match self.rules {
             Some((known, rules)) if known == topic.id => rules,
             _ => {
@@ -105,22 +106,23 @@ impl<'a> Round<'a> {
             let topic = view.image.topic_named(&named.topic)?;
             Some(topic.name_partition(PartitionIndex::new(named.partition)))
         };
-        let ours: BTreeSet<TopicPartition> = self.request.partitions.iter().filter_map(named).collect();
-        let others: Vec<_> = view.image.reassigned_partitions().filter(|of| !ours.contains(of)).collect();
+        let requested: BTreeSet<TopicPartition> = self.request.partitions.iter().filter_map(named).collect();
+        let others: Vec<_> =
+            view.image.reassigned_partitions().filter(|of| !requested.contains(of)).collect();
         if others.is_empty() {
             return Ok(());
         }
-        let leaves = |node: &NodeId| {
-            let is_left = |of: &TopicPartition| {
+        let is_being_removed = |node: &NodeId| {
+            let removes_node = |of: &TopicPartition| {
                 view.image.partition(*of).is_some_and(|image| image.removing.contains(node))
             };
-            others.iter().any(is_left)
+            others.iter().any(removes_node)
         };
         let count = match others.len() {
             1 => "1 partition".to_owned(),
             count => format!("{count} partitions"),
         };
-        let (what, cancel) = match self.cordoned.iter().copied().find(leaves) {
+        let (what, cancel) = match self.cordoned.iter().copied().find(is_being_removed) {
             Some(node) => (
                 format!("the decommission of broker {node} ({count})"),
                 format!("vltava brokers decommission {node} --cancel"),
@@ -129,8 +131,8 @@ impl<'a> Round<'a> {
                 let name = |of: &TopicPartition| {
                     Some(format!("{}-{}", view.image.topic(of.topic)?.name, of.partition))
                 };
-                let names: Vec<String> = others.iter().take(NAMED).filter_map(name).collect();
-                let more = match others.len().saturating_sub(NAMED) {
+                let names: Vec<String> = others.iter().take(NAMES_SHOWN).filter_map(name).collect();
+                let more = match others.len().saturating_sub(NAMES_SHOWN) {
                     0 => String::new(),
                     more => format!(" and {more} more"),
                 };
@@ -146,7 +148,7 @@ impl<'a> Round<'a> {
         Err(Refusal::new(ErrorCode::ReassignmentInProgress, what))
     }
 
-    /// The record that reassigns a partition; none when that is under way, or done.
+    /// The record that reassigns a partition; `None` if that is in progress or complete already.
     fn reassign(
         &mut self,
         named: &NamedPartition,
@@ -156,7 +158,7 @@ impl<'a> Round<'a> {
         let (topic, index, image) = view.partition_named(named)?;
         let target = match &wanted.target {
             Some(target) => self.check(image, target)?,
-            None if image.is_reassigned() => image.original().collect(),
+            None if image.is_reassigning() => image.original().collect(),
             None => {
                 let what =
                     "No partition reassignment is in progress for this partition: there is nothing to cancel";
@@ -170,34 +172,38 @@ impl<'a> Round<'a> {
         Ok(after.map(|after| record::partition(topic.name_partition(index), &after)))
     }
 
-    /// Checks the brokers that a partition is to have. Those that have a replica already may be down: the reassignment then waits for them.
-    /// All may be in one rack: who plans moves minds that (`vltava_planner`), and who names brokers by hand may want it.
+    /// Checks a partition's target brokers. Those that have a replica already may be down: the reassignment
+    /// then waits for them. All may be in one rack: `vltava_planner` takes care of racks, and an operator who
+    /// names brokers by hand may intend it.
     fn check(&self, image: &PartitionImage, target: &ReplicaAssignment) -> Result<Vec<NodeId>, Refusal> {
         let view = self.view;
-        let invalid = |what: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, what));
         let target = check_brokers(view, target)?;
         for node in &target {
             match view.image.broker(*node).map(|broker| broker.state) {
                 Some(BrokerState::Fenced) if !image.has_replica(*node) => {
-                    return invalid(format!("broker {node} is down: start it, or name another one"));
+                    return Err(invalid(format!("broker {node} is down: start it, or name another one")));
                 }
                 Some(BrokerState::ShuttingDown) if !image.has_replica(*node) => {
-                    return invalid(format!("broker {node} is shutting down: name another one"));
+                    return Err(invalid(format!("broker {node} is shutting down: name another one")));
                 }
                 Some(_) if !image.has_replica(*node) && self.cordoned.contains(node) => {
-                    return invalid(format!("{}: name another one", Cordoned(vec![*node])));
+                    return Err(invalid(format!("{}: name another one", CordonedBrokers(vec![*node]))));
                 }
                 Some(_) | None => {}
             }
         }
-        let had = image.original().count();
-        if target.len() < had && !self.request.allow_fewer_replicas {
+        let original_count = image.original().count();
+        if target.len() < original_count && !self.request.allow_fewer_replicas {
             let what = format!(
-                "the partition has {had} replicas and would have {}: name as many brokers, or allow fewer replicas",
+                "the partition has {original_count} replicas and would have {}: name as many brokers, or allow fewer replicas",
                 target.len()
             );
             return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, what));
         }
         Ok(target)
     }
+}
+
+fn invalid(what: String) -> Refusal {
+    Refusal::new(ErrorCode::InvalidReplicaAssignment, what)
 }

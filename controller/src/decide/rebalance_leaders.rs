@@ -6,17 +6,16 @@ use vltava_model::NodeId;
 use super::topic_rules::TopicRules;
 use super::{Decision, View};
 
-/// Whether there is more to move.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Progress {
-    /// Every leadership that could go back has done so.
+pub enum RebalanceProgress {
+    /// Every leadership that could move back has moved.
     Done,
-    /// The bound of one round was reached; ask again.
+    /// The limit of one round was reached; call again.
     More,
 }
 
 /// Moves leaderships back to preferred replicas that are in the ISR and may lead, a bounded number at once.
-pub fn decide(view: &View) -> Decision<Progress> {
+pub fn decide(view: &View) -> Decision<RebalanceProgress> {
     let mut records = Vec::new();
     for of in view.image.displaced_partitions() {
         let topic = view.image.topic(of.topic).expect("indexed partitions have a topic");
@@ -28,11 +27,11 @@ pub fn decide(view: &View) -> Decision<Progress> {
             continue;
         }
         if records.len() == view.settings.max_leader_moves {
-            return Decision { records, response: Progress::More };
+            return Decision { records, response: RebalanceProgress::More };
         }
         let rules = TopicRules::of(view, topic).elections();
         let after = view.change(image, rules, &may_lead).preferring_first().build();
         records.extend(after.map(|after| record::partition(of, &after)));
     }
-    Decision { records, response: Progress::Done }
+    Decision { records, response: RebalanceProgress::Done }
 }

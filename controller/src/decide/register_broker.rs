@@ -1,10 +1,10 @@
-//! Registers a broker's process, or accepts one that returns from another active controller.
+//! Registers a broker's process, or accepts one that reconnects after a controller failover.
 //!
-//! A new process gets a new broker epoch and starts fenced. Its predecessor's places in ISRs are gone. Whether its
-//! replicas stay eligible depends on whether the predecessor shut down cleanly, on the topics' sync settings, and on
-//! whether the directories are the same.
+//! A new process gets a new broker epoch and starts fenced. Its predecessor is removed from all ISRs. Whether
+//! its replicas stay eligible depends on whether the predecessor shut down cleanly, on the topics' sync
+//! settings, and on whether the directories are the same.
 //!
-//! A broker that was decommissioned has to be stopped: it would come back by itself, empty and without a use.
+//! A decommissioned broker is refused: otherwise it would rejoin by itself, empty and unused.
 
 use std::sync::Arc;
 
@@ -14,35 +14,33 @@ use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, ErrorCode, IncarnationId
 use vltava_proto::levels;
 use vltava_proto::v1::RegisterBroker;
 
-use super::departure::{Fate, Held, depart};
+use super::isr_removal::{HostedPartition, ReplicaAction, remove_from_isrs};
 use super::topic_rules::CrashSafety;
 use super::{Decision, Refusal, View, offset_after};
-use crate::elections::Doubt;
+use crate::elections::LogDefect;
 
-/// The most endpoints and directories of one broker, and the longest of their names: a record must stay small.
+/// The most endpoints and directories of one broker, and the longest of their names: a record must stay
+/// small.
 const MAX_ENDPOINTS: usize = 32;
 const MAX_DIRECTORIES: usize = 256;
 const MAX_NAME_BYTES: usize = 255;
 
-/// What to tell the broker.
+/// The response to a registration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Registration {
-    /// The process that was registered.
     pub incarnation: IncarnationId,
-    /// Its epoch.
     pub broker_epoch: BrokerEpoch,
-    /// The cluster.
     pub cluster: ClusterId,
-    /// It has caught up when it has applied this many records (or more: what is committed when it is told).
+    /// It has caught up when it has applied this many records (or more: whatever is committed when the
+    /// response is sent).
     pub caught_up_at: MetadataOffset,
 }
 
-/// How the process before this one ended.
+/// How the broker's previous process ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Predecessor {
     /// There was none, or it closed its logs.
     Clean,
-    /// It died.
     Crashed,
 }
 
@@ -50,20 +48,20 @@ enum Predecessor {
 ///
 /// # Errors
 /// INVALID_REQUEST, INCONSISTENT_CLUSTER_ID, UNSUPPORTED_VERSION: it can never join as it is.
-/// DUPLICATE_BROKER_REGISTRATION while another process of that node has an open session; INVALID_REGISTRATION for a broker
-/// that was decommissioned.
+/// DUPLICATE_BROKER_REGISTRATION while another process of that node has an open session; INVALID_REGISTRATION
+/// for a broker that was decommissioned.
 pub fn decide(view: &View, request: &RegisterBroker) -> Result<Decision<Registration>, Refusal> {
     let cluster = check_cluster(view, request)?;
     check_level(view, request)?;
-    let wanted = read(request)?;
-    check_directories(view, &wanted)?;
-    let node = wanted.node_id;
+    let requested = read(request)?;
+    check_directories(view, &requested)?;
+    let node = requested.node_id;
     let known = view.image.broker(node);
-    if let Some(known) = known.filter(|known| known.incarnation == wanted.incarnation) {
-        return Ok(resume(view, known, wanted, cluster));
+    if let Some(known) = known.filter(|known| known.incarnation == requested.incarnation) {
+        return Ok(resume(view, known, requested, cluster));
     }
     if let Some(process) = view.liveness.connected_process(node, view.now)
-        && process != wanted.incarnation
+        && process != requested.incarnation
     {
         return Err(Refusal::new(
             ErrorCode::DuplicateBrokerRegistration,
@@ -73,27 +71,29 @@ pub fn decide(view: &View, request: &RegisterBroker) -> Result<Decision<Registra
         ));
     }
     if known.is_none() {
-        check_wanted(view, node)?;
+        check_not_decommissioned(view, node)?;
     }
-    let proof = request.previous_broker_epoch.map(BrokerEpoch::new);
+    let clean_shutdown_epoch = request.previous_broker_epoch.map(BrokerEpoch::new);
     let predecessor = match known {
-        Some(known) if proof != Some(known.broker_epoch) => Predecessor::Crashed,
+        Some(known) if clean_shutdown_epoch != Some(known.broker_epoch) => Predecessor::Crashed,
         None if view.image.replica_count(node) > 0 => Predecessor::Crashed,
         _ => Predecessor::Clean,
     };
     let before = known.map_or(&[][..], |known| &known.directories);
-    let lost_one = known.is_none() || before.iter().any(|id| !wanted.directories.contains(id));
-    let mut records = depart(*view, node, |held| fate(held, &wanted, predecessor, lost_one));
+    let has_lost_directory = known.is_none() || before.iter().any(|id| !requested.directories.contains(id));
+    let mut records =
+        remove_from_isrs(*view, node, |hosted| action(hosted, &requested, predecessor, has_lost_directory));
     let broker_epoch = BrokerEpoch::new(offset_after(view, records.len()).get());
-    let incarnation = wanted.incarnation;
-    records.push(record::broker(&BrokerImage { broker_epoch, ..wanted }));
+    let incarnation = requested.incarnation;
+    records.push(record::broker(&BrokerImage { broker_epoch, ..requested }));
     let caught_up_at = offset_after(view, records.len());
     Ok(Decision { records, response: Registration { incarnation, broker_epoch, cluster, caught_up_at } })
 }
 
-/// Refuses a broker that is cordoned, not registered, and holds nothing. Only [`super::unregister_broker`] leaves one so: nobody can cordon a
-/// broker before its first start. It may be another machine under the same number.
-fn check_wanted(view: &View, node: NodeId) -> Result<(), Refusal> {
+/// Refuses a broker that is cordoned, not registered, and has no replicas. Only [`super::unregister_broker`]
+/// leads to that state: a broker can't be cordoned before its first start. It may be another machine with the
+/// same node id.
+fn check_not_decommissioned(view: &View, node: NodeId) -> Result<(), Refusal> {
     if !view.image.is_cordoned(node) || view.image.replica_count(node) > 0 {
         return Ok(());
     }
@@ -104,35 +104,44 @@ fn check_wanted(view: &View, node: NodeId) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::InvalidRegistration, what))
 }
 
-/// What becomes of a replica of the process before.
+/// What happens to a replica of the previous process.
 ///
-/// A replica whose directory is not among the registered ones cannot be elected, and may come back with its directory; one
-/// whose directory was never told is taken for lost when any directory is.
-fn fate(held: &Held, wanted: &BrokerImage, predecessor: Predecessor, lost_one: bool) -> Fate {
-    match held.image.directory_of(wanted.node_id) {
-        None if lost_one && !seeded(SeededBug::KeepsWipedReplicasEligible) => Fate::Doubted(Doubt::IsEmpty),
-        _ => match (predecessor, held.rules.crash) {
+/// A replica whose directory is not among the registered ones cannot be elected, and may come back with its
+/// directory. One whose directory was never reported counts as lost if any directory is lost.
+fn action(
+    hosted: &HostedPartition,
+    requested: &BrokerImage,
+    predecessor: Predecessor,
+    has_lost_directory: bool,
+) -> ReplicaAction {
+    match hosted.image.directory_of(requested.node_id) {
+        None if has_lost_directory && !seeded(SeededBug::KeepsWipedReplicasEligible) => {
+            ReplicaAction::MarkDefective(LogDefect::Empty)
+        }
+        _ => match (predecessor, hosted.rules.crash) {
             (Predecessor::Crashed, CrashSafety::Relaxed) if !seeded(SeededBug::TrustsUncleanRestart) => {
-                Fate::Doubted(Doubt::MayLackRecords)
+                ReplicaAction::MarkDefective(LogDefect::MayLackRecords)
             }
-            (Predecessor::Crashed | Predecessor::Clean, _) => Fate::Leaves,
+            (Predecessor::Crashed | Predecessor::Clean, _) => ReplicaAction::LeaveIsr,
         },
     }
 }
 
-/// The same process: it keeps its epoch and its state, or it would fence itself.
+/// The same process reconnects: it keeps its epoch and its state, or it would fence itself.
 fn resume(
     view: &View,
     known: &Arc<BrokerImage>,
-    wanted: BrokerImage,
+    requested: BrokerImage,
     cluster: ClusterId,
 ) -> Decision<Registration> {
-    // Directories stay as they are: what failed since is in the heartbeats, and only a new process brings one back.
-    let (mut broker_epoch, state, directories) = (known.broker_epoch, known.state, known.directories.clone());
+    // Directories stay as they are: heartbeats report failed ones, and only a new process brings one back.
+    let mut broker_epoch = known.broker_epoch;
+    let state = known.state;
+    let directories = known.directories.clone();
     if seeded(SeededBug::RenewsEpochOfSameProcess) {
         broker_epoch = BrokerEpoch::new(offset_after(view, 0).get());
     }
-    let now = BrokerImage { broker_epoch, state, directories, ..wanted };
+    let now = BrokerImage { broker_epoch, state, directories, ..requested };
     let records = if now == **known { Vec::new() } else { vec![record::broker(&now)] };
     let caught_up_at = offset_after(view, records.len());
     let response = Registration { incarnation: known.incarnation, broker_epoch, cluster, caught_up_at };
@@ -154,7 +163,7 @@ fn check_cluster(view: &View, request: &RegisterBroker) -> Result<ClusterId, Ref
     ))
 }
 
-/// A broker that can't read what the cluster writes would only find that out from a record.
+/// Otherwise a broker that can't read the cluster's level would find out only when it replays a record.
 fn check_level(view: &View, request: &RegisterBroker) -> Result<(), Refusal> {
     match levels(request.levels).problem(view.image.level()) {
         None => Ok(()),
@@ -165,37 +174,42 @@ fn check_level(view: &View, request: &RegisterBroker) -> Result<(), Refusal> {
     }
 }
 
-/// Reads a request; the epoch is not given yet.
+/// Validates a request. The broker epoch is not assigned yet.
 fn read(request: &RegisterBroker) -> Result<BrokerImage, Refusal> {
-    let invalid = |what: String| Refusal::new(ErrorCode::InvalidRequest, what);
     let incarnation = IncarnationId::from_slice(&request.incarnation_id)
         .ok_or_else(|| invalid("an incarnation id is 16 bytes".into()))?;
     let endpoints = request.endpoints.iter().map(Endpoint::from_proto).collect::<Result<Vec<_>, _>>();
-    let directory = |bytes: &bytes::Bytes| {
-        DirectoryId::from_slice(bytes)
-            .filter(|id| *id != DirectoryId::default())
-            .ok_or_else(|| invalid("a directory id is 16 bytes, not all zero".into()))
-    };
-    let directories = request.directories.iter().map(directory).collect::<Result<Vec<_>, _>>()?;
+    let directories =
+        request.directories.iter().map(|bytes| directory_id(bytes)).collect::<Result<Vec<_>, _>>()?;
     if directories.is_empty() {
         return Err(invalid("a broker needs at least one log directory that works".into()));
     }
-    if let Some(what) = excess(request) {
+    if let Some(what) = exceeded_limit(request) {
         return Err(invalid(what));
     }
     Ok(BrokerImage {
         node_id: NodeId::new(request.node_id),
         broker_epoch: BrokerEpoch::ZERO,
         incarnation,
-        endpoints: endpoints.map_err(|fault| invalid(fault.to_string()))?,
+        endpoints: endpoints.map_err(|error| invalid(error.to_string()))?,
         rack: request.rack.clone().filter(|rack| !rack.is_empty()),
         directories,
         state: BrokerState::Fenced,
     })
 }
 
-/// What a registration has too much of.
-fn excess(request: &RegisterBroker) -> Option<String> {
+fn directory_id(bytes: &[u8]) -> Result<DirectoryId, Refusal> {
+    DirectoryId::from_slice(bytes)
+        .filter(|id| *id != DirectoryId::default())
+        .ok_or_else(|| invalid("a directory id is 16 bytes, not all zero".into()))
+}
+
+fn invalid(what: String) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, what)
+}
+
+/// The limit that a registration exceeds, if any.
+fn exceeded_limit(request: &RegisterBroker) -> Option<String> {
     if request.endpoints.len() > MAX_ENDPOINTS || request.directories.len() > MAX_DIRECTORIES {
         return Some(format!(
             "a broker has at most {MAX_ENDPOINTS} endpoints and {MAX_DIRECTORIES} log directories"
@@ -209,12 +223,15 @@ fn excess(request: &RegisterBroker) -> Option<String> {
 }
 
 /// A directory belongs to one broker: a copied disk must not pass for another replica.
-fn check_directories(view: &View, wanted: &BrokerImage) -> Result<(), Refusal> {
-    let ids = &wanted.directories;
-    if let Some(twice) = ids.iter().enumerate().find(|(i, id)| ids[..*i].contains(id)) {
-        return Err(Refusal::new(ErrorCode::InvalidRequest, format!("directory {} is named twice", twice.1)));
+fn check_directories(view: &View, requested: &BrokerImage) -> Result<(), Refusal> {
+    let ids = &requested.directories;
+    if let Some(duplicate) = ids.iter().enumerate().find(|(i, id)| ids[..*i].contains(id)) {
+        return Err(Refusal::new(
+            ErrorCode::InvalidRequest,
+            format!("directory {} is named twice", duplicate.1),
+        ));
     }
-    let others = view.image.brokers().filter(|other| other.node_id != wanted.node_id);
+    let others = view.image.brokers().filter(|other| other.node_id != requested.node_id);
     for other in others {
         if let Some(id) = ids.iter().find(|id| other.directories.contains(id)) {
             return Err(Refusal::new(

@@ -1,8 +1,9 @@
 //! A broker reports that a replica is damaged, has started empty, or was restored.
 //!
-//! A damaged replica does not count until it has started empty and caught up. While the partition has no leader, it may
-//! be the only one with all records, so no other replica is elected cleanly in its place. A report names the leader
-//! epoch that its sender knows: late and repeated reports find another epoch and change nothing.
+//! A damaged replica does not count until it has started empty and caught up. While the partition has no
+//! leader, it may be the only one with all records, so no other replica is elected cleanly in its place. A
+//! report names the leader epoch that its sender knows: late and repeated reports find another epoch and
+//! change nothing.
 
 use vltava_metadata::{PartitionImage, record};
 use vltava_model::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionIndex, TopicId, TopicPartition};
@@ -13,12 +14,12 @@ use vltava_proto::v1::{
 
 use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View};
-use crate::elections::Doubt;
+use crate::elections::LogDefect;
 
 /// The longest description of a damage, in bytes: a record must stay small.
-const WHAT_BYTES_MAX: usize = 500;
+const DESCRIPTION_BYTES_MAX: usize = 500;
 
-/// Records how replicas are; each succeeds or fails by itself.
+/// Records the condition of replicas; each report succeeds or fails by itself.
 ///
 /// # Errors
 /// STALE_BROKER_EPOCH; INVALID_REQUEST when a partition is named twice.
@@ -36,7 +37,7 @@ pub fn decide(
             let what = format!("partition {} of a topic is named twice", report.partition);
             return Err(Refusal::new(ErrorCode::InvalidRequest, what));
         }
-        let error = match take(view, node, report) {
+        let error = match apply_report(view, node, report) {
             Ok(record) => {
                 records.extend(record);
                 None
@@ -50,8 +51,12 @@ pub fn decide(
     Ok(decision)
 }
 
-/// The record that a report makes, if it changes anything.
-fn take(view: &View, node: NodeId, report: &ReplicaReport) -> Result<Option<MetadataRecord>, Refusal> {
+/// The record for a report, if it changes anything.
+fn apply_report(
+    view: &View,
+    node: NodeId,
+    report: &ReplicaReport,
+) -> Result<Option<MetadataRecord>, Refusal> {
     let id = TopicId::from_slice(&report.topic_id)
         .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id is 16 bytes"))?;
     let of = TopicPartition::new(id, PartitionIndex::new(report.partition));
@@ -68,10 +73,10 @@ fn take(view: &View, node: NodeId, report: &ReplicaReport) -> Result<Option<Meta
     let may_lead = |other: NodeId| view.may_lead(other, image);
     let change = view.change(image, rules, &may_lead);
     let change = match report.condition() {
-        ReplicaCondition::Damaged => change.damaged(node, cut(&report.what).into()),
-        // What is not known to be damaged has nothing to begin anew from, and nothing to be restored to.
+        ReplicaCondition::Damaged => change.damaged(node, truncate(&report.what).into()),
+        // Only a replica that is recorded as damaged can be emptied or restored.
         ReplicaCondition::BegunAnew | ReplicaCondition::Whole if !image.is_damaged(node) => return Ok(None),
-        ReplicaCondition::BegunAnew => change.doubting(node, Doubt::IsEmpty),
+        ReplicaCondition::BegunAnew => change.with_defect(node, LogDefect::Empty),
         ReplicaCondition::Whole => change.restored(node),
         ReplicaCondition::Unspecified => {
             return Err(Refusal::new(ErrorCode::InvalidRequest, "unknown condition of a replica"));
@@ -82,8 +87,12 @@ fn take(view: &View, node: NodeId, report: &ReplicaReport) -> Result<Option<Meta
 
 fn check_epoch(image: &PartitionImage, known: LeaderEpoch) -> Result<(), Refusal> {
     if known > image.leader_epoch {
-        // Epochs come from committed records: who knows greater ones has heard a newer controller.
-        return Err(Refusal::new(ErrorCode::NotController, "this controller lacks what the broker knows"));
+        // Epochs come from committed records: a broker that knows greater ones has heard from a newer
+        // controller.
+        return Err(Refusal::new(
+            ErrorCode::NotController,
+            "the broker has newer metadata than this controller",
+        ));
     }
     if known < image.leader_epoch {
         let what = format!("the leader epoch is {}, not {known}", image.leader_epoch);
@@ -92,9 +101,9 @@ fn check_epoch(image: &PartitionImage, known: LeaderEpoch) -> Result<(), Refusal
     Ok(())
 }
 
-/// As much of a text as a record may hold.
-fn cut(what: &str) -> &str {
-    let mut end = what.len().min(WHAT_BYTES_MAX);
+/// Truncates at a character boundary.
+fn truncate(what: &str) -> &str {
+    let mut end = what.len().min(DESCRIPTION_BYTES_MAX);
     while !what.is_char_boundary(end) {
         end -= 1;
     }

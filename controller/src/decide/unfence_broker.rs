@@ -1,5 +1,5 @@
-//! Unfences a broker that has caught up with the metadata: it may lead and follow, and leads partitions without a
-//! leader.
+//! Unfences a broker that has caught up with the metadata: it may lead and follow, and leads partitions
+//! without a leader.
 
 use vltava_metadata::{BrokerState, PartitionImage, record};
 use vltava_model::NodeId;
@@ -23,7 +23,7 @@ pub fn decide(view: &View, node: NodeId) -> Decision<()> {
     Decision { records, response: () }
 }
 
-/// Elections in all partitions without a leader for which there is one now.
+/// Elects a leader for each leaderless partition that now has a candidate.
 pub(super) fn elect_leaderless(
     view: &View,
     may_lead: impl Fn(NodeId, &PartitionImage) -> bool,

@@ -1,17 +1,18 @@
-//! Removes a broker that left for good. Its replicas stay in the assignments, as in Kafka, but count for nothing.
+//! Removes a broker that left for good. Its replicas stay in the assignments, as in Kafka, but count for
+//! nothing.
 //!
-//! A broker may still run when it is cordoned and holds nothing. It stays cordoned, by which its process is known when it
-//! wants to register again ([`super::register_broker`]).
+//! A running broker can be removed if it is cordoned and has no replicas. It stays cordoned, which is how its
+//! process is recognised when it tries to register again ([`super::register_broker`]).
 
 use vltava_metadata::{BrokerState, ConfigTarget, record};
 use vltava_model::configs::table::CORDONED_LOG_DIRS;
 use vltava_model::{ErrorCode, NodeId};
 use vltava_proto::v1::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
-use super::departure::{Fate, depart};
+use super::isr_removal::{ReplicaAction, remove_from_isrs};
 use super::{Decision, Refusal, View};
 
-/// Forgets a broker.
+/// Unregisters a broker.
 ///
 /// # Errors
 /// BROKER_ID_NOT_REGISTERED, or INVALID_REQUEST while the broker runs and is in use.
@@ -26,7 +27,8 @@ pub fn decide(
             format!("broker {node} is not registered"),
         ));
     };
-    let (is_cordoned, replicas) = (view.image.is_cordoned(node), view.image.replica_count(node));
+    let is_cordoned = view.image.is_cordoned(node);
+    let replicas = view.image.replica_count(node);
     if broker.state != BrokerState::Fenced && (!is_cordoned || replicas > 0) {
         let holds = match replicas {
             0 => String::new(),
@@ -39,11 +41,12 @@ pub fn decide(
         );
         return Err(Refusal::new(ErrorCode::InvalidRequest, what));
     }
-    let mut records = depart(*view, node, |_| Fate::Leaves);
+    let mut records = remove_from_isrs(*view, node, |_| ReplicaAction::LeaveIsr);
     records.push(record::broker_removed(node, broker.broker_epoch));
     if is_cordoned {
-        // The record before forgets what was set on the broker.
-        let (name, value) = (CORDONED_LOG_DIRS.cluster_name, "*");
+        // The previous record clears the broker's configs.
+        let name = CORDONED_LOG_DIRS.cluster_name;
+        let value = "*";
         records.push(record::config(&ConfigTarget::Broker(node), name, Some(value)));
     }
     let mut decision = Decision { records, response: UnregisterBrokerResponse::default() };

@@ -11,13 +11,14 @@ use vltava_model::{BrokerEpoch, ErrorCode, NodeId, PartitionIndex};
 use vltava_proto::v1::NamedPartition;
 
 use super::Refusal;
-use crate::elections::{PartitionChange, Rules};
+use crate::elections::{ElectionRules, PartitionChange};
 use crate::liveness::Liveness;
 
-/// What the config file and the code say about decisions.
+/// Defaults from the config file, and limits of decisions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// The defaults of topics and of the cluster that the config file sets, by the names that they have on brokers.
+    /// The defaults of topics and of the cluster that the config file sets, by the names that they have on
+    /// brokers.
     pub file: BTreeMap<String, String>,
     /// How many partitions one request may create.
     pub max_partitions_per_request: u32,
@@ -45,18 +46,16 @@ impl Settings {
     }
 }
 
-/// What a decision may look at: it knows nothing else.
+/// The only input of a decision besides its request.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
-    /// The committed state and what was decided in this round before.
+    /// The committed state plus the earlier decisions of this round.
     pub image: &'a Image,
-    /// The config file.
     pub settings: &'a Settings,
-    /// Who is alive.
     pub liveness: &'a Liveness,
     /// The time of the liveness table.
     pub now: Duration,
-    /// Fresh randomness, another for each decision.
+    /// A fresh random seed for each decision.
     pub seed: [u8; 32],
 }
 
@@ -66,7 +65,7 @@ impl View<'_> {
         StdRng::from_seed(self.seed)
     }
 
-    /// The cluster's configs. A value that this version does not understand leaves the defaults.
+    /// The cluster's configs, or the defaults if this version does not understand a value.
     pub(super) fn cluster_config(&self) -> ClusterConfig {
         self.image.cluster_config(&|name| self.settings.in_file(name)).unwrap_or_default()
     }
@@ -100,15 +99,15 @@ impl View<'_> {
         self.image.broker_config(node).is_drained
     }
 
-    /// Begins a change of a partition that elects no replica on a drained broker where another one in sync can lead.
+    /// Starts a partition change that avoids electing replicas on drained brokers.
     pub(super) fn change<'c>(
         &self,
         before: &'c PartitionImage,
-        rules: Rules,
+        rules: ElectionRules,
         may_lead: &'c dyn Fn(NodeId) -> bool,
     ) -> PartitionChange<'c> {
         let drained = before.replicas.iter().copied().filter(|node| self.is_drained(*node)).collect();
-        PartitionChange::of(before, rules, may_lead).sparing(drained)
+        PartitionChange::of(before, rules, may_lead).with_drained(drained)
     }
 
     /// Refuses a request of a broker that is not registered under this epoch (any more).

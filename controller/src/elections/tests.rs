@@ -1,4 +1,5 @@
-//! Tests of elections: each rule by itself, then a model of logs in which no clean leader may lack a committed record.
+//! Tests of elections: each rule by itself, then a model of logs in which no clean leader may lack a
+//! committed record.
 
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -22,7 +23,7 @@ fn partition(isr: &[u32], elr: &[u32], leader: Option<u32>) -> PartitionImage {
     }
 }
 
-const SAFE: Rules = Rules { min_insync_replicas: 2, unclean: Unclean::Forbidden };
+const SAFE: ElectionRules = ElectionRules { min_insync_replicas: 2, unclean: UncleanElection::Forbidden };
 
 fn alive(ids: &'static [u32]) -> impl Fn(NodeId) -> bool {
     move |node| ids.contains(&node.get())
@@ -51,27 +52,27 @@ fn a_drained_broker_leads_only_what_no_other_in_sync_can_lead() {
     let drained = || nodes(&[2]);
     let before = partition(&[1, 2, 3], &[], Some(1));
     let lost = |may_lead: &dyn Fn(NodeId) -> bool| {
-        let change = PartitionChange::of(&before, SAFE, may_lead).sparing(drained());
+        let change = PartitionChange::of(&before, SAFE, may_lead).with_drained(drained());
         change.without(NodeId::new(1)).build().unwrap().leader
     };
     assert_eq!(lost(&alive(&[2, 3])), Some(NodeId::new(3)), "it comes later in the assignment");
-    assert_eq!(lost(&alive(&[2])), Some(NodeId::new(2)), "better than nobody");
-    // One that leads goes on, until somebody else is asked to lead.
+    assert_eq!(lost(&alive(&[2])), Some(NodeId::new(2)), "better than no leader");
+    // A drained leader keeps leading until another is elected.
     let leads = partition(&[1, 2, 3], &[], Some(2));
-    assert!(PartitionChange::of(&leads, SAFE, &alive(&[1, 2, 3])).sparing(drained()).build().is_none());
+    assert!(PartitionChange::of(&leads, SAFE, &alive(&[1, 2, 3])).with_drained(drained()).build().is_none());
     let mut preferred = partition(&[1, 2, 3], &[], Some(1));
     preferred.replicas = nodes(&[2, 1, 3]);
     let may_lead = alive(&[1, 2, 3]);
-    let back = PartitionChange::of(&preferred, SAFE, &may_lead).sparing(drained()).preferring_first();
+    let back = PartitionChange::of(&preferred, SAFE, &may_lead).with_drained(drained()).preferring_first();
     assert!(back.build().is_none(), "its leaderships do not return to it");
-    // Among those that are eligible without being in sync, too.
+    // The same applies to the ELR.
     let nobody = partition(&[], &[2, 3], None);
-    let after = PartitionChange::of(&nobody, SAFE, &may_lead).sparing(drained()).build().unwrap();
+    let after = PartitionChange::of(&nobody, SAFE, &may_lead).with_drained(drained()).build().unwrap();
     assert_eq!(after.leader, Some(NodeId::new(3)));
 }
 
 #[test]
-fn who_leaves_a_small_isr_stays_eligible() {
+fn a_replica_that_leaves_a_small_isr_stays_eligible() {
     let may_lead = alive(&[2, 3]);
     let before = partition(&[1, 2], &[], Some(1));
     let one = PartitionChange::of(&before, SAFE, &may_lead).without(NodeId::new(1)).build().unwrap();
@@ -89,32 +90,34 @@ fn who_leaves_a_small_isr_stays_eligible() {
 }
 
 #[test]
-fn nobody_eligible_leads_past_an_isr_that_is_not_empty() {
+fn no_elr_member_is_elected_while_the_isr_is_not_empty() {
     let before = partition(&[2], &[1], None);
     assert!(PartitionChange::of(&before, SAFE, &alive(&[1])).build().is_none());
 }
 
 #[test]
-fn nobody_outside_leads_unless_it_may_be_unclean() {
+fn only_an_unclean_election_elects_outside_the_isr_and_elr() {
     let before = partition(&[1], &[2], Some(1));
     let outsider = alive(&[3]);
     let after = PartitionChange::of(&before, SAFE, &outsider).without(NodeId::new(1)).build().unwrap();
     assert_eq!((after.leader, &after.elr), (None, &nodes(&[1, 2])));
 
-    let unclean = Rules { unclean: Unclean::Allowed, ..SAFE };
+    let unclean = ElectionRules { unclean: UncleanElection::Allowed, ..SAFE };
     let after = PartitionChange::of(&after, unclean, &outsider).build().unwrap();
     assert_eq!((after.leader, &after.isr), (Some(NodeId::new(3)), &nodes(&[3])));
     assert_eq!(after.leader_recovery, LeaderRecovery::Recovering);
-    assert!(after.elr.is_empty(), "nobody else is eligible beside an unclean leader");
+    assert!(after.elr.is_empty(), "an unclean election clears the ELR");
 }
 
 #[test]
-fn the_last_leader_returns_when_everybody_is_in_doubt() {
-    let lost = Doubt::MayLackRecords;
+fn the_last_leader_returns_when_every_replica_may_lack_records() {
+    let lost = LogDefect::MayLackRecords;
     let nobody = alive(&[]);
     let before = partition(&[1, 2], &[], Some(1));
-    let first = PartitionChange::of(&before, SAFE, &nobody).doubting(NodeId::new(2), lost).build().unwrap();
-    let second = PartitionChange::of(&first, SAFE, &nobody).doubting(NodeId::new(1), lost).build().unwrap();
+    let first =
+        PartitionChange::of(&before, SAFE, &nobody).with_defect(NodeId::new(2), lost).build().unwrap();
+    let second =
+        PartitionChange::of(&first, SAFE, &nobody).with_defect(NodeId::new(1), lost).build().unwrap();
     assert_eq!((second.leader, &second.elr, &second.last_known_elr), (None, &nodes(&[]), &nodes(&[1, 2])));
     assert!(
         PartitionChange::of(&second, SAFE, &alive(&[2, 3])).build().is_none(),
@@ -123,36 +126,40 @@ fn the_last_leader_returns_when_everybody_is_in_doubt() {
     let back = PartitionChange::of(&second, SAFE, &alive(&[1, 2])).build().unwrap();
     assert_eq!((back.leader, back.leader_recovery), (Some(NodeId::new(1)), LeaderRecovery::Recovering));
 
-    let wiped = PartitionChange::of(&second, SAFE, &nobody).doubting(NodeId::new(1), Doubt::IsEmpty);
+    let wiped = PartitionChange::of(&second, SAFE, &nobody).with_defect(NodeId::new(1), LogDefect::Empty);
     let wiped = wiped.build().unwrap();
     assert_eq!(wiped.last_known_elr, nodes(&[2]), "an empty log is never the last resort");
     assert!(PartitionChange::of(&wiped, SAFE, &alive(&[1])).build().is_none());
 }
 
 #[test]
-fn a_damaged_replica_counts_for_nothing_and_raises_the_epoch() {
+fn a_damaged_replica_leaves_the_isr_and_raises_the_leader_epoch() {
     let may_lead = alive(&[1, 2, 3]);
     let before = partition(&[1, 2, 3], &[], Some(1));
     let leader = PartitionChange::of(&before, SAFE, &may_lead).damaged(NodeId::new(1), "a bit".into());
     let leader = leader.build().unwrap();
     assert_eq!((leader.leader, &leader.isr), (Some(NodeId::new(2)), &nodes(&[2, 3])));
-    assert!(leader.is_damaged(NodeId::new(1)) && !leader.damaged[0].was_eligible, "it will begin anew");
+    assert!(leader.is_damaged(NodeId::new(1)) && !leader.damaged[0].was_eligible, "it will be emptied");
     let follower = PartitionChange::of(&before, SAFE, &may_lead).damaged(NodeId::new(3), "a bit".into());
     let follower = follower.build().unwrap();
     assert_eq!((follower.leader, &follower.isr), (Some(NodeId::new(1)), &nodes(&[1, 2])));
-    assert_eq!(follower.leader_epoch, LeaderEpoch::new(1), "the leader forgets what it was told of it");
+    assert_eq!(follower.leader_epoch, LeaderEpoch::new(1), "the leader must forget its progress");
     let again = PartitionChange::of(&follower, SAFE, &may_lead).damaged(NodeId::new(3), "a bit".into());
     assert_eq!(again.build().unwrap().leader_epoch, LeaderEpoch::new(2));
-    let anew = PartitionChange::of(&follower, SAFE, &may_lead).doubting(NodeId::new(3), Doubt::IsEmpty);
-    let anew = anew.build().unwrap();
-    assert_eq!((&anew.damaged[..], &anew.emptied, &anew.isr), (&[][..], &nodes(&[3]), &nodes(&[1, 2])));
-    let back = PartitionChange::of(&anew, SAFE, &may_lead).with_isr(nodes(&[1, 2, 3])).build().unwrap();
+    let emptied =
+        PartitionChange::of(&follower, SAFE, &may_lead).with_defect(NodeId::new(3), LogDefect::Empty);
+    let emptied = emptied.build().unwrap();
+    assert_eq!(
+        (&emptied.damaged[..], &emptied.emptied, &emptied.isr),
+        (&[][..], &nodes(&[3]), &nodes(&[1, 2]))
+    );
+    let back = PartitionChange::of(&emptied, SAFE, &may_lead).with_isr(nodes(&[1, 2, 3])).build().unwrap();
     assert!(back.emptied.is_empty());
 }
 
 #[test]
-fn nobody_leads_cleanly_in_the_place_of_the_one_that_had_everything() {
-    let alone = Rules { min_insync_replicas: 1, ..SAFE };
+fn there_is_no_clean_election_while_the_only_complete_replica_is_damaged() {
+    let alone = ElectionRules { min_insync_replicas: 1, ..SAFE };
     let everybody = alive(&[1, 2, 3]);
     // 2 may lack records, and led before; 3 is behind.
     let mut before = partition(&[1], &[], Some(1));
@@ -163,37 +170,38 @@ fn nobody_leads_cleanly_in_the_place_of_the_one_that_had_everything() {
     assert!(offline.damaged[0].was_eligible);
     assert!(PartitionChange::of(&offline, alone, &everybody).build().is_none());
 
-    // The operator has restored it,
+    // The operator restores it,
     let restored = PartitionChange::of(&offline, alone, &everybody).restored(NodeId::new(1)).build().unwrap();
     assert_eq!(
         (restored.leader, restored.leader_recovery),
         (Some(NodeId::new(1)), LeaderRecovery::Recovered)
     );
     // or gives its records up, after which it does not count any more.
-    let unclean = Rules { unclean: Unclean::Allowed, ..alone };
-    let given_up = PartitionChange::of(&offline, unclean, &everybody).build().unwrap();
+    let unclean = ElectionRules { unclean: UncleanElection::Allowed, ..alone };
+    let after_unclean = PartitionChange::of(&offline, unclean, &everybody).build().unwrap();
     assert_eq!(
-        (given_up.leader, given_up.leader_recovery),
+        (after_unclean.leader, after_unclean.leader_recovery),
         (Some(NodeId::new(2)), LeaderRecovery::Recovering)
     );
-    let late = PartitionChange::of(&given_up, alone, &everybody).restored(NodeId::new(1)).build().unwrap();
+    let late =
+        PartitionChange::of(&after_unclean, alone, &everybody).restored(NodeId::new(1)).build().unwrap();
     assert!(late.elr.is_empty() && late.isr == nodes(&[2]) && late.damaged.is_empty());
 
-    // The last leader does not return past one that had more: somebody may restore that.
+    // The last leader is not elected while a damaged replica with more records may still be restored.
     let mut waiting = partition(&[], &[1], None);
     waiting.last_known_elr = nodes(&[2]);
     let found = PartitionChange::of(&waiting, SAFE, &everybody).damaged(NodeId::new(1), "a bit".into());
     assert_eq!(found.build().unwrap().leader, None);
 
-    // A crash may have cost a damaged one what it had not synced.
+    // A crash may have cost a damaged replica its unsynced records.
     let crashed = PartitionChange::of(&offline, alone, &everybody);
-    let crashed = crashed.doubting(NodeId::new(1), Doubt::MayLackRecords).build().unwrap();
+    let crashed = crashed.with_defect(NodeId::new(1), LogDefect::MayLackRecords).build().unwrap();
     assert!(!crashed.damaged[0].was_eligible);
 }
 
 #[test]
 fn an_unclean_election_loses_as_little_as_it_can() {
-    let unclean = Rules { unclean: Unclean::Allowed, ..SAFE };
+    let unclean = ElectionRules { unclean: UncleanElection::Allowed, ..SAFE };
     let elected = |image: &PartitionImage, may_lead: &dyn Fn(NodeId) -> bool| {
         PartitionChange::of(image, unclean, may_lead).build().and_then(|after| after.leader).map(NodeId::get)
     };
@@ -201,13 +209,13 @@ fn an_unclean_election_loses_as_little_as_it_can() {
     assert_eq!(elected(&image, &alive(&[1, 2, 3])), Some(3), "it has everything, so nothing is lost");
     image.emptied = nodes(&[1]);
     assert_eq!(elected(&image, &alive(&[1, 2])), Some(2), "1 is known to be empty");
-    assert_eq!(elected(&image, &alive(&[1])), Some(1), "better than nobody");
+    assert_eq!(elected(&image, &alive(&[1])), Some(1), "better than no leader");
     image.emptied.clear();
     assert_eq!(elected(&image, &alive(&[1, 2])), Some(1));
     image.last_known_elr = nodes(&[3, 2]);
     assert_eq!(elected(&image, &alive(&[1, 2])), Some(2), "it was eligible once");
     image.damaged = vec![DamagedReplica { node: NodeId::new(2), what: "a bit".into(), was_eligible: false }];
-    assert_eq!(elected(&image, &alive(&[1, 2])), Some(1), "what is damaged is never elected");
+    assert_eq!(elected(&image, &alive(&[1, 2])), Some(1), "a damaged replica is never elected");
     assert_eq!(elected(&image, &alive(&[2])), None);
 }
 
@@ -225,10 +233,11 @@ fn the_preferred_replica_leads_when_it_is_in_sync() {
 
 const BROKERS: usize = 5;
 
-/// One partition, first on three of the brokers, with their logs; a record is a number that is never used twice.
+/// One partition, first on three of the brokers, with their logs; a record is a number that is never used
+/// twice.
 struct Model {
     image: PartitionImage,
-    rules: Rules,
+    rules: ElectionRules,
     synced: bool,
     logs: Vec<Vec<u32>>,
     /// Brokers whose process runs.
@@ -251,7 +260,7 @@ impl Model {
                 directories: vec![None; 3],
                 ..PartitionImage::default()
             },
-            rules: Rules { min_insync_replicas, unclean: Unclean::Forbidden },
+            rules: ElectionRules { min_insync_replicas, unclean: UncleanElection::Forbidden },
             synced,
             logs: vec![Vec::new(); BROKERS],
             running: vec![true; BROKERS],
@@ -293,8 +302,8 @@ impl Model {
             self.damaged[node.get() as usize] = false;
         }
         if let (true, Some(leader)) = (unclean, self.leader()) {
-            assert!(!self.synced, "nobody is in doubt where everything is synced");
-            // What the last resort lacks is lost, which was said aloud.
+            assert!(!self.synced, "no synced replica can lack records");
+            // Records that the unclean leader lacks are lost, as its recovery state says.
             let log = &self.logs[leader];
             let kept = self.committed.iter().zip(log).take_while(|(a, b)| a == b).count();
             self.committed.truncate(kept);
@@ -333,14 +342,14 @@ impl Model {
             }
             8 => self.fence(node, id),
             9 if random.random_ratio(1, 3) => self.damage(node, id),
-            10 => self.mend(node, id),
+            10 => self.repair(node, id),
             11 => self.reassign(random),
             _ => self.restart(node, id),
         }
         self.check();
     }
 
-    /// The partition gets other replicas, or is to keep those that it had.
+    /// Starts or cancels a reassignment.
     fn reassign(&mut self, random: &mut StdRng) {
         let mut target = nodes(&[0, 1, 2, 3, 4]);
         target.shuffle(random);
@@ -353,7 +362,8 @@ impl Model {
     }
 
     fn commit(&mut self) {
-        let (isr, replicas) = (self.image.isr.len(), self.image.settled_replicas());
+        let isr = self.image.isr.len();
+        let replicas = self.image.settled_replicas();
         let Some(leader) = self.leader().filter(|_| self.rules.is_enough(isr, replicas)) else { return };
         let log = &self.logs[leader];
         let members = self.image.isr.iter().map(|node| &self.logs[node.get() as usize]);
@@ -395,15 +405,15 @@ impl Model {
         }
     }
 
-    /// A damaged replica begins anew where another leads; else somebody restores it.
-    fn mend(&mut self, node: usize, id: NodeId) {
+    /// A damaged replica is emptied if another leads; otherwise it is restored.
+    fn repair(&mut self, node: usize, id: NodeId) {
         if !self.damaged[node] {
             return;
         }
         self.damaged[node] = false;
         if self.image.leader.is_some() {
             self.logs[node].clear();
-            self.change(|change| change.doubting(id, Doubt::IsEmpty));
+            self.change(|change| change.with_defect(id, LogDefect::Empty));
         } else {
             self.change(|change| change.restored(id));
         }
@@ -416,14 +426,14 @@ impl Model {
         }
     }
 
-    /// A new process registers; a fenced one that runs is let in again.
+    /// A new process registers; a fenced one that is running is unfenced.
     fn restart(&mut self, node: usize, id: NodeId) {
         if !self.running[node] {
             self.active[node] = false;
             match self.synced {
                 true => self.change(|change| change.without(id)),
                 false if !self.image.has_replica(id) => {}
-                false => self.change(|change| change.doubting(id, Doubt::MayLackRecords)),
+                false => self.change(|change| change.with_defect(id, LogDefect::MayLackRecords)),
             }
             self.running[node] = true;
         } else if !self.active[node] {
@@ -451,9 +461,9 @@ fn no_clean_leader_lacks_a_committed_record() {
         for _ in 0..120 {
             model.step(&mut random);
         }
-        // Everybody comes back: somebody leads again.
+        // All brokers come back: the partition has a leader again.
         for node in (0..BROKERS).cycle().take(3 * BROKERS) {
-            model.mend(node, NodeId::new(node as u32));
+            model.repair(node, NodeId::new(node as u32));
             model.restart(node, NodeId::new(node as u32));
         }
         assert!(model.leader().is_some(), "seed {seed}: {:?}", model.image);

@@ -8,21 +8,30 @@ use rand::SeedableRng;
 
 use super::*;
 
-fn candidate(node: u32, rack: Option<u32>, standing: Standing) -> Candidate {
+fn candidate(node: u32, rack: Option<u32>, availability: Availability) -> Candidate {
     let rack = rack.map(|rack| format!("rack-{rack}"));
-    let (is_cordoned, is_drained) = (false, false);
-    Candidate { node: NodeId::new(node), rack, standing, is_cordoned, is_drained, replicas: 0, leaders: 0 }
+    let is_cordoned = false;
+    let is_drained = false;
+    Candidate {
+        node: NodeId::new(node),
+        rack,
+        availability,
+        is_cordoned,
+        is_drained,
+        replicas: 0,
+        leaders: 0,
+    }
 }
 
 fn plain(count: u32) -> Vec<Candidate> {
-    (0..count).map(|node| candidate(node, None, Standing::Active)).collect()
+    (0..count).map(|node| candidate(node, None, Availability::Active)).collect()
 }
 
 fn random(seed: u64) -> StdRng {
     StdRng::seed_from_u64(seed)
 }
 
-/// How often each broker is counted; those that are never, too.
+/// How often each broker occurs, including those that never do.
 fn count<'a>(brokers: &[Candidate], nodes: impl Iterator<Item = &'a NodeId>) -> BTreeMap<NodeId, usize> {
     let mut counts: BTreeMap<_, _> = brokers.iter().map(|broker| (broker.node, 0)).collect();
     nodes.for_each(|node| *counts.get_mut(node).unwrap() += 1);
@@ -41,16 +50,16 @@ fn check_each(brokers: &[Candidate], placed: &[Vec<NodeId>], factor: usize) {
         assert_eq!((distinct.len(), replicas.len()), (factor, factor));
         let used: BTreeSet<_> = replicas.iter().map(|node| &by_node[node].rack).collect();
         assert_eq!(used.len(), factor.min(racks.len()), "as many racks as there are");
-        assert_eq!(by_node[&replicas[0]].standing, Standing::Active);
+        assert_eq!(by_node[&replicas[0]].availability, Availability::Active);
     }
 }
 
-fn same_every_run() -> Config {
+fn deterministic_config() -> Config {
     Config { cases: 200, rng_seed: RngSeed::Fixed(0x5eed), failure_persistence: None, ..Config::default() }
 }
 
 proptest! {
-    #![proptest_config(same_every_run())]
+    #![proptest_config(deterministic_config())]
 
     #[test]
     fn without_racks_everything_is_even(seed: u64, brokers in 1..12_u32, factor in 1..5_u32, partitions in 1..60_u32) {
@@ -80,8 +89,8 @@ proptest! {
         let brokers: Vec<_> = (0..)
             .zip(&layout)
             .map(|(node, (rack, away))| {
-                let standing = if *away == 0 { Standing::Away } else { Standing::Active };
-                candidate(node, (*rack > 0).then_some(*rack), standing)
+                let availability = if *away == 0 { Availability::Unavailable } else { Availability::Active };
+                candidate(node, (*rack > 0).then_some(*rack), availability)
             })
             .collect();
         let mut placement = Placement::new(brokers.clone(), random(seed));
@@ -89,8 +98,8 @@ proptest! {
         match placement.place(partitions, factor) {
             Ok(placed) => check_each(&brokers, &placed, factor as usize),
             Err(PlacementError::TooFewBrokers { .. }) => prop_assert!(factor as usize > brokers.len()),
-            Err(PlacementError::NobodyActive) => {
-                prop_assert!(brokers.iter().all(|broker| broker.standing == Standing::Away));
+            Err(PlacementError::NoActiveBroker) => {
+                prop_assert!(brokers.iter().all(|broker| broker.availability == Availability::Unavailable));
             }
             Err(error) => prop_assert!(false, "{error}"),
         }
@@ -99,7 +108,7 @@ proptest! {
     #[test]
     fn equal_racks_are_even(seed: u64, racks in 1..5_u32, each in 1..4_u32, partitions in 1..60_u32) {
         let brokers: Vec<_> =
-            (0..racks * each).map(|node| candidate(node, Some(node % racks), Standing::Active)).collect();
+            (0..racks * each).map(|node| candidate(node, Some(node % racks), Availability::Active)).collect();
         let factor = racks.min(3);
         let mut placement = Placement::new(brokers.clone(), random(seed));
         placement.begin_topic([]);
@@ -126,7 +135,7 @@ fn many_small_topics_are_even_over_the_cluster() {
 }
 
 #[test]
-fn more_partitions_go_on_where_the_topic_stopped() {
+fn added_partitions_continue_the_spread_of_the_topic() {
     let brokers = plain(3);
     let existing = [vec![NodeId::new(0)], vec![NodeId::new(1)]];
     let mut placement = Placement::new(brokers, random(1));
@@ -135,9 +144,9 @@ fn more_partitions_go_on_where_the_topic_stopped() {
 }
 
 #[test]
-fn a_broker_that_is_away_only_fills_up() {
+fn an_unavailable_broker_is_used_only_as_a_last_resort() {
     let mut brokers = plain(4);
-    brokers[0].standing = Standing::Away;
+    brokers[0].availability = Availability::Unavailable;
     let mut placement = Placement::new(brokers.clone(), random(1));
     placement.begin_topic([]);
     let three = placement.place(12, 3).unwrap();
@@ -148,7 +157,7 @@ fn a_broker_that_is_away_only_fills_up() {
 }
 
 #[test]
-fn a_cordoned_broker_keeps_what_it_has_and_is_given_nothing() {
+fn a_cordoned_broker_keeps_its_replicas_and_gets_no_new_ones() {
     let nodes = |ids: &[u32]| ids.iter().copied().map(NodeId::new).collect::<Vec<_>>();
     let mut brokers = plain(5);
     (brokers[0].is_cordoned, brokers[3].is_cordoned) = (true, true);
@@ -167,10 +176,10 @@ fn a_cordoned_broker_keeps_what_it_has_and_is_given_nothing() {
         nodes
     };
     assert_eq!(sorted(placement.add(&nodes(&[0, 1, 2]), 4)), nodes(&[0, 1, 2, 4]));
-    assert_eq!(placement.add(&nodes(&[1, 4, 2]), 5), nodes(&[1, 4, 2]), "no other one is open");
+    assert_eq!(placement.add(&nodes(&[1, 4, 2]), 5), nodes(&[1, 4, 2]), "all others are cordoned");
 
     for at in [1, 2, 4] {
-        brokers[at].standing = Standing::Away;
+        brokers[at].availability = Availability::Unavailable;
     }
     let refused = Placement::new(brokers, random(1)).place(1, 1).unwrap_err().to_string();
     assert!(refused.starts_with("no other broker is active, and brokers 0, 3 are cordoned"), "{refused}");
@@ -185,8 +194,8 @@ fn a_drained_broker_gets_replicas_and_leads_nothing_that_others_can_lead() {
     let placed = placement.place(30, 3).unwrap();
     check_each(&brokers, &placed, 3);
     assert!(placed.iter().all(|replicas| replicas[0] != NodeId::new(1)));
-    brokers[0].standing = Standing::Away;
-    brokers[2].standing = Standing::Away;
+    brokers[0].availability = Availability::Unavailable;
+    brokers[2].availability = Availability::Unavailable;
     let alone = Placement::new(brokers, random(1)).place(1, 3).unwrap();
     assert_eq!(alone[0][0], NodeId::new(1), "nobody else can lead");
 }

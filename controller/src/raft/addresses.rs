@@ -1,9 +1,10 @@
 //! Addresses of the other controllers.
 //!
-//! Raft's membership has an address for each member, but only a quorum can change it. A cluster whose addresses changed
-//! while it was down has no quorum. So each member is looked for at all its known addresses: from this node's
-//! `controller.quorum.voters`, from the membership, and from other controllers' reports. An address counts only after
-//! the member itself has answered there, with its node id and directory id: see `raft/lookup.rs`.
+//! Raft's membership has an address for each member, but only a quorum can change it. A cluster whose
+//! addresses changed while it was down has no quorum. So each member is probed at all its known addresses:
+//! from this node's `controller.quorum.voters`, from the membership, and from other controllers' reports. An
+//! address counts only after the member itself has responded there, with its node id and directory id: see
+//! `raft/discovery.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -22,14 +23,14 @@ const LENGTH_MAX: usize = 300;
 #[derive(Debug, Default)]
 pub(crate) struct Addresses {
     configured: BTreeMap<u32, String>,
-    members: Mutex<BTreeMap<VoterId, Member>>,
-    /// Woken when a member is reported elsewhere than where it is called now.
+    members: Mutex<BTreeMap<VoterId, MemberAddresses>>,
+    /// Notified when a member is reported at another address than the one in use.
     reported: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Member {
-    /// Where it answered last.
+struct MemberAddresses {
+    /// Where it last responded.
     confirmed: Option<String>,
     /// Where it may be, according to itself or to other controllers.
     reported: Vec<String>,
@@ -48,12 +49,13 @@ impl Addresses {
         confirmed.or_else(configured).unwrap_or_else(|| member_address.to_owned())
     }
 
-    /// Where a member answered last.
+    /// Where a member last responded.
     pub(crate) fn confirmed(&self, member: VoterId) -> Option<String> {
         self.members().get(&member).and_then(|known| known.confirmed.clone())
     }
 
-    /// Every address at which a member may be, without duplicates. The first one at which it answers is the one to use.
+    /// Every address at which a member may be, without duplicates. The first one at which it responds is the
+    /// one to use.
     pub(crate) fn candidates(&self, member: VoterId, member_address: &str) -> Vec<String> {
         let members = self.members();
         let known = members.get(&member);
@@ -70,7 +72,7 @@ impl Addresses {
         candidates
     }
 
-    /// Takes note of an address that somebody reports for a member. The caller has made sure that it is a member.
+    /// Records an address that was reported for a member. The caller has checked that it is a member.
     pub(crate) fn report(&self, member: VoterId, member_address: &str, address: &str) {
         if address.is_empty() || address.len() > LENGTH_MAX {
             return;
@@ -89,21 +91,21 @@ impl Addresses {
         self.reported.notify_one();
     }
 
-    /// The member answered at `address`: other reports are outdated.
+    /// The member responded at `address`: other reports are outdated.
     pub(crate) fn confirm(&self, member: VoterId, address: &str) {
-        let confirmed = Member { confirmed: Some(address.to_owned()), reported: Vec::new() };
+        let confirmed = MemberAddresses { confirmed: Some(address.to_owned()), reported: Vec::new() };
         let before = self.members().insert(member, confirmed);
         if before.and_then(|before| before.confirmed).is_none_or(|before| before != address) {
             tracing::info!(controller = member.node, address, "found a controller");
         }
     }
 
-    /// Waits until a member is reported elsewhere than where it is called now.
-    pub(crate) async fn news(&self) {
+    /// Waits until a member is reported at another address than the one in use.
+    pub(crate) async fn wait_for_report(&self) {
         self.reported.notified().await;
     }
 
-    fn members(&self) -> MutexGuard<'_, BTreeMap<VoterId, Member>> {
+    fn members(&self) -> MutexGuard<'_, BTreeMap<VoterId, MemberAddresses>> {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_config_file_comes_first_until_the_member_answers_elsewhere() {
+    fn the_config_file_comes_first_until_the_member_responds_elsewhere() {
         let known = addresses();
         assert_eq!(known.of(TWO, "member:1"), "config:1");
         known.report(TWO, "member:1", "reported:1");

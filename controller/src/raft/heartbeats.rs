@@ -1,7 +1,8 @@
 //! The leader's heartbeats.
 //!
-//! openraft has one setting for both the interval of its heartbeats and the timeout of each answer. Controllers that
-//! are far apart need a long timeout, and followers need frequent heartbeats: so openraft's own ones are off.
+//! openraft has one setting for both the interval of its heartbeats and the timeout of each response.
+//! Controllers that are far apart need a long timeout, and followers need frequent heartbeats: so openraft's
+//! own heartbeats are off.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! The leader of the quorum, as far as this controller can be certain.
 //!
-//! openraft's leader still considers itself the leader while it is cut off from its quorum. Here it leads only while a
-//! quorum answered it within the election timeout and it has applied everything of its term; and a follower names a
-//! leader only while it hears from it.
+//! openraft's leader still considers itself the leader while it is cut off from its quorum. Here it leads
+//! only while a quorum responded within the election timeout and it has applied everything of its term; and a
+//! follower names a leader only while it hears from it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,26 +18,23 @@ use vltava_model::NodeId;
 use super::addresses::Addresses;
 use super::{Metrics, Raft};
 
-/// Who leads.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Leadership {
-    /// Nobody that this controller has heard of lately.
+    /// This controller has not heard from a leader recently.
     Unknown,
-    /// Another controller.
     Following {
-        /// Its number.
         leader: NodeId,
         /// `HOST:PORT`.
         address: String,
     },
-    /// This one, with a quorum behind it and everything applied.
+    /// This controller leads, with a quorum and with its whole log applied.
     Leading,
 }
 
 impl fmt::Display for Leadership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unknown => f.write_str("nobody is known to lead the quorum"),
+            Self::Unknown => f.write_str("the leader of the quorum is unknown"),
             Self::Following { leader, address } => {
                 write!(f, "controller {leader} at {address} leads the quorum")
             }
@@ -46,17 +43,14 @@ impl fmt::Display for Leadership {
     }
 }
 
-/// Who leads in which term.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Situation {
-    /// The Raft term.
+pub(crate) struct LeaderState {
     pub term: u64,
-    /// Who leads.
     pub leadership: Leadership,
 }
 
-impl Situation {
-    /// The leader's number, if there is one; `me` is this controller.
+impl LeaderState {
+    /// The leader's node id, if there is one; `me` is this controller.
     pub(crate) fn leader(&self, me: NodeId) -> Option<NodeId> {
         match &self.leadership {
             Leadership::Unknown => None,
@@ -65,40 +59,37 @@ impl Situation {
         }
     }
 
-    /// Whether this controller leads in `term`.
     pub(crate) fn leads_in(&self, term: u64) -> bool {
         self.term == term && self.leadership == Leadership::Leading
     }
 }
 
-/// When the leader was heard of last; told by the server side of Raft.
+/// When the last message from the leader arrived; updated by the `Raft` service.
 #[derive(Clone, Debug)]
-pub(crate) struct Heard {
+pub(crate) struct LeaderContact {
     start: Instant,
     /// Milliseconds since the start, plus one; 0 is never.
     last: Arc<AtomicU64>,
 }
 
-impl Default for Heard {
+impl Default for LeaderContact {
     fn default() -> Self {
         Self { start: Instant::now(), last: Arc::default() }
     }
 }
 
-impl Heard {
-    /// It was heard of now.
-    pub(crate) fn now(&self) {
+impl LeaderContact {
+    pub(crate) fn record(&self) {
         let elapsed = u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX - 1);
         self.last.store(elapsed + 1, Ordering::Release);
     }
 
-    /// Whether it was heard of within that time.
-    pub(crate) fn within(&self, time: Duration) -> bool {
-        self.is_within_for(time) > Duration::ZERO
+    pub(crate) fn is_within(&self, time: Duration) -> bool {
+        self.remaining(time) > Duration::ZERO
     }
 
-    /// How long it will have been heard of within that time, if it is not heard of again.
-    fn is_within_for(&self, time: Duration) -> Duration {
+    /// How much longer the last contact stays within `time`, if no further message arrives.
+    fn remaining(&self, time: Duration) -> Duration {
         match self.last.load(Ordering::Acquire) {
             0 => Duration::ZERO,
             last => (Duration::from_millis(last) + time).saturating_sub(self.start.elapsed()),
@@ -106,33 +97,43 @@ impl Heard {
     }
 }
 
-/// Keeps the situation up to date until Raft stops; returns why it stopped, or `None` when it was asked to.
-pub(crate) async fn observe(
+/// Keeps the leader state up to date until Raft stops. Returns why it stopped, or `None` after a regular
+/// shutdown.
+pub(crate) async fn track(
     raft: Raft,
     addresses: Arc<Addresses>,
-    heard: Heard,
+    leader_contact: LeaderContact,
     election_timeout: Duration,
-    situation: watch::Sender<Situation>,
+    leader_state: watch::Sender<LeaderState>,
 ) -> Option<String> {
     let mut metrics = raft.metrics();
-    let mut confirmed = None;
+    let mut confirmed_term = None;
     let step = Duration::from_millis(5);
-    let (mut seen, mut seen_at) = (metrics.borrow_and_update().clone(), Instant::now());
+    let mut observed = metrics.borrow_and_update().clone();
+    let mut observed_at = Instant::now();
     let ended = loop {
-        if let Err(fatal) = &seen.running_state {
+        if let Err(fatal) = &observed.running_state {
             break (*fatal != Fatal::Stopped).then(|| fatal.to_string());
         }
-        let leadership =
-            judge(&raft, &addresses, &seen, seen_at, &heard, election_timeout, &mut confirmed).await;
-        let holds_for = match leadership {
+        let leadership = evaluate(
+            &raft,
+            &addresses,
+            &observed,
+            observed_at,
+            &leader_contact,
+            election_timeout,
+            &mut confirmed_term,
+        )
+        .await;
+        let valid_for = match leadership {
             Leadership::Unknown => election_timeout / 10,
-            Leadership::Following { .. } => heard.is_within_for(election_timeout),
+            Leadership::Following { .. } => leader_contact.remaining(election_timeout),
             Leadership::Leading => {
-                election_timeout.saturating_sub(quorum_age(&seen, seen_at).unwrap_or_default())
+                election_timeout.saturating_sub(quorum_age(&observed, observed_at).unwrap_or_default())
             }
         };
-        let now = Situation { term: seen.current_term, leadership };
-        situation.send_if_modified(|before| {
+        let now = LeaderState { term: observed.current_term, leadership };
+        leader_state.send_if_modified(|before| {
             let changed = *before != now;
             if changed {
                 tracing::info!(term = now.term, "{}", now.leadership);
@@ -140,9 +141,9 @@ pub(crate) async fn observe(
             }
             changed
         });
-        // The figures age without a change: a stuck Raft sends none.
-        match tokio::time::timeout(holds_for.max(step), metrics.changed()).await {
-            Ok(Ok(())) => (seen, seen_at) = (metrics.borrow_and_update().clone(), Instant::now()),
+        // The metrics age even without a change: a stuck Raft sends none.
+        match tokio::time::timeout(valid_for.max(step), metrics.changed()).await {
+            Ok(Ok(())) => (observed, observed_at) = (metrics.borrow_and_update().clone(), Instant::now()),
             Err(_) => {}
             Ok(Err(_)) => {
                 let state = metrics.borrow().running_state.clone();
@@ -150,58 +151,63 @@ pub(crate) async fn observe(
             }
         }
     };
-    situation.send_modify(|situation| situation.leadership = Leadership::Unknown);
+    leader_state.send_modify(|leader_state| leader_state.leadership = Leadership::Unknown);
     ended
 }
 
-async fn judge(
+async fn evaluate(
     raft: &Raft,
     addresses: &Addresses,
-    seen: &Metrics,
-    seen_at: Instant,
-    heard: &Heard,
+    observed: &Metrics,
+    observed_at: Instant,
+    leader_contact: &LeaderContact,
     election_timeout: Duration,
-    confirmed: &mut Option<u64>,
+    confirmed_term: &mut Option<u64>,
 ) -> Leadership {
-    if seen.state != ServerState::Leader {
-        *confirmed = None;
-        return follow(addresses, seen, heard, election_timeout);
+    if observed.state != ServerState::Leader {
+        *confirmed_term = None;
+        return evaluate_as_follower(addresses, observed, leader_contact, election_timeout);
     }
-    if quorum_age(seen, seen_at).is_none_or(|age| age >= election_timeout) {
-        *confirmed = None;
+    if quorum_age(observed, observed_at).is_none_or(|age| age >= election_timeout) {
+        *confirmed_term = None;
         return Leadership::Unknown;
     }
-    if *confirmed != Some(seen.current_term) {
+    if *confirmed_term != Some(observed.current_term) {
         let confirmation = tokio::time::timeout(election_timeout, confirm(raft)).await;
         if confirmation != Ok(true) {
             return Leadership::Unknown;
         }
-        *confirmed = Some(seen.current_term);
+        *confirmed_term = Some(observed.current_term);
     }
     Leadership::Leading
 }
 
-/// How long ago a quorum answered this leader; `None` when none did yet.
-fn quorum_age(seen: &Metrics, seen_at: Instant) -> Option<Duration> {
-    seen.millis_since_quorum_ack.map(|age| Duration::from_millis(age) + seen_at.elapsed())
+/// How long ago a quorum responded to this leader; `None` if none has yet.
+fn quorum_age(observed: &Metrics, observed_at: Instant) -> Option<Duration> {
+    observed.millis_since_quorum_ack.map(|age| Duration::from_millis(age) + observed_at.elapsed())
 }
 
-/// Waits until a quorum confirms this leader and it has applied all that its log holds: the entries of its predecessors,
-/// and those of its own whose fate it did not wait for.
+/// Waits until a quorum confirms this leader and it has applied its whole log: the entries of its
+/// predecessors, and its own entries whose outcome it did not wait for.
 async fn confirm(raft: &Raft) -> bool {
     if raft.ensure_linearizable().await.is_err() {
         return false;
     }
     let last = raft.metrics().borrow().last_log_index;
-    raft.wait(None).applied_index_at_least(last, "take office").await.is_ok()
+    raft.wait(None).applied_index_at_least(last, "activate the controller").await.is_ok()
 }
 
-fn follow(addresses: &Addresses, seen: &Metrics, heard: &Heard, election_timeout: Duration) -> Leadership {
-    let Some(leader) = seen.current_leader.filter(|leader| *leader != seen.id) else {
+fn evaluate_as_follower(
+    addresses: &Addresses,
+    observed: &Metrics,
+    leader_contact: &LeaderContact,
+    election_timeout: Duration,
+) -> Leadership {
+    let Some(leader) = observed.current_leader.filter(|leader| *leader != observed.id) else {
         return Leadership::Unknown;
     };
-    match seen.membership_config.membership().get_node(&leader) {
-        Some(node) if heard.within(election_timeout) => Leadership::Following {
+    match observed.membership_config.membership().get_node(&leader) {
+        Some(node) if leader_contact.is_within(election_timeout) => Leadership::Following {
             leader: NodeId::new(leader.node),
             address: addresses.of(leader, &node.address),
         },

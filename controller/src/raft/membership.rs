@@ -1,7 +1,7 @@
 //! Changes of the quorum's members. One at a time; each continues if its caller is gone.
 //!
-//! A controller is first added without a vote, must catch up, and only then votes. The address itself answers with its
-//! node id and directory id.
+//! A controller is first added as an observer, must catch up, and only then votes. Its node id and directory
+//! id are queried at its address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,34 +17,33 @@ use vltava_proto::v1::{
 };
 use vltava_raft_store::{VoterId, VoterNode};
 
-use super::local::Local;
+use super::local_node::LocalNode;
 use super::peers::Peers;
 use super::{Metrics, Raft};
 use crate::decide::Refusal;
-use crate::decide::finalize_upgrade::Controller;
+use crate::decide::finalize_upgrade::ControllerLevels;
 
-const ASK: Duration = Duration::from_secs(2);
-/// A new controller that gains nothing for so long is given up.
-const STALLED: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Adding a controller fails if it makes no progress for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a change may wait for its quorum.
-const COMMIT: Duration = Duration::from_secs(20);
-/// Observers that a quorum takes by themselves.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
+/// The most observers that can join without an administrator.
 const OBSERVERS_MAX: usize = 16;
-/// A new controller has caught up when it lacks at most so many entries.
-const CLOSE: u64 = 50;
+/// A new controller has caught up when it lags by at most this many entries.
+const CAUGHT_UP_LAG: u64 = 50;
 
-/// The members of the quorum.
 #[derive(Clone)]
 pub(crate) struct Members {
     raft: Raft,
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
     peers: Peers,
-    changing: Arc<Mutex<()>>,
+    change_lock: Arc<Mutex<()>>,
 }
 
 impl Members {
-    pub(crate) fn new(raft: Raft, local: Arc<Local>, peers: Peers) -> Self {
-        Self { raft, local, peers, changing: Arc::default() }
+    pub(crate) fn new(raft: Raft, local: Arc<LocalNode>, peers: Peers) -> Self {
+        Self { raft, local, peers, change_lock: Arc::default() }
     }
 
     fn metrics(&self) -> Metrics {
@@ -54,34 +53,34 @@ impl Members {
     /// Makes the controller at `address` a voter.
     ///
     /// # Errors
-    /// DUPLICATE_VOTER, INVALID_REQUEST when another node answers there, or a retryable error.
+    /// DUPLICATE_VOTER, INVALID_REQUEST when another node responds there, or a retryable error.
     pub(crate) async fn add(&self, node: NodeId, address: String) -> Result<DirectoryId, Refusal> {
         let this = self.clone();
-        owned(async move { this.add_now(node, address).await }).await
+        run_detached(async move { this.add_now(node, address).await }).await
     }
 
-    /// Takes a controller's vote, also this one's own; or has an observer forgotten. One that goes on running asks to observe
-    /// by itself.
+    /// Removes a voter, possibly this controller, or an observer. A removed controller that keeps running
+    /// rejoins as an observer by itself.
     ///
     /// # Errors
     /// VOTER_NOT_FOUND, INVALID_REQUEST when it can not be done, or a retryable error.
     pub(crate) async fn remove(&self, node: NodeId, directory: Option<DirectoryId>) -> Result<(), Refusal> {
         let this = self.clone();
-        owned(async move { this.remove_now(node, directory).await }).await
+        run_detached(async move { this.remove_now(node, directory).await }).await
     }
 
-    /// Lets a controller without a vote follow.
+    /// Adds an observer.
     ///
     /// # Errors
-    /// DUPLICATE_VOTER when the node has a vote with this or another directory, INVALID_REQUEST when another answers at its
-    /// address, or a retryable error.
-    pub(crate) async fn observe(&self, voter: VoterId, address: String) -> Result<(), Refusal> {
+    /// DUPLICATE_VOTER when the node has a vote with this or another directory, INVALID_REQUEST when another
+    /// node responds at its address, or a retryable error.
+    pub(crate) async fn add_observer(&self, voter: VoterId, address: String) -> Result<(), Refusal> {
         let this = self.clone();
-        owned(async move { this.observe_now(voter, address).await }).await
+        run_detached(async move { this.add_observer_now(voter, address).await }).await
     }
 
-    async fn observe_now(&self, voter: VoterId, address: String) -> Result<(), Refusal> {
-        let _one = self.changing.try_lock().map_err(|_| busy())?;
+    async fn add_observer_now(&self, voter: VoterId, address: String) -> Result<(), Refusal> {
+        let _guard = self.change_lock.try_lock().map_err(|_| busy())?;
         if self.voters().iter().any(|known| known.node == voter.node) {
             let text = format!("node {} has a vote; see `vltava quorum describe`", voter.node);
             return Err(Refusal::new(ErrorCode::DuplicateVoter, text));
@@ -99,7 +98,7 @@ impl Members {
             );
             return Err(Refusal::new(ErrorCode::PolicyViolation, text));
         }
-        let directory = self.who_is_at(NodeId::new(voter.node), &address).await?;
+        let directory = self.verify_node_at(NodeId::new(voter.node), &address).await?;
         if directory.get() != voter.directory {
             let text = format!("node {} at {address} has directory id {directory}", voter.node);
             return Err(Refusal::new(ErrorCode::InvalidRequest, text));
@@ -108,16 +107,16 @@ impl Members {
             self.change(ChangeMembers::RemoveNodes(BTreeSet::from([voter])), true).await?;
         }
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(voter, VoterNode { address })])), true).await?;
-        tracing::info!(%voter, "a controller without a vote follows");
+        tracing::info!(%voter, "a controller was added as an observer");
         Ok(())
     }
 
     async fn add_now(&self, node: NodeId, address: String) -> Result<DirectoryId, Refusal> {
-        let _one = self.changing.try_lock().map_err(|_| busy())?;
+        let _guard = self.change_lock.try_lock().map_err(|_| busy())?;
         let voters = self.voters();
         if let Some(known) = voters.iter().find(|voter| voter.node == node.get()) {
             if self.is_joint() {
-                // Until the change is complete the quorum can't do without some of those who voted before.
+                // Until the joint change is complete, the quorum still needs some of the old voters.
                 return Err(busy());
             }
             let text = format!(
@@ -126,95 +125,98 @@ impl Members {
             );
             return Err(Refusal::new(ErrorCode::DuplicateVoter, text));
         }
-        let directory = self.who_is_at(node, &address).await?;
+        let directory = self.verify_node_at(node, &address).await?;
         let voter = VoterId::new(node.get(), directory.get());
         let change = ChangeMembers::AddNodes(BTreeMap::from([(voter, VoterNode { address })]));
         self.change(change, true).await?;
-        if let Err(refusal) = self.caught_up(voter).await {
-            let back = self.change(ChangeMembers::RemoveNodes(BTreeSet::from([voter])), true).await;
-            if let Err(error) = back {
+        if let Err(refusal) = self.wait_until_caught_up(voter).await {
+            let rollback = self.change(ChangeMembers::RemoveNodes(BTreeSet::from([voter])), true).await;
+            if let Err(error) = rollback {
                 tracing::warn!(%error, %voter, "the observer that did not catch up stays");
             }
             return Err(refusal);
         }
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([voter])), true).await?;
-        tracing::info!(%voter, "a controller votes from now on");
+        tracing::info!(%voter, "a controller was added to the voters");
         Ok(directory)
     }
 
-    async fn who_is_at(&self, node: NodeId, address: &str) -> Result<DirectoryId, Refusal> {
-        let invalid = |text: String| Refusal::new(ErrorCode::InvalidRequest, text);
-        let answer = self.peers.identify(address, ASK).await.map_err(|status| {
+    async fn verify_node_at(&self, node: NodeId, address: &str) -> Result<DirectoryId, Refusal> {
+        let response = self.peers.identify(address, REQUEST_TIMEOUT).await.map_err(|status| {
             let text =
                 format!("no controller answers at {address} ({}): start node {node} first", status.message());
             Refusal::new(ErrorCode::BrokerNotAvailable, text)
         })?;
-        if answer.node_id != node.get() {
-            return Err(invalid(format!("node {} answers at {address}, not node {node}", answer.node_id)));
+        if response.node_id != node.get() {
+            return Err(invalid(format!("node {} answers at {address}, not node {node}", response.node_id)));
         }
-        let theirs = ClusterId::from_slice(&answer.cluster_id);
+        let theirs = ClusterId::from_slice(&response.cluster_id);
         if let (Some(theirs), Some(ours)) = (theirs, self.local.cluster())
             && theirs != ours
         {
             let text = format!("node {node} belongs to cluster {theirs}, this is cluster {ours}");
             return Err(Refusal::new(ErrorCode::InconsistentClusterId, text));
         }
-        if let Some(problem) = levels(answer.levels).problem(self.local.published.image().level()) {
+        if let Some(problem) = levels(response.levels).problem(self.local.published.image().level()) {
             let text = format!("controller {node} can't join this cluster: {problem}");
             return Err(Refusal::new(ErrorCode::UnsupportedVersion, text));
         }
-        DirectoryId::from_slice(&answer.directory_id)
+        DirectoryId::from_slice(&response.directory_id)
             .ok_or_else(|| invalid(format!("node {node} at {address} names no directory id")))
     }
 
-    /// Keeps the members as they are until it is dropped.
+    /// Blocks membership changes until the guard is dropped.
     ///
     /// # Errors
-    /// When a change is under way that takes long.
-    pub(crate) async fn hold(&self) -> Result<OwnedMutexGuard<()>, Refusal> {
-        tokio::time::timeout(ASK, self.changing.clone().lock_owned()).await.map_err(|_| busy())
+    /// When a change in progress does not finish in time.
+    pub(crate) async fn lock(&self) -> Result<OwnedMutexGuard<()>, Refusal> {
+        tokio::time::timeout(REQUEST_TIMEOUT, self.change_lock.clone().lock_owned()).await.map_err(|_| busy())
     }
 
-    /// All controllers of the quorum, each with the feature levels that it says it can read.
-    pub(crate) async fn levels(&self) -> Vec<Controller> {
+    /// All controllers of the quorum, each with the feature levels that it reports.
+    pub(crate) async fn levels(&self) -> Vec<ControllerLevels> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let is_voter = |member: VoterId| membership.voter_ids().any(|voter| voter == member);
         let others: Vec<_> = membership.nodes().filter(|(member, _)| **member != self.local.voter).collect();
         let addresses =
             others.iter().map(|(member, node)| self.peers.addresses().of(**member, &node.address));
-        let answers = self.peers.identify_all(addresses.collect(), ASK).await;
-        let controller = |member: VoterId, levels| Controller {
+        let responses = self.peers.identify_all(addresses.collect(), REQUEST_TIMEOUT).await;
+        let controller = |member: VoterId, levels| ControllerLevels {
             node: NodeId::new(member.node),
             is_voter: is_voter(member),
             levels,
         };
-        let asked = others.iter().zip(answers).map(|((member, _), answer)| {
-            let is_it = |answer: &IdentifyResponse| {
-                answer.node_id == member.node && answer.directory_id == member.directory.to_be_bytes()[..]
+        let remote = others.iter().zip(responses).map(|((member, _), response)| {
+            let is_member = |response: &IdentifyResponse| {
+                response.node_id == member.node && response.directory_id == member.directory.to_be_bytes()[..]
             };
-            controller(**member, answer.ok().filter(is_it).map(|answer| levels(answer.levels)))
+            controller(**member, response.ok().filter(is_member).map(|response| levels(response.levels)))
         });
-        std::iter::once(controller(self.local.voter, Some(self.local.levels))).chain(asked).collect()
+        std::iter::once(controller(self.local.voter, Some(self.local.levels))).chain(remote).collect()
     }
 
-    /// Waits until an observer has almost everything; gives it up when it gains nothing.
-    async fn caught_up(&self, voter: VoterId) -> Result<(), Refusal> {
+    /// Waits until an observer has caught up; fails if it stalls.
+    async fn wait_until_caught_up(&self, voter: VoterId) -> Result<(), Refusal> {
         let mut metrics = self.raft.metrics();
-        let (mut best, mut gained) = (None, Instant::now());
+        let mut best = None;
+        let mut progressed_at = Instant::now();
         loop {
             let seen = metrics.borrow_and_update().clone();
             let Some(replication) = &seen.replication else {
-                return Err(Refusal::new(ErrorCode::NotController, "this controller leads no more"));
+                return Err(Refusal::new(
+                    ErrorCode::NotController,
+                    "this controller is no longer the leader",
+                ));
             };
             let matched = replication.get(&voter).copied().flatten().map(|id| id.index);
-            if matched.is_some_and(|matched| matched + CLOSE >= seen.last_log_index.unwrap_or(0)) {
+            if matched.is_some_and(|matched| matched + CAUGHT_UP_LAG >= seen.last_log_index.unwrap_or(0)) {
                 return Ok(());
             }
             if matched > best {
-                (best, gained) = (matched, Instant::now());
+                (best, progressed_at) = (matched, Instant::now());
             }
-            let left = STALLED.saturating_sub(gained.elapsed());
+            let left = STALL_TIMEOUT.saturating_sub(progressed_at.elapsed());
             if left.is_zero() {
                 let text = format!("controller {} does not catch up; see its log", voter.node);
                 return Err(Refusal::new(ErrorCode::RequestTimedOut, text));
@@ -226,24 +228,24 @@ impl Members {
     }
 
     async fn remove_now(&self, node: NodeId, directory: Option<DirectoryId>) -> Result<(), Refusal> {
-        let _one = self.changing.try_lock().map_err(|_| busy())?;
+        let _guard = self.change_lock.try_lock().map_err(|_| busy())?;
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let voters = self.voters();
-        let is_meant = |voter: &&VoterId| {
+        let is_target = |voter: &&VoterId| {
             voter.node == node.get() && directory.is_none_or(|directory| directory.get() == voter.directory)
         };
-        if let Some(voter) = voters.iter().find(is_meant).copied() {
+        if let Some(voter) = voters.iter().find(is_target).copied() {
             if voters.len() == 1 {
                 let text = "the last voter can not be removed: the cluster would have no controller";
                 return Err(Refusal::new(ErrorCode::InvalidRequest, text));
             }
             self.change(ChangeMembers::RemoveVoters(BTreeSet::from([voter])), false).await?;
-            tracing::info!(%voter, "a controller votes no more");
+            tracing::info!(%voter, "a controller was removed from the voters");
             return Ok(());
         }
         // An observer: it lost its vote before, or never had one.
-        let learner = membership.learner_ids().find(|voter| is_meant(&voter));
+        let learner = membership.learner_ids().find(|voter| is_target(&voter));
         let Some(learner) = learner else {
             let known: Vec<_> = voters.iter().map(|voter| voter.to_string()).collect();
             let text = format!("controller {node} is no such voter; the voters are {}", known.join(", "));
@@ -252,25 +254,25 @@ impl Members {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([learner])), true).await
     }
 
-    /// Ends a change that a controller before this one left half-done.
-    pub(crate) async fn finish(&self) {
-        let Ok(_one) = self.changing.try_lock() else { return };
+    /// Completes a change of voters that a previous leader left in joint consensus.
+    pub(crate) async fn complete_joint_change(&self) {
+        let Ok(_guard) = self.change_lock.try_lock() else { return };
         if self.is_joint() {
             let change = ChangeMembers::ReplaceAllVoters(self.voters());
             if let Err(error) = self.change(change, false).await {
-                tracing::warn!(%error, "a half-done change of voters could not be ended yet");
+                tracing::warn!(%error, "an unfinished change of voters could not be completed yet");
             }
         }
     }
 
-    /// Corrects the membership where members were found at other addresses: a controller whose config file does not name a
-    /// member has nothing else to go by.
+    /// Corrects the membership where members were found at other addresses: a controller whose config file
+    /// does not name a member has no other source.
     pub(crate) async fn correct_addresses(&self) {
         if self.moved().is_empty() {
             return;
         }
-        // Looked at again behind the lock: a node that was removed meanwhile must not come back.
-        let Ok(_one) = self.changing.try_lock() else { return };
+        // Checked again under the lock: a node that was removed meanwhile must not come back.
+        let Ok(_guard) = self.change_lock.try_lock() else { return };
         let moved = self.moved();
         if moved.is_empty() {
             return;
@@ -294,13 +296,13 @@ impl Members {
         moved.collect()
     }
 
-    /// Takes note of the address that a member gives for itself.
-    pub(crate) fn hear_of(&self, asker: &IdentifyRequest) {
-        let (Some(node), Some(directory)) = (asker.node_id, DirectoryId::from_slice(&asker.directory_id))
+    /// Records the address that a member reports for itself.
+    pub(crate) fn record_address(&self, request: &IdentifyRequest) {
+        let (Some(node), Some(directory)) = (request.node_id, DirectoryId::from_slice(&request.directory_id))
         else {
             return;
         };
-        let theirs = ClusterId::from_slice(&asker.cluster_id);
+        let theirs = ClusterId::from_slice(&request.cluster_id);
         if theirs.is_some() && theirs != self.local.cluster() {
             return;
         }
@@ -309,16 +311,16 @@ impl Members {
             return;
         }
         if let Some(known) = self.metrics().membership_config.membership().get_node(&member) {
-            self.peers.addresses().report(member, &known.address, &asker.address);
+            self.peers.addresses().report(member, &known.address, &request.address);
         }
     }
 
     async fn change(&self, change: ChangeMembers<VoterId, VoterNode>, retain: bool) -> Result<(), Refusal> {
-        let changed = tokio::time::timeout(COMMIT, self.raft.change_membership(change, retain)).await;
+        let changed = tokio::time::timeout(COMMIT_TIMEOUT, self.raft.change_membership(change, retain)).await;
         match changed {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) if error.forward_to_leader().is_some() => {
-                Err(Refusal::new(ErrorCode::NotController, "this controller leads no more"))
+                Err(Refusal::new(ErrorCode::NotController, "this controller is no longer the leader"))
             }
             Ok(Err(error)) => Err(Refusal::new(ErrorCode::InvalidRequest, error.to_string())),
             Err(_) => Err(Refusal::new(
@@ -328,12 +330,12 @@ impl Members {
         }
     }
 
-    /// Whether a change of the voters is half done.
+    /// Whether the quorum is in joint consensus.
     fn is_joint(&self) -> bool {
         self.metrics().membership_config.membership().get_joint_config().len() > 1
     }
 
-    /// Those who vote once every change is done.
+    /// The voters after the change in progress, if any.
     fn voters(&self) -> BTreeSet<VoterId> {
         self.metrics().membership_config.membership().get_joint_config().last().cloned().unwrap_or_default()
     }
@@ -351,10 +353,10 @@ impl Members {
         membership.voter_ids().map(identity).collect()
     }
 
-    /// The quorum as this controller sees it. How far others are only the `leader` knows.
+    /// The quorum as this controller sees it. Only the `leader` knows the log ends of the others.
     pub(crate) fn describe(&self, leader: Option<NodeId>) -> DescribeQuorumResponse {
         let metrics = self.metrics();
-        let leads = leader == Some(self.local.node());
+        let is_leader = leader == Some(self.local.node());
         let membership = metrics.membership_config.membership();
         let last = metrics.last_log_index;
         let replica = |voter: VoterId| {
@@ -363,7 +365,7 @@ impl Members {
                 false => metrics
                     .replication
                     .as_ref()
-                    .filter(|_| leads)
+                    .filter(|_| is_leader)
                     .and_then(|all| all.get(&voter).copied().flatten())
                     .map(|id| id.index),
             };
@@ -395,12 +397,18 @@ fn busy() -> Refusal {
     )
 }
 
-/// Runs to its end even if whoever waits for it goes away.
-async fn owned<T: Send + 'static>(
+fn invalid(text: String) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, text)
+}
+
+/// Runs to completion even if the caller goes away.
+async fn run_detached<T: Send + 'static>(
     work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
 ) -> Result<T, Refusal> {
     match tokio::spawn(work).await {
         Ok(result) => result,
-        Err(error) => Err(Refusal::new(ErrorCode::UnknownServerError, format!("the change ended: {error}"))),
+        Err(error) => {
+            Err(Refusal::new(ErrorCode::UnknownServerError, format!("the change was aborted: {error}")))
+        }
     }
 }

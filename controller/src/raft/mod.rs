@@ -1,16 +1,16 @@
-//! The quorum: openraft's network, voters, and leadership. openraft's types stay in here; the entries' content is
-//! opaque.
+//! The quorum: openraft's network, voters, and leadership. openraft's types stay in here; the entries'
+//! content is opaque.
 
 pub(crate) mod addresses;
+pub(crate) mod discovery;
 pub(crate) mod elections;
-pub(crate) mod forming;
+pub(crate) mod formation;
 pub(crate) mod heartbeats;
 pub(crate) mod leadership;
-pub(crate) mod local;
-pub(crate) mod lookup;
+pub(crate) mod local_node;
 pub(crate) mod membership;
 pub(crate) mod network;
-pub(crate) mod observing;
+pub(crate) mod observer;
 pub(crate) mod peers;
 pub(crate) mod wire;
 
@@ -18,40 +18,38 @@ use openraft::error::{Fatal, RaftError};
 use openraft::raft::VoteRequest;
 use vltava_raft_store::{Position, RaftVote, TypeConfig, VoterId, VoterNode};
 
-/// openraft with our types.
 pub(crate) type Raft = openraft::Raft<TypeConfig>;
-/// What openraft says of itself.
 pub(crate) type Metrics = openraft::RaftMetrics<VoterId, VoterNode>;
 
-/// What others are told of this controller's Raft.
-pub(crate) struct Standing {
-    pub initialised: bool,
+/// The state of this controller's Raft log, as reported to its peers.
+pub(crate) struct LogStatus {
+    pub is_initialised: bool,
     pub last_log: Option<Position>,
 }
 
-/// How Raft stands, unless it has stopped, for whoever may hang up before that is known: openraft logs an error when nobody
-/// waits for its answer any more, so a task of its own does.
-pub(crate) async fn standing(raft: Raft) -> Option<Standing> {
-    let ask = async move {
-        let initialised = raft.is_initialized().await.ok()?;
+/// `None` if Raft has stopped. Runs in its own task, because the caller may be cancelled and openraft logs an
+/// error when a response has no receiver.
+pub(crate) async fn log_status(raft: Raft) -> Option<LogStatus> {
+    let query = async move {
+        let is_initialised = raft.is_initialized().await.ok()?;
         let last_log = last_log(&raft).await.ok()?;
-        Some(Standing { initialised, last_log })
+        Some(LogStatus { is_initialised, last_log })
     };
-    tokio::spawn(ask).await.ok()?
+    tokio::spawn(query).await.ok()?
 }
 
-/// Where Raft's log ends; `None` while it was not initialised. It tells that to nobody but candidates, so it is asked for
-/// a vote that it never gives: one of no term, to one with no log.
+/// The end of Raft's log; `None` before it is initialised. openraft reveals that only in vote responses, so
+/// this requests a vote that is never granted: for no term, from a candidate without a log.
 ///
 /// # Errors
 /// Raft has stopped.
 pub(crate) async fn last_log(raft: &Raft) -> Result<Option<Position>, Fatal<VoterId>> {
-    // It would take the vote before it has any.
+    // An uninitialised Raft would accept that vote.
     if !raft.is_initialized().await? {
         return Ok(None);
     }
     match raft.vote(VoteRequest::new(RaftVote::default(), None)).await {
-        Ok(answer) => Ok(answer.last_log_id.map(Into::into)),
+        Ok(response) => Ok(response.last_log_id.map(Into::into)),
         Err(RaftError::Fatal(fatal)) => Err(fatal),
         Err(RaftError::APIError(never)) => match never {},
     }

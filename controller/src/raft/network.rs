@@ -1,7 +1,8 @@
-//! openraft's connections to the other controllers: one gRPC connection for each peer, every call named by both ends.
+//! openraft's connections to the other controllers: one gRPC connection for each peer. Every call names its
+//! sender and its target.
 //!
-//! A peer that refuses, or can't be reached, is `Unreachable`: openraft then waits before it tries again. Nothing here
-//! retries by itself, and nothing connects to this controller itself.
+//! A peer that refuses, or can't be reached, is `Unreachable`: openraft then waits before it tries again.
+//! Nothing here retries by itself, and nothing connects to this controller itself.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,30 +24,29 @@ use vltava_raft_store::{TypeConfig, VoterId, VoterNode};
 use vltava_transport::Dialer;
 
 use super::addresses::Addresses;
-use super::local::Local;
-use super::wire::{self, ChunkAnswer, WireError};
+use super::local_node::LocalNode;
+use super::wire::{self, ChunkResponse, WireError};
 
-/// The largest message between controllers, in bytes: above the largest entry with room for its head.
+/// The largest message between controllers, in bytes: above the largest entry with room for its header.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// How often a connection is probed, and how long the answer may take.
+/// The interval and the timeout of keepalive pings.
 pub(crate) const KEEPALIVE: Duration = Duration::from_secs(5);
 
-/// How long connecting may take.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A peer that cannot be reached is tried again after so long at first, and after at most so long.
+/// The first and the longest backoff for an unreachable peer.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// A channel to `HOST:PORT` that connects when it is first used.
 ///
 /// # Errors
-/// When the address is no address.
+/// When the address is malformed.
 pub(crate) fn channel(dialer: &Dialer, address: &str) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
     let endpoint = endpoint
-        .connect_timeout(CONNECT)
+        .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE)
@@ -56,17 +56,17 @@ pub(crate) fn channel(dialer: &Dialer, address: &str) -> Result<Channel, tonic::
     Ok(dialer.connect_lazy(&endpoint))
 }
 
-/// Makes clients for openraft; one connection a peer, shared by all clients for it.
+/// Creates clients for openraft. All clients for one peer share a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
     addresses: Arc<Addresses>,
     dialer: Dialer,
     channels: Arc<Mutex<BTreeMap<VoterId, (String, Channel)>>>,
 }
 
 impl Network {
-    pub(crate) fn new(local: Arc<Local>, addresses: Arc<Addresses>, dialer: Dialer) -> Self {
+    pub(crate) fn new(local: Arc<LocalNode>, addresses: Arc<Addresses>, dialer: Dialer) -> Self {
         Self { local, addresses, dialer, channels: Arc::default() }
     }
 
@@ -80,25 +80,26 @@ impl Network {
         match channels.get(&target) {
             Some((known, channel)) if known == address => Ok(channel.clone()),
             _ => {
-                let made = channel(&self.dialer, address).map_err(|error| format!("{address}: {error}"))?;
-                channels.insert(target, (address.to_owned(), made.clone()));
-                Ok(made)
+                let created =
+                    channel(&self.dialer, address).map_err(|error| format!("{address}: {error}"))?;
+                channels.insert(target, (address.to_owned(), created.clone()));
+                Ok(created)
             }
         }
     }
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Peer;
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: VoterId, node: &VoterNode) -> Peer {
-        Peer { network: self.clone(), target, member_address: node.address.clone() }
+    async fn new_client(&mut self, target: VoterId, node: &VoterNode) -> PeerClient {
+        PeerClient { network: self.clone(), target, member_address: node.address.clone() }
     }
 }
 
-/// The way to one peer.
+/// openraft's client for one peer.
 #[derive(Debug)]
-pub(crate) struct Peer {
+pub(crate) struct PeerClient {
     network: Network,
     target: VoterId,
     /// Its address in the membership.
@@ -107,11 +108,10 @@ pub(crate) struct Peer {
 
 type CallError<E> = RPCError<VoterId, VoterNode, RaftError<VoterId, E>>;
 
-/// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 enum CallFailure {
     #[error("{0}")]
-    NoWay(String),
+    NoChannel(String),
     #[error("{0}")]
     Status(#[from] Status),
     #[error("{0}")]
@@ -121,7 +121,7 @@ enum CallFailure {
 impl<E: std::error::Error> From<CallFailure> for CallError<E> {
     fn from(failure: CallFailure) -> Self {
         match failure {
-            // An answer that cannot be read will not be better after a pause, but the next request may.
+            // A backoff does not help with a malformed response, and the next request may succeed.
             CallFailure::Wire(error) => NetworkError::new(&error).into(),
             other => Unreachable::new(&AnyError::error(other)).into(),
         }
@@ -135,10 +135,11 @@ enum Method {
     InstallSnapshot,
 }
 
-impl Peer {
+impl PeerClient {
     async fn call(&mut self, method: Method, body: Bytes, option: &RPCOption) -> Result<Bytes, CallFailure> {
         // openraft keeps this client for as long as it leads, and the peer may move meanwhile.
-        let channel = self.network.channel(self.target, &self.member_address).map_err(CallFailure::NoWay)?;
+        let channel =
+            self.network.channel(self.target, &self.member_address).map_err(CallFailure::NoChannel)?;
         let mut client = RaftClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -152,7 +153,7 @@ impl Peer {
             body,
         });
         request.set_timeout(option.hard_ttl());
-        let answer = async {
+        let response = async {
             match method {
                 Method::AppendEntries => client.append_entries(request).await,
                 Method::Vote => client.vote(request).await,
@@ -160,14 +161,14 @@ impl Peer {
             }
         };
         // openraft drops a call at its hard limit as well, but not every call.
-        match tokio::time::timeout(option.hard_ttl(), answer).await {
-            Ok(answer) => Ok(answer?.into_inner().body),
+        match tokio::time::timeout(option.hard_ttl(), response).await {
+            Ok(response) => Ok(response?.into_inner().body),
             Err(_) => Err(Status::deadline_exceeded("no answer in time").into()),
         }
     }
 }
 
-impl RaftNetwork<TypeConfig> for Peer {
+impl RaftNetwork<TypeConfig> for PeerClient {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
@@ -192,9 +193,9 @@ impl RaftNetwork<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<InstallSnapshotResponse<VoterId>, CallError<InstallSnapshotError>> {
         let body = self.call(Method::InstallSnapshot, wire::encode_chunk(&rpc), &option).await?;
-        match wire::decode_chunk_answer(body).map_err(CallFailure::from)? {
-            ChunkAnswer::Received(vote) => Ok(InstallSnapshotResponse { vote }),
-            ChunkAnswer::Mismatch(mismatch) => {
+        match wire::decode_chunk_response(body).map_err(CallFailure::from)? {
+            ChunkResponse::Received(vote) => Ok(InstallSnapshotResponse { vote }),
+            ChunkResponse::Mismatch(mismatch) => {
                 let error = RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch));
                 Err(RemoteError::new(self.target, error).into())
             }

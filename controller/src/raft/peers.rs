@@ -1,4 +1,5 @@
-//! Asks other controllers for their identity. One persistent connection for each address, separate from Raft's own.
+//! Asks other controllers for their identity. One persistent connection for each address, separate from
+//! Raft's own.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,45 +13,41 @@ use vltava_proto::v1::{IdentifyRequest, IdentifyResponse, ObserveRequest};
 use vltava_transport::Dialer;
 
 use super::addresses::Addresses;
-use super::local::Local;
+use super::local_node::LocalNode;
 use super::network;
 
-/// How many addresses are remembered; more are asked over connections that are not kept.
-const KEPT: usize = 64;
+/// How many connections are cached; further addresses get a new connection for each request.
+const CHANNELS_MAX: usize = 64;
 
-/// Asks controllers who they are.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
-    local: Arc<Local>,
+    local: Arc<LocalNode>,
     addresses: Arc<Addresses>,
     dialer: Dialer,
     channels: Arc<Mutex<BTreeMap<String, Channel>>>,
 }
 
 impl Peers {
-    pub(crate) fn new(local: Arc<Local>, addresses: Arc<Addresses>, dialer: Dialer) -> Self {
+    pub(crate) fn new(local: Arc<LocalNode>, addresses: Arc<Addresses>, dialer: Dialer) -> Self {
         Self { local, addresses, dialer, channels: Arc::default() }
     }
 
-    /// Who this controller is.
-    pub(crate) fn local(&self) -> &Arc<Local> {
+    pub(crate) fn local(&self) -> &Arc<LocalNode> {
         &self.local
     }
 
-    /// How this controller connects to others.
     pub(crate) fn dialer(&self) -> &Dialer {
         &self.dialer
     }
 
-    /// Where the members of the quorum are.
     pub(crate) fn addresses(&self) -> &Arc<Addresses> {
         &self.addresses
     }
 
-    /// Who is at `address`.
+    /// Asks the controller at `address` for its identity.
     ///
     /// # Errors
-    /// The call's status; `Unavailable` for an address that is none.
+    /// The call's status; `Unavailable` for a malformed address.
     pub(crate) async fn identify(&self, address: &str, limit: Duration) -> Result<IdentifyResponse, Status> {
         let mut client = ControllerClient::new(self.channel(address)?);
         let request = IdentifyRequest {
@@ -62,15 +59,12 @@ impl Peers {
         let mut request = Request::new(request);
         request.set_timeout(limit);
         match tokio::time::timeout(limit, client.identify(request)).await {
-            Ok(answer) => Ok(answer?.into_inner()),
+            Ok(response) => Ok(response?.into_inner()),
             Err(_) => Err(Status::deadline_exceeded("no answer in time")),
         }
     }
 
-    /// Asks the active controller at `address` to let this one follow.
-    ///
-    /// # Errors
-    /// The call's status.
+    /// Asks the active controller at `address` to add this one as an observer.
     pub(crate) async fn observe(&self, address: &str, limit: Duration) -> Result<(), Status> {
         let mut client = ControllerClient::new(self.channel(address)?);
         let request = ObserveRequest {
@@ -80,29 +74,29 @@ impl Peers {
             address: self.local.address.clone(),
         };
         match tokio::time::timeout(limit, client.observe(request)).await {
-            Ok(answer) => answer.map(drop),
+            Ok(response) => response.map(drop),
             Err(_) => Err(Status::deadline_exceeded("no answer in time")),
         }
     }
 
-    /// Asks several at once; the answers come in the order of the addresses.
+    /// Asks concurrently; the responses are in the order of the addresses.
     pub(crate) async fn identify_all(
         &self,
         addresses: Vec<String>,
         limit: Duration,
     ) -> Vec<Result<IdentifyResponse, Status>> {
-        let mut asked = JoinSet::new();
-        let mut answers: Vec<_> = addresses.iter().map(|_| Err(Status::cancelled("not asked"))).collect();
+        let mut requests = JoinSet::new();
+        let mut responses: Vec<_> = addresses.iter().map(|_| Err(Status::cancelled("not asked"))).collect();
         for (i, address) in addresses.into_iter().enumerate() {
             let peers = self.clone();
-            asked.spawn(async move { (i, peers.identify(&address, limit).await) });
+            requests.spawn(async move { (i, peers.identify(&address, limit).await) });
         }
-        while let Some(answer) = asked.join_next().await {
-            if let Ok((i, answer)) = answer {
-                answers[i] = answer;
+        while let Some(response) = requests.join_next().await {
+            if let Ok((i, response)) = response {
+                responses[i] = response;
             }
         }
-        answers
+        responses
     }
 
     fn channel(&self, address: &str) -> Result<Channel, Status> {
@@ -110,11 +104,11 @@ impl Peers {
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }
-        let made = network::channel(&self.dialer, address)
+        let created = network::channel(&self.dialer, address)
             .map_err(|error| Status::unavailable(format!("`{address}` is no address: {error}")))?;
-        if channels.len() < KEPT {
-            channels.insert(address.to_owned(), made.clone());
+        if channels.len() < CHANNELS_MAX {
+            channels.insert(address.to_owned(), created.clone());
         }
-        Ok(made)
+        Ok(created)
     }
 }

@@ -1,7 +1,7 @@
 //! The bodies of Raft calls.
 //!
-//! A body is `head length u32, little-endian | head, JSON | raw bytes`. Heads are small; entries and chunks of snapshots
-//! follow raw, as the log stores them. Bytes from a peer never panic here.
+//! A body is `header length u32, little-endian | header, JSON | raw bytes`. Headers are small; entries and
+//! snapshot chunks follow raw, as the log stores them. Malformed bytes from a peer never cause a panic.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::error::SnapshotMismatch;
@@ -15,10 +15,9 @@ use vltava_raft_store::{
     encode_entry,
 };
 
-/// The largest head, in bytes: far above what the most entries of one call need.
-const MAX_HEAD_BYTES: usize = 4 << 20;
+/// The largest header, in bytes: far above what the largest AppendEntries call needs.
+const MAX_HEADER_BYTES: usize = 4 << 20;
 
-/// The bytes are no Raft call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("malformed Raft message: {0}")]
 pub(crate) struct WireError(String);
@@ -28,7 +27,7 @@ fn error(what: impl ToString) -> WireError {
 }
 
 #[derive(Serialize, Deserialize)]
-struct AppendHead {
+struct AppendHeader {
     vote: VoteRecord,
     previous: Option<Position>,
     committed: Option<Position>,
@@ -37,20 +36,19 @@ struct AppendHead {
 }
 
 #[derive(Serialize, Deserialize)]
-struct VoteHead {
+struct VoteHeader {
     vote: VoteRecord,
     last: Option<Position>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct SnapshotHead {
+struct SnapshotHeader {
     vote: VoteRecord,
     meta: RaftSnapshotMeta,
     offset: u64,
     done: bool,
 }
 
-/// The answer to AppendEntries.
 #[derive(Serialize, Deserialize)]
 enum AppendReply {
     Success,
@@ -66,27 +64,28 @@ struct VoteReply {
     last: Option<Position>,
 }
 
-/// The answer to a chunk of a snapshot.
 #[derive(Serialize, Deserialize)]
 enum SnapshotReply {
     Received(VoteRecord),
-    /// The receiver is elsewhere in this snapshot: begin anew.
+    /// The receiver expects another offset: restart the snapshot.
     Mismatch(SnapshotMismatch),
 }
 
-/// What the receiver of a chunk said.
-pub(crate) enum ChunkAnswer {
-    /// It has it; this is its vote.
+/// The response to a snapshot chunk.
+pub(crate) enum ChunkResponse {
+    /// With the receiver's vote.
     Received(RaftVote),
     /// It wants the snapshot from its beginning.
     Mismatch(SnapshotMismatch),
 }
 
-fn frame(head: &impl Serialize, raw: &[&[u8]]) -> Bytes {
-    let head = serde_json::to_vec(head).expect("a head has text keys only and memory takes every write");
-    let mut body = BytesMut::with_capacity(4 + head.len() + raw.iter().map(|part| part.len()).sum::<usize>());
-    body.put_u32_le(u32::try_from(head.len()).expect("a head is small"));
-    body.put_slice(&head);
+fn frame(header: &impl Serialize, raw: &[&[u8]]) -> Bytes {
+    let header =
+        serde_json::to_vec(header).expect("a header has only string keys, and writing to memory can't fail");
+    let mut body =
+        BytesMut::with_capacity(4 + header.len() + raw.iter().map(|part| part.len()).sum::<usize>());
+    body.put_u32_le(u32::try_from(header.len()).expect("a header is small"));
+    body.put_slice(&header);
     for part in raw {
         body.put_slice(part);
     }
@@ -95,41 +94,40 @@ fn frame(head: &impl Serialize, raw: &[&[u8]]) -> Bytes {
 
 fn unframe<H: DeserializeOwned>(body: Bytes) -> Result<(H, Bytes), WireError> {
     let length = body.first_chunk::<4>().map(|length| u32::from_le_bytes(*length) as usize);
-    let length = length.filter(|length| *length <= MAX_HEAD_BYTES).ok_or_else(|| error("no head"))?;
+    let length = length.filter(|length| *length <= MAX_HEADER_BYTES).ok_or_else(|| error("no head"))?;
     let end = 4 + length;
-    let head = body.get(4..end).ok_or_else(|| error("the head is cut off"))?;
-    let head = serde_json::from_slice(head).map_err(error)?;
-    Ok((head, body.slice(end..)))
+    let header = body.get(4..end).ok_or_else(|| error("the head is cut off"))?;
+    let header = serde_json::from_slice(header).map_err(error)?;
+    Ok((header, body.slice(end..)))
 }
 
 fn unframe_plain<H: DeserializeOwned>(body: Bytes) -> Result<H, WireError> {
-    let (head, rest) = unframe(body)?;
-    if rest.is_empty() { Ok(head) } else { Err(error("bytes after the message")) }
+    let (header, rest) = unframe(body)?;
+    if rest.is_empty() { Ok(header) } else { Err(error("bytes after the message")) }
 }
 
-/// Encodes AppendEntries.
 pub(crate) fn encode_append(rpc: &AppendEntriesRequest<TypeConfig>) -> Bytes {
     let encoded: Vec<LogEntry> = rpc.entries.iter().map(encode_entry).collect();
     let entries = encoded.iter().map(|entry| {
         let length = u32::try_from(entry.bytes.len()).expect("an entry is far below 4 GiB");
         (entry.position.term, entry.position.index, length)
     });
-    let head = AppendHead {
+    let header = AppendHeader {
         vote: rpc.vote.into(),
         previous: rpc.prev_log_id.map(Into::into),
         committed: rpc.leader_commit.map(Into::into),
         entries: entries.collect(),
     };
     let raw: Vec<&[u8]> = encoded.iter().map(|entry| &entry.bytes[..]).collect();
-    frame(&head, &raw)
+    frame(&header, &raw)
 }
 
 /// Decodes AppendEntries; commands share the body's bytes. The entries follow each other without a gap.
 pub(crate) fn decode_append(body: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, WireError> {
-    let (head, mut rest) = unframe::<AppendHead>(body)?;
-    let mut last = head.previous;
-    let mut entries = Vec::with_capacity(head.entries.len());
-    for (term, index, length) in head.entries {
+    let (header, mut rest) = unframe::<AppendHeader>(body)?;
+    let mut last = header.previous;
+    let mut entries = Vec::with_capacity(header.entries.len());
+    for (term, index, length) in header.entries {
         let position = Position { term, index };
         let follows = match last {
             None => index == 0,
@@ -149,14 +147,13 @@ pub(crate) fn decode_append(body: Bytes) -> Result<AppendEntriesRequest<TypeConf
         return Err(error("bytes after the entries"));
     }
     Ok(AppendEntriesRequest {
-        vote: head.vote.into(),
-        prev_log_id: head.previous.map(Into::into),
+        vote: header.vote.into(),
+        prev_log_id: header.previous.map(Into::into),
         entries,
-        leader_commit: head.committed.map(Into::into),
+        leader_commit: header.committed.map(Into::into),
     })
 }
 
-/// Encodes the answer to AppendEntries.
 pub(crate) fn encode_append_reply(reply: &AppendEntriesResponse<VoterId>) -> Bytes {
     let reply = match reply {
         AppendEntriesResponse::Success => AppendReply::Success,
@@ -167,7 +164,6 @@ pub(crate) fn encode_append_reply(reply: &AppendEntriesResponse<VoterId>) -> Byt
     frame(&reply, &[])
 }
 
-/// Decodes the answer to AppendEntries.
 pub(crate) fn decode_append_reply(body: Bytes) -> Result<AppendEntriesResponse<VoterId>, WireError> {
     Ok(match unframe_plain(body)? {
         AppendReply::Success => AppendEntriesResponse::Success,
@@ -177,74 +173,67 @@ pub(crate) fn decode_append_reply(body: Bytes) -> Result<AppendEntriesResponse<V
     })
 }
 
-/// Encodes a request for a vote.
 pub(crate) fn encode_vote(rpc: &VoteRequest<VoterId>) -> Bytes {
-    frame(&VoteHead { vote: rpc.vote.into(), last: rpc.last_log_id.map(Into::into) }, &[])
+    frame(&VoteHeader { vote: rpc.vote.into(), last: rpc.last_log_id.map(Into::into) }, &[])
 }
 
-/// Decodes a request for a vote.
 pub(crate) fn decode_vote(body: Bytes) -> Result<VoteRequest<VoterId>, WireError> {
-    let head: VoteHead = unframe_plain(body)?;
-    Ok(VoteRequest { vote: head.vote.into(), last_log_id: head.last.map(Into::into) })
+    let header: VoteHeader = unframe_plain(body)?;
+    Ok(VoteRequest { vote: header.vote.into(), last_log_id: header.last.map(Into::into) })
 }
 
-/// Encodes the answer to a request for a vote.
 pub(crate) fn encode_vote_reply(reply: &VoteResponse<VoterId>) -> Bytes {
-    let (vote, granted) = (reply.vote.into(), reply.vote_granted);
+    let vote = reply.vote.into();
+    let granted = reply.vote_granted;
     frame(&VoteReply { vote, granted, last: reply.last_log_id.map(Into::into) }, &[])
 }
 
-/// Decodes the answer to a request for a vote.
 pub(crate) fn decode_vote_reply(body: Bytes) -> Result<VoteResponse<VoterId>, WireError> {
     let VoteReply { vote, granted, last } = unframe_plain(body)?;
     Ok(VoteResponse { vote: vote.into(), vote_granted: granted, last_log_id: last.map(Into::into) })
 }
 
-/// Encodes a chunk of a snapshot.
 pub(crate) fn encode_chunk(rpc: &InstallSnapshotRequest<TypeConfig>) -> Bytes {
-    let head =
-        SnapshotHead { vote: rpc.vote.into(), meta: rpc.meta.clone(), offset: rpc.offset, done: rpc.done };
-    frame(&head, &[&rpc.data])
+    let header =
+        SnapshotHeader { vote: rpc.vote.into(), meta: rpc.meta.clone(), offset: rpc.offset, done: rpc.done };
+    frame(&header, &[&rpc.data])
 }
 
-/// Decodes a chunk of a snapshot.
 pub(crate) fn decode_chunk(body: Bytes) -> Result<InstallSnapshotRequest<TypeConfig>, WireError> {
-    let (head, data) = unframe::<SnapshotHead>(body)?;
-    let SnapshotHead { vote, meta, offset, done } = head;
+    let (header, data) = unframe::<SnapshotHeader>(body)?;
+    let SnapshotHeader { vote, meta, offset, done } = header;
     Ok(InstallSnapshotRequest { vote: vote.into(), meta, offset, data: data.into(), done })
 }
 
-/// Encodes the answer to a chunk.
-pub(crate) fn encode_chunk_answer(answer: ChunkAnswer) -> Bytes {
+pub(crate) fn encode_chunk_response(response: ChunkResponse) -> Bytes {
     frame(
-        &match answer {
-            ChunkAnswer::Received(vote) => SnapshotReply::Received(vote.into()),
-            ChunkAnswer::Mismatch(mismatch) => SnapshotReply::Mismatch(mismatch),
+        &match response {
+            ChunkResponse::Received(vote) => SnapshotReply::Received(vote.into()),
+            ChunkResponse::Mismatch(mismatch) => SnapshotReply::Mismatch(mismatch),
         },
         &[],
     )
 }
 
-/// Decodes the answer to a chunk.
-pub(crate) fn decode_chunk_answer(body: Bytes) -> Result<ChunkAnswer, WireError> {
+pub(crate) fn decode_chunk_response(body: Bytes) -> Result<ChunkResponse, WireError> {
     Ok(match unframe_plain(body)? {
-        SnapshotReply::Received(vote) => ChunkAnswer::Received(vote.into()),
-        SnapshotReply::Mismatch(mismatch) => ChunkAnswer::Mismatch(mismatch),
+        SnapshotReply::Received(vote) => ChunkResponse::Received(vote.into()),
+        SnapshotReply::Mismatch(mismatch) => ChunkResponse::Mismatch(mismatch),
     })
 }
 
-/// Decodes a body as every kind there is; says how many took it.
+/// Tries every decoder on a body, and returns how many accepted it.
 #[doc(hidden)]
 pub fn decode_any(body: Bytes) -> usize {
-    let taken = [
+    let accepted = [
         decode_append(body.clone()).is_ok(),
         decode_append_reply(body.clone()).is_ok(),
         decode_vote(body.clone()).is_ok(),
         decode_vote_reply(body.clone()).is_ok(),
         decode_chunk(body.clone()).is_ok(),
-        decode_chunk_answer(body).is_ok(),
+        decode_chunk_response(body).is_ok(),
     ];
-    taken.into_iter().filter(|taken| *taken).count()
+    accepted.into_iter().filter(|accepted| *accepted).count()
 }
 
 #[cfg(test)]
@@ -272,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_survive_and_cost_little_more_than_their_bytes() {
+    fn entries_round_trip_with_little_overhead() {
         let sent = append();
         let body = encode_append(&sent);
         assert!(body.len() < 10_000 + 600, "{}", body.len());
@@ -282,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_and_changed_bytes_are_errors_or_other_messages_but_never_panics() {
+    fn truncated_and_corrupted_bodies_never_panic() {
         let body = encode_append(&append());
         for length in 0..body.len().min(700) {
             assert!(decode_append(body.slice(..length)).is_err(), "cut to {length}");
@@ -309,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_chunks_and_answers_survive() {
+    fn votes_chunks_and_responses_round_trip() {
         let request = VoteRequest { vote: vote(), last_log_id: None };
         assert_eq!(decode_vote(encode_vote(&request)).unwrap(), request);
         let reply = VoteResponse {
@@ -326,16 +315,16 @@ mod tests {
             done: true,
         };
         assert_eq!(decode_chunk(encode_chunk(&chunk)).unwrap(), chunk);
-        let answers = [
+        let responses = [
             AppendEntriesResponse::Success,
             AppendEntriesResponse::PartialSuccess(None),
             AppendEntriesResponse::Conflict,
             AppendEntriesResponse::HigherVote(vote()),
         ];
-        for answer in answers {
-            assert_eq!(decode_append_reply(encode_append_reply(&answer)).unwrap(), answer);
+        for response in responses {
+            assert_eq!(decode_append_reply(encode_append_reply(&response)).unwrap(), response);
         }
-        let received = decode_chunk_answer(encode_chunk_answer(ChunkAnswer::Received(vote()))).unwrap();
-        assert!(matches!(received, ChunkAnswer::Received(it) if it == vote()));
+        let received = decode_chunk_response(encode_chunk_response(ChunkResponse::Received(vote()))).unwrap();
+        assert!(matches!(received, ChunkResponse::Received(it) if it == vote()));
     }
 }

@@ -1,13 +1,14 @@
-//! Assignments on their way, as `1 -2 +3`: 1 stays, 2 goes, 3 is new, `+-4` was new and is not wanted any more.
+//! Reassignments, written as `1 -2 +3`: 1 stays, 2 is being removed, 3 is being added, `+-4` was added by a
+//! superseded request.
 
 use super::*;
-use crate::elections::Unclean;
+use crate::elections::UncleanElection;
 
 fn nodes(ids: &[u32]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId::new).collect()
 }
 
-/// A partition that is nowhere else, all in sync.
+/// A partition without a reassignment, with all replicas in sync.
 fn on(replicas: &[u32]) -> PartitionImage {
     PartitionImage {
         replicas: nodes(replicas),
@@ -21,7 +22,7 @@ fn on(replicas: &[u32]) -> PartitionImage {
 fn to(before: &PartitionImage, target: &[u32]) -> PartitionImage {
     let after = towards(before, &nodes(target), |node| Some(DirectoryId::new(node.get().into())));
     assert_eq!(after.contradiction(), None, "{after:?}");
-    assert!(after.target().eq(nodes(target)), "it goes where it is to go: {after:?}");
+    assert!(after.target().eq(nodes(target)), "wrong target: {after:?}");
     let in_place = |(node, directory): (&NodeId, &Option<DirectoryId>)| {
         *directory == Some(DirectoryId::new(node.get().into()))
     };
@@ -56,13 +57,13 @@ fn both_orders_are_kept_and_the_preferred_leader_changes_last() {
     for (before, target, _) in &cases[..6] {
         assert!(
             to(&on(before), target).original().eq(nodes(before)),
-            "it could go back: {before:?} {target:?}"
+            "the original assignment is lost: {before:?} {target:?}"
         );
     }
 }
 
 #[test]
-fn another_target_drops_copies_that_nobody_needs() {
+fn a_new_target_drops_replicas_that_are_not_needed() {
     let mut moving = to(&on(&[1, 2]), &[1, 3, 4]);
     assert_eq!((show(&moving), &moving.emptied), ("1 -2 +3 +4".into(), &nodes(&[3, 4])));
     // 3 has been in sync since.
@@ -72,37 +73,37 @@ fn another_target_drops_copies_that_nobody_needs() {
     assert_eq!((show(&other), &other.emptied), ("1 -2 +5 +-3".into(), &nodes(&[5])));
     let back = to(&moving, &[1, 2]);
     assert_eq!((show(&back), &back.emptied), ("1 2 +-3".into(), &nodes(&[])));
-    // Without a leader, the last one may be the only one with everything.
+    // Without a leader, the last leader may be the only replica with all records.
     let mut dead = moving.clone();
     (dead.isr, dead.leader, dead.last_known_elr) = (Vec::new(), None, nodes(&[4]));
     assert_eq!(show(&to(&dead, &[1, 2])), "1 2 +-4");
 }
 
 #[test]
-fn it_arrives_when_all_are_in_sync_and_goes_back_as_soon_as_enough_are() {
-    let rules = Rules { min_insync_replicas: 2, unclean: Unclean::Forbidden };
-    let arrives = |partition: &PartitionImage, isr: &[u32]| {
-        has_arrived(&PartitionImage { isr: nodes(isr), ..partition.clone() }, rules)
+fn a_reassignment_completes_when_all_are_in_sync_and_a_cancelled_one_when_enough_are() {
+    let rules = ElectionRules { min_insync_replicas: 2, unclean: UncleanElection::Forbidden };
+    let completes = |partition: &PartitionImage, isr: &[u32]| {
+        is_complete(&PartitionImage { isr: nodes(isr), ..partition.clone() }, rules)
     };
     let moving = to(&on(&[1, 2, 3]), &[1, 2, 4]);
-    assert!(!arrives(&moving, &[1, 2, 3]) && !arrives(&moving, &[2, 3, 4]));
-    assert!(arrives(&moving, &[1, 2, 4]) && arrives(&moving, &[1, 2, 3, 4]));
-    assert!(!arrives(&on(&[1, 2]), &[1, 2]), "it is not on its way");
+    assert!(!completes(&moving, &[1, 2, 3]) && !completes(&moving, &[2, 3, 4]));
+    assert!(completes(&moving, &[1, 2, 4]) && completes(&moving, &[1, 2, 3, 4]));
+    assert!(!completes(&on(&[1, 2]), &[1, 2]), "there is no reassignment");
 
     let mut back = to(&on(&[1, 2, 3]), &[4, 5, 6]);
     back.isr.push(NodeId::new(4));
     back.emptied = nodes(&[5, 6]);
     let back = to(&back, &[1, 2, 3]);
     assert_eq!(show(&back), "1 2 3 +-4");
-    assert!(!arrives(&back, &[1, 4]), "4 is needed until 2 or 3 is back");
-    assert!(arrives(&back, &[1, 2, 4]));
+    assert!(!completes(&back, &[1, 4]), "4 is needed until 2 or 3 is back");
+    assert!(completes(&back, &[1, 2, 4]));
 }
 
 #[test]
-fn what_has_arrived_is_as_if_it_had_been_there_always() {
+fn a_completed_reassignment_leaves_no_trace() {
     let mut moving = to(&on(&[1, 2]), &[3, 2]);
     (moving.isr, moving.leader) = (nodes(&[2, 1, 3]), Some(NodeId::new(3)));
     moving.emptied.clear();
-    end(&mut moving);
+    complete(&mut moving);
     assert_eq!(moving, PartitionImage { isr: nodes(&[2, 3]), ..on(&[3, 2]) });
 }

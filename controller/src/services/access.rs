@@ -14,13 +14,12 @@ use vltava_proto::v1::access_server::Access;
 use vltava_proto::v1::*;
 use vltava_security::principal::Principal;
 
-use super::principal::{Operation, admit, log_changes};
+use super::authorisation::{Operation, admit, log_changes};
 use super::{refused, status_of};
 use crate::decide;
-use crate::machine::Published;
 use crate::queue::Queue;
+use crate::state_machine::Published;
 
-/// Serves administrators of access.
 #[derive(Clone)]
 pub(crate) struct AccessService {
     pub queue: Queue,
@@ -28,14 +27,15 @@ pub(crate) struct AccessService {
 }
 
 impl AccessService {
-    /// The applied state, where this controller may answer from it.
+    /// The applied state, if this controller is active.
     fn image(&self) -> Result<Arc<AccessImage>, Status> {
         self.queue.active().map_err(|error| status_of(&error))?;
         Ok(self.published.image().access().clone())
     }
 }
 
-/// Without an authorizer nobody asks the access control lists: who changes them must not believe that they hold.
+/// Without an authorizer ACLs are not enforced, and an administrator who changes them must not believe that
+/// they are.
 fn check_enabled<T>(request: &Request<T>) -> Result<(), Status> {
     if caller_of(request).access.is_enabled() {
         return Ok(());
@@ -129,7 +129,7 @@ fn explain(caller: &Caller, request: &CheckAccessRequest) -> Result<CheckAccessR
     };
     let operation = operation_of(request.operation).map_err(invalid)?;
     if operation == Operation::All {
-        return Err(invalid("nobody asks for All: name one operation"));
+        return Err(invalid("no request needs All: name one operation"));
     }
     let name = &*request.name;
     let resource = match resource_of(request.resource).map_err(invalid)? {

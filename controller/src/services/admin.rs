@@ -1,4 +1,5 @@
-//! The `Admin` service on a controller. Only the active one serves it; another names the active one, and describes the quorum.
+//! The `Admin` service on a controller. Only the active one serves it; another names the active one, and
+//! describes the quorum.
 
 use std::sync::Arc;
 
@@ -8,16 +9,15 @@ use vltava_proto::status;
 use vltava_proto::v1::admin_server::Admin;
 use vltava_proto::v1::*;
 
+use super::authorisation::{Operation, admit, log_changes};
 use super::changes::Change;
-use super::principal::{Operation, admit, log_changes};
 use super::{describe, refused, status_of};
 use crate::decide;
-use crate::machine::Published;
 use crate::queue::{Queue, QueueError};
 use crate::raft::membership::Members;
+use crate::state_machine::Published;
 use crate::upgrade;
 
-/// Serves administrators.
 #[derive(Clone)]
 pub(crate) struct AdminService {
     pub me: NodeId,
@@ -27,7 +27,7 @@ pub(crate) struct AdminService {
 }
 
 impl AdminService {
-    /// The applied state, where this controller may answer from it.
+    /// The applied state, if this controller is active.
     fn image(&self) -> Result<Arc<vltava_metadata::Image>, Status> {
         self.queue.active().map_err(|error| status_of(&error))?;
         Ok(self.published.image())
@@ -116,7 +116,7 @@ impl Admin for AdminService {
         request: Request<DescribeQuorumRequest>,
     ) -> Result<Response<DescribeQuorumResponse>, Status> {
         admit(&request, Operation::Describe)?;
-        // Any controller answers: people ask when none is active, too.
+        // Any controller responds: operators also ask when none is active.
         let leader = match self.queue.active() {
             Ok(_) => Some(self.me),
             Err(QueueError::NotActive { leader }) => leader,

@@ -1,4 +1,5 @@
-//! What a decision changes, in words, for the audit log: read from its records, so that no request can forget to say it.
+//! Describes a decision's changes for the audit log. They are derived from its records, so that no request
+//! can omit one.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +15,10 @@ use crate::decide::{Decision, View};
 /// Partitions of a topic that are described in one line.
 const PARTITIONS_SHOWN: usize = 50;
 
-/// What a value is replaced by that nobody may read.
+/// Replaces secret values.
 const HIDDEN: &str = "(hidden)";
 
-/// How the resource is called that has no name.
+/// The name of the cluster resource.
 const CLUSTER: &str = "the cluster";
 
 /// One line of the audit log: a resource, and how it was changed.
@@ -28,42 +29,44 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// Of one controller.
     pub fn of_controller(node: u32, change: String) -> Self {
         Self { resource: format!("controller {node}"), change }
     }
 
-    /// Of the cluster as a whole.
     pub fn of_cluster(change: String) -> Self {
         Self { resource: CLUSTER.to_owned(), change }
     }
 }
 
-/// Adds to a decision's response what it changes, if anybody wants to know.
-pub(super) fn noted<T>(view: &View, decision: Decision<T>, is_wanted: bool) -> Decision<(T, Vec<Change>)> {
-    let changes = if is_wanted { changes(view.image, &decision.records) } else { Vec::new() };
+/// Adds a decision's changes to its response, if it is audited.
+pub(super) fn with_changes<T>(
+    view: &View,
+    decision: Decision<T>,
+    is_audited: bool,
+) -> Decision<(T, Vec<Change>)> {
+    let changes = if is_audited { changes(view.image, &decision.records) } else { Vec::new() };
     Decision { records: decision.records, response: (decision.response, changes) }
 }
 
 /// The changes of records that are about to be applied to an image, by resource.
 fn changes(image: &Image, records: &[MetadataRecord]) -> Vec<Change> {
-    let mut found = Found::default();
+    let mut collector = ChangeCollector::default();
     for record in records.iter().filter_map(|record| record.record.as_ref()) {
-        found.add(image, record);
+        collector.add(image, record);
     }
-    found.into_changes(image)
+    collector.into_changes(image)
 }
 
 #[derive(Default)]
-struct Found {
+struct ChangeCollector {
     by_resource: BTreeMap<String, Vec<String>>,
     /// Names of topics that are created.
     created: BTreeMap<TopicId, String>,
     partitions: BTreeMap<TopicPartition, PartitionImage>,
 }
 
-impl Found {
-    fn note(&mut self, resource: String, change: String) {
+impl ChangeCollector {
+    fn push(&mut self, resource: String, change: String) {
         self.by_resource.entry(resource).or_default().push(change);
     }
 
@@ -76,35 +79,36 @@ impl Found {
             Record::TopicRemoved(topic) => {
                 let found = TopicId::from_slice(&topic.topic_id).and_then(|id| image.topic(id));
                 let name = found.map_or("?", |topic| &*topic.name);
-                self.note(format!("topic {name}"), "deleted".into());
+                self.push(format!("topic {name}"), "deleted".into());
             }
             Record::Partition(partition) => {
-                // One that can't be read is refused when it is applied.
+                // A malformed record is refused when it is applied.
                 self.partitions.extend(PartitionImage::from_record(partition).ok());
             }
             Record::Config(config) => self.add_config(image, config),
-            Record::Acl(acl) => self.add_entry(acl, "added"),
-            Record::AclRemoved(acl) => self.add_entry(acl, "removed"),
+            Record::Acl(acl) => self.add_acl(acl, "added"),
+            Record::AclRemoved(acl) => self.add_acl(acl, "removed"),
             Record::Scram(v1::ScramRecord { name, mechanism, .. }) => {
-                self.note(format!("user {name}"), format!("password set for {}", mechanism_name(*mechanism)));
+                self.push(format!("user {name}"), format!("password set for {}", mechanism_name(*mechanism)));
             }
             Record::ScramRemoved(v1::ScramRemovedRecord { name, mechanism }) => {
-                self.note(
+                self.push(
                     format!("user {name}"),
                     format!("password removed for {}", mechanism_name(*mechanism)),
                 );
             }
             Record::Quota(quota) => self.add_quota(image, quota),
             Record::BrokerRemoved(broker) => {
-                self.note(format!("broker {}", broker.node_id), "unregistered".into());
+                self.push(format!("broker {}", broker.node_id), "unregistered".into());
             }
             Record::Feature(v1::FeatureRecord { name, level }) => {
-                self.note(CLUSTER.into(), format!("feature {name}: level {level}"));
+                self.push(CLUSTER.into(), format!("feature {name}: level {level}"));
             }
             Record::Level(v1::LevelRecord { level, .. }) => {
-                self.note(CLUSTER.into(), format!("feature level {level}"));
+                self.push(CLUSTER.into(), format!("feature level {level}"));
             }
-            // Nobody asks for these: they follow from others, or from brokers that come and go.
+            // No administrator requests these: they follow from other records, or from brokers that join and
+            // leave.
             Record::Cluster(_) | Record::Broker(_) | Record::ProducerIds(_) | Record::LoginSecret(_) => {}
         }
     }
@@ -124,10 +128,10 @@ impl Found {
             Some(value) => value.to_owned(),
         };
         let before = shown(image.configs().value(&target, name));
-        self.note(resource, format!("{name}: {before} -> {}", shown(value.as_deref())));
+        self.push(resource, format!("{name}: {before} -> {}", shown(value.as_deref())));
     }
 
-    fn add_entry(&mut self, acl: &v1::Acl, what: &str) {
+    fn add_acl(&mut self, acl: &v1::Acl, what: &str) {
         let Ok(acl) = acl_of(acl) else { return };
         let kind = match acl.resource {
             ResourceType::Topic => "topic",
@@ -141,16 +145,15 @@ impl Found {
             "" => CLUSTER.to_owned(),
             kind => format!("{kind} {}", acl.name),
         };
-        self.note(resource, format!("entry {what}: {acl}"));
+        self.push(resource, format!("entry {what}: {acl}"));
     }
 
     fn add_quota(&mut self, image: &Image, quota: &v1::QuotaRecord) {
         let Ok((entity, key, value)) = quota_of(quota) else { return };
-        let shown = |value: Option<f64>| value.map_or_else(|| "(none)".to_owned(), |value| value.to_string());
-        let before = shown(image.access().quota(&entity, key));
-        self.note(
-            format!("quotas of {}", owner(&entity)),
-            format!("{}: {before} -> {}", key.name(), shown(value)),
+        let before = or_none(image.access().quota(&entity, key));
+        self.push(
+            format!("quotas of {}", describe_entity(&entity)),
+            format!("{}: {before} -> {}", key.name(), or_none(value)),
         );
     }
 
@@ -163,13 +166,14 @@ impl Found {
         for (id, partitions) in by_topic {
             if let Some(name) = self.created.get(&id) {
                 let replicas = partitions.iter().map(|(_, partition)| partition.replicas.len()).max();
-                let (name, count) = (format!("topic {name}"), partitions.len());
+                let name = format!("topic {name}");
+                let count = partitions.len();
                 let text =
                     format!("created, partitions: {count}, replicas: {}", replicas.unwrap_or_default());
                 self.by_resource.entry(name).or_default().insert(0, text);
             } else if let Some(topic) = image.topic(id) {
                 let text = |(index, after): &(PartitionIndex, PartitionImage)| {
-                    moved(*index, topic.partition(*index).map(|before| &**before), after)
+                    describe_partition(*index, topic.partition(*index).map(|before| &**before), after)
                 };
                 let texts: Vec<String> = partitions.iter().filter_map(text).collect();
                 changes.extend(texts.chunks(PARTITIONS_SHOWN).map(|texts| Change {
@@ -184,36 +188,44 @@ impl Found {
     }
 }
 
-/// How a partition is changed; `None` for what only follows from something else.
-fn moved(index: PartitionIndex, before: Option<&PartitionImage>, after: &PartitionImage) -> Option<String> {
-    let replicas =
-        |of: &PartitionImage| of.target().map(|node| node.to_string()).collect::<Vec<_>>().join(",");
+/// Describes a partition's change; `None` for one that is only a side effect.
+fn describe_partition(
+    index: PartitionIndex,
+    before: Option<&PartitionImage>,
+    after: &PartitionImage,
+) -> Option<String> {
     let Some(before) = before else {
-        return Some(format!("partition {index} added on {}", replicas(after)));
+        return Some(format!("partition {index} added on {}", target_list(after)));
     };
     if !before.target().eq(after.target()) {
-        return Some(format!("partition {index}: replicas {} -> {}", replicas(before), replicas(after)));
+        return Some(format!(
+            "partition {index}: replicas {} -> {}",
+            target_list(before),
+            target_list(after)
+        ));
     }
-    let leader =
-        |of: &PartitionImage| of.leader.map_or_else(|| "(none)".to_owned(), |leader| leader.to_string());
     (before.leader != after.leader)
-        .then(|| format!("partition {index}: leader {} -> {}", leader(before), leader(after)))
+        .then(|| format!("partition {index}: leader {} -> {}", or_none(before.leader), or_none(after.leader)))
+}
+
+fn target_list(partition: &PartitionImage) -> String {
+    partition.target().map(|node| node.to_string()).collect::<Vec<_>>().join(",")
+}
+
+fn or_none(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "(none)".to_owned(), |value| value.to_string())
 }
 
 fn mechanism_name(number: i32) -> &'static str {
     mechanism_of(number).map_or("an unknown mechanism", |mechanism| mechanism.name())
 }
 
-fn owner(entity: &QuotaEntity) -> String {
-    let name = |kind: &str, name: &Option<std::sync::Arc<str>>| match name {
-        Some(name) => format!("{kind} {name}"),
-        None => format!("{kind}s without their own"),
-    };
+fn describe_entity(entity: &QuotaEntity) -> String {
     match entity {
         QuotaEntity::Client { user, client_id } => {
             let named = [
-                user.as_ref().map(|user| name("user", user)),
-                client_id.as_ref().map(|id| name("client id", id)),
+                user.as_ref().map(|user| describe_name("user", user)),
+                client_id.as_ref().map(|id| describe_name("client id", id)),
             ];
             named.into_iter().flatten().collect::<Vec<_>>().join(", ")
         }
@@ -222,7 +234,14 @@ fn owner(entity: &QuotaEntity) -> String {
     }
 }
 
-/// Whether a config's value is for nobody's eyes, as Kafka has it for passwords and keys.
+fn describe_name(kind: &str, name: &Option<std::sync::Arc<str>>) -> String {
+    match name {
+        Some(name) => format!("{kind} {name}"),
+        None => format!("{kind}s without their own"),
+    }
+}
+
+/// Whether a config's value must be hidden, as Kafka does for passwords and keys.
 fn is_secret(name: &str) -> bool {
     ["password", "secret", "jaas", "keystore.key"].iter().any(|part| name.contains(part))
 }
@@ -282,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_named_with_what_happens_to_them() {
+    fn topic_changes_are_described() {
         let new = TopicId::new(2);
         let first = TopicPartition::new(new, PartitionIndex::new(0));
         let created = [
@@ -317,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn configs_and_quotas_have_their_old_value_and_secrets_none() {
+    fn configs_and_quotas_show_their_old_value_and_secrets_are_hidden() {
         let set = |name, value| record::config(&topic(), name, value);
         assert_eq!(
             described(&[set("retention.ms", None), set("some.password", Some("x")), alice(None)]),
@@ -329,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_and_users_are_named_without_keys() {
+    fn acls_and_users_are_described_without_keys() {
         let entry = Acl {
             resource: ResourceType::Topic,
             pattern: PatternType::Literal,

@@ -1,4 +1,5 @@
-//! The `Controller` service: brokers' sessions and requests to the active controller, and controllers' identities.
+//! The `Controller` service: brokers' sessions and requests to the active controller, and controllers'
+//! identities.
 
 use std::sync::Arc;
 
@@ -17,21 +18,20 @@ use vltava_proto::v1::{
 
 use vltava_raft_store::{Position, VoterId};
 
-use super::principal::{Operation, admit};
+use super::authorisation::{Operation, admit};
 use super::{refused, status_of};
 use crate::decide;
-use crate::raft::leadership::{Leadership, Situation};
+use crate::raft::leadership::{LeaderState, Leadership};
 use crate::raft::membership::Members;
 use crate::raft::{self, Raft};
-use crate::session::{OUTBOUND, Sessions};
+use crate::session::{OUTBOUND_CAPACITY, Sessions};
 
-/// Serves brokers.
 #[derive(Clone)]
 pub(crate) struct ControllerService {
     pub sessions: Arc<Sessions>,
     pub raft: Raft,
     pub members: Members,
-    pub situation: watch::Receiver<Situation>,
+    pub leader_state: watch::Receiver<LeaderState>,
 }
 
 #[tonic::async_trait]
@@ -43,7 +43,7 @@ impl Controller for ControllerService {
         request: Request<Streaming<BrokerMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         admit(&request, Operation::ClusterAction)?;
-        let (out, outbound) = mpsc::channel(OUTBOUND);
+        let (out, outbound) = mpsc::channel(OUTBOUND_CAPACITY);
         tokio::spawn(self.sessions.clone().serve(request.into_inner(), out));
         Ok(Response::new(ReceiverStream::new(outbound)))
     }
@@ -54,11 +54,11 @@ impl Controller for ControllerService {
     ) -> Result<Response<AlterPartitionsResponse>, Status> {
         admit(&request, Operation::ClusterAction)?;
         let request = request.into_inner();
-        let tenure = self.sessions.queue.active().map_err(|error| status_of(&error))?;
+        let active_term = self.sessions.queue.active().map_err(|error| status_of(&error))?;
         let decided =
             self.sessions.queue.decide(move |view| decide::alter_partitions::decide(view, &request)).await;
         let mut response = decided.map_err(|error| status_of(&error))?.response;
-        response.stamp = Some(self.sessions.local.stamp(tenure.term));
+        response.stamp = Some(self.sessions.local.stamp(active_term.term));
         Ok(Response::new(response))
     }
 
@@ -111,13 +111,13 @@ impl Controller for ControllerService {
         request: Request<IdentifyRequest>,
     ) -> Result<Response<IdentifyResponse>, Status> {
         admit(&request, Operation::ClusterAction)?;
-        self.members.hear_of(request.get_ref());
-        let standing = raft::standing(self.raft.clone()).await;
-        let raft::Standing { initialised, last_log } =
-            standing.ok_or_else(|| Status::unavailable("Raft has stopped"))?;
+        self.members.record_address(request.get_ref());
+        let raft::LogStatus { is_initialised, last_log } = raft::log_status(self.raft.clone())
+            .await
+            .ok_or_else(|| Status::unavailable("Raft has stopped"))?;
         let local = &self.sessions.local;
-        let situation = self.situation.borrow().clone();
-        let leader_address = match &situation.leadership {
+        let leader_state = self.leader_state.borrow().clone();
+        let leader_address = match &leader_state.leadership {
             Leadership::Unknown => String::new(),
             Leadership::Following { address, .. } => address.clone(),
             Leadership::Leading => local.address.clone(),
@@ -126,11 +126,11 @@ impl Controller for ControllerService {
             node_id: local.voter.node,
             directory_id: local.directory().to_bytes().to_vec().into(),
             cluster_id: local.cluster_bytes(),
-            initialised,
-            leader_id: situation.leader(local.node()).map(vltava_model::NodeId::get),
+            initialised: is_initialised,
+            leader_id: leader_state.leader(local.node()).map(vltava_model::NodeId::get),
             leader_address,
             voters: self.members.identities(),
-            term: situation.term,
+            term: leader_state.term,
             last_log: last_log.map(|Position { term, index }| RaftPosition { term, index }),
             levels: Some(local.levels.into()),
         }))
@@ -146,7 +146,7 @@ impl Controller for ControllerService {
             return Err(status(ErrorCode::InconsistentClusterId, "this is another cluster"));
         }
         let voter = VoterId::new(node_id, directory.get());
-        self.members.observe(voter, address).await.map_err(|refusal| refused(&refusal))?;
+        self.members.add_observer(voter, address).await.map_err(|refusal| refused(&refusal))?;
         Ok(Response::new(ObserveResponse {}))
     }
 }

@@ -1,4 +1,5 @@
-//! Descriptions from the image alone: a controller knows no offsets of partitions and no broker's config file.
+//! Descriptions from the image alone: a controller knows no offsets of partitions and no broker's config
+//! file.
 
 use vltava_metadata::{BrokerImage, ConfigTarget, DamagedReplica, Image, PartitionImage, TopicImage};
 use vltava_model::{ErrorCode, NodeId, PartitionIndex};
@@ -9,18 +10,20 @@ use vltava_proto::v1::{
     PartitionDescription, PartitionMetadata, TopicDescription,
 };
 
-/// The cluster.
 pub(super) fn cluster(image: &Image, controller: Option<NodeId>) -> DescribeClusterResponse {
-    let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     DescribeClusterResponse {
         cluster_id: image.cluster_id().map(|id| id.to_bytes().to_vec().into()).unwrap_or_default(),
         controller_id: controller.map(NodeId::get),
         brokers: image.brokers().map(|broker| self::broker(image, broker)).collect(),
         features: image.features().iter().map(|(name, level)| (name.to_owned(), level)).collect(),
         metadata_offset: image.offset().get(),
-        topic_count: count(image.topic_count()),
-        partition_count: count(image.partition_count()),
+        topic_count: saturating_u32(image.topic_count()),
+        partition_count: saturating_u32(image.partition_count()),
     }
+}
+
+fn saturating_u32(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
 }
 
 fn broker(image: &Image, broker: &BrokerImage) -> BrokerMetadata {
@@ -40,12 +43,12 @@ pub(super) fn topics(image: &Image, request: &DescribeTopicsRequest) -> Describe
     let topics = if request.names.is_empty() {
         image.topics().map(|it| topic(image, it)).collect()
     } else {
-        request.names.iter().map(|name| named(image, name)).collect()
+        request.names.iter().map(|name| topic_by_name(image, name)).collect()
     };
     DescribeTopicsResponse { topics }
 }
 
-fn named(image: &Image, name: &str) -> TopicDescription {
+fn topic_by_name(image: &Image, name: &str) -> TopicDescription {
     match image.topic_named(name) {
         Some(it) => topic(image, it),
         None => {
@@ -75,28 +78,31 @@ fn topic(image: &Image, topic: &TopicImage) -> TopicDescription {
 }
 
 fn partition(index: PartitionIndex, partition: &PartitionImage) -> PartitionDescription {
-    let raw = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
     let metadata = PartitionMetadata {
         partition: index.get(),
         leader: partition.leader.map(NodeId::get),
         leader_epoch: partition.leader_epoch.get(),
-        replicas: raw(&partition.replicas),
-        isr: raw(&partition.isr),
-        elr: raw(&partition.elr),
+        replicas: node_ids(&partition.replicas),
+        isr: node_ids(&partition.isr),
+        elr: node_ids(&partition.elr),
     };
     let damaged_replicas = partition.damaged.iter().map(DamagedReplica::to_proto).collect();
     PartitionDescription { metadata: Some(metadata), damaged_replicas, ..PartitionDescription::default() }
 }
 
-/// Values that were set; defaults and config files only brokers know.
+pub(crate) fn node_ids(nodes: &[NodeId]) -> Vec<u32> {
+    nodes.iter().map(|node| node.get()).collect()
+}
+
+/// Only values that were set: defaults and config files are known only to brokers.
 pub(super) fn configs(image: &Image, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let describe = |asked: vltava_proto::v1::ConfigTarget| {
-        let target = ConfigTarget::from_proto(asked.resource, &asked.name);
+    let describe = |requested: vltava_proto::v1::ConfigTarget| {
+        let target = ConfigTarget::from_proto(requested.resource, &requested.name);
         let (entries, error) = match &target {
             Ok(target) => (entries(image, target), None),
-            Err(fault) => (Vec::new(), Some(status::detail(ErrorCode::InvalidRequest, fault.to_string()))),
+            Err(error) => (Vec::new(), Some(status::detail(ErrorCode::InvalidRequest, error.to_string()))),
         };
-        ConfigDescription { target: Some(asked), entries, error }
+        ConfigDescription { target: Some(requested), entries, error }
     };
     DescribeConfigsResponse { targets: request.targets.into_iter().map(describe).collect() }
 }

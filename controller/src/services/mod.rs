@@ -1,6 +1,6 @@
 //! The gRPC services of the CONTROLLER listener. They convert messages; decisions are made elsewhere.
 
-/// Has a request decided by `decide/<module>`, if its sender may have the cluster changed so.
+/// Authorises a request, has `decide/<module>` decide it, and writes its changes to the audit log.
 macro_rules! decide {
     ($self:ident, $request:ident, $module:ident, $operation:ident) => {{
         let caller = admit(&$request, Operation::$operation)?;
@@ -8,7 +8,7 @@ macro_rules! decide {
         let is_audited = caller.access.is_enabled();
         let decided = $self.queue.decide(move |view| {
             let decision = decide::$module::decide(view, &request)?;
-            Ok($crate::services::changes::noted(view, decision, is_audited))
+            Ok($crate::services::changes::with_changes(view, decision, is_audited))
         });
         let (response, changes) = decided.await.map_err(|error| status_of(&error))?.response;
         log_changes(&caller, stringify!($module), &changes);
@@ -18,10 +18,10 @@ macro_rules! decide {
 
 pub(crate) mod access;
 pub(crate) mod admin;
+pub(crate) mod authorisation;
 pub(crate) mod changes;
 pub(crate) mod controller;
 pub(crate) mod describe;
-pub(crate) mod principal;
 pub(crate) mod raft;
 
 use tonic::Status;
@@ -35,7 +35,6 @@ fn status_of(error: &QueueError) -> Status {
     status::from_detail(error.detail())
 }
 
-/// The status of a refusal.
 fn refused(refusal: &Refusal) -> Status {
     status::refused(refusal.clone())
 }

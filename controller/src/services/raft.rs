@@ -1,5 +1,5 @@
-//! The `Raft` service: calls from other controllers' Raft. Each call's sender and addressee are checked before Raft
-//! sees it.
+//! The `Raft` service: calls from other controllers' Raft. Each call's sender and target are checked before
+//! Raft sees it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,25 +13,25 @@ use vltava_proto::v1::raft_server::Raft as RaftService;
 use vltava_proto::v1::{RaftRequest, RaftResponse};
 use vltava_raft_store::{RaftVote, VoterId};
 
-use super::principal::{Operation, admit};
+use super::authorisation::{Operation, admit};
 use crate::identity::Identity;
 use crate::options::FatalHook;
 use crate::raft::Raft;
-use crate::raft::leadership::Heard;
-use crate::raft::local::Local;
-use crate::raft::wire::{self, ChunkAnswer, WireError};
+use crate::raft::leadership::LeaderContact;
+use crate::raft::local_node::LocalNode;
+use crate::raft::wire::{self, ChunkResponse, WireError};
 
 /// The server side of Raft.
 #[derive(Clone)]
 pub(crate) struct Server {
     pub raft: Raft,
-    pub local: Arc<Local>,
-    pub heard: Heard,
+    pub local: Arc<LocalNode>,
+    pub leader_contact: LeaderContact,
     pub identity: Arc<Mutex<Identity>>,
     pub fatal: FatalHook,
 }
 
-type Answer = Result<Response<RaftResponse>, Status>;
+type RaftResult = Result<Response<RaftResponse>, Status>;
 
 fn invalid(why: impl Into<String>) -> Status {
     status::status(ErrorCode::InvalidRequest, why)
@@ -41,17 +41,16 @@ fn malformed(error: WireError) -> Status {
     invalid(error.to_string())
 }
 
-fn answer(body: Bytes) -> Answer {
+fn respond(body: Bytes) -> RaftResult {
     Ok(Response::new(RaftResponse { body }))
 }
 
-/// Raft has stopped, or stops now.
 fn stopped(error: &Fatal<VoterId>) -> Status {
     Status::unavailable(format!("Raft has stopped: {error}"))
 }
 
 impl Server {
-    /// Who calls, when it means this controller and belongs to this cluster.
+    /// Returns the sender, if the call is addressed to this controller and comes from this cluster.
     fn check(&self, request: &RaftRequest) -> Result<VoterId, Status> {
         let target = DirectoryId::from_slice(&request.target_directory_id);
         if request.target_node_id != self.local.voter.node || target != Some(self.local.directory()) {
@@ -82,15 +81,15 @@ impl Server {
     fn check_vote(&self, sender: VoterId, vote: &RaftVote) -> Result<(), Status> {
         match vote.leader_id.voted_for == Some(sender) {
             true => self.mark_used(),
-            false => Err(invalid(format!("controller {sender} speaks for {vote}"))),
+            false => Err(invalid(format!("controller {sender} sent a vote that is not its own: {vote}"))),
         }
     }
 
-    /// Before anything can be written: a directory that took part in Raft must never pass for a new one.
+    /// Must precede any write: a directory that took part in Raft must never look like a new one.
     fn mark_used(&self) -> Result<(), Status> {
         let mut identity = self.identity.lock().unwrap_or_else(PoisonError::into_inner);
         identity.mark_used().map_err(|error| {
-            if !error.is_no_room() {
+            if !error.is_disk_full() {
                 (self.fatal)(format!("the metadata directory can not be written: {error}"));
             }
             Status::unavailable(error.to_string())
@@ -100,7 +99,7 @@ impl Server {
 
 #[tonic::async_trait]
 impl RaftService for Server {
-    async fn append_entries(&self, request: Request<RaftRequest>) -> Answer {
+    async fn append_entries(&self, request: Request<RaftRequest>) -> RaftResult {
         admit(&request, Operation::ClusterAction)?;
         let request = request.into_inner();
         let sender = self.check(&request)?;
@@ -111,12 +110,12 @@ impl RaftService for Server {
             RaftError::APIError(never) => match never {},
         })?;
         if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
-            self.heard.now();
+            self.leader_contact.record();
         }
-        answer(wire::encode_append_reply(&reply))
+        respond(wire::encode_append_reply(&reply))
     }
 
-    async fn vote(&self, request: Request<RaftRequest>) -> Answer {
+    async fn vote(&self, request: Request<RaftRequest>) -> RaftResult {
         admit(&request, Operation::ClusterAction)?;
         let request = request.into_inner();
         let sender = self.check(&request)?;
@@ -126,23 +125,23 @@ impl RaftService for Server {
             RaftError::Fatal(fatal) => stopped(&fatal),
             RaftError::APIError(never) => match never {},
         })?;
-        answer(wire::encode_vote_reply(&reply))
+        respond(wire::encode_vote_reply(&reply))
     }
 
-    async fn install_snapshot(&self, request: Request<RaftRequest>) -> Answer {
+    async fn install_snapshot(&self, request: Request<RaftRequest>) -> RaftResult {
         admit(&request, Operation::ClusterAction)?;
         let request = request.into_inner();
         let sender = self.check(&request)?;
         let rpc = wire::decode_chunk(request.body).map_err(malformed)?;
         self.check_vote(sender, &rpc.vote)?;
         let reply = match self.raft.install_snapshot(rpc).await {
-            Ok(reply) => ChunkAnswer::Received(reply.vote),
+            Ok(reply) => ChunkResponse::Received(reply.vote),
             Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch))) => {
-                ChunkAnswer::Mismatch(mismatch)
+                ChunkResponse::Mismatch(mismatch)
             }
             Err(RaftError::Fatal(fatal)) => return Err(stopped(&fatal)),
         };
-        self.heard.now();
-        answer(wire::encode_chunk_answer(reply))
+        self.leader_contact.record();
+        respond(wire::encode_chunk_response(reply))
     }
 }

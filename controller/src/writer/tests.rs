@@ -16,12 +16,12 @@ use vltava_storage::MemoryStorage;
 use vltava_transport::Dialer;
 
 use super::*;
-use crate::home;
+use crate::metadata_directory;
 use crate::raft::addresses::Addresses;
 
 type Failure<E> = RPCError<VoterId, VoterNode, RaftError<VoterId, E>>;
 
-/// Peers that elect this controller, and whose answers to entries never arrive.
+/// Peers that elect this controller, and never respond to AppendEntries.
 struct Voters;
 
 impl RaftNetworkFactory<TypeConfig> for Voters {
@@ -59,24 +59,27 @@ impl RaftNetwork<TypeConfig> for Voters {
 }
 
 async fn writer() -> Writer {
-    let place = home::Place {
+    let options = metadata_directory::DirectoryOptions {
         storage: Arc::new(MemoryStorage::new()),
         directory: PathBuf::from("/metadata"),
         engine: Some("wal".parse().unwrap()),
         node: NodeId::new(1),
     };
-    let home = home::open(place, 1 << 16).await.unwrap_or_else(|error| panic!("{error}"));
-    let me = VoterId::new(1, home.identity.directory.get());
-    let local = Arc::new(Local {
+    let directory =
+        metadata_directory::open(options, 1 << 16).await.unwrap_or_else(|error| panic!("{error}"));
+    let me = VoterId::new(1, directory.identity.directory.get());
+    let local = Arc::new(LocalNode {
         voter: me,
         incarnation: IncarnationId::new(1),
         address: "h1:1".into(),
         configured_cluster: None,
         levels: vltava_model::LevelRange::SUPPORTED,
-        published: home.published.clone(),
+        published: directory.published.clone(),
     });
     let config = openraft::Config { enable_elect: false, ..openraft::Config::default() };
-    let raft = Raft::new(me, Arc::new(config), Voters, home.opened.log, home.opened.machine).await.unwrap();
+    let raft = Raft::new(me, Arc::new(config), Voters, directory.opened.log, directory.opened.machine)
+        .await
+        .unwrap();
     let voters = [me, VoterId::new(2, 2), VoterId::new(3, 3)];
     let voters: BTreeMap<_, _> = voters
         .into_iter()
@@ -84,14 +87,14 @@ async fn writer() -> Writer {
         .collect();
     raft.initialize(voters).await.unwrap();
     // The writer still believes that it leads, as it does for a moment after it was deposed.
-    let situation = Situation { term: 1, leadership: Leadership::Leading };
+    let leader_state = LeaderState { term: 1, leadership: Leadership::Leading };
     Writer {
         raft,
-        timing: Timing::new(home.published.clone(), Default::default()),
-        published: home.published,
+        timing: Timing::new(directory.published.clone(), Default::default()),
+        published: directory.published,
         jobs: mpsc::channel(1).1,
-        situation: watch::channel(situation).1,
-        tenure: watch::channel(None).0,
+        leader_state: watch::channel(leader_state).1,
+        active_term: watch::channel(None).0,
         first_user: None,
         settings: decide::Settings::default(),
         closed_session_grace: Duration::ZERO,
@@ -108,8 +111,8 @@ async fn the_outcome_of_a_truncated_entry_is_unknown() {
     wait.state(ServerState::Leader, "it is elected").await.unwrap();
     let term = raft.metrics().borrow().current_term;
     let before = raft.metrics().borrow().last_log_index;
-    let (situation, seen) = watch::channel(Situation { term, leadership: Leadership::Leading });
-    writer.situation = seen;
+    let (leader_state, seen) = watch::channel(LeaderState { term, leadership: Leadership::Leading });
+    writer.leader_state = seen;
 
     let depose = async {
         let wait = raft.wait(Some(Duration::from_secs(20)));
@@ -136,6 +139,6 @@ async fn the_outcome_of_a_truncated_entry_is_unknown() {
     );
     let refused = writer.commit(term, MetadataOffset::new(0), feature()).await;
     assert_eq!(refused, Err(QueueError::NotActive { leader: None }), "this one was never in a log");
-    drop(situation);
+    drop(leader_state);
     raft.shutdown().await.unwrap();
 }

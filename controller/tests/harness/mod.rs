@@ -1,4 +1,5 @@
-//! Controllers of one process, each on a port and in a directory of its own, and brokers that only follow.
+//! Controllers in one process, each with its own port and directory, and fake brokers that only follow the
+//! metadata.
 #![allow(dead_code)]
 
 use std::net::SocketAddr;
@@ -28,14 +29,14 @@ use vltava_transport::{Dialer, Listener, ServerTls};
 
 pub const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Waits until `get` gives something.
+/// Waits until `get` returns `Some`.
 pub async fn until<T>(what: &str, mut get: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + DEADLINE;
     loop {
         if let Some(found) = get().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "in vain: {what}");
+        assert!(Instant::now() < deadline, "timed out: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -70,11 +71,11 @@ impl WithConfigs for ControllerSettings {
     }
 }
 
-/// Stands before a controller's listener; while it is cut, nobody reaches the controller.
+/// A TCP proxy in front of a controller's listener; while it is cut, the controller is unreachable.
 pub struct Proxy {
     pub address: SocketAddr,
     pub cut: watch::Sender<bool>,
-    /// How long each piece of what is said to the controller is on its way.
+    /// The latency of data sent to the controller.
     pub delay: watch::Sender<Duration>,
     task: JoinHandle<()>,
 }
@@ -94,7 +95,8 @@ impl Proxy {
         let task = tokio::spawn(async move {
             loop {
                 let (mut from, _) = listener.accept().await.unwrap();
-                let (mut is_cut, delayed) = (is_cut.clone(), delayed.clone());
+                let mut is_cut = is_cut.clone();
+                let delayed = delayed.clone();
                 tokio::spawn(async move {
                     if *is_cut.borrow() {
                         return;
@@ -102,7 +104,7 @@ impl Proxy {
                     let Ok(mut to) = tokio::net::TcpStream::connect(to).await else { return };
                     let ((from_read, mut from_write), (mut to_read, to_write)) = (from.split(), to.split());
                     tokio::select! {
-                        _ = carry(from_read, to_write, delayed) => {}
+                        _ = copy_delayed(from_read, to_write, delayed) => {}
                         _ = tokio::io::copy(&mut to_read, &mut from_write) => {}
                         _ = is_cut.wait_for(|cut| *cut) => {}
                     }
@@ -113,8 +115,8 @@ impl Proxy {
     }
 }
 
-/// Copies bytes; each piece arrives a while after it was read, and nothing waits for the one before.
-async fn carry(
+/// Copies bytes with a latency; chunks are pipelined, so throughput is not limited.
+async fn copy_delayed(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
     delay: watch::Receiver<Duration>,
@@ -144,7 +146,7 @@ pub struct Node {
     pub id: u32,
     pub directory: TempDir,
     pub address: SocketAddr,
-    /// What the other controllers are told, if they do not reach it directly.
+    /// If set, the other controllers connect through it.
     pub proxy: Option<Proxy>,
     pub handle: Option<ControllerHandle>,
 }
@@ -154,13 +156,13 @@ pub struct Cluster {
     pub voters: Vec<ConfiguredVoter>,
     pub settings: ControllerSettings,
     pub cluster_id: Option<ClusterId>,
-    /// Of all controllers that are started from now on.
+    /// Applies to all controllers that are started from now on.
     pub door: Door,
-    /// With this, they listen by TLS.
+    /// If set, they listen with TLS.
     pub tls: Option<ServerTls>,
     pub dialer: Dialer,
     pub first_user: Option<FirstUser>,
-    pub deaths: Arc<Mutex<Vec<String>>>,
+    pub fatal_errors: Arc<Mutex<Vec<String>>>,
 }
 
 impl Cluster {
@@ -175,7 +177,7 @@ impl Cluster {
 
     /// Prepares directories and ports.
     pub fn prepare(count: u32, settings: ControllerSettings) -> Self {
-        // `RUST_LOG=info` shows what the controllers say.
+        // `RUST_LOG=info` shows the controllers' logs.
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         let _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
         let nodes: Vec<Node> = (1..=count).map(node).collect();
@@ -192,22 +194,21 @@ impl Cluster {
             tls: None,
             dialer: Dialer::default(),
             first_user: None,
-            deaths: Arc::default(),
+            fatal_errors: Arc::default(),
         }
     }
 
-    /// As [`Self::start`], with a proxy before each.
+    /// As [`Self::start`], with a proxy in front of each.
     pub async fn start_behind_proxies(count: u32, settings: ControllerSettings) -> Self {
         let mut cluster = Self::prepare(count, settings);
-        cluster.stand_behind_proxies().await;
+        cluster.add_proxies().await;
         for id in 1..=count {
             cluster.run(id).await.unwrap();
         }
         cluster
     }
 
-    /// Puts a proxy before each node.
-    pub async fn stand_behind_proxies(&mut self) {
+    pub async fn add_proxies(&mut self) {
         for (node, voter) in self.nodes.iter_mut().zip(&mut self.voters) {
             let proxy = Proxy::start(node.address).await;
             voter.address = proxy.address.to_string();
@@ -228,12 +229,16 @@ impl Cluster {
         self.nodes.iter().find(|node| node.id == id).and_then(|node| node.handle.as_ref())
     }
 
-    /// Starts one.
+    /// Starts one controller.
     pub async fn run(&mut self, id: u32) -> Result<(), StartError> {
-        let deaths = self.deaths.clone();
-        let fatal: FatalHook = Arc::new(move |why| deaths.lock().unwrap().push(why));
-        let (voters, settings, cluster_id) = (self.voters.clone(), self.settings.clone(), self.cluster_id);
-        let (door, dialer, first_user) = (self.door.clone(), self.dialer.clone(), self.first_user.clone());
+        let fatal_errors = self.fatal_errors.clone();
+        let fatal: FatalHook = Arc::new(move |why| fatal_errors.lock().unwrap().push(why));
+        let voters = self.voters.clone();
+        let settings = self.settings.clone();
+        let cluster_id = self.cluster_id;
+        let door = self.door.clone();
+        let dialer = self.dialer.clone();
+        let first_user = self.first_user.clone();
         let tls = self.tls.clone();
         let node = self.node(id);
         let listen = match tls {
@@ -262,12 +267,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills one.
     pub async fn kill(&mut self, id: u32) {
         self.node(id).handle.take().unwrap().kill().await;
     }
 
-    /// Gives a killed one another port, and writes it into the config file that all use from their next start on.
+    /// Gives a killed controller another port, and updates the voters that all controllers use from their
+    /// next start on.
     pub fn move_node(&mut self, id: u32) {
         self.node(id).address = free_address();
         let address = self.node(id).address.to_string();
@@ -276,12 +281,12 @@ impl Cluster {
         }
     }
 
-    /// Wipes a killed one's disk.
+    /// Wipes a killed controller's disk.
     pub fn wipe(&mut self, id: u32) {
         self.node(id).directory = TempDir::new().unwrap();
     }
 
-    /// The active controller's number.
+    /// Waits for an active controller and returns its node id.
     pub async fn active(&self) -> u32 {
         until("an active controller", async || {
             let running =
@@ -291,8 +296,8 @@ impl Cluster {
         .await
     }
 
-    /// All that run have applied what the active one has.
-    pub async fn settled(&self) {
+    /// Waits until all running controllers have applied as much as the active one.
+    pub async fn wait_until_settled(&self) {
         let active = self.active().await;
         until("all have applied the same", async || {
             let offset = self.handle(active)?.published().image().offset();
@@ -306,18 +311,18 @@ impl Cluster {
         AdminClient::new(channel(self.nodes.iter().find(|node| node.id == id).unwrap().address))
     }
 
-    /// Where a controller says that its log ends.
+    /// The log end that a controller reports.
     pub async fn log_end_of(&self, id: u32) -> RaftPosition {
         let address = self.nodes.iter().find(|node| node.id == id).unwrap().address;
-        let answer = ControllerClient::new(channel(address)).identify(IdentifyRequest::default()).await;
-        answer.unwrap().into_inner().last_log.unwrap()
+        let response = ControllerClient::new(channel(address)).identify(IdentifyRequest::default()).await;
+        response.unwrap().into_inner().last_log.unwrap()
     }
 
     pub async fn admin(&self) -> AdminClient<Channel> {
         self.admin_of(self.active().await)
     }
 
-    /// Creates a topic at whoever is active, trying again while nobody is.
+    /// Creates a topic on the active controller, retrying while there is none.
     pub async fn create_topic(&self, name: &str, partitions: u32) -> CreatedTopic {
         until("a topic is created", async || {
             let topic = NewTopic {
@@ -332,7 +337,7 @@ impl Cluster {
             let created = response.topics.into_iter().next().unwrap();
             match &created.error {
                 None => Some(created),
-                // An earlier attempt whose answer was lost.
+                // An earlier attempt whose response was lost.
                 Some(error) if error.name == "TOPIC_ALREADY_EXISTS" => Some(created),
                 // The broker is not there yet.
                 Some(error)
@@ -350,12 +355,13 @@ impl Cluster {
         self.nodes.iter().map(|node| node.address).collect()
     }
 
-    pub fn no_deaths(&self) {
-        assert_eq!(*self.deaths.lock().unwrap(), Vec::<String>::new());
+    pub fn assert_no_fatal_errors(&self) {
+        assert_eq!(*self.fatal_errors.lock().unwrap(), Vec::<String>::new());
     }
 }
 
-/// An address of its own, which stays free while its node is down: connections come from 127.0.0.1 and take ports there only.
+/// A unique address, which stays free while its node is down: connections come from 127.0.0.1 and take ports
+/// there only.
 fn free_address() -> SocketAddr {
     static TAKEN: AtomicU16 = AtomicU16::new(0);
     let [.., high, low] = std::process::id().to_be_bytes();
@@ -366,7 +372,7 @@ fn node(id: u32) -> Node {
     Node { id, directory: TempDir::new().unwrap(), address: free_address(), proxy: None, handle: None }
 }
 
-/// Where a fake broker stands.
+/// The state of a fake broker.
 #[derive(Clone, Debug, Default)]
 pub struct BrokerView {
     pub image: Image,
@@ -375,8 +381,8 @@ pub struct BrokerView {
     pub sessions: u32,
     pub snapshots: u32,
     pub may_shut_down: bool,
-    /// How often it is to send heartbeats, and after how long a silence it is fenced, in milliseconds.
-    pub pace: (u32, u32),
+    /// The heartbeat interval and the session timeout, in milliseconds.
+    pub timing: (u32, u32),
     /// How many heartbeats were answered.
     pub answered: u32,
     pub last_error: String,
@@ -386,8 +392,8 @@ pub struct BrokerView {
 pub struct FakeBroker {
     pub view: watch::Receiver<BrokerView>,
     pub wants_shutdown: watch::Sender<bool>,
-    /// Cleared, the broker sends no heartbeats though its session is open.
-    pub beats: watch::Sender<bool>,
+    /// While this is `false`, the broker keeps its session open but sends no heartbeats.
+    pub sends_heartbeats: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
@@ -401,10 +407,10 @@ impl FakeBroker {
     pub fn start(id: u32, incarnation: u128, controllers: Vec<SocketAddr>) -> Self {
         let (sender, view) = watch::channel(BrokerView::default());
         let (wants_shutdown, wants) = watch::channel(false);
-        let (beats, beating) = watch::channel(true);
+        let (sends_heartbeats, beating) = watch::channel(true);
         let task = tokio::spawn(async move {
             loop {
-                if let Some(leader) = locate(&controllers).await {
+                if let Some(leader) = find_leader(&controllers).await {
                     let error = session(id, incarnation, leader, &sender, wants.clone(), beating.clone())
                         .await
                         .unwrap_err();
@@ -413,11 +419,11 @@ impl FakeBroker {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         });
-        Self { view, wants_shutdown, beats, task }
+        Self { view, wants_shutdown, sends_heartbeats, task }
     }
 
-    pub async fn until(&self, what: &str, is: impl Fn(&BrokerView) -> bool) -> BrokerView {
-        until(what, async || Some(self.view.borrow().clone()).filter(|view| is(view))).await
+    pub async fn until(&self, what: &str, condition: impl Fn(&BrokerView) -> bool) -> BrokerView {
+        until(what, async || Some(self.view.borrow().clone()).filter(|view| condition(view))).await
     }
 
     pub async fn active(&self) -> BrokerView {
@@ -425,11 +431,11 @@ impl FakeBroker {
     }
 }
 
-pub async fn locate(controllers: &[SocketAddr]) -> Option<SocketAddr> {
+pub async fn find_leader(controllers: &[SocketAddr]) -> Option<SocketAddr> {
     for address in controllers {
-        let asked = ControllerClient::new(channel(*address)).identify(IdentifyRequest::default()).await;
-        if let Ok(answer) = asked
-            && let Ok(leader) = answer.get_ref().leader_address.parse()
+        let result = ControllerClient::new(channel(*address)).identify(IdentifyRequest::default()).await;
+        if let Ok(response) = result
+            && let Ok(leader) = response.get_ref().leader_address.parse()
         {
             return Some(leader);
         }
@@ -443,13 +449,13 @@ async fn session(
     leader: SocketAddr,
     view: &watch::Sender<BrokerView>,
     wants_shutdown: watch::Receiver<bool>,
-    beats: watch::Receiver<bool>,
+    sends_heartbeats: watch::Receiver<bool>,
 ) -> Result<(), Status> {
     let (out, outbound) = mpsc::channel(16);
     let register = RegisterBroker {
         node_id: id,
         incarnation_id: incarnation.to_be_bytes().to_vec().into(),
-        endpoints: vec![Endpoint_::grpc(id)],
+        endpoints: vec![grpc_endpoint(id)],
         directories: vec![(u128::from(id) << 64 | 1).to_be_bytes().to_vec().into()],
         metadata_offset: view.borrow().image.offset().get(),
         levels: Some(vltava_model::LevelRange::SUPPORTED.into()),
@@ -463,7 +469,7 @@ async fn session(
     loop {
         tokio::select! {
             _ = beat.tick() => {
-                if !*beats.borrow() {
+                if !*sends_heartbeats.borrow() {
                     continue;
                 }
                 let heartbeat = Heartbeat {
@@ -475,22 +481,20 @@ async fn session(
             }
             message = inbound.message() => {
                 let Some(message) = message? else { return Err(Status::unavailable("closed")) };
-                take(view, message.message.unwrap())?;
+                handle_message(view, message.message.unwrap())?;
             }
         }
     }
 }
 
-/// Spells the message's type, which the transport's shadows.
-struct Endpoint_;
-
-impl Endpoint_ {
-    fn grpc(id: u32) -> vltava_proto::v1::Endpoint {
-        vltava_proto::v1::Endpoint { listener: "GRPC".into(), host: "127.0.0.1".into(), port: 7000 + id }
-    }
+fn grpc_endpoint(id: u32) -> vltava_proto::v1::Endpoint {
+    vltava_proto::v1::Endpoint { listener: "GRPC".into(), host: "127.0.0.1".into(), port: 7000 + id }
 }
 
-fn take(view: &watch::Sender<BrokerView>, message: controller_message::Message) -> Result<(), Status> {
+fn handle_message(
+    view: &watch::Sender<BrokerView>,
+    message: controller_message::Message,
+) -> Result<(), Status> {
     use controller_message::Message;
     match message {
         Message::Registered(registered) => view.send_modify(|view| view.epoch = registered.broker_epoch),
@@ -498,7 +502,7 @@ fn take(view: &watch::Sender<BrokerView>, message: controller_message::Message) 
             view.state = reply.state;
             view.may_shut_down = reply.may_shut_down;
             view.answered += 1;
-            view.pace = (reply.heartbeat_interval_ms, reply.session_timeout_ms);
+            view.timing = (reply.heartbeat_interval_ms, reply.session_timeout_ms);
         }),
         Message::Records(records) => view.send_modify(|view| {
             view.image.apply(MetadataOffset::new(records.base_offset), &records.records).unwrap();

@@ -1,7 +1,7 @@
-//! Access control lists, users and quotas as messages carry them, and as the model has them. Records and requests have the
-//! same messages, so these are the rules for both. Knows nothing of what else a request must obey.
+//! Converts ACLs, users and quotas between protobuf messages and the model. Records and requests use the same
+//! messages, so these rules apply to both. Further rules for requests are checked elsewhere.
 //!
-//! `…_of` reads a message, `…_to` writes one. A fault says what is wrong in words that a user understands.
+//! Error texts are shown to users.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,47 +14,38 @@ use vltava_model::access::{
 };
 use vltava_proto::v1;
 
-use crate::error::Fault;
+use crate::error::RecordError;
 
-/// Reads a number of Kafka's protocol.
-fn read<T>(number: i32, from_number: fn(i8) -> Option<T>, what: &'static str) -> Result<T, Fault> {
-    i8::try_from(number).ok().and_then(from_number).ok_or(Fault::Malformed(what))
+/// Reads an enum by its number in Kafka's protocol.
+fn read<T>(number: i32, from_number: fn(i8) -> Option<T>, what: &'static str) -> Result<T, RecordError> {
+    i8::try_from(number).ok().and_then(from_number).ok_or(RecordError::Malformed(what))
 }
 
-/// Reads a number of a filter, in which 0 is every value.
+/// Reads an enum of a filter, in which 0 matches every value.
 fn read_any<T>(
     number: i32,
     from_number: fn(i8) -> Option<T>,
     what: &'static str,
-) -> Result<Option<T>, Fault> {
+) -> Result<Option<T>, RecordError> {
     if number == 0 { Ok(None) } else { read(number, from_number, what).map(Some) }
 }
 
-/// Reads a kind of resource.
-///
-/// # Errors
-/// When it is none, or unknown.
-pub fn resource_of(number: i32) -> Result<ResourceType, Fault> {
+/// Fails for an unspecified or unknown resource type.
+pub fn resource_of(number: i32) -> Result<ResourceType, RecordError> {
     read(number, ResourceType::from_number, "resource type of an ACL")
 }
 
-/// Reads an operation.
-///
-/// # Errors
-/// When it is none, or unknown.
-pub fn operation_of(number: i32) -> Result<AclOperation, Fault> {
+/// Fails for an unspecified or unknown operation.
+pub fn operation_of(number: i32) -> Result<AclOperation, RecordError> {
     read(number, AclOperation::from_number, "operation of an ACL")
 }
 
-/// Reads a mechanism.
-///
-/// # Errors
-/// When it is none, or unknown.
-pub fn mechanism_of(number: i32) -> Result<ScramMechanism, Fault> {
+/// Fails for an unspecified or unknown mechanism.
+pub fn mechanism_of(number: i32) -> Result<ScramMechanism, RecordError> {
     read(number, ScramMechanism::from_number, "SCRAM mechanism")
 }
 
-/// An entry's host in the one form in which it is kept: [`ANY`], or an IP address as the standard library writes it. `None` for
+/// An ACL's host in canonical form: [`ANY`], or an IP address as the standard library writes it. `None` for
 /// anything else.
 pub fn host_of(text: &str) -> Option<Arc<str>> {
     match text {
@@ -68,23 +59,20 @@ fn address_of(text: &str) -> Option<Arc<str>> {
     Some(address.to_canonical().to_string().into())
 }
 
-/// Reads an entry.
-///
-/// # Errors
-/// When it is no entry. Whether it can ever decide anything is not looked at.
-pub fn acl_of(acl: &v1::Acl) -> Result<Acl, Fault> {
+/// Fails for a malformed ACL. Whether it can ever have an effect is not checked.
+pub fn acl_of(acl: &v1::Acl) -> Result<Acl, RecordError> {
     if acl.name.is_empty() {
-        return Err(Fault::Malformed("resource of an ACL: it has no name"));
+        return Err(RecordError::Malformed("resource of an ACL: it has no name"));
     }
     if acl.principal.split_once(':').is_none_or(|(kind, name)| kind.is_empty() || name.is_empty()) {
-        return Err(Fault::Malformed(
+        return Err(RecordError::Malformed(
             "principal of an ACL: write its type and its name, such as User:alice, or User:* for everybody",
         ));
     }
     if acl.host.is_empty() {
-        return Err(Fault::Malformed("host of an ACL: write an IP address, or * for every host"));
+        return Err(RecordError::Malformed("host of an ACL: write an IP address, or * for every host"));
     }
-    // Clients are known by their addresses: an entry for a host by name concerns none of them, in Kafka as here.
+    // Clients are known by their addresses: an ACL for a host name matches none of them, as in Kafka.
     let host = host_of(&acl.host).unwrap_or_else(|| acl.host.as_str().into());
     Ok(Acl {
         resource: resource_of(acl.resource)?,
@@ -97,7 +85,6 @@ pub fn acl_of(acl: &v1::Acl) -> Result<Acl, Fault> {
     })
 }
 
-/// Writes an entry.
 pub fn acl_to(acl: &Acl) -> v1::Acl {
     v1::Acl {
         resource: acl.resource.number().into(),
@@ -110,33 +97,27 @@ pub fn acl_to(acl: &Acl) -> v1::Acl {
     }
 }
 
-/// Reads a filter. Its host is brought into the form in which entries have theirs.
-///
-/// # Errors
-/// When it asks for something unknown.
-pub fn filter_of(filter: &v1::AclFilter) -> Result<AclFilter, Fault> {
-    let text = |text: &Option<String>| text.as_deref().map(Arc::from);
+/// Brings the filter's host into canonical form. Fails for an unknown enum value.
+pub fn filter_of(filter: &v1::AclFilter) -> Result<AclFilter, RecordError> {
     let pattern = match v1::AclPatternFilter::try_from(filter.pattern) {
         Ok(v1::AclPatternFilter::Any) => PatternFilter::Any,
         Ok(v1::AclPatternFilter::Match) => PatternFilter::Match,
         Ok(v1::AclPatternFilter::Literal) => PatternFilter::Exactly(PatternType::Literal),
         Ok(v1::AclPatternFilter::Prefixed) => PatternFilter::Exactly(PatternType::Prefixed),
-        Err(_) => return Err(Fault::Malformed("pattern type of a filter")),
+        Err(_) => return Err(RecordError::Malformed("pattern type of a filter")),
     };
     Ok(AclFilter {
         resource: read_any(filter.resource, ResourceType::from_number, "resource type of a filter")?,
         pattern,
-        name: text(&filter.name),
-        principal: text(&filter.principal),
+        name: filter.name.as_deref().map(Arc::from),
+        principal: filter.principal.as_deref().map(Arc::from),
         host: filter.host.as_deref().map(|host| host_of(host).unwrap_or_else(|| host.into())),
         operation: read_any(filter.operation, AclOperation::from_number, "operation of a filter")?,
         permission: read_any(filter.permission, Permission::from_number, "permission of a filter")?,
     })
 }
 
-/// Writes a filter.
 pub fn filter_to(filter: &AclFilter) -> v1::AclFilter {
-    let text = |text: &Option<Arc<str>>| text.as_deref().map(str::to_owned);
     let pattern = match filter.pattern {
         PatternFilter::Any => v1::AclPatternFilter::Any,
         PatternFilter::Match => v1::AclPatternFilter::Match,
@@ -146,9 +127,9 @@ pub fn filter_to(filter: &AclFilter) -> v1::AclFilter {
     v1::AclFilter {
         resource: filter.resource.map_or(0, |resource| resource.number().into()),
         pattern: pattern.into(),
-        name: text(&filter.name),
-        principal: text(&filter.principal),
-        host: text(&filter.host),
+        name: filter.name.as_deref().map(str::to_owned),
+        principal: filter.principal.as_deref().map(str::to_owned),
+        host: filter.host.as_deref().map(str::to_owned),
         operation: filter.operation.map_or(0, |operation| operation.number().into()),
         permission: filter.permission.map_or(0, |permission| permission.number().into()),
     }
@@ -162,11 +143,8 @@ const fn key_bytes(mechanism: ScramMechanism) -> usize {
     }
 }
 
-/// Reads a user's name and credential.
-///
-/// # Errors
-/// When nobody could log in with it.
-pub fn credential_of(record: &v1::ScramRecord) -> Result<(Arc<str>, ScramCredential), Fault> {
+/// Returns the user's name and credential. Fails if no login could succeed with it.
+pub fn credential_of(record: &v1::ScramRecord) -> Result<(Arc<str>, ScramCredential), RecordError> {
     let mechanism = mechanism_of(record.mechanism)?;
     let wrong = [
         (record.name.is_empty(), "user: it has no name"),
@@ -182,21 +160,19 @@ pub fn credential_of(record: &v1::ScramRecord) -> Result<(Arc<str>, ScramCredent
         ),
     ];
     if let Some((_, what)) = wrong.into_iter().find(|(is_wrong, _)| *is_wrong) {
-        return Err(Fault::Malformed(what));
+        return Err(RecordError::Malformed(what));
     }
-    // A part of a message keeps all of it in memory, and this is kept for long.
-    let own = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
+    // A slice would keep the whole message in memory, and credentials are long-lived.
     let credential = ScramCredential {
         mechanism,
-        salt: own(&record.salt),
+        salt: Bytes::copy_from_slice(&record.salt),
         iterations: record.iterations,
-        stored_key: own(&record.stored_key),
-        server_key: own(&record.server_key),
+        stored_key: Bytes::copy_from_slice(&record.stored_key),
+        server_key: Bytes::copy_from_slice(&record.server_key),
     };
     Ok((record.name.as_str().into(), credential))
 }
 
-/// Writes a user's credential.
 pub fn credential_to(name: &str, credential: &ScramCredential) -> v1::ScramRecord {
     v1::ScramRecord {
         name: name.to_owned(),
@@ -211,58 +187,64 @@ pub fn credential_to(name: &str, credential: &ScramCredential) -> v1::ScramRecor
 /// Reads a quota; without a value it is removed.
 ///
 /// # Errors
-/// When nobody can have such a quota, or its value is negative or not finite.
-pub fn quota_of(record: &v1::QuotaRecord) -> Result<(QuotaEntity, QuotaKey, Option<f64>), Fault> {
+/// When the entity and the key are no valid combination, or the value is negative or not finite.
+pub fn quota_of(record: &v1::QuotaRecord) -> Result<(QuotaEntity, QuotaKey, Option<f64>), RecordError> {
     let entity = entity_of(record)?;
-    let key =
-        QuotaKey::from_name(&record.key).ok_or(Fault::Malformed("quota: there is none of that name"))?;
+    let key = QuotaKey::from_name(&record.key).ok_or(RecordError::Malformed("quota: its key is unknown"))?;
     if !key.applies_to(&entity) {
-        return Err(Fault::Malformed(
+        return Err(RecordError::Malformed(
             "quota: connection_creation_rate is for IP addresses, all others are for users and client ids",
         ));
     }
     let value = match record.value {
         Some(value) if !value.is_finite() || value < 0.0 => {
-            return Err(Fault::Malformed("quota: its value must be a number that is not negative"));
+            return Err(RecordError::Malformed("quota: its value must be a number that is not negative"));
         }
-        // Of the two zeros only one is written, so that equal quotas are equal bytes.
+        // Normalises negative zero, so that equal quotas have equal bytes.
         value => value.map(f64::abs),
     };
     Ok((entity, key, value))
 }
 
-fn entity_of(record: &v1::QuotaRecord) -> Result<QuotaEntity, Fault> {
+fn entity_of(record: &v1::QuotaRecord) -> Result<QuotaEntity, RecordError> {
     let names = [&record.user, &record.client_id, &record.ip];
     if names.into_iter().flatten().any(|name| name.name.as_deref() == Some("")) {
-        return Err(Fault::Malformed("quota: a name is empty"));
+        return Err(RecordError::Malformed("quota: a name is empty"));
     }
-    let name = |name: &v1::QuotaName| name.name.as_deref().map(Arc::from);
     match (&record.user, &record.client_id, &record.ip) {
-        (None, None, None) => Err(Fault::Malformed("quota: it is for nobody")),
-        (user, client_id, None) => {
-            Ok(QuotaEntity::Client { user: user.as_ref().map(name), client_id: client_id.as_ref().map(name) })
-        }
+        (None, None, None) => Err(RecordError::Malformed("quota: it names no user, client id or IP address")),
+        (user, client_id, None) => Ok(QuotaEntity::Client {
+            user: user.as_ref().map(name_from_proto),
+            client_id: client_id.as_ref().map(name_from_proto),
+        }),
         (None, None, Some(ip)) => match &ip.name {
             None => Ok(QuotaEntity::Ip(None)),
             Some(text) => {
-                let address = address_of(text).ok_or(Fault::Malformed("quota: that is no IP address"))?;
+                let address =
+                    address_of(text).ok_or(RecordError::Malformed("quota: that is no IP address"))?;
                 Ok(QuotaEntity::Ip(Some(address)))
             }
         },
-        _ => Err(Fault::Malformed("quota: an IP address has no user and no client id")),
+        _ => Err(RecordError::Malformed("quota: an IP address has no user and no client id")),
     }
 }
 
-/// Writes a quota.
+fn name_from_proto(name: &v1::QuotaName) -> Option<Arc<str>> {
+    name.name.as_deref().map(Arc::from)
+}
+
 pub fn quota_to(entity: &QuotaEntity, key: QuotaKey, value: Option<f64>) -> v1::QuotaRecord {
-    let name = |name: &Option<Arc<str>>| v1::QuotaName { name: name.as_deref().map(str::to_owned) };
     let (user, client_id, ip) = match entity {
         QuotaEntity::Client { user, client_id } => {
-            (user.as_ref().map(name), client_id.as_ref().map(name), None)
+            (user.as_ref().map(name_to_proto), client_id.as_ref().map(name_to_proto), None)
         }
-        QuotaEntity::Ip(ip) => (None, None, Some(name(ip))),
+        QuotaEntity::Ip(ip) => (None, None, Some(name_to_proto(ip))),
     };
     v1::QuotaRecord { user, client_id, ip, key: key.name().to_owned(), value }
+}
+
+fn name_to_proto(name: &Option<Arc<str>>) -> v1::QuotaName {
+    v1::QuotaName { name: name.as_deref().map(str::to_owned) }
 }
 
 #[cfg(test)]
@@ -271,7 +253,7 @@ mod tests {
 
     /// Both enums were written by hand: each value must mean the same in both.
     #[test]
-    fn the_numbers_of_messages_are_those_of_the_model() {
+    fn protobuf_enum_numbers_match_the_model() {
         let plain = |text: &str| text.replace(['_', '-'], "").to_ascii_uppercase();
         let same = |sent: Option<&str>, name: &str| {
             assert!(sent.is_some_and(|sent| plain(sent).ends_with(&plain(name))), "{name}: {sent:?}");
@@ -299,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_survive_the_way_and_find_hosts_however_they_are_written() {
+    fn filters_round_trip_and_match_hosts_in_any_notation() {
         let acl = Acl {
             resource: ResourceType::Topic,
             pattern: PatternType::Prefixed,

@@ -9,24 +9,16 @@ use vltava_proto::v1::{MetadataRecord, metadata_record::Record};
 use crate::image::{BrokerImage, ConfigTarget, Image, PartitionImage, TopicImage};
 use crate::local::LocalChanges;
 
-/// What became of one thing.
+/// The change of one topic, partition or broker.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change<T> {
-    /// It is new.
     Added(T),
-    /// It is gone.
     Removed(T),
-    /// It is another.
-    Changed {
-        /// What it was.
-        before: T,
-        /// What it is.
-        after: T,
-    },
+    Changed { before: T, after: T },
 }
 
 impl<T> Change<T> {
-    /// What it was; `None` when it is new.
+    /// `None` if it was added.
     pub fn before(&self) -> Option<&T> {
         match self {
             Self::Added(_) => None,
@@ -34,7 +26,7 @@ impl<T> Change<T> {
         }
     }
 
-    /// What it is; `None` when it is gone.
+    /// `None` if it was removed.
     pub fn after(&self) -> Option<&T> {
         match self {
             Self::Removed(_) => None,
@@ -66,17 +58,17 @@ pub struct Delta {
     configs: BTreeSet<ConfigTarget>,
 }
 
-/// What may differ between two images.
+/// The keys whose values may differ between two images.
 #[derive(Default)]
-struct Touched {
+struct TouchedKeys {
     topics: BTreeSet<TopicId>,
     partitions: BTreeSet<TopicPartition>,
     brokers: BTreeSet<NodeId>,
     configs: BTreeSet<ConfigTarget>,
 }
 
-impl Touched {
-    fn by_record(&mut self, before: &Image, after: &Image, record: &Record) {
+impl TouchedKeys {
+    fn add_record(&mut self, before: &Image, after: &Image, record: &Record) {
         match record {
             Record::Broker(record) => {
                 self.brokers.insert(NodeId::new(record.node_id));
@@ -86,8 +78,10 @@ impl Touched {
                 self.brokers.insert(node);
                 self.configs.insert(ConfigTarget::Broker(node));
             }
-            Record::Topic(record) => self.topic(before, after, TopicId::from_slice(&record.topic_id)),
-            Record::TopicRemoved(record) => self.topic(before, after, TopicId::from_slice(&record.topic_id)),
+            Record::Topic(record) => self.add_topic(before, after, TopicId::from_slice(&record.topic_id)),
+            Record::TopicRemoved(record) => {
+                self.add_topic(before, after, TopicId::from_slice(&record.topic_id))
+            }
             Record::Partition(record) => {
                 let topic = TopicId::from_slice(&record.topic_id);
                 let partition = PartitionIndex::new(record.partition);
@@ -107,7 +101,7 @@ impl Touched {
         }
     }
 
-    fn topic(&mut self, before: &Image, after: &Image, id: Option<TopicId>) {
+    fn add_topic(&mut self, before: &Image, after: &Image, id: Option<TopicId>) {
         let Some(id) = id else { return };
         self.topics.insert(id);
         for topic in [before.topics.get(id), after.topics.get(id)].into_iter().flatten() {
@@ -116,7 +110,7 @@ impl Touched {
         }
     }
 
-    fn everything(&mut self, image: &Image) {
+    fn add_all(&mut self, image: &Image) {
         self.brokers.extend(image.brokers.iter().map(|broker| broker.node_id));
         self.configs.extend(image.configs.targets().cloned());
         for topic in image.topics.iter() {
@@ -127,42 +121,43 @@ impl Touched {
 }
 
 impl Delta {
-    /// What the records that lead from one image to the other changed; looks only at what they name.
+    /// The changes made by the records that lead from one image to the other; compares only what they name.
     pub(crate) fn of_records(before: Image, after: Image, records: &[MetadataRecord]) -> Self {
-        let mut touched = Touched::default();
+        let mut touched = TouchedKeys::default();
         for record in records.iter().filter_map(|record| record.record.as_ref()) {
-            touched.by_record(&before, &after, record);
+            touched.add_record(&before, &after, record);
         }
         Self::of_touched(before, after, touched)
     }
 
-    /// What differs between any two images; looks at everything.
+    /// The difference between any two images; compares everything.
     pub fn between(before: Image, after: Image) -> Self {
-        let mut touched = Touched::default();
-        touched.everything(&before);
-        touched.everything(&after);
+        let mut touched = TouchedKeys::default();
+        touched.add_all(&before);
+        touched.add_all(&after);
         Self::of_touched(before, after, touched)
     }
 
-    fn of_touched(before: Image, after: Image, touched: Touched) -> Self {
-        let partition = |image: &Image, of: &TopicPartition| image.partition(*of).cloned();
-        let exists = |image: &Image, id: &TopicId| image.topics.get(*id).cloned();
+    fn of_touched(before: Image, after: Image, touched: TouchedKeys) -> Self {
         let topics = touched.topics.into_iter().filter_map(|id| {
-            let change = match (exists(&before, &id), exists(&after, &id)) {
+            let change = match (before.topics.get(id).cloned(), after.topics.get(id).cloned()) {
                 (Some(_), Some(_)) => return None,
                 (before, after) => Change::between(before, after)?,
             };
             Some((id, change))
         });
         let partitions = touched.partitions.into_iter().filter_map(|of| {
-            Change::between(partition(&before, &of), partition(&after, &of)).map(|change| (of, change))
+            Change::between(before.partition(of).cloned(), after.partition(of).cloned())
+                .map(|change| (of, change))
         });
         let brokers = touched.brokers.into_iter().filter_map(|node| {
             Change::between(before.brokers.get(node).cloned(), after.brokers.get(node).cloned())
                 .map(|change| (node, change))
         });
-        let configs =
-            touched.configs.into_iter().filter(|target| !before.configs.same(&after.configs, target));
+        let configs = touched
+            .configs
+            .into_iter()
+            .filter(|target| !before.configs.has_same_values(&after.configs, target));
         Self {
             topics: topics.collect(),
             partitions: partitions.collect(),
@@ -173,12 +168,10 @@ impl Delta {
         }
     }
 
-    /// The image before.
     pub fn before(&self) -> &Image {
         &self.before
     }
 
-    /// The image after.
     pub fn after(&self) -> &Image {
         &self.after
     }
@@ -211,7 +204,7 @@ impl Delta {
             && self.configs.is_empty()
     }
 
-    /// What this means for the replicas of one broker.
+    /// The effects on the replicas of one broker.
     pub fn local_changes(&self, node: NodeId) -> LocalChanges {
         LocalChanges::of(self, node)
     }

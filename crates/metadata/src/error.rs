@@ -1,16 +1,19 @@
-//! Why records cannot be replayed. Knows nothing of what a node does about it: all but a wrong base mean that the state or
-//! the log is damaged, and that the node must stop.
+//! Why records cannot be replayed. Knows nothing of what a node does about it: all but a wrong base mean that
+//! the state or the log is damaged, and that the node must stop.
 
 use vltava_model::{Level, MetadataOffset};
 
 impl ReplayError {
-    /// Whether nothing is damaged: a later release can replay it.
+    /// Whether a later release could replay it, so that nothing is damaged.
     pub fn needs_later_release(&self) -> bool {
-        matches!(self, Self::UnknownRecord { .. } | Self::Inconsistent { reason: Fault::TooOld { .. }, .. })
+        matches!(
+            self,
+            Self::UnknownRecord { .. } | Self::Inconsistent { reason: RecordError::TooOld { .. }, .. }
+        )
     }
 }
 
-/// A replay was refused; the image is as it was.
+/// A replay was refused; the image is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     /// The records do not follow what was applied last.
@@ -40,36 +43,33 @@ pub enum ReplayError {
     Inconsistent {
         /// The record's offset (within a snapshot: its position).
         at: MetadataOffset,
-        /// What is wrong.
-        reason: Fault,
+        reason: RecordError,
     },
 }
 
 /// What is wrong with one record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
-    /// A field's bytes are no value of its type.
+pub enum RecordError {
+    /// A field's bytes are no valid value of its type.
     #[error("malformed {0}")]
     Malformed(&'static str),
-    /// A fact that was fixed for ever is given again, differently.
+    /// It redefines something that is immutable.
     #[error("{0} already exists")]
     Exists(String),
-    /// It speaks of something that does not exist.
+    /// It refers to something that does not exist.
     #[error("{0} does not exist")]
     Missing(String),
-    /// A number that only grows went back, or skipped.
+    /// A number that only grows went back, or skipped a value.
     #[error("{what} of {of} cannot follow {before} with {after}")]
     Epoch {
-        /// Which number.
+        /// The name of the number.
         what: &'static str,
-        /// Whose.
+        /// The broker, partition or cluster that it belongs to.
         of: String,
-        /// What was known.
         before: u64,
-        /// What the record says.
         after: u64,
     },
-    /// The cluster writes what this release can't read.
+    /// The cluster's feature level is above what this release can read.
     #[error(
         "the cluster is at feature level {level}, and this release reads up to {}: install release {release} or later",
         Level::HIGHEST
@@ -80,22 +80,15 @@ pub enum Fault {
         /// The first release that can read it.
         release: String,
     },
-    /// It is not to be written at the cluster's feature level.
+    /// The record is not allowed at the cluster's feature level.
     #[error("{what} needs feature level {needs}, the cluster is at {level}")]
     TooEarly {
-        /// What is written.
         what: &'static str,
-        /// From which level on it may be.
         needs: Level,
         /// The cluster's level.
         level: Level,
     },
     /// A partition's fields contradict each other.
     #[error("partition {of}: {why}")]
-    Partition {
-        /// Which partition.
-        of: String,
-        /// The contradiction.
-        why: &'static str,
-    },
+    Partition { of: String, why: &'static str },
 }

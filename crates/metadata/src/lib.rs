@@ -1,28 +1,28 @@
-//! The cluster's state as facts.
+//! The cluster's metadata: records, images and deltas.
 //!
-//! The controller quorum commits records (`vltava_proto::v1::MetadataRecord`), and every node replays them into the same
-//! [`Image`]. Nothing here knows networks, disks, clocks or randomness, nor why a fact came to be.
+//! The controller quorum commits records (`vltava_proto::v1::MetadataRecord`), and every node replays them
+//! into the same [`Image`]. Nothing here knows networks, disks, clocks or randomness, or why a record was
+//! written.
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`image`] | [`Image`]: one file for each concept, persistent maps, so that a clone costs nothing and a change costs what it touches |
+//! | [`image`] | [`Image`]: persistent maps, so a clone is free and a change costs only what it touches |
 //! | [`delta`] | [`Delta`]: what a replay changed, with before and after |
 //! | [`local`] | [`LocalChanges`]: what a delta means for the replicas of one broker, its only input |
 //! | [`snapshot`] | image to records in canonical order, and back |
-//! | [`lookup`] | what brokers and the controller ask of an image |
-//! | [`copies`] | how fast a broker may copy to another one what is reassigned |
+//! | [`lookup`] | queries on an image, for brokers and the controller |
+//! | [`throttle`] | the replication throttle of reassignments |
 //! | [`record`] | small constructors of records |
-//! | [`access`] | access control lists, users and quotas between messages and the model |
-//! | [`error`] | [`ReplayError`]: why a record is not a fact about this state |
+//! | [`access`] | ACLs, users and quotas, between messages and the model |
+//! | [`error`] | [`ReplayError`]: why a record can't be applied |
 //!
 //! # A topic exists from its `TopicRecord` on
-//! A topic of many partitions does not fit in one log entry. Its partitions are written first and gather out of sight
-//! ([`Image::unfinished_topics`]); the `TopicRecord` comes last and makes all of them visible at once. What is left behind
-//! when a controller dies half-way is taken away by a `TopicRemovedRecord`. Partitions that are added to a topic that
-//! exists are visible one by one, in the order of their numbers.
+//! A topic of many partitions does not fit in one log entry. Its partitions are written first and stay
+//! invisible ([`Image::unfinished_topics`]); the `TopicRecord` comes last and makes all of them visible at
+//! once. If a controller dies half-way, a `TopicRemovedRecord` removes the leftovers. Partitions that are
+//! added to an existing topic become visible one by one, in the order of their numbers.
 
 pub mod access;
-pub mod copies;
 pub mod delta;
 pub mod error;
 pub mod image;
@@ -30,6 +30,7 @@ pub mod local;
 pub mod lookup;
 pub mod record;
 pub mod snapshot;
+pub mod throttle;
 
 pub use delta::{Change, Delta};
 pub use error::ReplayError;

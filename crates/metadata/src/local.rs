@@ -1,4 +1,5 @@
-//! The effects of a delta on one broker: replicas to open, lead, follow and close. Must not know how that is done.
+//! The effects of a delta on one broker: replicas to open, lead, follow and close. Must not know how that is
+//! done.
 
 use std::sync::Arc;
 
@@ -10,13 +11,10 @@ use crate::image::{ConfigTarget, Image, PartitionImage};
 /// A replica that the broker has to open or to change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocalPartition {
-    /// Which partition.
     pub partition: TopicPartition,
-    /// The topic's name.
     pub topic: Arc<str>,
-    /// What the broker knew, if it held the partition.
+    /// The previous state, if the broker held the partition.
     pub before: Option<Arc<PartitionImage>>,
-    /// What holds now.
     pub after: Arc<PartitionImage>,
 }
 
@@ -27,21 +25,17 @@ impl LocalPartition {
     }
 }
 
-/// A replica that the broker holds no more although the topic lives on.
+/// A replica that was moved away from the broker; its topic still exists.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClosedPartition {
-    /// Which partition.
     pub partition: TopicPartition,
-    /// The topic's name.
     pub topic: Arc<str>,
-    /// What the broker knew.
     pub before: Arc<PartitionImage>,
 }
 
-/// A topic that is gone, of which the broker held replicas.
+/// A deleted topic of which the broker held replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeletedTopic {
-    /// Its identity.
     pub id: TopicId,
     /// The name that it had; another topic may have it by now.
     pub name: Arc<str>,
@@ -49,23 +43,23 @@ pub struct DeletedTopic {
     pub partitions: Vec<TopicPartition>,
 }
 
-/// What one broker has to do, in this order: delete, close, follow, lead, take over configs.
+/// What one broker has to do, in this order: delete, close, follow, lead, apply configs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LocalChanges {
-    /// Topics of which all replicas go, records and all.
+    /// Topics whose replicas are all deleted, with their records.
     pub deleted: Vec<DeletedTopic>,
-    /// Single replicas that go.
+    /// Single replicas to remove.
     pub closed: Vec<ClosedPartition>,
     /// Replicas that follow, or wait for a leader, and whose state is new or changed.
     pub followers: Vec<LocalPartition>,
     /// Replicas that lead and whose state is new or changed.
     pub leaders: Vec<LocalPartition>,
-    /// Topics that the broker holds replicas of and whose configs may resolve to other values, new topics not among them.
+    /// Topics that the broker holds replicas of and whose configs may resolve to other values, new topics not
+    /// among them.
     pub reconfigured: Vec<TopicId>,
 }
 
 impl LocalChanges {
-    /// Whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -73,13 +67,13 @@ impl LocalChanges {
     pub(crate) fn of(delta: &Delta, node: NodeId) -> Self {
         let mut changes = Self::default();
         for (of, change) in delta.partitions() {
-            changes.take(delta, node, *of, change);
+            changes.add(delta, node, *of, change);
         }
         changes.reconfigured = reconfigured(delta, node);
         changes
     }
 
-    fn take(
+    fn add(
         &mut self,
         delta: &Delta,
         node: NodeId,

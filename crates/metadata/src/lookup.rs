@@ -31,12 +31,13 @@ impl Image {
         &self.configs
     }
 
-    /// Access control lists, users and quotas. The same `Arc` as in the image before, unless a record was about them.
+    /// Access control lists, users and quotas. The same `Arc` as in the image before, unless a record was
+    /// about them.
     pub fn access(&self) -> &Arc<AccessImage> {
         &self.access
     }
 
-    /// The first producer id that nobody was given.
+    /// The first producer id that is not allocated yet.
     pub fn next_producer_id(&self) -> ProducerId {
         self.producer_ids.next()
     }
@@ -46,17 +47,17 @@ impl Image {
         self.brokers.get(node)
     }
 
-    /// All registered brokers, by number.
+    /// All registered brokers, by node id.
     pub fn brokers(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
         self.brokers.iter()
     }
 
-    /// Brokers that may lead, by number.
+    /// Brokers that may lead, by node id.
     pub fn active_brokers(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
         self.brokers.iter().filter(|broker| broker.state == BrokerState::Active)
     }
 
-    /// Brokers that answer clients: all that are not fenced.
+    /// Brokers that serve clients: all that are not fenced.
     pub fn live_brokers(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
         self.brokers.iter().filter(|broker| broker.state != BrokerState::Fenced)
     }
@@ -66,17 +67,15 @@ impl Image {
         self.broker_config(node).is_cordoned
     }
 
-    /// Whether a broker is registered under this very epoch.
+    /// Whether a broker is registered under exactly this epoch.
     pub fn is_current(&self, node: NodeId, epoch: BrokerEpoch) -> bool {
         self.brokers.get(node).is_some_and(|broker| broker.broker_epoch == epoch)
     }
 
-    /// A topic by its id.
     pub fn topic(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
         self.topics.get(id)
     }
 
-    /// A topic by its name.
     pub fn topic_named(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.topics.get(self.topics.id_of(name)?)
     }
@@ -86,12 +85,13 @@ impl Image {
         self.topics.iter_by_name()
     }
 
-    /// The names of topics that came, went or were given partitions since an earlier image. Looks only at what differs.
+    /// The names of topics that were created, deleted or given more partitions since an earlier image. Visits
+    /// only the differences.
     pub fn topics_resized_since(&self, before: &Image) -> Vec<Arc<str>> {
         self.topics.resized_since(&before.topics)
     }
 
-    /// The names of topics with other entries in access control lists than in an earlier image: others may see them now.
+    /// The names of topics whose ACLs differ from an earlier image: other principals may see them now.
     pub fn topics_reauthorised_since(&self, before: &Image) -> Vec<Arc<str>> {
         if Arc::ptr_eq(&self.access, &before.access) {
             return Vec::new();
@@ -102,17 +102,14 @@ impl Image {
         named.map(|topic| topic.name.clone()).collect()
     }
 
-    /// How many topics there are.
     pub fn topic_count(&self) -> usize {
         self.topics.len()
     }
 
-    /// How many partitions there are.
     pub fn partition_count(&self) -> usize {
         self.topics.partition_count()
     }
 
-    /// A partition.
     pub fn partition(&self, of: TopicPartition) -> Option<&Arc<PartitionImage>> {
         self.topics.get(of.topic)?.partition(of.partition)
     }
@@ -149,32 +146,33 @@ impl Image {
         self.topics.index().displaced()
     }
 
-    /// Partitions without a leader.
     pub fn leaderless_partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.topics.index().leaderless()
     }
 
-    /// Partitions on their way to other replicas.
+    /// Partitions with a reassignment in progress.
     pub fn reassigned_partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.topics.index().reassigned()
     }
 
-    /// Partitions with fewer in-sync replicas than replicas. Looks at every partition: for figures, not for decisions.
+    /// Partitions with fewer in-sync replicas than replicas. Scans every partition: for metrics, not for
+    /// decisions.
     pub fn under_replicated_partitions(&self) -> impl Iterator<Item = TopicPartition> {
-        let lacking = |it: &(TopicPartition, &Arc<PartitionImage>)| it.1.isr.len() < it.1.replicas.len();
-        self.partitions().filter(lacking).map(|(of, _)| of)
+        self.partitions()
+            .filter(|(_, partition)| partition.isr.len() < partition.replicas.len())
+            .map(|(of, _)| of)
     }
 
-    /// Whether a partition of the topic has, or will have, fewer than `wanted` replicas on registered brokers, and another broker could be
-    /// given one.
+    /// Whether a partition of the topic has, or will have, fewer than `wanted` replicas on registered
+    /// brokers, and another broker could be given one.
     pub fn lacks_replicas(&self, topic: &TopicImage, wanted: u32) -> bool {
-        let known = |node: &NodeId| self.broker(*node).is_some();
-        let is_open_to = |partition: &PartitionImage| {
+        let is_registered = |node: &NodeId| self.broker(*node).is_some();
+        let has_spare_broker = |partition: &PartitionImage| {
             let has = |node: NodeId| partition.target().any(|holder| holder == node);
             self.brokers().any(|broker| !has(broker.node_id) && !self.is_cordoned(broker.node_id))
         };
         topic.partitions().any(|(_, partition)| {
-            partition.target().filter(known).count() < wanted as usize && is_open_to(partition)
+            partition.target().filter(is_registered).count() < wanted as usize && has_spare_broker(partition)
         })
     }
 
@@ -183,8 +181,9 @@ impl Image {
         self.topics.unfinished().map(|(id, _)| id)
     }
 
-    /// What holds for a topic: values set on the topic, then on one broker, then on the cluster, then in the config file.
-    /// The topic need not exist. The controller asks without a broker: what it reads cannot be set on a single one.
+    /// A topic's effective config: values set on the topic, then on one broker, then on the cluster, then in
+    /// the config file. The topic need not exist. The controller passes no broker: the configs that it reads
+    /// cannot be set on a single one.
     ///
     /// # Errors
     /// When a value was recorded that this version does not understand.
@@ -201,14 +200,15 @@ impl Image {
         TopicConfig::resolve(&own, &[&of_node, &of_cluster, &|name| file(name)])
     }
 
-    /// What holds for one broker: values set on it, then on the cluster. A value that a later version recorded counts for nothing.
+    /// A broker's effective config: values set on it, then on the cluster. Falls back to the defaults if this
+    /// version does not understand a value.
     pub fn broker_config(&self, node: NodeId) -> BrokerConfig {
         let of_node = |name: &str| self.configs.value(&ConfigTarget::Broker(node), name);
         let of_cluster = |name: &str| self.configs.value(&ConfigTarget::Cluster, name);
         BrokerConfig::resolve(&[&of_node, &of_cluster]).unwrap_or_default()
     }
 
-    /// What holds for the cluster: values set on it, then in the config file.
+    /// The cluster's effective config: values set on it, then in the config file.
     ///
     /// # Errors
     /// When a value was recorded that this version does not understand.

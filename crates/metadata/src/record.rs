@@ -1,4 +1,4 @@
-//! Small constructors of records, so that nobody spells out oneofs and byte fields.
+//! Constructors of records, which hide the oneofs and byte fields.
 
 use vltava_model::access::{Acl, QuotaEntity, QuotaKey, ScramCredential, ScramMechanism};
 use vltava_model::{BrokerEpoch, ClusterId, Level, NodeId, ProducerId, TopicId, TopicPartition};
@@ -15,7 +15,6 @@ fn wrap(record: Record) -> MetadataRecord {
     MetadataRecord { record: Some(record) }
 }
 
-/// The cluster's identity.
 pub fn cluster(id: ClusterId) -> MetadataRecord {
     wrap(Record::Cluster(ClusterRecord { cluster_id: id.to_bytes().to_vec().into() }))
 }
@@ -25,7 +24,7 @@ pub fn feature(name: &str, level: u32) -> MetadataRecord {
     wrap(Record::Feature(FeatureRecord { name: name.into(), level }))
 }
 
-/// The cluster's feature level, as a release can read it that reads no higher one.
+/// The cluster's feature level, encoded so that a release that knows no higher level can read it.
 pub fn level(level: Level) -> MetadataRecord {
     match level {
         Level::FIRST => feature(METADATA_VERSION, level.get()),
@@ -36,32 +35,30 @@ pub fn level(level: Level) -> MetadataRecord {
     }
 }
 
-/// A broker's state, whole.
+/// A broker's complete state.
 pub fn broker(broker: &BrokerImage) -> MetadataRecord {
     wrap(Record::Broker(broker.to_record()))
 }
 
-/// A broker is forgotten.
+/// Unregisters a broker.
 pub fn broker_removed(node: NodeId, epoch: BrokerEpoch) -> MetadataRecord {
     wrap(Record::BrokerRemoved(BrokerRemovedRecord { node_id: node.get(), broker_epoch: epoch.get() }))
 }
 
-/// A topic exists.
+/// Creates a topic that is not internal.
 pub fn topic(id: TopicId, name: &str) -> MetadataRecord {
     topic_of_kind(id, name, false)
 }
 
-/// A topic exists; `internal` says whether it is one of the cluster's own.
 pub fn topic_of_kind(id: TopicId, name: &str, internal: bool) -> MetadataRecord {
     wrap(Record::Topic(TopicRecord { topic_id: id.to_bytes().to_vec().into(), name: name.into(), internal }))
 }
 
-/// A topic exists no more.
 pub fn topic_removed(id: TopicId) -> MetadataRecord {
     wrap(Record::TopicRemoved(TopicRemovedRecord { topic_id: id.to_bytes().to_vec().into() }))
 }
 
-/// A partition's state, whole.
+/// A partition's complete state.
 pub fn partition(of: TopicPartition, image: &PartitionImage) -> MetadataRecord {
     wrap(Record::Partition(image.to_record(of)))
 }
@@ -77,7 +74,7 @@ pub fn config(target: &ConfigTarget, name: &str, value: Option<&str>) -> Metadat
     }))
 }
 
-/// Producer ids below `next` were given out, the last ones to this broker.
+/// Producer ids below `next` are allocated, the last block to this broker.
 pub fn producer_ids(node: NodeId, epoch: BrokerEpoch, next: ProducerId) -> MetadataRecord {
     wrap(Record::ProducerIds(ProducerIdsRecord {
         node_id: node.get(),
@@ -86,22 +83,20 @@ pub fn producer_ids(node: NodeId, epoch: BrokerEpoch, next: ProducerId) -> Metad
     }))
 }
 
-/// An entry of the access control lists exists.
 pub fn acl(acl: &Acl) -> MetadataRecord {
     wrap(Record::Acl(acl_to(acl)))
 }
 
-/// An entry of the access control lists exists no more.
 pub fn acl_removed(acl: &Acl) -> MetadataRecord {
     wrap(Record::AclRemoved(acl_to(acl)))
 }
 
-/// What a user logs in with by one mechanism.
+/// Sets a user's credential for one mechanism.
 pub fn scram(user: &str, credential: &ScramCredential) -> MetadataRecord {
     wrap(Record::Scram(credential_to(user, credential)))
 }
 
-/// A user can't log in by a mechanism any more.
+/// Removes a user's credential for one mechanism.
 pub fn scram_removed(user: &str, mechanism: ScramMechanism) -> MetadataRecord {
     let mechanism = mechanism.number().into();
     wrap(Record::ScramRemoved(ScramRemovedRecord { name: user.to_owned(), mechanism }))

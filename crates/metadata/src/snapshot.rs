@@ -1,15 +1,17 @@
-//! An image as the records that rebuild it from nothing, in canonical order, and back: equal images give equal bytes.
+//! An image as the records that rebuild it from nothing, in canonical order, and back: equal images give
+//! equal bytes.
 //!
-//! The order: cluster, features by name, brokers by number, topics by id (each with its partitions before its own record),
-//! the partitions of unfinished topics, configs by target and name, producer ids, the login secret, access control lists, users by
-//! name and mechanism, quotas by entity and key. It knows no file and no transport.
+//! The order: cluster, features by name, brokers by number, topics by id (each with its partitions before its
+//! own record), the partitions of unfinished topics, configs by target and name, producer ids, the login
+//! secret, access control lists, users by name and mechanism, quotas by entity and key. It knows no file and
+//! no transport.
 
 use vltava_model::{MetadataOffset, TopicPartition};
 use vltava_proto::v1::{MetadataRecord, MetadataSnapshot, metadata_record::Record};
 
 use crate::delta::Delta;
 use crate::error::ReplayError;
-use crate::image::{Image, METADATA_VERSION, Source};
+use crate::image::{Image, METADATA_VERSION, ReplaySource};
 use crate::record;
 
 impl Image {
@@ -62,17 +64,18 @@ impl Image {
     /// Rebuilds a state from nothing.
     ///
     /// # Errors
-    /// When a record is unknown or contradicts the others; the offset in the error is then the record's position.
+    /// When a record is unknown or contradicts the others; the offset in the error is then the record's
+    /// position.
     pub fn from_snapshot(snapshot: &MetadataSnapshot) -> Result<Self, ReplayError> {
         let mut image = Self::empty();
         for record in &snapshot.records {
-            image.replay(record, Source::Snapshot)?;
+            image.replay(record, ReplaySource::Snapshot)?;
         }
         image.offset = MetadataOffset::new(snapshot.offset);
         Ok(image)
     }
 
-    /// Becomes what the snapshot says. The delta removes what the snapshot lacks.
+    /// Replaces the image by the snapshot. The delta removes what the snapshot lacks.
     ///
     /// # Errors
     /// When the snapshot is older than the image, or as [`Self::from_snapshot`]; the image is then unchanged.

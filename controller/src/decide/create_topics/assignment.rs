@@ -7,17 +7,17 @@ use vltava_model::{DirectoryId, ErrorCode, NodeId};
 use vltava_proto::v1::ReplicaAssignment;
 
 use crate::decide::{Refusal, View};
-use crate::elections::Rules;
-use crate::placement::{Candidate, Cordoned, Placement, Standing};
+use crate::elections::ElectionRules;
+use crate::placement::{Availability, Candidate, CordonedBrokers, Placement};
 
-/// The placement of new replicas over all registered brokers that are given any.
+/// A placement over all registered brokers, with their current load.
 pub(in crate::decide) fn placement(view: &View, random: &mut StdRng) -> Placement {
     let candidates = view.image.brokers().map(|broker| Candidate {
         node: broker.node_id,
         rack: broker.rack.clone(),
-        standing: match broker.state {
-            BrokerState::Active => Standing::Active,
-            BrokerState::Fenced | BrokerState::ShuttingDown => Standing::Away,
+        availability: match broker.state {
+            BrokerState::Active => Availability::Active,
+            BrokerState::Fenced | BrokerState::ShuttingDown => Availability::Unavailable,
         },
         is_cordoned: view.image.is_cordoned(broker.node_id),
         is_drained: view.is_drained(broker.node_id),
@@ -27,7 +27,8 @@ pub(in crate::decide) fn placement(view: &View, random: &mut StdRng) -> Placemen
     Placement::new(candidates.collect(), StdRng::from_rng(random))
 }
 
-/// Checks assignments that a request names; `factor` is how many replicas each must have, where that is given.
+/// Checks assignments that a request names; `factor` is how many replicas each must have, where that is
+/// given.
 ///
 /// # Errors
 /// INVALID_REPLICA_ASSIGNMENT.
@@ -36,30 +37,32 @@ pub(in crate::decide) fn check_assignments(
     assignments: &[ReplicaAssignment],
     factor: Option<usize>,
 ) -> Result<Vec<Vec<NodeId>>, Refusal> {
-    let invalid = |what: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, what));
     let factor = factor.or_else(|| assignments.first().map(|assignment| assignment.brokers.len()));
     let mut checked = Vec::with_capacity(assignments.len());
     for (partition, assignment) in assignments.iter().enumerate() {
         let replicas = check_brokers(view, assignment)?;
         if let Some(factor) = factor.filter(|factor| replicas.len() != *factor) {
-            return invalid(format!(
+            return Err(invalid(format!(
                 "The manual partition assignment includes a partition with {} replica(s), but this is not consistent with previous \
                  partitions, which have {factor} replica(s).",
                 replicas.len()
-            ));
+            )));
         }
-        if let Some(closed) = replicas.iter().find(|node| view.image.is_cordoned(**node)) {
-            return invalid(format!("assignment {partition} is not possible: {}", Cordoned(vec![*closed])));
+        if let Some(cordoned) = replicas.iter().find(|node| view.image.is_cordoned(**node)) {
+            return Err(invalid(format!(
+                "assignment {partition} is not possible: {}",
+                CordonedBrokers(vec![*cordoned])
+            )));
         }
         if !replicas.iter().any(|node| is_active(view, *node)) {
-            return invalid(format!("assignment {partition} names no broker that is active"));
+            return Err(invalid(format!("assignment {partition} names no broker that is active")));
         }
         checked.push(replicas);
     }
     Ok(checked)
 }
 
-/// The brokers that a request names for one partition, in Kafka's words where there is something wrong with them.
+/// Validates the brokers that a request names for one partition. Errors use Kafka's wording.
 ///
 /// # Errors
 /// INVALID_REPLICA_ASSIGNMENT where there is none, or one is named twice or not registered.
@@ -67,29 +70,39 @@ pub(in crate::decide) fn check_brokers(
     view: &View,
     assignment: &ReplicaAssignment,
 ) -> Result<Vec<NodeId>, Refusal> {
-    let invalid = |what: String| {
-        let what = format!("The manual partition assignment includes {what}.");
-        Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, what))
-    };
     let brokers: Vec<_> = assignment.brokers.iter().copied().map(NodeId::new).collect();
     if brokers.is_empty() {
-        return invalid("an empty replica list".to_owned());
+        return Err(invalid_brokers("an empty replica list"));
     }
-    if let Some((_, twice)) = brokers.iter().enumerate().find(|(at, node)| brokers[..*at].contains(node)) {
-        return invalid(format!("the broker {twice} more than once"));
+    if let Some((_, duplicate)) = brokers.iter().enumerate().find(|(at, node)| brokers[..*at].contains(node))
+    {
+        return Err(invalid_brokers(&format!("the broker {duplicate} more than once")));
     }
     match brokers.iter().find(|node| view.image.broker(**node).is_none()) {
-        Some(unknown) => invalid(format!("broker {unknown}, but no such broker is registered")),
+        Some(unknown) => Err(invalid_brokers(&format!("broker {unknown}, but no such broker is registered"))),
         None => Ok(brokers),
     }
 }
 
-/// The first state of a partition on these brokers: those that are active are in sync, the first of them leads that is not
-/// drained.
+fn invalid(what: String) -> Refusal {
+    Refusal::new(ErrorCode::InvalidReplicaAssignment, what)
+}
+
+fn invalid_brokers(what: &str) -> Refusal {
+    invalid(format!("The manual partition assignment includes {what}."))
+}
+
+/// The initial state of a partition on these brokers: the active ones are in sync, and the first of them that
+/// is not drained leads.
 ///
-/// Where they are fewer than `min.insync.replicas`, they can commit nothing, so the others lack nothing and are eligible
-/// (KIP-966): the partition does not hang on one broker that may be dead already, or lose the disk that nobody wrote to.
-pub(in crate::decide) fn new_partition(view: &View, rules: Rules, replicas: &[NodeId]) -> PartitionImage {
+/// If they are fewer than `min.insync.replicas`, they can commit nothing, so the others lack nothing and are
+/// eligible (KIP-966): the partition does not depend on one broker that may be dead already, or may lose its
+/// still empty disk.
+pub(in crate::decide) fn new_partition(
+    view: &View,
+    rules: ElectionRules,
+    replicas: &[NodeId],
+) -> PartitionImage {
     let (isr, others): (Vec<_>, Vec<_>) = replicas.iter().partition(|node| is_active(view, **node));
     let elr = if rules.is_enough(isr.len(), replicas.len()) { Vec::new() } else { others };
     let directories = replicas.iter().map(|node| only_directory(view, *node)).collect();
@@ -103,7 +116,7 @@ fn is_active(view: &View, node: NodeId) -> bool {
         .is_some_and(|broker| broker.state == BrokerState::Active && !broker.directories.is_empty())
 }
 
-/// Where a broker has one directory, its replicas lie there; else the broker chooses, and tells.
+/// The directory of a broker that has only one. A broker with several chooses, and reports its choice.
 pub(in crate::decide) fn only_directory(view: &View, node: NodeId) -> Option<DirectoryId> {
     match view.image.broker(node)?.directories[..] {
         [only] => Some(only),

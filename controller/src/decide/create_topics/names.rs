@@ -8,15 +8,15 @@ use vltava_model::{ErrorCode, topic_name};
 use crate::decide::Refusal;
 
 /// The names that are taken, as far as a request needs them.
-pub(super) struct Names {
+pub(super) struct TopicNames {
     taken: BTreeSet<String>,
-    /// Names that could collide with another, by what they would collide in.
+    /// Names that could collide with another, by their collision key.
     by_key: BTreeMap<String, String>,
     repeated: BTreeSet<String>,
 }
 
-impl Names {
-    /// Collects what a request for `wanted` names needs to know of the image.
+impl TopicNames {
+    /// Collects from the image what is needed to check the `wanted` names.
     pub(super) fn of<'a>(image: &Image, wanted: impl Iterator<Item = &'a str>) -> Self {
         let mut names = Self { taken: BTreeSet::new(), by_key: BTreeMap::new(), repeated: BTreeSet::new() };
         let mut seen = BTreeSet::new();
@@ -62,8 +62,7 @@ impl Names {
         Ok(())
     }
 
-    /// The name is taken from now on.
-    pub(super) fn take(&mut self, name: &str) {
+    pub(super) fn reserve(&mut self, name: &str) {
         self.taken.insert(name.to_owned());
         if may_collide(name) {
             self.by_key.insert(topic_name::collision_key(name), name.to_owned());

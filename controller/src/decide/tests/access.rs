@@ -29,7 +29,7 @@ fn acl(principal: &str, name: &str) -> Acl {
 fn create(cluster: &mut Cluster, acls: &[v1::Acl]) -> Vec<String> {
     let request = CreateAclsRequest { acls: acls.to_vec() };
     let decision = create_acls::decide(&cluster.view(), &request).unwrap();
-    let response = cluster.take(decision);
+    let response = cluster.commit(decision);
     assert_eq!(response.metadata_offset, cluster.image.offset().get());
     response.results.iter().map(|result| error_of(&result.error).to_owned()).collect()
 }
@@ -41,11 +41,11 @@ fn delete(cluster: &mut Cluster, filters: &[AclFilter], validate_only: bool) -> 
         assert_eq!(result.error, None);
         result.deleted
     };
-    cluster.take(decision).results.into_iter().map(deleted).collect()
+    cluster.commit(decision).results.into_iter().map(deleted).collect()
 }
 
 #[test]
-fn each_entry_is_added_once_and_by_itself() {
+fn each_acl_is_added_once_and_independently() {
     let mut cluster = Cluster::new();
     let read = acl_to(&acl("User:alice", "orders"));
     let same = v1::Acl { host: "::ffff:10.0.0.1".into(), ..read.clone() };
@@ -59,9 +59,9 @@ fn each_entry_is_added_once_and_by_itself() {
     assert_eq!(cluster.image.offset(), before, "it is there already");
 }
 
-/// Kafka takes them, and whoever brings a list from there wants all of it or none.
+/// Kafka accepts them, and a list that is imported from Kafka should be accepted as a whole.
 #[test]
-fn entries_that_never_decide_anything_are_taken_and_broken_ones_refused() {
+fn acls_without_effect_are_accepted_and_malformed_ones_refused() {
     let mut cluster = Cluster::new();
     let good = acl_to(&acl("User:alice", "orders"));
     let on = |resource: v1::AclResource, name: &str, operation: v1::AclOperation| v1::Acl {
@@ -98,7 +98,7 @@ fn entries_that_never_decide_anything_are_taken_and_broken_ones_refused() {
 }
 
 #[test]
-fn filters_delete_what_they_find_and_the_first_one_has_it() {
+fn an_acl_is_deleted_by_the_first_filter_that_matches() {
     let mut cluster = Cluster::new();
     let [alice, bob, other] =
         [("User:alice", "orders"), ("User:bob", "orders"), ("User:bob", "x")].map(|(who, on)| acl(who, on));
@@ -116,14 +116,14 @@ fn filters_delete_what_they_find_and_the_first_one_has_it() {
     let filters = [exactly_bob.clone(), orders.clone(), exactly_bob, orders];
     let expected = [vec![acl_to(&bob)], vec![acl_to(&alice)], vec![], vec![]];
     assert_eq!(delete(&mut cluster, &filters, true), expected);
-    assert_eq!(cluster.image.access().acl_count(), 3, "it was only asked");
+    assert_eq!(cluster.image.access().acl_count(), 3, "it was only validated");
     assert_eq!(delete(&mut cluster, &filters, false), expected);
     assert_eq!(cluster.image.access().acls().collect::<Vec<_>>(), [&other]);
     assert_eq!(delete(&mut cluster, &[AclFilter::default()], false), [[acl_to(&other)]]);
 }
 
 #[test]
-fn a_request_that_searches_for_too_long_is_refused() {
+fn too_many_scanning_filters_are_refused() {
     let cluster = Cluster::new();
     let decide = |filter: &AclFilter| {
         let filters = vec![filter_to(filter); 1_001];
@@ -145,7 +145,8 @@ fn a_request_that_searches_for_too_long_is_refused() {
 
 fn password(name: &str, mechanism: ScramMechanism) -> ScramRecord {
     let key = bytes::Bytes::from(vec![1; if mechanism == ScramMechanism::Sha256 { 32 } else { 64 }]);
-    let (salt, server_key) = (key.clone(), key.clone());
+    let salt = key.clone();
+    let server_key = key.clone();
     credential_to(name, &ScramCredential { mechanism, salt, iterations: 4096, stored_key: key, server_key })
 }
 
@@ -156,7 +157,7 @@ fn removal(name: &str, mechanism: ScramMechanism) -> ScramRemovedRecord {
 fn alter(cluster: &mut Cluster, set: &[ScramRecord], delete: &[ScramRemovedRecord]) -> Vec<String> {
     let request = AlterUsersRequest { set: set.to_vec(), delete: delete.to_vec() };
     let decision = alter_users::decide(&cluster.view(), &request).unwrap();
-    let results = cluster.take(decision).results;
+    let results = cluster.commit(decision).results;
     results.iter().map(|result| format!("{} {}", result.name, error_of(&result.error))).collect()
 }
 
@@ -175,12 +176,12 @@ fn passwords_are_set_and_deleted_and_the_first_user_brings_the_login_secret() {
     assert_eq!(known, [("alice", Sha512)]);
     alter(&mut cluster, &[], &[removal("alice", Sha512)]);
     alter(&mut cluster, &[password("bob", Sha512)], &[]);
-    assert_eq!(cluster.image.access().login_secret(), Some(&secret), "it is chosen for ever");
+    assert_eq!(cluster.image.access().login_secret(), Some(&secret), "it never changes");
     assert_ne!(secret, [0; 32]);
 }
 
 #[test]
-fn passwords_that_protect_nobody_are_refused() {
+fn invalid_credentials_are_refused() {
     let mut cluster = Cluster::new();
     let good = password("alice", ScramMechanism::Sha256);
     let short = good.stored_key.slice(1..);
@@ -199,7 +200,7 @@ fn passwords_that_protect_nobody_are_refused() {
         assert_eq!(alter(&mut cluster, std::slice::from_ref(&bad), &[]), [expected], "{bad:?}");
     }
     let twice = alter(&mut cluster, &[good.clone(), good], &[removal("alice", ScramMechanism::Sha256)]);
-    assert_eq!(twice, ["alice DUPLICATE_RESOURCE"; 3], "nobody knows which one is meant");
+    assert_eq!(twice, ["alice DUPLICATE_RESOURCE"; 3], "the request is ambiguous");
     assert_eq!(cluster.image.access().user_count(), 0);
 }
 
@@ -230,12 +231,12 @@ fn quotas_are_changed_all_or_none() {
     let default = quota(None, QuotaKey::RequestPercentage, Some(12.5));
     let set = decide(&cluster, &[good.clone(), default, quota(None, bytes, None)]).unwrap();
     assert_eq!(set.records.len(), 2, "there is nothing to remove");
-    cluster.take(set);
+    cluster.commit(set);
     let alice = QuotaEntity::Client { user: Some(Some("alice".into())), client_id: None };
     assert_eq!(cluster.image.access().quota(&alice, bytes), Some(1e6));
-    assert!(decide(&cluster, &[good]).unwrap().records.is_empty(), "it is so already");
+    assert!(decide(&cluster, &[good]).unwrap().records.is_empty(), "the value is set already");
     let removed = decide(&cluster, &[quota(Some("alice"), bytes, None)]).unwrap();
-    cluster.take(removed);
+    cluster.commit(removed);
     assert_eq!(cluster.image.access().quota_count(), 1);
 }
 
@@ -255,7 +256,7 @@ fn nothing_about_access_is_decided_before_the_upgrade_is_final() {
 }
 
 #[test]
-fn a_new_cluster_begins_with_its_first_user_where_there_are_users() {
+fn a_new_cluster_gets_its_first_user_if_its_level_supports_users() {
     let (_, credential) =
         vltava_metadata::access::credential_of(&password("admin", ScramMechanism::Sha512)).unwrap();
     let user = FirstUser { name: "admin".into(), credentials: vec![credential] };
@@ -266,7 +267,7 @@ fn a_new_cluster_begins_with_its_first_user_where_there_are_users() {
         cluster.image = vltava_metadata::Image::empty();
         let first = bootstrap::decide(&cluster.view(), CLUSTER, level, Some(&user)).unwrap();
         assert_eq!(entries(first.records.clone()).len(), 1, "a cluster without its user would never get one");
-        cluster.take(first);
+        cluster.commit(first);
         assert_eq!(cluster.image.access().user_count(), users);
         assert_eq!(cluster.image.access().login_secret().is_some(), users > 0);
     }

@@ -13,7 +13,7 @@ use vltava_proto::v1::{
     CreateTopicsRequest, Heartbeat, IsrMember, MetadataRecord, NewTopic, RegisterBroker,
 };
 
-use crate::decide::heartbeat::Sender;
+use crate::decide::heartbeat::HeartbeatSender;
 use crate::decide::register_broker::Registration;
 use crate::decide::*;
 use crate::liveness::Liveness;
@@ -34,7 +34,7 @@ impl Cluster {
         Self::at(Level::HIGHEST)
     }
 
-    /// One at a feature level.
+    /// A formed cluster at a feature level.
     pub(super) fn at(level: Level) -> Self {
         let mut cluster = Self {
             image: Image::empty(),
@@ -44,7 +44,7 @@ impl Cluster {
             seed: Cell::new(1),
         };
         let formed = bootstrap::decide(&cluster.view(), CLUSTER, level, None).unwrap();
-        cluster.take(formed);
+        cluster.commit(formed);
         cluster
     }
 
@@ -64,8 +64,8 @@ impl Cluster {
         View { image: &self.image, settings: &self.settings, liveness: &self.liveness, now: self.now, seed }
     }
 
-    /// Applies a decision and gives its response.
-    pub(super) fn take<T>(&mut self, decision: Decision<T>) -> T {
+    /// Applies a decision and returns its response.
+    pub(super) fn commit<T>(&mut self, decision: Decision<T>) -> T {
         self.apply(&decision.records);
         decision.response
     }
@@ -77,26 +77,27 @@ impl Cluster {
     /// Registers a process and lets it catch up.
     pub(super) fn start(&mut self, node: u32, incarnation: u32) -> Registration {
         let registered =
-            self.take(register_broker::decide(&self.view(), &registration(node, incarnation)).unwrap());
+            self.commit(register_broker::decide(&self.view(), &registration(node, incarnation)).unwrap());
         self.beat(node, Heartbeat { metadata_offset: self.image.offset().get(), ..Heartbeat::default() });
         registered
     }
 
-    pub(super) fn beat(&mut self, node: u32, heartbeat: Heartbeat) -> heartbeat::Outcome {
+    pub(super) fn beat(&mut self, node: u32, heartbeat: Heartbeat) -> heartbeat::HeartbeatOutcome {
         let broker_epoch = self.epoch(node);
-        let sender = Sender { node: NodeId::new(node), broker_epoch, caught_up_at: self.image.offset() };
+        let sender =
+            HeartbeatSender { node: NodeId::new(node), broker_epoch, caught_up_at: self.image.offset() };
         let decision = heartbeat::decide(&self.view(), &sender, &heartbeat).unwrap();
-        self.take(decision)
+        self.commit(decision)
     }
 
     pub(super) fn fence(&mut self, node: u32) {
         let decision = fence_broker::decide(&self.view(), NodeId::new(node));
-        self.take(decision);
+        self.commit(decision);
     }
 
     pub(super) fn unfence(&mut self, node: u32) {
         let decision = unfence_broker::decide(&self.view(), NodeId::new(node));
-        self.take(decision);
+        self.commit(decision);
     }
 
     pub(super) fn epoch(&self, node: u32) -> BrokerEpoch {
@@ -114,7 +115,7 @@ impl Cluster {
             validate_only: false,
             topic_ids: Vec::new(),
         };
-        let response = self.take(create_topics::decide(&self.view(), &request).unwrap());
+        let response = self.commit(create_topics::decide(&self.view(), &request).unwrap());
         assert_eq!(response.topics[0].error, None);
         TopicId::from_slice(&response.topics[0].topic_id).unwrap()
     }
@@ -123,13 +124,13 @@ impl Cluster {
         self.image.partition(TopicPartition::new(topic, PartitionIndex::new(index))).unwrap().clone()
     }
 
-    /// What a partition is about: leader, ISR, ELR, leader epoch.
-    pub(super) fn gist(&self, topic: TopicId) -> (Option<u32>, Vec<u32>, Vec<u32>, u32) {
+    /// Leader, ISR, ELR and leader epoch of partition 0.
+    pub(super) fn summary(&self, topic: TopicId) -> (Option<u32>, Vec<u32>, Vec<u32>, u32) {
         let image = self.partition(topic, 0);
         (image.leader.map(NodeId::get), raw(&image.isr), raw(&image.elr), image.leader_epoch.get())
     }
 
-    /// A request of a partition's leader for another ISR, right in everything.
+    /// A valid request of a partition's leader for another ISR.
     pub(super) fn alter(&self, leader: u32, topic: TopicId, isr: &[u32]) -> AlterPartitionsRequest {
         let image = self.partition(topic, 0);
         let member = |node: &u32| IsrMember {
@@ -153,7 +154,7 @@ impl Cluster {
     /// Changes an ISR, which must succeed.
     pub(super) fn set_isr(&mut self, leader: u32, topic: TopicId, isr: &[u32]) {
         let decision = alter_partitions::decide(&self.view(), &self.alter(leader, topic, isr)).unwrap();
-        let response = self.take(decision);
+        let response = self.commit(decision);
         assert_eq!(response.partitions[0].error, None);
     }
 }
@@ -196,7 +197,7 @@ pub(super) fn new_topic(name: &str, assignments: &[&[u32]], configs: &[(&str, &s
     }
 }
 
-/// A request that cordons a broker, or ends that.
+/// A request that cordons or uncordons a broker.
 pub(super) fn cordon(node: u32, is_cordoned: bool) -> AlterConfigsRequest {
     let name = "cordoned.log.dirs".to_owned();
     AlterConfigsRequest {

@@ -4,7 +4,7 @@ use vltava_metadata::ConfigTarget;
 use vltava_model::{ErrorCode, Level};
 use vltava_proto::v1::metadata_record::Record;
 use vltava_proto::v1::{
-    AlterConfigsRequest, ConfigResource, ConfigTarget as Named, CreateInternalTopicRequest,
+    AlterConfigsRequest, ConfigResource, ConfigTarget as ProtoTarget, CreateInternalTopicRequest,
     CreateTopicsRequest, NewTopic,
 };
 
@@ -18,7 +18,7 @@ fn request(
     clear: &[&str],
 ) -> AlterConfigsRequest {
     AlterConfigsRequest {
-        target: Some(Named { resource: resource.into(), name: name.into() }),
+        target: Some(ProtoTarget { resource: resource.into(), name: name.into() }),
         set: set.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
         clear: clear.iter().map(|name| (*name).to_owned()).collect(),
         validate_only: false,
@@ -60,36 +60,36 @@ fn configs_are_set_and_cleared_once() {
     let mut dry = set.clone();
     dry.validate_only = true;
     assert!(alter_configs::decide(&cluster.view(), &dry).unwrap().records.is_empty());
-    let response = cluster.take(alter_configs::decide(&cluster.view(), &set).unwrap());
+    let response = cluster.commit(alter_configs::decide(&cluster.view(), &set).unwrap());
     assert_eq!(response.metadata_offset, cluster.image.offset().get());
     assert_eq!(cluster.image.configs().value(&target, "retention.ms"), Some("5"));
     assert!(alter_configs::decide(&cluster.view(), &set).unwrap().records.is_empty());
     let clear = request(ConfigResource::Topic, "t", &[], &["retention.ms", "segment.ms"]);
     let decision = alter_configs::decide(&cluster.view(), &clear).unwrap();
     assert_eq!(decision.records.len(), 1, "what is not set needs no clearing");
-    cluster.take(decision);
+    cluster.commit(decision);
     assert_eq!(cluster.image.configs().value(&target, "retention.ms"), None);
 }
 
 #[test]
-fn a_smaller_min_isr_ends_elrs_before_it_holds() {
+fn a_smaller_min_isr_clears_elrs_before_it_is_recorded() {
     let mut cluster = Cluster::of(&[1, 2]);
     let own = cluster.topic("own", &[&[1, 2]], &[("min.insync.replicas", "2")]);
     let common = cluster.topic("common", &[&[1, 2]], &[]);
     for topic in [own, common] {
         cluster.set_isr(1, topic, &[1]);
-        assert_eq!(cluster.gist(topic).2, [2]);
+        assert_eq!(cluster.summary(topic).2, [2]);
     }
     let lower = request(ConfigResource::Cluster, "", &[("min.insync.replicas", "1")], &[]);
     let decision = alter_configs::decide(&cluster.view(), &lower).unwrap();
     assert_eq!(decision.records.len(), 2);
     assert!(matches!(decision.records[0].record, Some(Record::Partition(_))), "the ELR goes first");
-    cluster.take(decision);
-    assert_eq!((cluster.gist(own).2, cluster.gist(common).2), (vec![2], vec![]));
+    cluster.commit(decision);
+    assert_eq!((cluster.summary(own).2, cluster.summary(common).2), (vec![2], vec![]));
 
     let lower = request(ConfigResource::Topic, "own", &[], &["min.insync.replicas"]);
-    cluster.take(alter_configs::decide(&cluster.view(), &lower).unwrap());
-    assert_eq!(cluster.gist(own).2, Vec::<u32>::new());
+    cluster.commit(alter_configs::decide(&cluster.view(), &lower).unwrap());
+    assert_eq!(cluster.summary(own).2, Vec::<u32>::new());
 }
 
 #[test]
@@ -98,12 +98,12 @@ fn an_unclean_election_that_is_allowed_happens() {
     let topic = cluster.topic("t", &[&[1, 2]], &[("min.insync.replicas", "1")]);
     cluster.set_isr(1, topic, &[1]);
     cluster.fence(1);
-    assert_eq!(cluster.gist(topic), (None, vec![], vec![1], 1));
+    assert_eq!(cluster.summary(topic), (None, vec![], vec![1], 1));
     let allow = request(ConfigResource::Topic, "t", &[("unclean.leader.election.enable", "true")], &[]);
     let decision = alter_configs::decide(&cluster.view(), &allow).unwrap();
     assert!(matches!(decision.records[0].record, Some(Record::Config(_))), "it is allowed first");
-    cluster.take(decision);
-    assert_eq!(cluster.gist(topic), (Some(2), vec![2], vec![], 2));
+    cluster.commit(decision);
+    assert_eq!(cluster.summary(topic), (Some(2), vec![2], vec![], 2));
 }
 
 #[test]
@@ -112,24 +112,24 @@ fn the_config_file_is_the_last_layer() {
     cluster.settings.file = [("min.insync.replicas".to_owned(), "1".to_owned())].into();
     let topic = cluster.topic("t", &[&[1, 2]], &[]);
     cluster.set_isr(1, topic, &[1]);
-    assert_eq!(cluster.gist(topic).2, Vec::<u32>::new());
+    assert_eq!(cluster.summary(topic).2, Vec::<u32>::new());
 }
 
 #[test]
-fn configs_that_do_not_fit_together_are_refused_whichever_is_changed() {
+fn inconsistent_configs_are_refused_whichever_is_changed() {
     let mut cluster = Cluster::of(&[1]);
     let alter = |set: &[(&str, &str)], clear: &[&str]| request(ConfigResource::Cluster, "", set, clear);
     let heartbeat = |ms| alter(&[("broker.heartbeat.interval.ms", ms)], &[]);
     assert_eq!(code(&cluster, &heartbeat("1501")), ErrorCode::InvalidConfig);
     cluster.settings.file = [("broker.session.timeout.ms".to_owned(), "9000".to_owned())].into();
-    cluster.take(alter_configs::decide(&cluster.view(), &heartbeat("4500")).unwrap());
+    cluster.commit(alter_configs::decide(&cluster.view(), &heartbeat("4500")).unwrap());
     assert_eq!(
         code(&cluster, &alter(&[("broker.session.timeout.ms", "8000")], &[])),
         ErrorCode::InvalidConfig
     );
     let both = alter(&[("broker.session.timeout.ms", "8000")], &["broker.heartbeat.interval.ms"]);
-    cluster.take(alter_configs::decide(&cluster.view(), &both).unwrap());
-    // A controller whose file says something else: what has nothing to do with it can be changed.
+    cluster.commit(alter_configs::decide(&cluster.view(), &both).unwrap());
+    // With a controller whose config file conflicts, unrelated configs can still be changed.
     cluster.settings.file = [("broker.heartbeat.interval.ms".to_owned(), "5000".to_owned())].into();
     alter_configs::decide(&cluster.view(), &alter(&[("num.partitions", "3")], &[])).unwrap();
 }
@@ -172,7 +172,7 @@ fn groups_have_configs_of_their_own_once_the_upgrade_is_final() {
         assert_eq!(code(&cluster, &request(ConfigResource::Group, id, &[], &[])), ErrorCode::InvalidRequest);
     }
     let decision = alter_configs::decide(&cluster.view(), &set("consumer.session.timeout.ms")).unwrap();
-    cluster.take(decision);
+    cluster.commit(decision);
     let target = ConfigTarget::Group("billing".into());
     assert_eq!(cluster.image.configs().value(&target, "consumer.session.timeout.ms"), Some("50000"));
 }
@@ -198,7 +198,7 @@ fn logs_are_compacted_only_where_every_node_can_read_them() {
 }
 
 #[test]
-fn brokers_are_cordoned_only_where_every_controller_minds_it() {
+fn brokers_can_be_cordoned_only_from_that_feature_level() {
     for (level, expected) in [(Level::FIRST, Some(ErrorCode::InvalidConfig)), (Level::CORDONED_BROKERS, None)]
     {
         let mut cluster = Cluster::at(level);
@@ -211,7 +211,7 @@ fn brokers_are_cordoned_only_where_every_controller_minds_it() {
 }
 
 #[test]
-fn retention_waits_for_groups_only_where_every_node_does() {
+fn retention_until_consumed_needs_its_feature_level() {
     for (level, expected) in
         [(Level::FIRST, Some(ErrorCode::InvalidConfig)), (Level::RETENTION_UNTIL_CONSUMED, None)]
     {
@@ -249,9 +249,9 @@ fn what_earlier_releases_can_not_read_waits_until_the_upgrade_is_final() {
     }
 }
 
-/// Kafka's tools throttle replicas by configs of their topics, also those of the cluster's own.
+/// Kafka's tools throttle replicas through topic configs, also on internal topics.
 #[test]
-fn the_clusters_own_topics_lose_nothing_by_a_config() {
+fn configs_that_could_lose_data_of_internal_topics_are_refused() {
     let mut cluster = Cluster::of(&[1]);
     let made = CreateInternalTopicRequest {
         broker_id: 1,
@@ -262,15 +262,15 @@ fn the_clusters_own_topics_lose_nothing_by_a_config() {
         configs: [("cleanup.policy".to_owned(), "compact".to_owned())].into(),
     };
     let decision = create_internal_topic::decide(&cluster.view(), &made).unwrap();
-    cluster.take(decision);
+    cluster.commit(decision);
     let alter = |set: &[(&str, &str)], clear: &[&str]| {
         request(ConfigResource::Topic, "__consumer_offsets", set, clear)
     };
     let throttled = ("leader.replication.throttled.replicas", "0:1");
     let set = alter(&[throttled, ("segment.bytes", "200000"), ("cleanup.policy", "compact")], &[]);
     let decision = alter_configs::decide(&cluster.view(), &set).unwrap();
-    assert_eq!(decision.records.len(), 2, "the policy is so already");
-    cluster.take(decision);
+    assert_eq!(decision.records.len(), 2, "the policy is set already");
+    cluster.commit(decision);
     let clear = alter(&[], &[throttled.0, "follower.replication.throttled.replicas", "retention.ms"]);
     let decision = alter_configs::decide(&cluster.view(), &clear).unwrap();
     assert_eq!(decision.records.len(), 1);

@@ -6,8 +6,8 @@ use vltava_proto::v1::{ReplicaCondition, ReplicaReport, ReportReplicasRequest, R
 use super::cluster::*;
 use crate::decide::*;
 
-/// What is wrong with a report.
-type Slip<'a> = &'a dyn Fn(&mut ReportReplicasRequest);
+/// Makes a report invalid.
+type Mutation<'a> = &'a dyn Fn(&mut ReportReplicasRequest);
 
 fn report(
     cluster: &Cluster,
@@ -28,35 +28,35 @@ fn report(
     }
 }
 
-fn take(cluster: &mut Cluster, request: &ReportReplicasRequest) -> ReportReplicasResponse {
+fn submit(cluster: &mut Cluster, request: &ReportReplicasRequest) -> ReportReplicasResponse {
     let decision = report_replicas::decide(&cluster.view(), request).unwrap();
-    cluster.take(decision)
+    cluster.commit(decision)
 }
 
-fn tell(cluster: &mut Cluster, node: u32, topic: TopicId, condition: ReplicaCondition) {
+fn report_ok(cluster: &mut Cluster, node: u32, topic: TopicId, condition: ReplicaCondition) {
     let request = report(cluster, node, topic, condition);
-    let response = take(cluster, &request);
+    let response = submit(cluster, &request);
     assert_eq!(response.results[0].error, None);
     assert_eq!(response.metadata_offset, cluster.image.offset().get());
 }
 
 #[test]
-fn a_damaged_leader_is_replaced_and_comes_back_by_beginning_anew() {
+fn a_damaged_leader_is_replaced_and_rejoins_from_an_empty_log() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     let topic = cluster.topic("t", &[&[1, 2, 3]], &[("min.insync.replicas", "2")]);
     let first = report(&cluster, 1, topic, ReplicaCondition::Damaged);
-    assert_eq!(take(&mut cluster, &first).results[0].error, None);
-    assert_eq!(cluster.gist(topic), (Some(2), vec![2, 3], vec![], 1));
+    assert_eq!(submit(&mut cluster, &first).results[0].error, None);
+    assert_eq!(cluster.summary(topic), (Some(2), vec![2, 3], vec![], 1));
     let image = cluster.partition(topic, 0);
     assert_eq!(&*image.damaged[0].what, "0.log: damaged at byte 7");
     let offset = cluster.image.offset();
-    let late = take(&mut cluster, &first);
+    let late = submit(&mut cluster, &first);
     assert_eq!(error_of(&late.results[0].error), "FENCED_LEADER_EPOCH", "a report that comes twice");
     assert_eq!(cluster.image.offset(), offset);
 
     let early = alter_partitions::decide(&cluster.view(), &cluster.alter(2, topic, &[1, 2, 3])).unwrap();
     assert_eq!(error_of(&early.response.partitions[0].error), "INELIGIBLE_REPLICA");
-    tell(&mut cluster, 1, topic, ReplicaCondition::BegunAnew);
+    report_ok(&mut cluster, 1, topic, ReplicaCondition::BegunAnew);
     let image = cluster.partition(topic, 0);
     assert!(image.damaged.is_empty() && raw(&image.emptied) == [1] && raw(&image.isr) == [2, 3], "{image:?}");
     cluster.set_isr(2, topic, &[1, 2, 3]);
@@ -69,39 +69,39 @@ fn a_damaged_follower_leaves_and_its_leader_begins_another_epoch() {
     let mut cluster = Cluster::of(&[1, 2]);
     let topic = cluster.topic("t", &[&[1, 2]], &[("min.insync.replicas", "2")]);
     let stale = cluster.alter(1, topic, &[1, 2]);
-    tell(&mut cluster, 2, topic, ReplicaCondition::Damaged);
-    assert_eq!(cluster.gist(topic), (Some(1), vec![1], vec![], 1), "it is not eligible either");
+    report_ok(&mut cluster, 2, topic, ReplicaCondition::Damaged);
+    assert_eq!(cluster.summary(topic), (Some(1), vec![1], vec![], 1), "it is not eligible either");
     let refused = alter_partitions::decide(&cluster.view(), &stale).unwrap();
     assert_eq!(error_of(&refused.response.partitions[0].error), "FENCED_LEADER_EPOCH");
 }
 
 #[test]
-fn the_only_one_with_everything_takes_the_partition_offline_until_somebody_decides() {
+fn damage_to_the_only_complete_replica_takes_the_partition_offline() {
     let mut cluster = Cluster::of(&[1, 2]);
     let topic = cluster.topic("t", &[&[1, 2]], &[("min.insync.replicas", "1")]);
     cluster.set_isr(1, topic, &[1]);
-    tell(&mut cluster, 1, topic, ReplicaCondition::Damaged);
-    assert_eq!(cluster.gist(topic), (None, vec![], vec![], 1));
+    report_ok(&mut cluster, 1, topic, ReplicaCondition::Damaged);
+    assert_eq!(cluster.summary(topic), (None, vec![], vec![], 1));
     for node in [1, 2] {
         cluster.fence(node);
         cluster.unfence(node);
-        cluster.take(activate::decide(&cluster.view()));
-        assert_eq!(cluster.gist(topic).0, None);
+        cluster.commit(activate::decide(&cluster.view()));
+        assert_eq!(cluster.summary(topic).0, None);
     }
-    tell(&mut cluster, 1, topic, ReplicaCondition::Whole);
-    assert_eq!(cluster.gist(topic), (Some(1), vec![1], vec![], 2));
+    report_ok(&mut cluster, 1, topic, ReplicaCondition::Whole);
+    assert_eq!(cluster.summary(topic), (Some(1), vec![1], vec![], 2));
 
-    tell(&mut cluster, 1, topic, ReplicaCondition::Damaged);
+    report_ok(&mut cluster, 1, topic, ReplicaCondition::Damaged);
     let unclean = vltava_proto::v1::ElectLeadersRequest {
         r#type: vltava_proto::v1::ElectionType::Unclean.into(),
         ..Default::default()
     };
-    cluster.take(elect_leaders::decide(&cluster.view(), &unclean).unwrap());
-    assert_eq!(cluster.gist(topic).0, Some(2));
+    cluster.commit(elect_leaders::decide(&cluster.view(), &unclean).unwrap());
+    assert_eq!(cluster.summary(topic).0, Some(2));
     // Restored too late: another has led.
-    tell(&mut cluster, 1, topic, ReplicaCondition::Whole);
-    assert_eq!(cluster.gist(topic).1, [2]);
-    assert!(cluster.gist(topic).2.is_empty());
+    report_ok(&mut cluster, 1, topic, ReplicaCondition::Whole);
+    assert_eq!(cluster.summary(topic).1, [2]);
+    assert!(cluster.summary(topic).2.is_empty());
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn an_emptied_disk_is_remembered_until_it_is_in_sync() {
     cluster.fence(2);
     let mut wiped = registration(2, 2);
     wiped.directories = vec![directory(2, 5)];
-    cluster.take(register_broker::decide(&cluster.view(), &wiped).unwrap());
+    cluster.commit(register_broker::decide(&cluster.view(), &wiped).unwrap());
     cluster.unfence(2);
     let request = vltava_proto::v1::AssignDirectoriesRequest {
         broker_id: 2,
@@ -123,19 +123,19 @@ fn an_emptied_disk_is_remembered_until_it_is_in_sync() {
             directory_id: directory(2, 5),
         }],
     };
-    cluster.take(assign_directories::decide(&cluster.view(), &request).unwrap());
+    cluster.commit(assign_directories::decide(&cluster.view(), &request).unwrap());
     assert_eq!(raw(&cluster.partition(topic, 0).emptied), [2]);
     cluster.fence(1);
     let unclean = vltava_proto::v1::ElectLeadersRequest {
         r#type: vltava_proto::v1::ElectionType::Unclean.into(),
         ..Default::default()
     };
-    cluster.take(elect_leaders::decide(&cluster.view(), &unclean).unwrap());
-    assert_eq!(cluster.gist(topic).0, Some(3), "2 is before it in the assignment, but empty");
+    cluster.commit(elect_leaders::decide(&cluster.view(), &unclean).unwrap());
+    assert_eq!(cluster.summary(topic).0, Some(3), "2 is before it in the assignment, but empty");
 }
 
 #[test]
-fn reports_that_can_not_be_are_refused() {
+fn invalid_reports_are_refused() {
     let mut cluster = Cluster::of(&[1, 2]);
     let topic = cluster.topic("t", &[&[1]], &[]);
     let good = report(&cluster, 1, topic, ReplicaCondition::Damaged);
@@ -153,7 +153,7 @@ fn reports_that_can_not_be_are_refused() {
         ErrorCode::InvalidRequest
     );
     let other = cluster.epoch(2).get();
-    let cases: [(Slip, &str); 7] = [
+    let cases: [(Mutation, &str); 7] = [
         (&|it| it.replicas[0].topic_id = vec![1].into(), "INVALID_REQUEST"),
         (&|it| it.replicas[0].topic_id = vec![1; 16].into(), "UNKNOWN_TOPIC_ID"),
         (&|it| it.replicas[0].partition = 9, "UNKNOWN_TOPIC_OR_PARTITION"),
@@ -167,7 +167,7 @@ fn reports_that_can_not_be_are_refused() {
     }
     let mut long = good.clone();
     long.replicas[0].what = "ř".repeat(5_000);
-    take(&mut cluster, &long);
+    submit(&mut cluster, &long);
     assert_eq!(cluster.partition(topic, 0).damaged[0].what.len(), 500);
     assert!(!cluster.partition(topic, 0).is_damaged(NodeId::new(2)));
 }

@@ -5,7 +5,7 @@ use vltava_model::{NodeId, PartitionIndex, TopicId, TopicPartition};
 use vltava_proto::v1::{ElectLeadersRequest, ElectionType, NamedPartition};
 
 use super::cluster::*;
-use crate::decide::rebalance_leaders::Progress;
+use crate::decide::rebalance_leaders::RebalanceProgress;
 use crate::decide::*;
 
 fn request(kind: ElectionType, topics: &[&str]) -> ElectLeadersRequest {
@@ -40,8 +40,8 @@ fn leadership_goes_back_to_the_preferred_replica_when_it_is_in_sync() {
     assert_eq!((all.response.results.len(), all.response.results[0].leader), (1, Some(1)));
     let moved = rebalance_leaders::decide(&cluster.view());
     assert_eq!(moved.records, all.records);
-    assert_eq!(cluster.take(moved), Progress::Done);
-    assert_eq!(cluster.gist(topic), (Some(1), vec![2, 1], vec![], 2));
+    assert_eq!(cluster.commit(moved), RebalanceProgress::Done);
+    assert_eq!(cluster.summary(topic), (Some(1), vec![2, 1], vec![], 2));
 }
 
 #[test]
@@ -61,15 +61,15 @@ fn rebalancing_moves_a_bounded_number_at_once() {
     }
     cluster.settings.max_leader_moves = 2;
     let first = rebalance_leaders::decide(&cluster.view());
-    assert_eq!(cluster.take(first), Progress::More);
+    assert_eq!(cluster.commit(first), RebalanceProgress::More);
     assert_eq!(cluster.image.leader_count(NodeId::new(1)), 2);
     let second = rebalance_leaders::decide(&cluster.view());
-    assert_eq!(cluster.take(second), Progress::Done);
+    assert_eq!(cluster.commit(second), RebalanceProgress::Done);
     assert_eq!(cluster.image.leader_count(NodeId::new(1)), 3);
 }
 
 #[test]
-fn unclean_elections_are_for_those_who_have_nobody() {
+fn unclean_elections_apply_only_to_leaderless_partitions() {
     let mut cluster = Cluster::of(&[1, 2]);
     let topic = cluster.topic("t", &[&[1, 2]], &[]);
     cluster.set_isr(1, topic, &[1]);
@@ -97,11 +97,11 @@ fn a_new_controller_finishes_what_the_last_one_began() {
         ..PartitionImage::default()
     };
     cluster.apply(&[record::partition(half, &first)]);
-    assert_eq!(cluster.gist(topic).0, None);
+    assert_eq!(cluster.summary(topic).0, None);
 
     let finished = activate::decide(&cluster.view());
-    cluster.take(finished);
-    assert_eq!(cluster.gist(topic).0, Some(1));
+    cluster.commit(finished);
+    assert_eq!(cluster.summary(topic).0, Some(1));
     assert_eq!(cluster.image.unfinished_topics().count(), 0);
     assert!(activate::decide(&cluster.view()).records.is_empty());
 }

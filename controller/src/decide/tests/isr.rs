@@ -17,7 +17,7 @@ fn three() -> (Cluster, TopicId) {
     (cluster, topic)
 }
 
-/// The error of a request that is right but for one change.
+/// The error of a request that is valid except for one change.
 fn error(
     cluster: &Cluster,
     request: &AlterPartitionsRequest,
@@ -44,7 +44,7 @@ fn each_wrong_field_has_its_error() {
     assert_eq!(is(&|it| it.partition_epoch = 9), "NOT_CONTROLLER");
     assert_eq!(is(&|it| it.partition_epoch = 0), "INVALID_UPDATE_VERSION");
     assert_eq!(is(&|it| it.new_isr.clear()), "INVALID_REQUEST");
-    // A leader that steps down must leave enough behind that are in sync and were heard of.
+    // A leader that steps down must leave enough in-sync replicas with a recent heartbeat.
     assert_eq!(is(&|it| it.new_isr.retain(|member| member.broker_id == 2)), "INELIGIBLE_REPLICA");
     assert_eq!(is(&|it| it.new_isr.retain(|member| member.broker_id != 1)), "INELIGIBLE_REPLICA");
     assert_eq!(is(&|it| it.new_isr[1].broker_id = 9), "INVALID_REQUEST");
@@ -84,7 +84,7 @@ fn a_retry_is_answered_like_the_first_request() {
     let (mut cluster, topic) = three();
     let request = cluster.alter(1, topic, &[1, 3]);
     let first = alter_partitions::decide(&cluster.view(), &request).unwrap();
-    let first = cluster.take(first);
+    let first = cluster.commit(first);
     assert_eq!(first.partitions[0].partition.as_ref().unwrap().partition_epoch, 1);
     let again = alter_partitions::decide(&cluster.view(), &request).unwrap();
     assert!(again.records.is_empty());
@@ -95,7 +95,7 @@ fn a_retry_is_answered_like_the_first_request() {
 }
 
 #[test]
-fn who_is_fenced_or_stops_or_registered_anew_joins_no_isr() {
+fn a_fenced_stopping_or_restarted_broker_joins_no_isr() {
     let (mut cluster, topic) = three();
     cluster.set_isr(1, topic, &[1]);
     let seen = cluster.alter(1, topic, &[1, 2]);
@@ -104,37 +104,37 @@ fn who_is_fenced_or_stops_or_registered_anew_joins_no_isr() {
     cluster.start(2, 2);
     let stale =
         error(&cluster, &seen, |it| it.partition_epoch = cluster.partition(topic, 0).partition_epoch.get());
-    assert_eq!(stale, "INELIGIBLE_REPLICA", "the leader saw the process before");
+    assert_eq!(stale, "INELIGIBLE_REPLICA", "the leader saw the previous process");
     assert_eq!(error(&cluster, &cluster.alter(1, topic, &[1]), |_| {}), "NONE");
     cluster.beat(3, Heartbeat { wants_shutdown: true, ..Heartbeat::default() });
     assert_eq!(cluster.state(3), BrokerState::ShuttingDown);
     assert_eq!(error(&cluster, &cluster.alter(1, topic, &[1, 3]), |_| {}), "INELIGIBLE_REPLICA");
     cluster.set_isr(1, topic, &[1, 2]);
-    assert_eq!(cluster.gist(topic), (Some(1), vec![1, 2], vec![], 0));
+    assert_eq!(cluster.summary(topic), (Some(1), vec![1, 2], vec![], 0));
 }
 
 #[test]
-fn a_leader_steps_down_for_members_that_live() {
+fn a_leader_steps_down_only_for_live_members() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     let topic = cluster.topic("t", &[&[1, 2, 3]], &[("min.insync.replicas", "2")]);
     cluster.now = Duration::from_secs(10);
-    let hear = |cluster: &mut Cluster, node: u32| {
+    let connect = |cluster: &mut Cluster, node: u32| {
         cluster.liveness.connected(NodeId::new(node), incarnation_of(node, 1), cluster.now);
     };
-    hear(&mut cluster, 2);
-    hear(&mut cluster, 3);
+    connect(&mut cluster, 2);
+    connect(&mut cluster, 3);
     let request = cluster.alter(1, topic, &[2, 3]);
     cluster.now = Duration::from_secs(12);
-    assert_eq!(error(&cluster, &request, |_| {}), "INELIGIBLE_REPLICA", "neither was heard of for 2 s");
-    hear(&mut cluster, 2);
-    assert_eq!(error(&cluster, &request, |_| {}), "INELIGIBLE_REPLICA", "3 was not");
-    hear(&mut cluster, 3);
+    assert_eq!(error(&cluster, &request, |_| {}), "INELIGIBLE_REPLICA", "neither sent a heartbeat for 2 s");
+    connect(&mut cluster, 2);
+    assert_eq!(error(&cluster, &request, |_| {}), "INELIGIBLE_REPLICA", "3 sent none");
+    connect(&mut cluster, 3);
     assert_eq!(error(&cluster, &request, |it| it.new_isr.truncate(1)), "INELIGIBLE_REPLICA");
     let decision = alter_partitions::decide(&cluster.view(), &request).unwrap();
-    let response = cluster.take(decision);
+    let response = cluster.commit(decision);
     assert_eq!(error_of(&response.partitions[0].error), "NEW_LEADER_ELECTED");
-    assert_eq!(cluster.gist(topic), (Some(2), vec![2, 3], vec![], 1));
-    // Who led is in no ISR, and so no heir.
+    assert_eq!(cluster.summary(topic), (Some(2), vec![2, 3], vec![], 1));
+    // The former leader is not in the ISR, so it can't be a successor.
     assert_eq!(error(&cluster, &cluster.alter(2, topic, &[1, 3]), |_| {}), "INELIGIBLE_REPLICA");
 }
 
@@ -142,13 +142,13 @@ fn a_leader_steps_down_for_members_that_live() {
 fn a_shrunk_isr_leaves_eligible_replicas_until_it_grows() {
     let (mut cluster, topic) = three();
     cluster.set_isr(1, topic, &[1]);
-    assert_eq!(cluster.gist(topic), (Some(1), vec![1], vec![2, 3], 0));
+    assert_eq!(cluster.summary(topic), (Some(1), vec![1], vec![2, 3], 0));
     cluster.set_isr(1, topic, &[1, 3]);
-    assert_eq!(cluster.gist(topic), (Some(1), vec![1, 3], vec![], 0));
+    assert_eq!(cluster.summary(topic), (Some(1), vec![1, 3], vec![], 0));
 }
 
 #[test]
-fn a_recovering_leader_says_when_it_has_recovered() {
+fn a_recovering_leader_reports_its_recovery() {
     let (mut cluster, topic) = three();
     cluster.set_isr(1, topic, &[1]);
     cluster.set_isr(1, topic, &[1, 2]);
@@ -156,7 +156,7 @@ fn a_recovering_leader_says_when_it_has_recovered() {
     cluster.fence(2);
     let request =
         ElectLeadersRequest { r#type: ElectionType::Unclean.into(), ..ElectLeadersRequest::default() };
-    let response = cluster.take(elect_leaders::decide(&cluster.view(), &request).unwrap());
+    let response = cluster.commit(elect_leaders::decide(&cluster.view(), &request).unwrap());
     assert_eq!((response.results.len(), response.results[0].leader), (1, Some(3)));
     assert_eq!(cluster.partition(topic, 0).leader_recovery, LeaderRecovery::Recovering);
     cluster.unfence(1);

@@ -1,4 +1,4 @@
-//! Feature levels: who can follow, who can join, and what needs one.
+//! Feature levels: which nodes block an upgrade, which can join, and what needs a level.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use vltava_proto::v1::{
 };
 
 use super::cluster::*;
-use crate::decide::finalize_upgrade::Controller;
+use crate::decide::finalize_upgrade::ControllerLevels;
 use crate::decide::*;
 
 const OFFSETS: &str = "__consumer_offsets";
@@ -22,48 +22,49 @@ fn upgraded(brokers: &[(u32, Option<LevelRange>)]) -> Cluster {
         if let Some(levels) = levels {
             let session =
                 cluster.liveness.connected(NodeId::new(*node), incarnation_of(*node, 1), cluster.now);
-            cluster.liveness.reads(NodeId::new(*node), session, *levels);
+            cluster.liveness.set_levels(NodeId::new(*node), session, *levels);
         }
     }
     cluster
 }
 
-fn voter(node: u32, levels: Option<LevelRange>) -> Controller {
-    Controller { node: NodeId::new(node), is_voter: true, levels }
+fn voter(node: u32, levels: Option<LevelRange>) -> ControllerLevels {
+    ControllerLevels { node: NodeId::new(node), is_voter: true, levels }
 }
 
 fn finalize(
     cluster: &Cluster,
-    controllers: &[Controller],
+    controllers: &[ControllerLevels],
     validate_only: bool,
 ) -> Result<Decision<FinalizeUpgradeResponse>, Refusal> {
     finalize_upgrade::decide(&cluster.view(), controllers, &FinalizeUpgradeRequest { validate_only })
 }
 
 #[test]
-fn the_level_rises_once_everybody_can_read_the_next() {
+fn the_level_rises_once_every_node_can_read_it() {
     let new = Some(LevelRange::SUPPORTED);
     let mut cluster = upgraded(&[(1, new), (2, new)]);
     let controllers = [voter(1, new)];
-    let looked = finalize(&cluster, &controllers, true).unwrap();
-    assert!(looked.records.is_empty());
-    let Decision { response: found, .. } = looked;
+    let validated = finalize(&cluster, &controllers, true).unwrap();
+    assert!(validated.records.is_empty());
+    let Decision { response: found, .. } = validated;
     assert_eq!((found.level, found.highest_level), (1, Level::HIGHEST.get()));
     assert!(found.nodes.len() == 3 && found.nodes.iter().all(|node| node.problem.is_empty()), "{found:?}");
 
     let raised = finalize(&cluster, &controllers, false).unwrap();
-    let raised = cluster.take(raised);
+    let raised = cluster.commit(raised);
     assert_eq!((raised.level, raised.metadata_offset), (Level::HIGHEST.get(), cluster.image.offset().get()));
     assert_eq!(cluster.image.level(), Level::HIGHEST);
     let again = finalize(&cluster, &[voter(1, new), voter(2, None)], false).unwrap();
-    assert!(again.records.is_empty(), "it is there already, whoever is away");
+    assert!(again.records.is_empty(), "the level is final, even with a node down");
 }
 
 #[test]
-fn a_node_that_is_old_or_away_holds_the_level_back() {
+fn an_old_or_unreachable_node_blocks_the_upgrade() {
     let new = Some(LevelRange::SUPPORTED);
     let old = Some(LevelRange::OF_FIRST_RELEASE);
-    let (highest, release) = (Level::HIGHEST, Level::HIGHEST.release().unwrap());
+    let highest = Level::HIGHEST;
+    let release = Level::HIGHEST.release().unwrap();
     let too_old =
         format!("broker 2: it reads feature levels up to 1, not {highest}: install release {release}");
     for (broker, controller, why) in [
@@ -95,7 +96,7 @@ fn a_broker_that_cannot_read_the_level_does_not_join() {
     assert!(refused.message.contains(&format!("install release {release} or later")), "{refused}");
 }
 
-fn wanted(cluster: &Cluster) -> CreateInternalTopicRequest {
+fn create_request(cluster: &Cluster) -> CreateInternalTopicRequest {
     CreateInternalTopicRequest {
         broker_id: 1,
         broker_epoch: cluster.epoch(1).get(),
@@ -107,56 +108,56 @@ fn wanted(cluster: &Cluster) -> CreateInternalTopicRequest {
 }
 
 #[test]
-fn brokers_make_internal_topics_on_demand() {
+fn brokers_create_internal_topics_on_demand() {
     let mut cluster = Cluster::of(&[1, 2]);
-    let decision = create_internal_topic::decide(&cluster.view(), &wanted(&cluster)).unwrap();
-    cluster.take(decision);
+    let decision = create_internal_topic::decide(&cluster.view(), &create_request(&cluster)).unwrap();
+    cluster.commit(decision);
     let topic = cluster.image.topic_named(OFFSETS).unwrap();
     assert!(topic.internal);
     assert_eq!((topic.partition_count(), topic.replication_factor()), (4, 2), "there are two brokers");
-    let again = create_internal_topic::decide(&cluster.view(), &wanted(&cluster)).unwrap();
+    let again = create_internal_topic::decide(&cluster.view(), &create_request(&cluster)).unwrap();
     assert!(again.records.is_empty());
 
     let refused = |request: &CreateInternalTopicRequest, cluster: &Cluster| {
         create_internal_topic::decide(&cluster.view(), request).unwrap_err().code
     };
-    let mut other = wanted(&cluster);
+    let mut other = create_request(&cluster);
     other.name = "orders".into();
     assert_eq!(refused(&other, &cluster), ErrorCode::InvalidRequest);
     other.broker_epoch += 1;
     assert_eq!(refused(&other, &cluster), ErrorCode::StaleBrokerEpoch);
     let before = upgraded(&[(1, None)]);
-    assert_eq!(refused(&wanted(&before), &before), ErrorCode::UnsupportedVersion);
+    assert_eq!(refused(&create_request(&before), &before), ErrorCode::UnsupportedVersion);
 }
 
 #[test]
-fn internal_topics_get_the_replicas_that_they_lack_when_brokers_come() {
+fn internal_topics_get_more_replicas_when_brokers_join() {
     let mut cluster = Cluster::of(&[1]);
-    let decision = create_internal_topic::decide(&cluster.view(), &wanted(&cluster)).unwrap();
-    cluster.take(decision);
+    let decision = create_internal_topic::decide(&cluster.view(), &create_request(&cluster)).unwrap();
+    cluster.commit(decision);
     let id = cluster.image.topic_named(OFFSETS).unwrap().id;
     cluster.start(2, 1);
     cluster.start(3, 1);
-    let decision = create_internal_topic::decide(&cluster.view(), &wanted(&cluster)).unwrap();
-    cluster.take(decision);
+    let decision = create_internal_topic::decide(&cluster.view(), &create_request(&cluster)).unwrap();
+    cluster.commit(decision);
     let all: Vec<_> = (0..4).map(|index| cluster.partition(id, index)).collect();
     assert!(
         all.iter().all(|it| it.replicas.len() == 3 && it.isr == [NodeId::new(1)] && it.adding.len() == 2)
     );
     let preferred: BTreeSet<_> = all.iter().filter_map(|it| it.preferred_leader()).collect();
     assert_eq!(preferred.len(), 3, "one broker does not coordinate all groups for good");
-    assert_eq!(cluster.gist(id).2, [0; 0], "the first broker goes on alone");
+    assert_eq!(cluster.summary(id).2, [0; 0], "the first broker goes on alone");
 
-    // Whoever has been in sync counts from then on.
+    // A replica counts once it has been in sync.
     let joins = cluster.alter(1, id, &[1, 2]);
     let decision = alter_partitions::decide(&cluster.view(), &joins).unwrap();
-    cluster.take(decision);
+    cluster.commit(decision);
     assert_eq!(cluster.partition(id, 0).settled_replicas(), 2);
     let leaves = cluster.alter(1, id, &[1]);
     let decision = alter_partitions::decide(&cluster.view(), &leaves).unwrap();
-    cluster.take(decision);
-    assert_eq!(cluster.gist(id), (Some(1), vec![1], vec![2], 0));
-    let again = create_internal_topic::decide(&cluster.view(), &wanted(&cluster)).unwrap();
+    cluster.commit(decision);
+    assert_eq!(cluster.summary(id), (Some(1), vec![1], vec![2], 0));
+    let again = create_internal_topic::decide(&cluster.view(), &create_request(&cluster)).unwrap();
     assert!(again.records.is_empty());
 }
 
@@ -169,8 +170,8 @@ fn clients_do_not_touch_internal_topics() {
     assert!(created.records.is_empty());
     assert_eq!(error_of(&created.response.topics[0].error), "INVALID_TOPIC_EXCEPTION");
 
-    let decision = create_internal_topic::decide(&cluster.view(), &wanted(&cluster)).unwrap();
-    cluster.take(decision);
+    let decision = create_internal_topic::decide(&cluster.view(), &create_request(&cluster)).unwrap();
+    cluster.commit(decision);
     let id = cluster.image.topic_named(OFFSETS).unwrap().id;
     let delete =
         DeleteTopicsRequest { names: vec![OFFSETS.into()], topic_ids: vec![id.to_bytes().to_vec().into()] };

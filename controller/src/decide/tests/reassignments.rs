@@ -1,4 +1,4 @@
-//! Partitions on their way to other brokers. `1* -2 +3?` reads: 1 leads, 2 goes, 3 is new and not in sync yet.
+//! Partition reassignments. `1* -2 +3?` reads: 1 leads, 2 is being removed, 3 is new and not in sync yet.
 
 use vltava_metadata::PartitionImage;
 use vltava_model::{ErrorCode, Level, NodeId, PartitionIndex, TopicId};
@@ -30,10 +30,10 @@ fn request(topic: &str, target: Option<&[u32]>) -> ReassignPartitionsRequest {
 }
 
 impl Cluster {
-    /// Reassigns partition 0 of `t`, or cancels that, and shows it.
+    /// Reassigns partition 0 of `t`, or cancels that, and returns its state as text.
     fn reassign(&mut self, topic: TopicId, target: Option<&[u32]>) -> String {
         let decision = reassign_partitions::decide(&self.view(), &request("t", target)).unwrap();
-        let response = self.take(decision);
+        let response = self.commit(decision);
         assert_eq!(response.results[0].error, None);
         assert_eq!(response.metadata_offset, self.image.offset().get());
         show(&self.partition(topic, 0))
@@ -43,7 +43,7 @@ impl Cluster {
     fn in_sync(&mut self, topic: TopicId, isr: &[u32]) -> String {
         let leader = self.partition(topic, 0).leader.unwrap().get();
         let decision = alter_partitions::decide(&self.view(), &self.alter(leader, topic, isr)).unwrap();
-        let response = self.take(decision);
+        let response = self.commit(decision);
         let error = error_of(&response.partitions[0].error);
         assert!(["NONE", "NEW_LEADER_ELECTED"].contains(&error), "{error}");
         show(&self.partition(topic, 0))
@@ -73,12 +73,12 @@ fn a_partition_moves_and_its_leader_goes_last() {
     assert_eq!(cluster.in_sync(topic, &[1, 2, 3, 5, 6]), "-1* -2 -3 +4? +5 +6");
     assert_eq!(cluster.awaited(), [(4, ReplicaObstacle::Copying)]);
     assert_eq!(cluster.in_sync(topic, &[1, 2, 3, 4, 5, 6]), "4* 5 6");
-    assert_eq!(cluster.gist(topic), (Some(4), vec![5, 6, 4], vec![], 1));
+    assert_eq!(cluster.summary(topic), (Some(4), vec![5, 6, 4], vec![], 1));
     assert!(cluster.awaited().is_empty());
 }
 
 #[test]
-fn a_leader_that_stays_forgets_the_replica_that_went() {
+fn dropping_a_replica_raises_the_leader_epoch() {
     let (mut cluster, topic) = moving(&[1, 2], &[1, 2, 3]);
     assert_eq!(cluster.reassign(topic, Some(&[1, 3])), "1* -2 +3?");
     let before = cluster.partition(topic, 0).leader_epoch;
@@ -87,15 +87,15 @@ fn a_leader_that_stays_forgets_the_replica_that_went() {
 }
 
 #[test]
-fn another_order_holds_at_once() {
+fn a_reordering_completes_at_once() {
     let (mut cluster, topic) = moving(&[1, 2, 3], &[1, 2, 3]);
     assert_eq!(cluster.reassign(topic, Some(&[2, 3, 1])), "2 3 1*");
     let elect = elect_leaders::decide(&cluster.view(), &ElectLeadersRequest::default()).unwrap();
-    assert_eq!(cluster.take(elect).results[0].leader, Some(2));
+    assert_eq!(cluster.commit(elect).results[0].leader, Some(2));
 }
 
 #[test]
-fn it_goes_back_when_it_is_cancelled_and_keeps_new_replicas_while_they_are_needed() {
+fn a_cancelled_reassignment_keeps_new_replicas_while_they_are_needed() {
     let (mut cluster, topic) = moving(&[1, 2, 3], &[1, 2, 3, 4, 5]);
     cluster.reassign(topic, Some(&[4, 5, 3]));
     assert_eq!(cluster.reassign(topic, None), "1* 2 3");
@@ -115,14 +115,14 @@ fn it_goes_back_when_it_is_cancelled_and_keeps_new_replicas_while_they_are_neede
 }
 
 #[test]
-fn it_says_why_it_does_not_arrive() {
+fn a_listing_says_why_a_reassignment_is_not_complete() {
     let (mut cluster, topic) = moving(&[1, 2], &[1, 2, 3]);
     cluster.reassign(topic, Some(&[2, 3]));
     cluster.fence(3);
     assert_eq!(cluster.awaited(), [(3, ReplicaObstacle::BrokerDown)]);
     let gone = UnregisterBrokerRequest { node_id: 3 };
     let decision = unregister_broker::decide(&cluster.view(), &gone).unwrap();
-    cluster.take(decision);
+    cluster.commit(decision);
     assert_eq!(cluster.awaited(), [(3, ReplicaObstacle::BrokerUnknown)]);
     cluster.start(3, 2);
     cluster.fence(1);
@@ -141,7 +141,7 @@ fn new_replicas_neither_hold_up_writes_nor_lead_before_they_have_the_records() {
     assert_eq!(cluster.reassign(topic, Some(&[2])), "-1* +2?");
     assert_eq!(cluster.partition(topic, 0).settled_replicas(), 1);
     cluster.fence(1);
-    assert_eq!(cluster.gist(topic).0, None, "1 may come back with all records");
+    assert_eq!(cluster.summary(topic).0, None, "1 may come back with all records");
     let demand =
         ElectLeadersRequest { r#type: ElectionType::Unclean.into(), ..ElectLeadersRequest::default() };
     let elected = elect_leaders::decide(&cluster.view(), &demand).unwrap();
@@ -157,7 +157,7 @@ fn impossible_assignments_are_refused_with_the_reason() {
         let mut wanted = registration(node, 1);
         wanted.rack = Some(rack.into());
         let registered = register_broker::decide(&cluster.view(), &wanted).unwrap();
-        cluster.take(registered);
+        cluster.commit(registered);
         cluster.unfence(node);
     }
     cluster.topic("t", &[&[1, 3]], &[]);
@@ -174,7 +174,7 @@ fn impossible_assignments_are_refused_with_the_reason() {
         (&[1, 9], "INVALID_REPLICA_ASSIGNMENT", "no such broker is registered"),
         (&[1, 5], "INVALID_REPLICA_ASSIGNMENT", "is down"),
         (&[1], "INVALID_REPLICATION_FACTOR", "would have 1"),
-        // All in one rack: nobody else knows what that is good for.
+        // All in one rack: the operator may have a reason.
         (&[1, 2], "", ""),
         (&[4, 3], "", ""),
     ];
@@ -187,7 +187,7 @@ fn impossible_assignments_are_refused_with_the_reason() {
     let mut fewer = request("t", Some(&[3]));
     fewer.allow_fewer_replicas = true;
     let decision = reassign_partitions::decide(&cluster.view(), &fewer).unwrap();
-    cluster.take(decision);
+    cluster.commit(decision);
     let topic = cluster.image.topic_named("t").unwrap();
     assert_eq!(
         (show(topic.partition(PartitionIndex::ZERO).unwrap()), topic.replication_factor()),
@@ -196,7 +196,7 @@ fn impossible_assignments_are_refused_with_the_reason() {
 }
 
 #[test]
-fn whole_requests_are_refused_where_release_0_1_0_may_decide_and_beyond_the_bound() {
+fn whole_requests_are_refused_at_the_first_level_and_beyond_the_limit() {
     let mut cluster = Cluster::at(Level::FIRST);
     let refused = |cluster: &Cluster, request: &ReassignPartitionsRequest| {
         reassign_partitions::decide(&cluster.view(), request).unwrap_err().code
@@ -222,7 +222,7 @@ fn whole_requests_are_refused_where_release_0_1_0_may_decide_and_beyond_the_boun
 }
 
 #[test]
-fn internal_topics_move_though_nobody_deletes_them() {
+fn internal_topics_can_be_reassigned_but_not_deleted() {
     let mut cluster = Cluster::of(&[1, 2]);
     let wanted = CreateInternalTopicRequest {
         broker_id: 1,
@@ -233,12 +233,12 @@ fn internal_topics_move_though_nobody_deletes_them() {
         ..CreateInternalTopicRequest::default()
     };
     let decision = create_internal_topic::decide(&cluster.view(), &wanted).unwrap();
-    cluster.take(decision);
+    cluster.commit(decision);
     let topic = cluster.image.topic_named("__consumer_offsets").unwrap().id;
-    let (from, to) = if cluster.gist(topic).0 == Some(1) { (1, 2) } else { (2, 1) };
+    let (from, to) = if cluster.summary(topic).0 == Some(1) { (1, 2) } else { (2, 1) };
     let moves = request("__consumer_offsets", Some(&[to]));
     let decision = reassign_partitions::decide(&cluster.view(), &moves).unwrap();
-    cluster.take(decision);
+    cluster.commit(decision);
     // The broker that needs the topic asks again meanwhile.
     let decision = create_internal_topic::decide(&cluster.view(), &wanted).unwrap();
     assert!(decision.records.is_empty());
@@ -248,7 +248,7 @@ fn internal_topics_move_though_nobody_deletes_them() {
 }
 
 #[test]
-fn a_request_that_is_to_be_alone_names_what_is_under_way() {
+fn an_exclusive_request_names_the_reassignments_in_progress() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     for topic in ["t", "u", "v", "w", "x"] {
         cluster.topic(topic, &[&[1]], &[]);
@@ -260,48 +260,48 @@ fn a_request_that_is_to_be_alone_names_what_is_under_way() {
         refused.message
     };
     let begins = reassign_partitions::decide(&cluster.view(), &alone("t")).unwrap();
-    cluster.take(begins);
+    cluster.commit(begins);
     let again = reassign_partitions::decide(&cluster.view(), &alone("t")).unwrap();
-    assert_eq!(again.response.results[0].error, None, "its first answer may be lost");
+    assert_eq!(again.response.results[0].error, None, "its first response may be lost");
     for topic in ["u", "v", "w", "x"] {
         let decision = reassign_partitions::decide(&cluster.view(), &request(topic, Some(&[2]))).unwrap();
-        cluster.take(decision);
+        cluster.commit(decision);
     }
-    let said = refusal(&cluster);
-    assert!(said.starts_with("a move of 4 partitions (") && said.contains("-0, "), "{said}");
+    let text = refusal(&cluster);
+    assert!(text.starts_with("a move of 4 partitions (") && text.contains("-0, "), "{text}");
     assert!(
-        said.contains(" and 1 more) is under way") && said.ends_with("`vltava topics reassign --cancel`"),
-        "{said}"
+        text.contains(" and 1 more) is under way") && text.ends_with("`vltava topics reassign --cancel`"),
+        "{text}"
     );
 
     let cordoned = alter_configs::decide(&cluster.view(), &cordon(1, true)).unwrap();
-    cluster.take(cordoned);
-    let said = refusal(&cluster);
-    assert!(said.starts_with("the decommission of broker 1 (4 partitions) is under way"), "{said}");
-    assert!(said.ends_with("`vltava brokers decommission 1 --cancel`"), "{said}");
+    cluster.commit(cordoned);
+    let text = refusal(&cluster);
+    assert!(text.starts_with("the decommission of broker 1 (4 partitions) is under way"), "{text}");
+    assert!(text.ends_with("`vltava brokers decommission 1 --cancel`"), "{text}");
 }
 
 #[test]
-fn a_cordoned_broker_is_given_nothing_and_keeps_what_it_has() {
+fn a_cordoned_broker_keeps_its_replicas_and_gets_no_new_ones() {
     let (mut cluster, topic) = moving(&[1, 2], &[1, 2, 3, 4]);
     cluster.reassign(topic, Some(&[1, 3]));
     for node in [1, 3, 4] {
         let cordoned = alter_configs::decide(&cluster.view(), &cordon(node, true)).unwrap();
-        cluster.take(cordoned);
+        cluster.commit(cordoned);
     }
     let refused = |cluster: &Cluster, target: &[u32]| {
         let decision = reassign_partitions::decide(&cluster.view(), &request("t", Some(target))).unwrap();
         assert!(decision.records.is_empty());
         decision.response.results[0].error.clone().unwrap().message
     };
-    let said = refused(&cluster, &[1, 4]);
-    assert!(said.starts_with("broker 4 is cordoned") && said.ends_with("name another one"), "{said}");
-    assert_eq!(cluster.in_sync(topic, &[1, 2, 3]), "1* 3", "what was under way arrives");
+    let text = refused(&cluster, &[1, 4]);
+    assert!(text.starts_with("broker 4 is cordoned") && text.ends_with("name another one"), "{text}");
+    assert_eq!(cluster.in_sync(topic, &[1, 2, 3]), "1* 3", "a reassignment in progress completes");
     cluster.fence(3);
     cluster.unfence(3);
     assert_eq!(cluster.in_sync(topic, &[1, 3]), "1* 3");
     cluster.fence(1);
-    assert_eq!(cluster.gist(topic).0, Some(3), "it may lead");
+    assert_eq!(cluster.summary(topic).0, Some(3), "it may lead");
 
     let create = |assignments: &[&[u32]], replication_factor| {
         let topics = vec![NewTopic { replication_factor, ..new_topic("new", assignments, &[]) }];
@@ -320,10 +320,10 @@ fn a_cordoned_broker_is_given_nothing_and_keeps_what_it_has() {
 }
 
 #[test]
-fn internal_topics_wait_for_brokers_that_are_open() {
+fn internal_topics_wait_for_uncordoned_brokers() {
     let mut cluster = Cluster::of(&[1, 2]);
     let cordoned = alter_configs::decide(&cluster.view(), &cordon(2, true)).unwrap();
-    cluster.take(cordoned);
+    cluster.commit(cordoned);
     let wanted = CreateInternalTopicRequest {
         broker_id: 1,
         broker_epoch: cluster.epoch(1).get(),
@@ -334,14 +334,14 @@ fn internal_topics_wait_for_brokers_that_are_open() {
     };
     let make = |cluster: &mut Cluster| {
         let decision = create_internal_topic::decide(&cluster.view(), &wanted).unwrap();
-        cluster.take(decision);
+        cluster.commit(decision);
         let topic = cluster.image.topic_named("__consumer_offsets").unwrap().clone();
         assert!(!cluster.image.lacks_replicas(&topic, 3), "brokers would ask again for ever");
         raw(&topic.partition(PartitionIndex::ZERO).unwrap().replicas)
     };
     assert_eq!(make(&mut cluster), [1]);
     let open = alter_configs::decide(&cluster.view(), &cordon(2, false)).unwrap();
-    cluster.take(open);
+    cluster.commit(open);
     let mut both = make(&mut cluster);
     both.sort_unstable();
     assert_eq!(both, [1, 2]);
@@ -353,6 +353,6 @@ fn the_new_preferred_replica_leads_soon() {
     cluster.reassign(topic, Some(&[3, 1]));
     assert_eq!(cluster.in_sync(topic, &[1, 2, 3]), "3 1*");
     let decision = rebalance_leaders::decide(&cluster.view());
-    cluster.take(decision);
+    cluster.commit(decision);
     assert_eq!(show(&cluster.partition(topic, 0)), "3* 1");
 }

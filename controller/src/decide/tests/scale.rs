@@ -1,5 +1,5 @@
-//! The cost of decisions in large clusters. Run by hand, in release: `cargo test -p vltava-controller --release --lib --
-//! --ignored --nocapture scale`.
+//! The cost of decisions in large clusters. Run by hand, in release:
+//! `cargo test -p vltava-controller --release --lib -- --ignored --nocapture scale`.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -38,7 +38,7 @@ fn cluster_of(partitions: u32) -> Cluster {
             topic_ids: Vec::new(),
         };
         let decision = create_topics::decide(&cluster.view(), &request);
-        cluster.take(decision.unwrap());
+        cluster.commit(decision.unwrap());
     }
     assert_eq!(cluster.image.partition_count(), partitions as usize);
     cluster
@@ -52,9 +52,9 @@ fn scale() {
         fence_broker::decide(&cluster.view(), NodeId::new(3))
     });
     println!("{} records, {} entries", fenced.records.len(), entries(fenced.records.clone()).len());
-    timed("apply that", || cluster.take(fenced));
+    timed("apply that", || cluster.commit(fenced));
     let unfenced = timed("decide to unfence it", || unfence_broker::decide(&cluster.view(), NodeId::new(3)));
-    timed("apply that", || cluster.take(unfenced));
+    timed("apply that", || cluster.commit(unfenced));
     timed("look for leaders to move back", || rebalance_leaders::decide(&cluster.view()));
     let again = timed("decide a new process of it", || {
         register_broker::decide(&cluster.view(), &registration(3, 2)).unwrap()
@@ -73,7 +73,7 @@ fn scale_of_a_dead_broker() {
             fence_broker::decide(&cluster.view(), NodeId::new(1))
         });
         println!("{} records, {} entries", fenced.records.len(), entries(fenced.records.clone()).len());
-        timed("apply that", || cluster.take(fenced));
+        timed("apply that", || cluster.commit(fenced));
         assert_eq!(
             (cluster.image.leader_count(NodeId::new(1)), cluster.image.leaderless_partitions().count()),
             (0, 0)
@@ -98,7 +98,7 @@ fn scale_of_reassignments() {
                 decision.records.len(),
                 entries(decision.records.clone()).len()
             );
-            timed("apply that", || cluster.take(decision));
+            timed("apply that", || cluster.commit(decision));
             let list = |what: &str, partitions| {
                 let request = ListReassignmentsRequest { partitions };
                 let listed = timed(what, || list_reassignments::decide(&cluster.view(), &request).unwrap());
@@ -115,7 +115,7 @@ fn scale_of_reassignments() {
             let decision = timed("decide to cancel them", || {
                 reassign_partitions::decide(&cluster.view(), &back).unwrap()
             });
-            cluster.take(decision);
+            cluster.commit(decision);
             assert_eq!(cluster.image.reassigned_partitions().count(), 0);
         }
     }

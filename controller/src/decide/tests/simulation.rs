@@ -1,5 +1,5 @@
-//! Brokers that crash, stop, lose disks and return, administrators, and a controller that dies between two entries of
-//! one decision: at each entry the image must be a legal state. A failure names its seed.
+//! Brokers that crash, stop, lose disks and return, administrators, and a controller that dies between two
+//! entries of one decision: at each entry the image must be a legal state. A failure names its seed.
 
 mod history;
 
@@ -23,23 +23,23 @@ use vltava_proto::v1::{
 };
 
 use super::cluster::*;
-use crate::decide::heartbeat::Sender;
-use crate::decide::rebalance_leaders::Progress;
+use crate::decide::heartbeat::HeartbeatSender;
+use crate::decide::rebalance_leaders::RebalanceProgress;
 use crate::decide::register_broker::Registration;
-use crate::decide::shut_down_broker::Farewell;
+use crate::decide::shut_down_broker::ShutdownStatus;
 use crate::decide::topic_rules::{CrashSafety, TopicRules};
 use crate::decide::*;
-use crate::liveness::{Liveness, Patience, SessionId};
+use crate::liveness::{Liveness, SessionId, SessionTimeouts};
 
 use self::history::History;
 
 const NODES: u32 = 5;
 
-/// What the disks do.
+/// Whether disks fail in a run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Disks {
-    Last,
-    Fail,
+    Reliable,
+    Failing,
 }
 
 /// One broker's process.
@@ -49,9 +49,9 @@ struct Process {
     session: Option<(SessionId, Registration)>,
     directories: Vec<bytes::Bytes>,
     failed: Vec<bytes::Bytes>,
-    stopping: bool,
-    /// The registration under which the process before ended cleanly.
-    proof: Option<BrokerEpoch>,
+    is_stopping: bool,
+    /// The broker epoch under which the previous process shut down cleanly.
+    clean_shutdown_epoch: Option<BrokerEpoch>,
     disks_made: u32,
 }
 
@@ -89,7 +89,8 @@ impl Simulation {
         self.random.random_range(0..bound)
     }
 
-    /// Commits a decision entry by entry; `false` when the controller died on the way, and another is active now.
+    /// Commits a decision entry by entry; `false` if the controller died in between, and another is active
+    /// now.
     fn commit(&mut self, records: Vec<MetadataRecord>) -> bool {
         let size = if self.below(3) == 0 { 150 } else { 4_000 };
         let pieces = crate::decide::entries::entries_of(records, size);
@@ -108,7 +109,7 @@ impl Simulation {
     fn fail_over(&mut self) {
         let unfenced = self.cluster.image.brokers().filter(|broker| broker.state != BrokerState::Fenced);
         let expected: Vec<_> = unfenced.map(|broker| (broker.node_id, broker.incarnation)).collect();
-        self.cluster.liveness = Liveness::new(Patience::default(), self.cluster.now, expected);
+        self.cluster.liveness = Liveness::new(SessionTimeouts::default(), self.cluster.now, expected);
         let finish = activate::decide(&self.cluster.view()).records;
         self.cluster.apply(&finish);
         self.history.check(&self.cluster.image, &self.cluster.view());
@@ -119,20 +120,20 @@ impl Simulation {
         }
     }
 
-    /// Registers a process, for the first time or anew.
+    /// Registers a process, for the first time or again.
     fn connect(&mut self, node: u32) {
         let process = self.processes.get_mut(&node).unwrap();
         let before = process.session.take();
         let resumes = before.is_some();
         if !resumes {
             process.incarnation += 1;
-            process.stopping = false;
+            process.is_stopping = false;
         }
         let mut request = registration(node, process.incarnation);
         request.directories.clone_from(&process.directories);
-        request.previous_broker_epoch = process.proof.take().map(BrokerEpoch::get);
+        request.previous_broker_epoch = process.clean_shutdown_epoch.take().map(BrokerEpoch::get);
         let id = NodeId::new(node);
-        let doubtful = if resumes { Vec::new() } else { self.doubtful(id, &request) };
+        let possibly_lossy = if resumes { Vec::new() } else { self.possibly_lossy(id, &request) };
         let Ok(decision) = register_broker::decide(&self.cluster.view(), &request) else {
             if let Some((session, _)) = before {
                 self.cluster.liveness.disconnected(id, session, self.cluster.now);
@@ -141,7 +142,7 @@ impl Simulation {
         };
         let registered = decision.response;
         if self.commit(decision.records) {
-            for of in doubtful {
+            for of in possibly_lossy {
                 let now = self.cluster.image.partition(of).unwrap();
                 assert!(
                     !now.isr.contains(&id) && !now.elr.contains(&id),
@@ -153,28 +154,31 @@ impl Simulation {
         }
     }
 
-    /// Where the broker's last process may have left less than what it acknowledged: it died where nothing is synced, or its
-    /// disk is another one.
-    fn doubtful(&self, id: NodeId, request: &RegisterBroker) -> Vec<TopicPartition> {
-        let (image, view) = (&self.cluster.image, self.cluster.view());
+    /// The partitions in which the broker's last process may have lost acknowledged records: it crashed and
+    /// the topic does not sync, or its disk was replaced.
+    fn possibly_lossy(&self, id: NodeId, request: &RegisterBroker) -> Vec<TopicPartition> {
+        let image = &self.cluster.image;
+        let view = self.cluster.view();
         let Some(known) = image.broker(id) else { return Vec::new() };
-        let ended_well = request.previous_broker_epoch == Some(known.broker_epoch.get());
-        let lost_one = known
+        let was_clean_shutdown = request.previous_broker_epoch == Some(known.broker_epoch.get());
+        let has_lost_directory = known
             .directories
             .iter()
             .any(|old| !request.directories.contains(&old.to_bytes().to_vec().into()));
-        let is_doubtful = |of: &TopicPartition| {
+        let may_lack_records = |of: &TopicPartition| {
             let topic = image.topic(of.topic).unwrap();
             let relaxed = TopicRules::of(&view, topic).crash == CrashSafety::Relaxed;
-            let homeless = image.partition(*of).unwrap().directory_of(id).is_none();
-            (relaxed && !ended_well) || (homeless && lost_one)
+            let unassigned = image.partition(*of).unwrap().directory_of(id).is_none();
+            (relaxed && !was_clean_shutdown) || (unassigned && has_lost_directory)
         };
-        image.partitions_on(id).filter(is_doubtful).collect()
+        image.partitions_on(id).filter(may_lack_records).collect()
     }
 
-    /// Whether a partition would lose its only leader by the broker's end, though another replica could yet catch up.
+    /// Whether stopping the broker would leave a partition without a leader, though another replica could
+    /// still catch up.
     fn is_needed(&self, id: NodeId) -> bool {
-        let (image, view) = (&self.cluster.image, self.cluster.view());
+        let image = &self.cluster.image;
+        let view = self.cluster.view();
         image.partitions_on(id).any(|of| {
             let partition = image.partition(of).unwrap();
             let another = |other: &NodeId| *other != id && view.may_lead(*other, partition);
@@ -193,12 +197,13 @@ impl Simulation {
         let id = NodeId::new(node);
         let heartbeat = Heartbeat {
             metadata_offset: self.cluster.image.offset().get(),
-            wants_shutdown: process.stopping,
+            wants_shutdown: process.is_stopping,
             failed_directories: process.failed.clone(),
             ..Heartbeat::default()
         };
-        let (broker_epoch, caught_up_at) = (registered.broker_epoch, registered.caught_up_at);
-        let sender = Sender { node: id, broker_epoch, caught_up_at };
+        let broker_epoch = registered.broker_epoch;
+        let caught_up_at = registered.caught_up_at;
+        let sender = HeartbeatSender { node: id, broker_epoch, caught_up_at };
         let alive = self.cluster.liveness.heartbeat(id, session, self.cluster.now);
         let is_needed = self.is_needed(id);
         let decision = heartbeat::decide(&self.cluster.view(), &sender, &heartbeat);
@@ -207,7 +212,7 @@ impl Simulation {
             return;
         };
         let outcome = decision.response;
-        if self.commit(decision.records) && outcome.farewell == Farewell::MayStop {
+        if self.commit(decision.records) && outcome.shutdown == ShutdownStatus::MayStop {
             let image = &self.cluster.image;
             assert!(!is_needed || !heartbeat.failed_directories.is_empty(), "broker {id} left too early");
             assert_eq!(image.leader_count(id), 0, "a broker may stop and still leads");
@@ -218,11 +223,11 @@ impl Simulation {
     }
 
     /// The process ends; its session closes.
-    fn end(&mut self, node: u32, proof: Option<BrokerEpoch>) {
+    fn end(&mut self, node: u32, clean_shutdown_epoch: Option<BrokerEpoch>) {
         let process = self.processes.get_mut(&node).unwrap();
         let Some((session, _)) = process.session.take() else { return };
-        process.proof = proof;
-        // What failed is not found again by the next process.
+        process.clean_shutdown_epoch = clean_shutdown_epoch;
+        // The next process does not have the failed directories.
         let failed = std::mem::take(&mut process.failed);
         process.directories.retain(|id| !failed.contains(id));
         if process.directories.is_empty() {
@@ -234,8 +239,8 @@ impl Simulation {
 
     fn pass_time(&mut self, time: Duration) {
         self.cluster.now += time;
-        let overdue: Vec<_> = self.cluster.liveness.overdue(self.cluster.now).collect();
-        for node in overdue {
+        let expired: Vec<_> = self.cluster.liveness.expired(self.cluster.now).collect();
+        for node in expired {
             let decision = fence_broker::decide(&self.cluster.view(), node);
             self.cluster.liveness.forget(node);
             if !self.commit(decision.records) {
@@ -260,7 +265,7 @@ impl Simulation {
         match self.below(29) {
             0 => self.end(node, None),
             1 | 2 if self.processes[&node].session.is_none() => self.connect(node),
-            3 if self.below(3) == 0 => self.processes.get_mut(&node).unwrap().stopping = true,
+            3 if self.below(3) == 0 => self.processes.get_mut(&node).unwrap().is_stopping = true,
             4 => self.pass_time(Duration::from_millis(200)),
             5 if self.below(4) == 0 => self.pass_time(Duration::from_secs(2)),
             6 => self.create_topics(),
@@ -268,12 +273,12 @@ impl Simulation {
             8 if self.below(3) == 0 => self.delete_topic(),
             9 => self.alter_config(),
             10 => self.administrate(),
-            11 if self.disks == Disks::Fail => self.fail_disk(node),
+            11 if self.disks == Disks::Failing => self.fail_disk(node),
             12 | 13 => self.assign(node),
             14..=17 => self.alter_isr(),
-            18 if self.disks == Disks::Fail => self.find_damage(),
-            19 => self.mend(),
-            20 => self.make_internal_topic(node),
+            18 if self.disks == Disks::Failing => self.find_damage(),
+            19 => self.repair(),
+            20 => self.create_internal_topic(node),
             21..=23 => self.reassign(),
             24 => self.cordon(node),
             25 => self.unregister(node),
@@ -282,7 +287,8 @@ impl Simulation {
     }
 
     fn create_topics(&mut self) {
-        let (partition_count, replication_factor) = (1 + self.below(4), 1 + self.below(3));
+        let partition_count = 1 + self.below(4);
+        let replication_factor = 1 + self.below(3);
         let mut configs = vec![("min.insync.replicas".to_owned(), (1 + self.below(3)).to_string())];
         if self.below(2) == 0 {
             configs.push(("flush.messages".into(), "100".into()));
@@ -301,7 +307,7 @@ impl Simulation {
     }
 
     /// With as many replicas as there are brokers, which are more the next time.
-    fn make_internal_topic(&mut self, node: u32) {
+    fn create_internal_topic(&mut self, node: u32) {
         let Some(broker) = self.cluster.image.broker(NodeId::new(node)) else { return };
         let request = CreateInternalTopicRequest {
             broker_id: node,
@@ -353,7 +359,8 @@ impl Simulation {
 
     /// An administrator takes a broker out of the cluster, whose process may run on.
     fn unregister(&mut self, node: u32) {
-        let (id, image) = (NodeId::new(node), &self.cluster.image);
+        let id = NodeId::new(node);
+        let image = &self.cluster.image;
         let Some(broker) = image.broker(id).cloned() else { return };
         let holds_nothing = image.replica_count(id) == 0;
         let is_unused = broker.state == BrokerState::Fenced || (image.is_cordoned(id) && holds_nothing);
@@ -362,7 +369,7 @@ impl Simulation {
         assert_eq!(decision.is_ok(), is_unused, "{broker:?}");
         // With replicas it would be lost to them for good, as if its disk had failed.
         let Some(decision) = decision.ok().filter(|_| holds_nothing) else { return };
-        // Its process may register anew, and gets another epoch then.
+        // Its process may register again, and then gets another epoch.
         self.history.epochs.remove(&broker.incarnation);
         self.commit(decision.records);
     }
@@ -404,7 +411,7 @@ impl Simulation {
     fn administrate(&mut self) {
         let view = self.cluster.view();
         let records = match self.random.random_range(0..8) {
-            0 if self.disks == Disks::Fail => {
+            0 if self.disks == Disks::Failing => {
                 let unclean = ElectionType::Unclean.into();
                 let request = ElectLeadersRequest { r#type: unclean, ..ElectLeadersRequest::default() };
                 elect_leaders::decide(&view, &request).unwrap().records
@@ -425,17 +432,17 @@ impl Simulation {
         }
     }
 
-    /// A broker tells where its replicas lie: where they lay, or, when that is gone, somewhere else.
+    /// A broker reports the directories of replicas that have none, or whose directory is gone.
     fn assign(&mut self, node: u32) {
         let id = NodeId::new(node);
         let Some(broker) = self.cluster.image.broker(id).cloned() else { return };
         let Some(chosen) = broker.directories.choose(&mut self.random) else { return };
         let held: Vec<_> = self.cluster.image.partitions_on(id).collect();
-        let homeless = held.into_iter().filter(|of| {
+        let unassigned = held.into_iter().filter(|of| {
             let known = self.cluster.image.partition(*of).and_then(|it| it.directory_of(id));
             known.is_none_or(|known| !broker.directories.contains(&known))
         });
-        let assignments = homeless.map(|of| DirectoryAssignment {
+        let assignments = unassigned.map(|of| DirectoryAssignment {
             topic_id: of.topic.to_bytes().to_vec().into(),
             partition: of.partition.get(),
             directory_id: chosen.to_bytes().to_vec().into(),
@@ -449,7 +456,7 @@ impl Simulation {
         self.commit(decision.records);
     }
 
-    /// A broker finds bytes damaged; sometimes it is behind.
+    /// A broker reports damage, sometimes with an old leader epoch.
     fn find_damage(&mut self) {
         let Some(of) = self.random_partition() else { return };
         let image = self.cluster.image.partition(of).unwrap().clone();
@@ -461,14 +468,14 @@ impl Simulation {
         let leader_epoch = LeaderEpoch::new(image.leader_epoch.get().wrapping_sub(late));
         self.report(of, node, leader_epoch, ReplicaCondition::Damaged);
         let now = self.cluster.image.partition(of).unwrap();
-        // One that was to go is dropped when nobody waits for it any more.
+        // A replica that was being removed is dropped when the reassignment no longer waits for it.
         let is_known = now.is_damaged(node) || !now.has_replica(node);
         let is_recorded = is_known && now.leader_epoch > image.leader_epoch;
         assert!(late > 0 || is_recorded || now.leader_epoch == image.leader_epoch, "{now:?}");
     }
 
-    /// Damaged replicas begin anew where another leads; where nobody does, some are restored.
-    fn mend(&mut self) {
+    /// Damaged replicas are emptied if another leads; without a leader, some are restored.
+    fn repair(&mut self) {
         let all: Vec<_> = self.cluster.image.partitions().map(|(of, it)| (of, it.clone())).collect();
         for (of, image) in all {
             for damaged in &image.damaged {
@@ -506,7 +513,7 @@ impl Simulation {
         self.commit(decision.records);
     }
 
-    /// A leader asks for a random ISR; often with something wrong or old in it.
+    /// A leader proposes a random ISR, often with an invalid or stale field.
     fn alter_isr(&mut self) {
         let Some(of) = self.random_partition() else { return };
         let image = self.cluster.image.partition(of).unwrap().clone();
@@ -515,12 +522,12 @@ impl Simulation {
             image.replicas.iter().filter(|_| self.random.random_ratio(2, 3)).copied().collect();
         if !isr.contains(&leader) {
             match self.below(4) {
-                // It steps down, mostly for those that have all.
+                // It steps down, mostly for members of the ISR.
                 0 => isr.retain(|node| image.isr.contains(node) || self.random.random_ratio(1, 10)),
                 _ => isr.push(leader),
             }
         }
-        let slip =
+        let maybe_stale =
             |random: &mut StdRng, value: u32| value.wrapping_sub(u32::from(random.random_ratio(1, 12)));
         let recovers = image.leader_recovery == LeaderRecovery::Recovering && isr.len() == 1;
         let mut new_isr: Vec<_> = isr.iter().map(|node| self.member(*node)).collect();
@@ -533,8 +540,8 @@ impl Simulation {
         let wanted = AlterPartition {
             topic_id: of.topic.to_bytes().to_vec().into(),
             partition: of.partition.get(),
-            leader_epoch: slip(&mut self.random, image.leader_epoch.get()),
-            partition_epoch: slip(&mut self.random, image.partition_epoch.get()),
+            leader_epoch: maybe_stale(&mut self.random, image.leader_epoch.get()),
+            partition_epoch: maybe_stale(&mut self.random, image.partition_epoch.get()),
             new_isr,
             leader_recovery: i32::from(recovers && self.below(2) == 0),
         };
@@ -551,8 +558,8 @@ impl Simulation {
             assert!(!is_old, "a request with an old epoch changed {of}: {request:?}");
             assert!(!registered_since, "a request from before a registration changed {of}: {request:?}");
             let steps_down = !isr.contains(&leader);
-            let legally = isr.iter().all(|node| image.isr.contains(node)) && !isr.is_empty();
-            assert!(!steps_down || legally, "{of}: stepped down by {request:?}");
+            let is_legal = isr.iter().all(|node| image.isr.contains(node)) && !isr.is_empty();
+            assert!(!steps_down || is_legal, "{of}: stepped down by {request:?}");
         }
         self.history.in_sync.clone_from(&isr);
         let is_committed = self.commit(decision.records);
@@ -575,12 +582,12 @@ impl Simulation {
         IsrMember { broker_id: node.get(), broker_epoch: epoch.get() }
     }
 
-    /// Everything comes back and catches up; what was asked for ends well.
+    /// All brokers come back and catch up; all reassignments complete.
     fn heal(&mut self) {
         for node in 0..NODES {
             if self.cluster.image.is_cordoned(NodeId::new(node)) {
                 let decision = alter_configs::decide(&self.cluster.view(), &cordon(node, false)).unwrap();
-                self.cluster.take(decision);
+                self.cluster.commit(decision);
             }
         }
         for _ in 0..4 {
@@ -588,7 +595,7 @@ impl Simulation {
                 if self.processes[&node].session.is_none() {
                     self.connect(node);
                 }
-                self.processes.get_mut(&node).unwrap().stopping = false;
+                self.processes.get_mut(&node).unwrap().is_stopping = false;
                 let id = NodeId::new(node);
                 if self.cluster.image.broker(id).is_some_and(|it| it.state == BrokerState::ShuttingDown) {
                     self.end(node, None);
@@ -601,17 +608,18 @@ impl Simulation {
         }
         let states = self.cluster.image.brokers().map(|broker| broker.state);
         assert!(states.eq([BrokerState::Active; NODES as usize]), "everybody serves");
-        if self.disks == Disks::Last {
+        if self.disks == Disks::Reliable {
             assert_eq!(self.cluster.image.leaderless_partitions().count(), 0, "every log has a leader");
         }
-        // One without a leader is restored in every second round only, and what else is damaged begins anew after that.
+        // A leaderless partition is restored only in every second round, and its other damaged replicas are
+        // emptied after that.
         for _ in 0..16 {
-            self.mend();
+            self.repair();
         }
         let led: Vec<_> = self.cluster.image.partitions().map(|(of, it)| (of, it.clone())).collect();
         for (of, image) in led {
             let Some(leader) = image.leader else { continue };
-            assert!(image.damaged.is_empty(), "what is damaged has begun anew: {image:?}");
+            assert!(image.damaged.is_empty(), "a damaged replica was not emptied: {image:?}");
             let everybody: Vec<_> = image.replicas.iter().map(|node| self.member(*node)).collect();
             let request = AlterPartitionsRequest {
                 broker_id: leader.get(),
@@ -637,7 +645,7 @@ impl Simulation {
         let stuck: Vec<_> = stuck.map(|of| self.cluster.image.partition(of).unwrap()).collect();
         assert!(stuck.iter().all(|image| image.leader.is_none()), "it has all that it needs: {stuck:?}");
         let decision = rebalance_leaders::decide(&self.cluster.view());
-        assert_eq!(self.cluster.take(decision), Progress::Done);
+        assert_eq!(self.cluster.commit(decision), RebalanceProgress::Done);
         for (of, partition) in self.cluster.image.partitions().filter(|(_, it)| it.leader.is_some()) {
             assert_eq!(partition.leader, partition.preferred_leader(), "{of}: {partition:?}");
             assert_eq!(partition.isr.len(), partition.replicas.len());
@@ -661,10 +669,10 @@ fn run(seed: u64, disks: Disks) -> MetadataOffset {
 fn run_seeds(disks: Disks) {
     let bug = std::env::var(vltava_model::seeded::VARIABLE).ok();
     vltava_model::seeded::plant(bug.as_deref()).expect("a bug that this build holds");
-    let asked = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let seeds = match asked("VLTAVA_SEED") {
+    let from_env = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let seeds = match from_env("VLTAVA_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..asked("VLTAVA_SEEDS").unwrap_or(150),
+        None => 0..from_env("VLTAVA_SEEDS").unwrap_or(150),
     };
     for seed in seeds {
         let result = std::panic::catch_unwind(|| run(seed, disks));
@@ -674,15 +682,15 @@ fn run_seeds(disks: Disks) {
 
 #[test]
 fn every_entry_leaves_a_legal_state_and_everything_comes_back() {
-    run_seeds(Disks::Last);
+    run_seeds(Disks::Reliable);
 }
 
 #[test]
 fn disks_that_fail_break_no_rule() {
-    run_seeds(Disks::Fail);
+    run_seeds(Disks::Failing);
 }
 
 #[test]
-fn one_seed_is_one_history() {
-    assert_eq!(run(7, Disks::Fail), run(7, Disks::Fail));
+fn a_seed_is_deterministic() {
+    assert_eq!(run(7, Disks::Failing), run(7, Disks::Failing));
 }

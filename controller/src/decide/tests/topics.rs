@@ -1,12 +1,12 @@
-//! Topics come, grow and go.
+//! Creation, growth and deletion of topics.
 
 use std::collections::BTreeSet;
 
 use vltava_metadata::{ConfigTarget, Image};
 use vltava_model::{ErrorCode, NodeId, TopicId};
 use vltava_proto::v1::{
-    AlterConfigsRequest, ConfigResource, ConfigTarget as Named, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteTopicsRequest, NewTopic, ReplicaAssignment,
+    AlterConfigsRequest, ConfigResource, ConfigTarget as ProtoTarget, CreatePartitionsRequest,
+    CreateTopicsRequest, DeleteTopicsRequest, NewTopic, ReplicaAssignment,
 };
 
 use super::cluster::*;
@@ -60,7 +60,7 @@ fn each_topic_succeeds_or_fails_alone() {
     ];
     assert_eq!(errors(&cluster, topics.clone()), expected);
     let decision = create_topics::decide(&cluster.view(), &create(topics.clone())).unwrap();
-    let response = cluster.take(decision);
+    let response = cluster.commit(decision);
     assert_eq!(response.metadata_offset, cluster.image.offset().get());
     assert_eq!(cluster.image.topics().count(), 5);
     let good = cluster.image.topic_named("good").unwrap();
@@ -78,14 +78,14 @@ fn each_topic_succeeds_or_fails_alone() {
 }
 
 #[test]
-fn a_creation_is_repeated_by_the_id_that_it_chose() {
+fn a_retried_creation_is_recognised_by_its_topic_id() {
     let mut cluster = Cluster::of(&[1, 2]);
     let chosen = |id: Vec<u8>, name: &str| CreateTopicsRequest {
         topic_ids: vec![id.into()],
         ..create(vec![placed(name, 3, 2)])
     };
     let decision = create_topics::decide(&cluster.view(), &chosen(vec![7; 16], "t")).unwrap();
-    let first = cluster.take(decision);
+    let first = cluster.commit(decision);
     assert_eq!(first.topics[0].topic_id[..], [7; 16]);
     let again = create_topics::decide(&cluster.view(), &chosen(vec![7; 16], "t")).unwrap();
     assert_eq!((again.response.topics, again.records), (first.topics, vec![]));
@@ -106,7 +106,7 @@ fn counts_that_are_left_out_come_from_the_configs() {
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .into();
     let decision = create_topics::decide(&cluster.view(), &create(vec![placed("t", 0, 0)])).unwrap();
-    let response = cluster.take(decision);
+    let response = cluster.commit(decision);
     assert_eq!((response.topics[0].partition_count, response.topics[0].replication_factor), (3, 2));
 }
 
@@ -129,37 +129,41 @@ fn assignments_are_checked() {
     assert_eq!(errors(&cluster, vec![counted(1, 3)]), ["INVALID_REPLICATION_FACTOR"]);
     assert_eq!(errors(&cluster, vec![counted(1, 2)]), ["NONE"]);
     let topic = cluster.topic("t", &[&[3, 1, 2]], &[]);
-    assert_eq!(cluster.gist(topic), (Some(1), vec![1, 2], vec![], 0), "3 is fenced");
+    assert_eq!(cluster.summary(topic), (Some(1), vec![1, 2], vec![], 0), "3 is fenced");
 }
 
 #[test]
-fn who_missed_the_creation_of_a_partition_that_could_commit_nothing_may_lead_it() {
+fn brokers_fenced_at_creation_are_eligible_if_the_isr_is_too_small() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     cluster.fence(2);
     cluster.fence(3);
     let min = |value| ("min.insync.replicas", value);
     let alone = cluster.topic("commits-alone", &[&[1, 2, 3]], &[min("1")]);
     assert_eq!(
-        cluster.gist(alone),
+        cluster.summary(alone),
         (Some(1), vec![1], vec![], 0),
         "1 may have committed what nobody else has"
     );
     let topic = cluster.topic("t", &[&[2, 1, 3]], &[min("2")]);
-    assert_eq!(cluster.gist(topic), (Some(1), vec![1], vec![2, 3], 0));
+    assert_eq!(cluster.summary(topic), (Some(1), vec![1], vec![2, 3], 0));
     let more = CreatePartitionsRequest { topic: "t".into(), total_count: 2, ..Default::default() };
     let decision = create_partitions::decide(&cluster.view(), &more).unwrap();
-    cluster.take(decision);
+    cluster.commit(decision);
     assert_eq!(cluster.partition(topic, 1).elr.len(), 2, "as for a topic's first partitions");
 
     cluster.fence(1);
     let decision = unfence_broker::decide(&cluster.view(), NodeId::new(3));
-    cluster.take(decision);
-    assert_eq!(cluster.gist(topic), (Some(3), vec![3], vec![2, 1], 2), "1 took what it had with it: nothing");
-    assert_eq!(cluster.gist(alone).0, None);
+    cluster.commit(decision);
+    assert_eq!(
+        cluster.summary(topic),
+        (Some(3), vec![3], vec![2, 1], 2),
+        "1 took what it had with it: nothing"
+    );
+    assert_eq!(cluster.summary(alone).0, None);
 }
 
 #[test]
-fn nobody_active_is_no_fault_of_the_request() {
+fn without_an_active_broker_the_error_is_broker_not_available() {
     let mut cluster = Cluster::of(&[1]);
     cluster.fence(1);
     assert_eq!(errors(&cluster, vec![placed("t", 1, 1)]), ["BROKER_NOT_AVAILABLE"]);
@@ -186,12 +190,12 @@ fn a_large_topic_is_written_in_entries_and_appears_at_once() {
 }
 
 #[test]
-fn deleted_topics_take_their_configs_and_come_back_as_others() {
+fn a_deleted_topic_loses_its_configs_and_is_recreated_with_a_new_id() {
     let mut cluster = Cluster::of(&[1]);
     let first = cluster.topic("t", &[&[1]], &[("retention.ms", "5")]);
     let names = ["t", "u", "t"].map(String::from).to_vec();
     let request = DeleteTopicsRequest { names, ..Default::default() };
-    let response = cluster.take(delete_topics::decide(&cluster.view(), &request).unwrap());
+    let response = cluster.commit(delete_topics::decide(&cluster.view(), &request).unwrap());
     let results: Vec<_> = response.topics.iter().map(|topic| error_of(&topic.error)).collect();
     assert_eq!(results, ["NONE", "UNKNOWN_TOPIC_OR_PARTITION", "INVALID_REQUEST"]);
     let target = ConfigTarget::Topic("t".into());
@@ -205,7 +209,7 @@ fn deleted_topics_take_their_configs_and_come_back_as_others() {
         topic_ids: ids.iter().map(|id| id.to_vec().into()).collect(),
     };
     let request = by_id(&[&first.to_bytes(), b"short", &second.to_bytes(), &second.to_bytes()]);
-    let response = cluster.take(delete_topics::decide(&cluster.view(), &request).unwrap());
+    let response = cluster.commit(delete_topics::decide(&cluster.view(), &request).unwrap());
     let results: Vec<_> = response.topics.iter().map(|topic| error_of(&topic.error)).collect();
     assert_eq!(results, ["UNKNOWN_TOPIC_ID", "INVALID_REQUEST", "NONE", "INVALID_REQUEST"]);
     assert_eq!(response.topics[2].name, "t");
@@ -233,24 +237,24 @@ fn topics_only_grow() {
     assert!(create_partitions::decide(&cluster.view(), &dry).unwrap().records.is_empty());
 
     let decision = create_partitions::decide(&cluster.view(), &request(3, &[])).unwrap();
-    let response = cluster.take(decision);
+    let response = cluster.commit(decision);
     assert_eq!(response.metadata_offset, cluster.image.offset().get());
     let topic = cluster.image.topic_named("t").unwrap().clone();
     let third = topic.partition(vltava_model::PartitionIndex::new(2)).unwrap();
     assert_eq!((raw(&third.replicas)[0], third.replicas.len()), (3, 2), "3 led nothing yet");
     let decision = create_partitions::decide(&cluster.view(), &request(4, &[&[2, 1]])).unwrap();
-    cluster.take(decision);
+    cluster.commit(decision);
     assert_eq!(cluster.image.partition_count(), 4);
     assert_eq!(Image::from_snapshot(&cluster.image.to_snapshot()).unwrap(), cluster.image);
 }
 
 /// Scripts search for these words.
 #[test]
-fn refusals_speak_as_kafka_does() {
+fn error_messages_match_kafka() {
     let mut cluster = Cluster::of(&[1, 2]);
     cluster.topic("old", &[&[1]], &[]);
     cluster.topic("a.b", &[&[1]], &[]);
-    let said = |topic: NewTopic| {
+    let message_for = |topic: NewTopic| {
         let response = create_topics::decide(&cluster.view(), &create(vec![topic])).unwrap().response;
         response.topics[0].error.clone().unwrap_or_default().message
     };
@@ -268,7 +272,7 @@ fn refusals_speak_as_kafka_does() {
             "Invalid value x for configuration retention.ms: ",
         ),
     ] {
-        let message = said(topic);
+        let message = message_for(topic);
         assert!(message.contains(words), "{message}");
     }
     let grow = |topic: &str, total_count| {
@@ -295,13 +299,13 @@ fn a_protected_topic_stays_until_that_is_lifted() {
         assert!(error.message.contains(lifts), "{}", error.message);
     }
     let lift = AlterConfigsRequest {
-        target: Some(Named { resource: ConfigResource::Topic.into(), name: "orders".into() }),
+        target: Some(ProtoTarget { resource: ConfigResource::Topic.into(), name: "orders".into() }),
         clear: vec!["delete.protection".into()],
         ..AlterConfigsRequest::default()
     };
     let lifted = alter_configs::decide(&cluster.view(), &lift).unwrap();
-    cluster.take(lifted);
+    cluster.commit(lifted);
     let decision = delete_topics::decide(&cluster.view(), &by_id).unwrap();
-    cluster.take(decision);
+    cluster.commit(decision);
     assert!(cluster.image.topic(id).is_none());
 }

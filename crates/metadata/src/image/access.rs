@@ -1,4 +1,4 @@
-//! Access control lists, users that log in with a password, and quotas. Decides nothing by them.
+//! ACLs, SCRAM users and quotas. Only stores them: they are enforced elsewhere.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,19 +9,18 @@ use vltava_model::access::{Acl, QuotaEntity, QuotaKey, ResourceType, ScramCreden
 use vltava_proto::v1;
 
 use crate::access::{acl_of, credential_of, mechanism_of, quota_of};
-use crate::error::Fault;
+use crate::error::RecordError;
 
-/// Who may do what, who can log in, and how much clients may use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessImage {
     acls: OrdSet<Acl>,
-    /// By name, each with one credential for a mechanism, in order. None has no credential.
+    /// By name, with one credential for each mechanism, sorted. The list is never empty.
     users: OrdMap<Arc<str>, Arc<[ScramCredential]>>,
     quotas: OrdMap<(QuotaEntity, QuotaKey), Limit>,
     login_secret: Option<LoginSecret>,
 }
 
-/// How much: finite, so that it equals itself.
+/// Always finite, so that `Eq` holds.
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct Limit(f64);
 
@@ -37,12 +36,12 @@ impl fmt::Debug for LoginSecret {
 }
 
 impl AccessImage {
-    /// The entries of the access control lists, in order.
+    /// All ACLs, sorted.
     pub fn acls(&self) -> impl Iterator<Item = &Acl> {
         self.acls.iter()
     }
 
-    /// The entries about topics that only one of two images has. Looks only at what differs.
+    /// The topic ACLs that only one of two images has. Visits only the differences.
     pub(crate) fn topic_acls_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a Acl> {
         let changed = before.acls.diff(&self.acls).map(|change| match change {
             DiffItem::Add(acl) | DiffItem::Remove(acl) => acl,
@@ -50,22 +49,19 @@ impl AccessImage {
         changed.filter(|acl| acl.resource == ResourceType::Topic)
     }
 
-    /// Whether there is that very entry.
     pub fn contains(&self, acl: &Acl) -> bool {
         self.acls.contains(acl)
     }
 
-    /// How many entries there are.
     pub fn acl_count(&self) -> usize {
         self.acls.len()
     }
 
-    /// What a user logs in with by one mechanism.
     pub fn credential(&self, name: &str, mechanism: ScramMechanism) -> Option<&ScramCredential> {
         self.credentials(name).iter().find(|credential| credential.mechanism == mechanism)
     }
 
-    /// What a user logs in with, by mechanism; nothing where there is no such user.
+    /// A user's credentials, sorted by mechanism; empty for an unknown user.
     pub fn credentials(&self, name: &str) -> &[ScramCredential] {
         self.users.get(name).map_or(&[], |credentials| &**credentials)
     }
@@ -77,7 +73,6 @@ impl AccessImage {
             .flat_map(|(name, credentials)| credentials.iter().map(|credential| (&**name, credential)))
     }
 
-    /// How many users there are.
     pub fn user_count(&self) -> usize {
         self.users.len()
     }
@@ -87,68 +82,69 @@ impl AccessImage {
         self.quotas.iter().map(|((entity, key), limit)| (entity, *key, limit.0))
     }
 
-    /// One quota.
     pub fn quota(&self, entity: &QuotaEntity, key: QuotaKey) -> Option<f64> {
         self.quotas.get(&(entity.clone(), key)).map(|limit| limit.0)
     }
 
-    /// How many quotas there are.
     pub fn quota_count(&self) -> usize {
         self.quotas.len()
     }
 
-    /// A secret that all nodes share, and nobody else knows; chosen with the first user.
+    /// A secret shared by all nodes and nobody else; generated with the first user.
     pub fn login_secret(&self) -> Option<&[u8; 32]> {
         self.login_secret.as_ref().map(|secret| &secret.0)
     }
 
-    pub(super) fn replay_acl(&mut self, record: &v1::Acl) -> Result<(), Fault> {
+    pub(super) fn replay_acl(&mut self, record: &v1::Acl) -> Result<(), RecordError> {
         let acl = acl_of(record)?;
         if self.acls.contains(&acl) {
-            return Err(Fault::Exists(format!("the ACL `{acl}`")));
+            return Err(RecordError::Exists(format!("the ACL `{acl}`")));
         }
         self.acls.insert(acl);
         Ok(())
     }
 
-    pub(super) fn replay_acl_removed(&mut self, record: &v1::Acl) -> Result<(), Fault> {
+    pub(super) fn replay_acl_removed(&mut self, record: &v1::Acl) -> Result<(), RecordError> {
         let acl = acl_of(record)?;
         match self.acls.remove(&acl) {
             Some(_) => Ok(()),
-            None => Err(Fault::Missing(format!("the ACL `{acl}`"))),
+            None => Err(RecordError::Missing(format!("the ACL `{acl}`"))),
         }
     }
 
-    pub(super) fn replay_scram(&mut self, record: &v1::ScramRecord) -> Result<(), Fault> {
+    pub(super) fn replay_scram(&mut self, record: &v1::ScramRecord) -> Result<(), RecordError> {
         let (name, credential) = credential_of(record)?;
-        let mut credentials = self.others(&name, credential.mechanism);
+        let mut credentials = self.other_credentials(&name, credential.mechanism);
         credentials.push(credential);
         credentials.sort_by_key(|credential| credential.mechanism);
         self.users.insert(name, credentials.into());
         Ok(())
     }
 
-    pub(super) fn replay_scram_removed(&mut self, record: &v1::ScramRemovedRecord) -> Result<(), Fault> {
+    pub(super) fn replay_scram_removed(
+        &mut self,
+        record: &v1::ScramRemovedRecord,
+    ) -> Result<(), RecordError> {
         let mechanism = mechanism_of(record.mechanism)?;
         if self.credential(&record.name, mechanism).is_none() {
-            return Err(Fault::Missing(format!("a password of {} for {mechanism}", record.name)));
+            return Err(RecordError::Missing(format!("a password of {} for {mechanism}", record.name)));
         }
-        let left = self.others(&record.name, mechanism);
-        if left.is_empty() {
+        let remaining = self.other_credentials(&record.name, mechanism);
+        if remaining.is_empty() {
             self.users.remove(record.name.as_str());
         } else {
-            self.users.insert(record.name.as_str().into(), left.into());
+            self.users.insert(record.name.as_str().into(), remaining.into());
         }
         Ok(())
     }
 
     /// A user's credentials for all other mechanisms.
-    fn others(&self, name: &str, mechanism: ScramMechanism) -> Vec<ScramCredential> {
+    fn other_credentials(&self, name: &str, mechanism: ScramMechanism) -> Vec<ScramCredential> {
         let credentials = self.credentials(name).iter();
         credentials.filter(|credential| credential.mechanism != mechanism).cloned().collect()
     }
 
-    pub(super) fn replay_quota(&mut self, record: &v1::QuotaRecord) -> Result<(), Fault> {
+    pub(super) fn replay_quota(&mut self, record: &v1::QuotaRecord) -> Result<(), RecordError> {
         let (entity, key, value) = quota_of(record)?;
         match value {
             Some(value) => self.quotas.insert((entity, key), Limit(value)),
@@ -157,11 +153,12 @@ impl AccessImage {
         Ok(())
     }
 
-    pub(super) fn replay_login_secret(&mut self, record: &v1::LoginSecretRecord) -> Result<(), Fault> {
+    pub(super) fn replay_login_secret(&mut self, record: &v1::LoginSecretRecord) -> Result<(), RecordError> {
         if self.login_secret.is_some() {
-            return Err(Fault::Exists("the login secret".into()));
+            return Err(RecordError::Exists("the login secret".into()));
         }
-        let secret = <[u8; 32]>::try_from(&*record.secret).map_err(|_| Fault::Malformed("login secret"))?;
+        let secret =
+            <[u8; 32]>::try_from(&*record.secret).map_err(|_| RecordError::Malformed("login secret"))?;
         self.login_secret = Some(LoginSecret(secret));
         Ok(())
     }

@@ -7,7 +7,7 @@ use vltava_model::{Address, BrokerEpoch, DirectoryId, IncarnationId, NodeId};
 use vltava_proto::v1::{self, BrokerRecord, BrokerRemovedRecord};
 
 use super::convert::identity;
-use crate::error::Fault;
+use crate::error::RecordError;
 
 /// What a broker may do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -16,12 +16,11 @@ pub enum BrokerState {
     Fenced,
     /// May lead and follow.
     Active,
-    /// Hands over what it leads; is given nothing new.
+    /// Hands over its leaderships, and gets no new ones.
     ShuttingDown,
 }
 
 impl BrokerState {
-    /// As records and replies carry it.
     pub fn to_proto(self) -> v1::BrokerState {
         match self {
             Self::Fenced => v1::BrokerState::Fenced,
@@ -30,7 +29,7 @@ impl BrokerState {
         }
     }
 
-    /// Reads what [`Self::to_proto`] wrote; `None` for what was never written.
+    /// The inverse of [`Self::to_proto`]; `None` for an unspecified or unknown state.
     pub fn from_number(number: i32) -> Option<Self> {
         match v1::BrokerState::try_from(number).ok()? {
             v1::BrokerState::Unspecified => None,
@@ -57,17 +56,15 @@ pub struct Endpoint {
 pub struct BrokerImage {
     /// `node.id`.
     pub node_id: NodeId,
-    /// Names the registration.
+    /// Identifies the registration.
     pub broker_epoch: BrokerEpoch,
-    /// The process.
     pub incarnation: IncarnationId,
     /// Advertised endpoints.
     pub endpoints: Vec<Endpoint>,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// Directories that work.
+    /// Log directories that have not failed.
     pub directories: Vec<DirectoryId>,
-    /// What it may do.
     pub state: BrokerState,
 }
 
@@ -77,12 +74,11 @@ impl BrokerImage {
         self.endpoints.iter().find(|endpoint| endpoint.listener == listener)
     }
 
-    /// Whether a replica that lies in `directory` (`None`: not yet known) lies on a directory that works.
+    /// Whether a replica in `directory` (`None`: not yet known) is on a directory that works.
     pub fn serves_directory(&self, directory: Option<DirectoryId>) -> bool {
         directory.is_none_or(|id| self.directories.contains(&id))
     }
 
-    /// As a record.
     pub fn to_record(&self) -> BrokerRecord {
         BrokerRecord {
             node_id: self.node_id.get(),
@@ -95,11 +91,7 @@ impl BrokerImage {
         }
     }
 
-    /// Reads a record.
-    ///
-    /// # Errors
-    /// When a field is malformed.
-    pub fn from_record(record: &BrokerRecord) -> Result<Self, Fault> {
+    pub fn from_record(record: &BrokerRecord) -> Result<Self, RecordError> {
         let directories = record
             .directories
             .iter()
@@ -112,30 +104,25 @@ impl BrokerImage {
             endpoints: record.endpoints.iter().map(Endpoint::from_proto).collect::<Result<_, _>>()?,
             rack: record.rack.clone(),
             directories,
-            state: BrokerState::from_number(record.state).ok_or(Fault::Malformed("broker state"))?,
+            state: BrokerState::from_number(record.state).ok_or(RecordError::Malformed("broker state"))?,
         })
     }
 }
 
 impl Endpoint {
-    /// Where it listens.
     pub fn address(&self) -> Address {
         Address::new(self.host.clone(), self.port)
     }
 
-    /// As messages carry it.
     pub fn to_proto(&self) -> v1::Endpoint {
         v1::Endpoint { listener: self.listener.clone(), host: self.host.clone(), port: self.port.into() }
     }
 
-    /// Reads what [`Self::to_proto`] wrote.
-    ///
-    /// # Errors
-    /// When the port is none or the names are empty.
-    pub fn from_proto(endpoint: &v1::Endpoint) -> Result<Self, Fault> {
-        let port = u16::try_from(endpoint.port).map_err(|_| Fault::Malformed("port of an endpoint"))?;
+    /// Fails if the port is out of range or a name is empty.
+    pub fn from_proto(endpoint: &v1::Endpoint) -> Result<Self, RecordError> {
+        let port = u16::try_from(endpoint.port).map_err(|_| RecordError::Malformed("port of an endpoint"))?;
         if endpoint.listener.is_empty() || endpoint.host.is_empty() {
-            return Err(Fault::Malformed("endpoint"));
+            return Err(RecordError::Malformed("endpoint"));
         }
         Ok(Self { listener: endpoint.listener.clone(), host: endpoint.host.clone(), port })
     }
@@ -148,31 +135,28 @@ pub struct BrokersImage {
 }
 
 impl BrokersImage {
-    /// A broker by its number.
     pub fn get(&self, node: NodeId) -> Option<&Arc<BrokerImage>> {
         self.by_id.get(&node)
     }
 
-    /// All, by number.
+    /// All brokers, by node id.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
         self.by_id.values()
     }
 
-    /// How many are registered.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Whether none is registered.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    pub(super) fn replay(&mut self, record: &BrokerRecord) -> Result<(), Fault> {
+    pub(super) fn replay(&mut self, record: &BrokerRecord) -> Result<(), RecordError> {
         let broker = BrokerImage::from_record(record)?;
         if let Some(known) = self.by_id.get(&broker.node_id) {
             if broker.broker_epoch < known.broker_epoch {
-                return Err(Fault::Epoch {
+                return Err(RecordError::Epoch {
                     what: "broker epoch",
                     of: format!("broker {}", broker.node_id),
                     before: known.broker_epoch.get(),
@@ -180,7 +164,7 @@ impl BrokersImage {
                 });
             }
             if broker.broker_epoch == known.broker_epoch && broker.incarnation != known.incarnation {
-                return Err(Fault::Exists(format!(
+                return Err(RecordError::Exists(format!(
                     "broker epoch {} of broker {} for another process",
                     known.broker_epoch, broker.node_id
                 )));
@@ -190,7 +174,7 @@ impl BrokersImage {
         Ok(())
     }
 
-    pub(super) fn replay_removed(&mut self, record: &BrokerRemovedRecord) -> Result<NodeId, Fault> {
+    pub(super) fn replay_removed(&mut self, record: &BrokerRemovedRecord) -> Result<NodeId, RecordError> {
         let node = NodeId::new(record.node_id);
         let epoch = BrokerEpoch::new(record.broker_epoch);
         match self.by_id.get(&node) {
@@ -198,7 +182,7 @@ impl BrokersImage {
                 self.by_id.remove(&node);
                 Ok(node)
             }
-            _ => Err(Fault::Missing(format!("broker {node} of epoch {epoch}"))),
+            _ => Err(RecordError::Missing(format!("broker {node} of epoch {epoch}"))),
         }
     }
 }

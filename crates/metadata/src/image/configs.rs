@@ -1,4 +1,4 @@
-//! Configuration values that were set, by what they belong to. Knows no config's meaning.
+//! Config values that were set, by target. Knows no config's meaning.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use imbl::OrdMap;
 use vltava_model::NodeId;
 use vltava_proto::v1::{ConfigRecord, ConfigResource};
 
-use crate::error::Fault;
+use crate::error::RecordError;
 
 /// What configs belong to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
@@ -22,27 +22,24 @@ pub enum ConfigTarget {
 }
 
 impl ConfigTarget {
-    /// Reads a resource and its name as messages carry them.
-    ///
-    /// # Errors
-    /// When the resource is unknown, or its name is not one.
-    pub fn from_proto(resource: i32, name: &str) -> Result<Self, Fault> {
+    /// Fails if the resource is unknown, or its name is invalid.
+    pub fn from_proto(resource: i32, name: &str) -> Result<Self, RecordError> {
         match ConfigResource::try_from(resource).unwrap_or_default() {
-            ConfigResource::Unspecified => Err(Fault::Malformed("config resource")),
-            ConfigResource::Topic if name.is_empty() => Err(Fault::Malformed("topic name")),
+            ConfigResource::Unspecified => Err(RecordError::Malformed("config resource")),
+            ConfigResource::Topic if name.is_empty() => Err(RecordError::Malformed("topic name")),
             ConfigResource::Topic => Ok(Self::Topic(name.into())),
             ConfigResource::Broker => name
                 .parse()
                 .map(|id| Self::Broker(NodeId::new(id)))
-                .map_err(|_| Fault::Malformed("broker id")),
+                .map_err(|_| RecordError::Malformed("broker id")),
             ConfigResource::Cluster if name.is_empty() => Ok(Self::Cluster),
-            ConfigResource::Cluster => Err(Fault::Malformed("name of the cluster's configs")),
-            ConfigResource::Group if name.is_empty() => Err(Fault::Malformed("group id")),
+            ConfigResource::Cluster => Err(RecordError::Malformed("name of the cluster's configs")),
+            ConfigResource::Group if name.is_empty() => Err(RecordError::Malformed("group id")),
             ConfigResource::Group => Ok(Self::Group(name.into())),
         }
     }
 
-    /// What [`Self::from_proto`] reads.
+    /// The inverse of [`Self::from_proto`].
     pub fn to_proto(&self) -> (ConfigResource, String) {
         match self {
             Self::Topic(name) => (ConfigResource::Topic, name.to_string()),
@@ -52,9 +49,9 @@ impl ConfigTarget {
         }
     }
 
-    pub(super) fn from_record(record: &ConfigRecord) -> Result<Self, Fault> {
+    pub(super) fn from_record(record: &ConfigRecord) -> Result<Self, RecordError> {
         if record.name.is_empty() {
-            return Err(Fault::Malformed("config name"));
+            return Err(RecordError::Malformed("config name"));
         }
         Self::from_proto(record.resource, &record.resource_name)
     }
@@ -69,17 +66,17 @@ pub struct ConfigsImage {
 }
 
 impl ConfigsImage {
-    /// One value, if it was set on this very target.
+    /// One value, if it was set on this target itself.
     pub fn value(&self, target: &ConfigTarget, name: &str) -> Option<&str> {
         self.by_target.get(target)?.get(name).map(|value| &**value)
     }
 
-    /// All values that were set on this very target, by name.
+    /// All values that were set on this target itself, by name.
     pub fn of(&self, target: &ConfigTarget) -> impl Iterator<Item = (&str, &str)> {
         self.by_target.get(target).into_iter().flatten().map(|(name, value)| (&**name, &**value))
     }
 
-    /// Everything on which something was set.
+    /// All targets that have a value.
     pub fn targets(&self) -> impl Iterator<Item = &ConfigTarget> {
         self.by_target.keys()
     }
@@ -91,7 +88,7 @@ impl ConfigsImage {
     }
 
     /// Whether two images have the same values on a target.
-    pub(crate) fn same(&self, other: &Self, target: &ConfigTarget) -> bool {
+    pub(crate) fn has_same_values(&self, other: &Self, target: &ConfigTarget) -> bool {
         self.by_target.get(target) == other.by_target.get(target)
     }
 

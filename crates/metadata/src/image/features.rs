@@ -6,7 +6,7 @@ use imbl::OrdMap;
 use vltava_model::Level;
 use vltava_proto::v1::{FeatureRecord, LevelRecord};
 
-use crate::error::Fault;
+use crate::error::RecordError;
 
 /// The name under which the cluster's feature level is found among the features.
 pub const METADATA_VERSION: &str = "metadata.version";
@@ -33,15 +33,15 @@ impl FeaturesImage {
         self.levels.iter().map(|(name, level)| (&**name, *level))
     }
 
-    pub(super) fn replay(&mut self, record: &FeatureRecord) -> Result<(), Fault> {
+    pub(super) fn replay(&mut self, record: &FeatureRecord) -> Result<(), RecordError> {
         if record.name.is_empty() {
-            return Err(Fault::Malformed("feature name"));
+            return Err(RecordError::Malformed("feature name"));
         }
-        // Any other level has a record of its own, which says what it needs.
+        // Any other level is set by a `LevelRecord`, which names the release that it needs.
         if record.name == METADATA_VERSION
             && (self.of_cluster(), record.level) != (Level::FIRST, Level::FIRST.get())
         {
-            return Err(self.cannot_become(record.level));
+            return Err(self.invalid_transition(record.level));
         }
         match record.level {
             0 => self.levels.remove(record.name.as_str()),
@@ -50,22 +50,22 @@ impl FeaturesImage {
         Ok(())
     }
 
-    /// The cluster's feature level is raised. A level that this release does not know is refused before anything that it allows
-    /// can come.
-    pub(super) fn replay_level(&mut self, record: &LevelRecord) -> Result<(), Fault> {
-        let level = Level::new(record.level).ok_or(Fault::Malformed("feature level"))?;
+    /// Raises the cluster's feature level. A level that this release does not know is refused here, before
+    /// any record that needs it.
+    pub(super) fn replay_level(&mut self, record: &LevelRecord) -> Result<(), RecordError> {
+        let level = Level::new(record.level).ok_or(RecordError::Malformed("feature level"))?;
         if level <= self.of_cluster() {
-            return Err(self.cannot_become(record.level));
+            return Err(self.invalid_transition(record.level));
         }
         if level > Level::HIGHEST {
-            return Err(Fault::TooOld { level, release: record.release.clone() });
+            return Err(RecordError::TooOld { level, release: record.release.clone() });
         }
         self.levels.insert(METADATA_VERSION.into(), level.get());
         Ok(())
     }
 
-    fn cannot_become(&self, after: u32) -> Fault {
-        Fault::Epoch {
+    fn invalid_transition(&self, after: u32) -> RecordError {
+        RecordError::Epoch {
             what: "feature level",
             of: "the cluster".into(),
             before: self.of_cluster().get().into(),

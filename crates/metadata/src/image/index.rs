@@ -1,21 +1,19 @@
-//! Which partitions a broker holds and leads, kept with every change, so that the loss of one broker costs what it touches
-//! and not what exists.
+//! An index of the partitions that each broker holds and leads. It is updated with every change, so that
+//! handling the loss of a broker costs time for its partitions only.
 
 use imbl::{OrdMap, OrdSet};
 use vltava_model::{NodeId, TopicPartition};
 
 use super::PartitionImage;
 
-/// Sets of partitions by what a controller or broker looks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaIndex {
     replicas: OrdMap<NodeId, OrdSet<TopicPartition>>,
     leaders: OrdMap<NodeId, OrdSet<TopicPartition>>,
-    /// Those whose leader is not the preferred one (or none).
+    /// Partitions that have a leader, but not the preferred one.
     displaced: OrdSet<TopicPartition>,
-    /// Those without a leader.
     leaderless: OrdSet<TopicPartition>,
-    /// Those on their way to other replicas.
+    /// Partitions with a reassignment in progress.
     reassigned: OrdSet<TopicPartition>,
 }
 
@@ -45,26 +43,24 @@ impl ReplicaIndex {
         self.displaced.iter().copied()
     }
 
-    /// Partitions without a leader.
     pub fn leaderless(&self) -> impl Iterator<Item = TopicPartition> {
         self.leaderless.iter().copied()
     }
 
-    /// Partitions on their way to other replicas.
+    /// Partitions with a reassignment in progress.
     pub fn reassigned(&self) -> impl Iterator<Item = TopicPartition> {
         self.reassigned.iter().copied()
     }
 
-    /// Takes a partition's change into the sets.
     pub(super) fn update(
         &mut self,
         of: TopicPartition,
         before: Option<&PartitionImage>,
         after: Option<&PartitionImage>,
     ) {
-        let replicas = |image: Option<&PartitionImage>| image.map_or(Vec::new(), |it| it.replicas.clone());
         if before.map(|it| &it.replicas) != after.map(|it| &it.replicas) {
-            let (old, new) = (replicas(before), replicas(after));
+            let old = replicas_of(before);
+            let new = replicas_of(after);
             for node in old.iter().filter(|node| !new.contains(node)) {
                 remove(&mut self.replicas, *node, of);
             }
@@ -72,7 +68,8 @@ impl ReplicaIndex {
                 insert(&mut self.replicas, *node, of);
             }
         }
-        let (old, new) = (before.and_then(|it| it.leader), after.and_then(|it| it.leader));
+        let old = before.and_then(|it| it.leader);
+        let new = after.and_then(|it| it.leader);
         if old != new {
             if let Some(node) = old {
                 remove(&mut self.leaders, node, of);
@@ -81,14 +78,14 @@ impl ReplicaIndex {
                 insert(&mut self.leaders, node, of);
             }
         }
-        let leaderless = |image: Option<&PartitionImage>| image.is_some_and(|it| it.leader.is_none());
-        mark(&mut self.leaderless, of, leaderless(before), leaderless(after));
-        let displaced = |image: Option<&PartitionImage>| {
-            image.is_some_and(|it| it.leader.is_some() && it.leader != it.preferred_leader())
-        };
-        mark(&mut self.displaced, of, displaced(before), displaced(after));
-        let reassigned = |image: Option<&PartitionImage>| image.is_some_and(PartitionImage::is_reassigned);
-        mark(&mut self.reassigned, of, reassigned(before), reassigned(after));
+        mark(&mut self.leaderless, of, before.is_some_and(is_leaderless), after.is_some_and(is_leaderless));
+        mark(&mut self.displaced, of, before.is_some_and(is_displaced), after.is_some_and(is_displaced));
+        mark(
+            &mut self.reassigned,
+            of,
+            before.is_some_and(PartitionImage::is_reassigning),
+            after.is_some_and(PartitionImage::is_reassigning),
+        );
     }
 }
 
@@ -102,6 +99,18 @@ fn mark(set: &mut OrdSet<TopicPartition>, of: TopicPartition, before: bool, afte
         }
         _ => {}
     }
+}
+
+fn replicas_of(image: Option<&PartitionImage>) -> Vec<NodeId> {
+    image.map_or(Vec::new(), |it| it.replicas.clone())
+}
+
+fn is_leaderless(image: &PartitionImage) -> bool {
+    image.leader.is_none()
+}
+
+fn is_displaced(image: &PartitionImage) -> bool {
+    image.leader.is_some() && image.leader != image.preferred_leader()
 }
 
 fn insert(map: &mut OrdMap<NodeId, OrdSet<TopicPartition>>, node: NodeId, of: TopicPartition) {

@@ -1,7 +1,7 @@
 //! The whole state at one metadata offset.
 //!
-//! An image is immutable to its readers: replay makes another, which shares all that did not change. It must not know who
-//! reads it, nor what the facts are for.
+//! An image is immutable to its readers: a replay creates a new one, which shares all unchanged parts. It
+//! must not know who reads it, or what the records are used for.
 
 mod access;
 mod brokers;
@@ -20,7 +20,7 @@ use vltava_model::{Level, MetadataOffset};
 use vltava_proto::v1::{MetadataRecord, metadata_record::Record};
 
 use crate::delta::Delta;
-use crate::error::{Fault, ReplayError};
+use crate::error::{RecordError, ReplayError};
 
 pub use access::AccessImage;
 pub use brokers::{BrokerImage, BrokerState, BrokersImage, Endpoint};
@@ -34,10 +34,10 @@ pub use topics::{TopicImage, TopicsImage, UnfinishedTopic};
 
 /// Whether records continue a log or rebuild a state from nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Source {
-    /// The log: each record is checked against what was before.
+pub(crate) enum ReplaySource {
+    /// Each record is checked against the previous state.
     Log,
-    /// A snapshot: things appear with the epochs that they had.
+    /// Partitions appear with their current epochs.
     Snapshot,
 }
 
@@ -51,7 +51,7 @@ pub struct Image {
     pub(crate) topics: TopicsImage,
     pub(crate) configs: ConfigsImage,
     pub(crate) producer_ids: ProducerIdsImage,
-    /// Readers keep an index of it, and tell by the pointer whether that is still right.
+    /// Readers keep an index of it, and compare the pointer to see whether that is still valid.
     pub(crate) access: Arc<AccessImage>,
 }
 
@@ -66,10 +66,7 @@ impl Image {
         self.offset
     }
 
-    /// Applies records that follow at `base`, all or none.
-    ///
-    /// # Errors
-    /// See [`ReplayError`]; the image is then unchanged.
+    /// Applies records that follow at `base`, all or none: after an error the image is unchanged.
     pub fn apply(&mut self, base: MetadataOffset, records: &[MetadataRecord]) -> Result<Delta, ReplayError> {
         let before = self.clone();
         let after = self.replayed(base, records)?;
@@ -77,33 +74,34 @@ impl Image {
         Ok(Delta::of_records(before, after, records))
     }
 
-    /// The state after records that follow at `base`, for one who does not ask what changed.
-    ///
-    /// # Errors
-    /// As [`Self::apply`].
+    /// The state after records that follow at `base`. Like [`Self::apply`], without computing a delta.
     pub fn replayed(&self, base: MetadataOffset, records: &[MetadataRecord]) -> Result<Image, ReplayError> {
         if base != self.offset {
             return Err(ReplayError::WrongBase { expected: self.offset, given: base });
         }
         let mut after = self.clone();
         for record in records {
-            after.replay(record, Source::Log)?;
+            after.replay(record, ReplaySource::Log)?;
         }
         Ok(after)
     }
 
-    /// Applies one record and moves the offset. After an error the image is of no use.
-    pub(crate) fn replay(&mut self, record: &MetadataRecord, source: Source) -> Result<(), ReplayError> {
+    /// Applies one record and advances the offset. After an error the image must be discarded.
+    pub(crate) fn replay(
+        &mut self,
+        record: &MetadataRecord,
+        source: ReplaySource,
+    ) -> Result<(), ReplayError> {
         let at = self.offset;
         let Some(record) = &record.record else {
             return Err(ReplayError::UnknownRecord { at });
         };
-        self.replay_fact(record, source).map_err(|reason| ReplayError::Inconsistent { at, reason })?;
+        self.replay_record(record, source).map_err(|reason| ReplayError::Inconsistent { at, reason })?;
         self.offset = at.next();
         Ok(())
     }
 
-    fn replay_fact(&mut self, record: &Record, source: Source) -> Result<(), Fault> {
+    fn replay_record(&mut self, record: &Record, source: ReplaySource) -> Result<(), RecordError> {
         match record {
             Record::Cluster(record) => self.cluster.replay(record),
             Record::Feature(record) => self.features.replay(record),
@@ -117,8 +115,9 @@ impl Image {
             Record::Topic(record) => {
                 let level = self.level();
                 if record.internal && level < Level::INTERNAL_TOPICS {
-                    let (what, needs) = ("an internal topic", Level::INTERNAL_TOPICS);
-                    return Err(Fault::TooEarly { what, needs, level });
+                    let what = "an internal topic";
+                    let needs = Level::INTERNAL_TOPICS;
+                    return Err(RecordError::TooEarly { what, needs, level });
                 }
                 self.topics.replay(record)
             }
@@ -130,42 +129,49 @@ impl Image {
             }
             Record::Partition(record) => {
                 let level = self.level();
-                let is_reassigned =
+                let is_reassigning =
                     !record.adding_replicas.is_empty() || !record.removing_replicas.is_empty();
-                if is_reassigned && level < Level::REASSIGNMENT {
-                    let (what, needs) = ("a reassignment", Level::REASSIGNMENT);
-                    return Err(Fault::TooEarly { what, needs, level });
+                if is_reassigning && level < Level::REASSIGNMENT {
+                    let what = "a reassignment";
+                    let needs = Level::REASSIGNMENT;
+                    return Err(RecordError::TooEarly { what, needs, level });
                 }
                 self.topics.replay_partition(record, source)
             }
             Record::Config(record) => {
-                let (target, level) = (ConfigTarget::from_record(record)?, self.level());
+                let target = ConfigTarget::from_record(record)?;
+                let level = self.level();
                 if matches!(target, ConfigTarget::Group(_)) && level < Level::GROUP_CONFIGS {
-                    let (what, needs) = ("a group's config", Level::GROUP_CONFIGS);
-                    return Err(Fault::TooEarly { what, needs, level });
+                    let what = "a group's config";
+                    let needs = Level::GROUP_CONFIGS;
+                    return Err(RecordError::TooEarly { what, needs, level });
                 }
                 if let ConfigTarget::Topic(name) = &target
                     && self.topics.id_of(name).is_none()
                 {
-                    return Err(Fault::Missing(format!("topic {name}")));
+                    return Err(RecordError::Missing(format!("topic {name}")));
                 }
                 self.configs.replay(target, record);
                 Ok(())
             }
             Record::ProducerIds(record) => self.producer_ids.replay(record),
-            Record::Acl(record) => self.change_access()?.replay_acl(record),
-            Record::AclRemoved(record) => self.change_access()?.replay_acl_removed(record),
-            Record::Scram(record) => self.change_access()?.replay_scram(record),
-            Record::ScramRemoved(record) => self.change_access()?.replay_scram_removed(record),
-            Record::Quota(record) => self.change_access()?.replay_quota(record),
-            Record::LoginSecret(record) => self.change_access()?.replay_login_secret(record),
+            Record::Acl(record) => self.access_mut()?.replay_acl(record),
+            Record::AclRemoved(record) => self.access_mut()?.replay_acl_removed(record),
+            Record::Scram(record) => self.access_mut()?.replay_scram(record),
+            Record::ScramRemoved(record) => self.access_mut()?.replay_scram_removed(record),
+            Record::Quota(record) => self.access_mut()?.replay_quota(record),
+            Record::LoginSecret(record) => self.access_mut()?.replay_login_secret(record),
         }
     }
 
-    fn change_access(&mut self) -> Result<&mut AccessImage, Fault> {
+    fn access_mut(&mut self) -> Result<&mut AccessImage, RecordError> {
         let level = self.level();
         if level < Level::ACCESS_CONTROL {
-            return Err(Fault::TooEarly { what: "access control", needs: Level::ACCESS_CONTROL, level });
+            return Err(RecordError::TooEarly {
+                what: "access control",
+                needs: Level::ACCESS_CONTROL,
+                level,
+            });
         }
         Ok(Arc::make_mut(&mut self.access))
     }

@@ -1,4 +1,4 @@
-//! One partition's state, and what makes a state legal. Knows nothing of elections: it judges facts, it makes none.
+//! One partition's state, and its validation. Knows nothing of elections.
 
 use std::sync::Arc;
 
@@ -8,9 +8,9 @@ use vltava_model::{
 use vltava_proto::v1::{self, PartitionRecord};
 
 use super::convert::{directory, identity, nodes, raw_nodes};
-use crate::error::Fault;
+use crate::error::RecordError;
 
-/// How the leader came to lead.
+/// Whether the leader was elected cleanly.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Default)]
 pub enum LeaderRecovery {
     /// It has every committed record.
@@ -27,7 +27,7 @@ pub struct DamagedReplica {
     pub node: NodeId,
     /// Which file, where, and what is wrong, for operators.
     pub what: Arc<str>,
-    /// Whether it was in the ISR or ELR when it was found damaged, and nobody has led since.
+    /// Whether it was in the ISR or ELR when it was found damaged, and there has been no leader since.
     pub was_eligible: bool,
 }
 
@@ -40,9 +40,8 @@ pub struct PartitionImage {
     pub isr: Vec<NodeId>,
     /// Eligible leader replicas outside the ISR.
     pub elr: Vec<NodeId>,
-    /// Who was eligible before the ELR was given up; the last leader first.
+    /// The replicas that were eligible before they left the ELR; the last leader first.
     pub last_known_elr: Vec<NodeId>,
-    /// The leader.
     pub leader: Option<NodeId>,
     /// Raised at each change of leadership.
     pub leader_epoch: LeaderEpoch,
@@ -50,13 +49,13 @@ pub struct PartitionImage {
     pub partition_epoch: PartitionEpoch,
     /// The directory of each replica, in the order of `replicas`; `None` where not yet chosen.
     pub directories: Vec<Option<DirectoryId>>,
-    /// How the leader came to lead.
     pub leader_recovery: LeaderRecovery,
     /// Replicas that were added by the reassignment under way.
     pub adding: Vec<NodeId>,
-    /// Replicas that are dropped when the reassignment ends. One that is also in `adding` was wanted before, but is not any more.
+    /// Replicas that are dropped when the reassignment completes. One that is also in `adding` was added by a
+    /// superseded reassignment.
     pub removing: Vec<NodeId>,
-    /// Replicas that were found damaged and have not begun anew.
+    /// Replicas that were found damaged and have not been emptied yet.
     pub damaged: Vec<DamagedReplica>,
     /// Replicas that began with an empty log and have not been in sync since.
     pub emptied: Vec<NodeId>,
@@ -68,30 +67,31 @@ impl PartitionImage {
         self.replicas.contains(&node)
     }
 
-    /// Whether it is on its way to other replicas.
-    pub fn is_reassigned(&self) -> bool {
+    /// Whether a reassignment is in progress.
+    pub fn is_reassigning(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
-    /// The replicas that it will have when its reassignment has ended, the preferred leader first; else those that it has.
+    /// The replicas after the reassignment, if any, the preferred leader first.
     pub fn target(&self) -> impl Iterator<Item = NodeId> {
         self.replicas.iter().copied().filter(|node| !self.removing.contains(node))
     }
 
-    /// The replicas that it had before its reassignment; else those that it has.
+    /// The replicas before the reassignment, if any.
     pub fn original(&self) -> impl Iterator<Item = NodeId> {
         self.replicas.iter().copied().filter(|node| !self.adding.contains(node))
     }
 
-    /// How many replicas count for `min.insync.replicas`: not those that were added and have not been in sync yet, or a partition could
-    /// commit nothing until they have copied it; and never more than it had before its reassignment, or will have.
+    /// How many replicas count for `min.insync.replicas`. New replicas that have not been in sync yet do not,
+    /// or the partition could commit nothing until they have caught up. Never more than the larger of the
+    /// original and the target assignment.
     pub fn settled_replicas(&self) -> usize {
         let is_settled = |node: &&NodeId| !self.adding.contains(node) || !self.emptied.contains(node);
         let settled = self.replicas.iter().filter(is_settled).count();
         settled.min(self.original().count().max(self.target().count()))
     }
 
-    /// Whether a broker's replica was found damaged and has not begun anew.
+    /// Whether a broker's replica was found damaged and has not been emptied yet.
     pub fn is_damaged(&self, node: NodeId) -> bool {
         self.damaged.iter().any(|damaged| damaged.node == node)
     }
@@ -102,12 +102,10 @@ impl PartitionImage {
         self.directories.get(position).copied().flatten()
     }
 
-    /// The replica that leads when all is well.
     pub fn preferred_leader(&self) -> Option<NodeId> {
         self.replicas.first().copied()
     }
 
-    /// As a record of the partition `of`.
     pub fn to_record(&self, of: TopicPartition) -> PartitionRecord {
         PartitionRecord {
             topic_id: of.topic.to_bytes().to_vec().into(),
@@ -136,11 +134,8 @@ impl PartitionImage {
         }
     }
 
-    /// Reads a record: which partition, and its state, checked for contradictions within itself.
-    ///
-    /// # Errors
-    /// When a field is malformed or contradicts another.
-    pub fn from_record(record: &PartitionRecord) -> Result<(TopicPartition, Self), Fault> {
+    /// Fails if a field is malformed or contradicts another.
+    pub fn from_record(record: &PartitionRecord) -> Result<(TopicPartition, Self), RecordError> {
         let topic = identity(&record.topic_id, "topic id", TopicId::from_slice)?;
         let of = TopicPartition::new(topic, PartitionIndex::new(record.partition));
         let image = Self {
@@ -159,20 +154,21 @@ impl PartitionImage {
             emptied: nodes(&record.emptied_replicas),
         };
         match image.contradiction() {
-            Some(why) => Err(Fault::Partition { of: of.to_string(), why }),
+            Some(why) => Err(RecordError::Partition { of: of.to_string(), why }),
             None => Ok((of, image)),
         }
     }
 
-    /// What is wrong with this state by itself, if anything.
+    /// The first contradiction within this state, if any.
     pub fn contradiction(&self) -> Option<&'static str> {
         let replicas = &self.replicas;
-        let among_replicas = |some: &[NodeId]| distinct(some) && some.iter().all(|id| replicas.contains(id));
-        if replicas.is_empty() || !distinct(replicas) {
-            return Some("its replicas are none or repeat");
+        let among_replicas =
+            |some: &[NodeId]| are_distinct(some) && some.iter().all(|id| replicas.contains(id));
+        if replicas.is_empty() || !are_distinct(replicas) {
+            return Some("its replica list is empty or has duplicates");
         }
         if self.directories.len() != replicas.len() {
-            return Some("it names not one directory for each replica");
+            return Some("it does not have exactly one directory for each replica");
         }
         if !among_replicas(&self.isr) || !among_replicas(&self.elr) {
             return Some("its ISR or ELR repeats or goes beyond the replicas");
@@ -180,7 +176,7 @@ impl PartitionImage {
         if self.elr.iter().any(|id| self.isr.contains(id)) {
             return Some("a replica is both in the ISR and in the ELR");
         }
-        if !distinct(&self.last_known_elr) {
+        if !are_distinct(&self.last_known_elr) {
             return Some("its last known ELR repeats");
         }
         if !among_replicas(&self.adding) || !among_replicas(&self.removing) {
@@ -193,8 +189,9 @@ impl PartitionImage {
         if !among_replicas(&damaged) || !among_replicas(&self.emptied) {
             return Some("its damaged or emptied replicas repeat or go beyond the replicas");
         }
-        let counts = |id: &NodeId| self.isr.contains(id) || self.elr.contains(id) || self.leader == Some(*id);
-        if damaged.iter().chain(&self.emptied).any(counts) {
+        let is_eligible =
+            |id: &NodeId| self.isr.contains(id) || self.elr.contains(id) || self.leader == Some(*id);
+        if damaged.iter().chain(&self.emptied).any(is_eligible) {
             return Some("a damaged or emptied replica leads or is in the ISR or ELR");
         }
         let leader = self.leader?;
@@ -207,19 +204,19 @@ impl PartitionImage {
     }
 
     /// Checks that `after` may follow this state of the partition `of`.
-    pub(super) fn check_successor(&self, of: TopicPartition, after: &Self) -> Result<(), Fault> {
+    pub(super) fn check_successor(&self, of: TopicPartition, after: &Self) -> Result<(), RecordError> {
         if after.partition_epoch != self.partition_epoch.next() {
-            return Err(Fault::Epoch {
+            return Err(RecordError::Epoch {
                 what: "partition epoch",
                 of: of.to_string(),
                 before: self.partition_epoch.get().into(),
                 after: after.partition_epoch.get().into(),
             });
         }
-        let raised = after.leader_epoch == self.leader_epoch.next();
-        let kept = after.leader_epoch == self.leader_epoch && after.leader == self.leader;
-        if !raised && !kept {
-            return Err(Fault::Epoch {
+        let is_raised = after.leader_epoch == self.leader_epoch.next();
+        let is_kept = after.leader_epoch == self.leader_epoch && after.leader == self.leader;
+        if !is_raised && !is_kept {
+            return Err(RecordError::Epoch {
                 what: "leader epoch",
                 of: of.to_string(),
                 before: self.leader_epoch.get().into(),
@@ -231,7 +228,6 @@ impl PartitionImage {
 }
 
 impl DamagedReplica {
-    /// As records and answers carry it.
     pub fn to_proto(&self) -> v1::DamagedReplica {
         v1::DamagedReplica {
             broker_id: self.node.get(),
@@ -250,19 +246,16 @@ impl DamagedReplica {
 }
 
 impl LeaderRecovery {
-    /// Reads the number that records and requests carry.
-    ///
-    /// # Errors
-    /// When it is none.
-    pub fn from_number(number: i32) -> Result<Self, Fault> {
+    /// Fails for an unknown number.
+    pub fn from_number(number: i32) -> Result<Self, RecordError> {
         match v1::LeaderRecovery::try_from(number) {
             Ok(v1::LeaderRecovery::Recovered) => Ok(Self::Recovered),
             Ok(v1::LeaderRecovery::Recovering) => Ok(Self::Recovering),
-            Err(_) => Err(Fault::Malformed("leader recovery")),
+            Err(_) => Err(RecordError::Malformed("leader recovery")),
         }
     }
 }
 
-fn distinct(ids: &[NodeId]) -> bool {
+fn are_distinct(ids: &[NodeId]) -> bool {
     ids.iter().enumerate().all(|(i, id)| !ids[..i].contains(id))
 }

@@ -8,15 +8,12 @@ use vltava_model::{LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId, TopicPa
 use vltava_proto::v1::{PartitionRecord, TopicRecord, TopicRemovedRecord};
 
 use super::convert::identity;
-use super::{PartitionImage, ReplicaIndex, Source};
-use crate::error::Fault;
+use super::{PartitionImage, ReplaySource, ReplicaIndex};
+use crate::error::RecordError;
 
-/// A topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TopicImage {
-    /// Its identity.
     pub id: TopicId,
-    /// Its name.
     pub name: Arc<str>,
     /// Whether only the cluster itself writes, changes and deletes it.
     pub internal: bool,
@@ -24,7 +21,6 @@ pub struct TopicImage {
 }
 
 impl TopicImage {
-    /// One partition.
     pub fn partition(&self, index: PartitionIndex) -> Option<&Arc<PartitionImage>> {
         self.partitions.get(usize::try_from(index.get()).ok()?)
     }
@@ -34,32 +30,31 @@ impl TopicImage {
         (0..).map(PartitionIndex::new).zip(self.partitions.iter())
     }
 
-    /// How many partitions it has.
     pub fn partition_count(&self) -> u32 {
         u32::try_from(self.partitions.len()).expect("partitions are numbered by u32")
     }
 
-    /// How many replicas its first partition has, or will have: as many as all were created with, unless they were reassigned one by one.
+    /// The target replica count of the first partition. All partitions have as many, unless they were
+    /// reassigned individually.
     pub fn replication_factor(&self) -> u32 {
         self.partitions.front().map_or(0, |partition| {
             u32::try_from(partition.target().count()).expect("replicas are distinct u32 numbers")
         })
     }
 
-    /// Names one of its partitions.
     pub fn name_partition(&self, index: PartitionIndex) -> TopicPartition {
         TopicPartition::new(self.id, index)
     }
 }
 
-/// Partitions whose topic has no record yet; nobody sees them.
+/// Partitions whose topic has no record yet; they are invisible.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct UnfinishedTopic {
     partitions: Vector<Arc<PartitionImage>>,
 }
 
 impl UnfinishedTopic {
-    /// What has arrived, by number.
+    /// The partitions replayed so far, by number.
     pub(crate) fn partitions(&self) -> impl Iterator<Item = (PartitionIndex, &Arc<PartitionImage>)> {
         (0..).map(PartitionIndex::new).zip(self.partitions.iter())
     }
@@ -76,17 +71,15 @@ pub struct TopicsImage {
 }
 
 impl TopicsImage {
-    /// A topic by its identity.
     pub fn get(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
         self.by_id.get(&id)
     }
 
-    /// A topic's identity by its name.
     pub fn id_of(&self, name: &str) -> Option<TopicId> {
         self.by_name.get(name).copied()
     }
 
-    /// All topics, by identity.
+    /// All topics, by id.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
         self.by_id.values()
     }
@@ -96,15 +89,19 @@ impl TopicsImage {
         self.by_name.values().filter_map(|id| self.by_id.get(id))
     }
 
-    /// The names of topics that came, went or were given partitions since an earlier state. Looks only at what differs.
+    /// The names of topics that were created, deleted or given more partitions since an earlier state. Visits
+    /// only the differences.
     pub(crate) fn resized_since(&self, before: &Self) -> Vec<Arc<str>> {
-        let resized = |change: DiffItem<'_, '_, _, Arc<TopicImage>>| match change {
-            DiffItem::Add(_, topic) | DiffItem::Remove(_, topic) => Some(topic.name.clone()),
-            DiffItem::Update { old: (_, old), new: (_, new) } => {
-                (old.partition_count() != new.partition_count()).then(|| new.name.clone())
-            }
-        };
-        before.by_id.diff(&self.by_id).filter_map(resized).collect()
+        before
+            .by_id
+            .diff(&self.by_id)
+            .filter_map(|change| match change {
+                DiffItem::Add(_, topic) | DiffItem::Remove(_, topic) => Some(topic.name.clone()),
+                DiffItem::Update { old: (_, old), new: (_, new) } => {
+                    (old.partition_count() != new.partition_count()).then(|| new.name.clone())
+                }
+            })
+            .collect()
     }
 
     /// Topics that were begun and have no record yet.
@@ -117,12 +114,10 @@ impl TopicsImage {
         &self.index
     }
 
-    /// How many topics there are.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Whether there is no topic.
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
@@ -132,16 +127,16 @@ impl TopicsImage {
         self.partition_count
     }
 
-    pub(super) fn replay(&mut self, record: &TopicRecord) -> Result<(), Fault> {
+    pub(super) fn replay(&mut self, record: &TopicRecord) -> Result<(), RecordError> {
         let id = identity(&record.topic_id, "topic id", TopicId::from_slice)?;
         if record.name.is_empty() {
-            return Err(Fault::Malformed("topic name"));
+            return Err(RecordError::Malformed("topic name"));
         }
         if self.by_id.contains_key(&id) {
-            return Err(Fault::Exists(format!("topic id {id}")));
+            return Err(RecordError::Exists(format!("topic id {id}")));
         }
         if self.by_name.contains_key(record.name.as_str()) {
-            return Err(Fault::Exists(format!("topic {}", record.name)));
+            return Err(RecordError::Exists(format!("topic {}", record.name)));
         }
         let name: Arc<str> = record.name.as_str().into();
         let partitions = self.unfinished.remove(&id).unwrap_or_default().partitions;
@@ -159,13 +154,13 @@ impl TopicsImage {
     pub(super) fn replay_removed(
         &mut self,
         record: &TopicRemovedRecord,
-    ) -> Result<Option<Arc<TopicImage>>, Fault> {
+    ) -> Result<Option<Arc<TopicImage>>, RecordError> {
         let id = identity(&record.topic_id, "topic id", TopicId::from_slice)?;
         if self.unfinished.remove(&id).is_some() {
             return Ok(None);
         }
         let Some(topic) = self.by_id.remove(&id) else {
-            return Err(Fault::Missing(format!("topic id {id}")));
+            return Err(RecordError::Missing(format!("topic id {id}")));
         };
         self.by_name.remove(&*topic.name);
         for (partition, image) in topic.partitions() {
@@ -175,7 +170,11 @@ impl TopicsImage {
         Ok(Some(topic))
     }
 
-    pub(super) fn replay_partition(&mut self, record: &PartitionRecord, source: Source) -> Result<(), Fault> {
+    pub(super) fn replay_partition(
+        &mut self,
+        record: &PartitionRecord,
+        source: ReplaySource,
+    ) -> Result<(), RecordError> {
         let (of, after) = PartitionImage::from_record(record)?;
         let Some(topic) = self.by_id.get_mut(&of.topic) else {
             let unfinished = self.unfinished.entry(of.topic).or_default();
@@ -185,12 +184,13 @@ impl TopicsImage {
         let known = topic.partition(of.partition).cloned();
         match &known {
             Some(before) => {
-                if source == Source::Snapshot {
-                    return Err(Fault::Exists(format!("partition {of}")));
+                if source == ReplaySource::Snapshot {
+                    return Err(RecordError::Exists(format!("partition {of}")));
                 }
                 before.check_successor(of, &after)?;
                 self.index.update(of, Some(before), Some(&after));
-                let position = usize::try_from(of.partition.get()).expect("it was found at this position");
+                let position =
+                    usize::try_from(of.partition.get()).expect("the partition was found at this index");
                 topic.partitions.set(position, Arc::new(after));
             }
             None => {
@@ -208,14 +208,14 @@ fn append(
     partitions: &mut Vector<Arc<PartitionImage>>,
     of: TopicPartition,
     image: PartitionImage,
-    source: Source,
-) -> Result<(), Fault> {
+    source: ReplaySource,
+) -> Result<(), RecordError> {
     if usize::try_from(of.partition.get()).ok() != Some(partitions.len()) {
-        return Err(Fault::Missing(format!("the partition before {of}")));
+        return Err(RecordError::Missing(format!("the partition before {of}")));
     }
     let first = image.partition_epoch == PartitionEpoch::ZERO && image.leader_epoch == LeaderEpoch::ZERO;
-    if source == Source::Log && !first {
-        return Err(Fault::Missing(format!("partition {of}, which a record changes")));
+    if source == ReplaySource::Log && !first {
+        return Err(RecordError::Missing(format!("partition {of}, which a record changes")));
     }
     partitions.push_back(Arc::new(image));
     Ok(())

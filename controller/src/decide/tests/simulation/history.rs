@@ -1,8 +1,8 @@
-//! What must hold between one image and the next, whatever was decided.
+//! Invariants between one image and the next, whatever was decided.
 
 use super::*;
 
-/// What was ever true.
+/// What earlier images contained.
 #[derive(Default)]
 pub(super) struct History {
     leaders: BTreeMap<(TopicPartition, LeaderEpoch), NodeId>,
@@ -10,7 +10,7 @@ pub(super) struct History {
     deleted: BTreeSet<TopicId>,
     pub(super) epochs: BTreeMap<IncarnationId, BrokerEpoch>,
     partitions: BTreeMap<TopicPartition, PartitionImage>,
-    /// Whom a leader has just found to be in sync.
+    /// The ISR that a leader has just proposed.
     pub(super) in_sync: Vec<NodeId>,
 }
 
@@ -25,7 +25,7 @@ impl History {
             assert_eq!(epoch, broker.broker_epoch, "one process has two broker epochs: {broker:?}");
         }
         for topic in image.topics() {
-            let enough = TopicRules::of(view, topic).min_insync_replicas;
+            let min_isr = TopicRules::of(view, topic).min_insync_replicas;
             for (index, partition) in topic.partitions() {
                 let of = topic.name_partition(index);
                 assert_eq!(partition.contradiction(), None, "{of}: {partition:?}");
@@ -43,12 +43,12 @@ impl History {
                 if let Some(before) = before {
                     // One change, not several.
                     if partition.partition_epoch == before.partition_epoch.next() {
-                        self.follows(of, &before, partition);
-                        self.keeps_records(of, &before, partition, enough as usize);
+                        self.check_election(of, &before, partition);
+                        self.check_no_loss(of, &before, partition, min_isr as usize);
                     }
                 }
-                let enough = (enough as usize).min(partition.settled_replicas());
-                assert!(partition.elr.is_empty() || partition.isr.len() < enough, "{of}: {partition:?}");
+                let min_isr = (min_isr as usize).min(partition.settled_replicas());
+                assert!(partition.elr.is_empty() || partition.isr.len() < min_isr, "{of}: {partition:?}");
                 if let Some(leader) = partition.leader {
                     assert!(
                         partition.isr.contains(&leader),
@@ -63,11 +63,12 @@ impl History {
         }
     }
 
-    /// A new leader had all committed records, or is recorded as recovering from fewer. Whenever a replica is dropped, a leader epoch begins.
-    fn follows(&self, of: TopicPartition, before: &PartitionImage, after: &PartitionImage) {
-        let drops_one = before.replicas.iter().any(|node| !after.has_replica(*node));
+    /// A new leader had all committed records, or is recorded as recovering. Dropping a replica always starts
+    /// a new leader epoch.
+    fn check_election(&self, of: TopicPartition, before: &PartitionImage, after: &PartitionImage) {
+        let drops_replica = before.replicas.iter().any(|node| !after.has_replica(*node));
         assert!(
-            !drops_one || after.leader_epoch > before.leader_epoch,
+            !drops_replica || after.leader_epoch > before.leader_epoch,
             "a replica of {of} was dropped within a leader epoch: {after:?} after {before:?}"
         );
         let Some(leader) = after.leader.filter(|leader| before.leader != Some(*leader)) else { return };
@@ -80,18 +81,19 @@ impl History {
 
     /// Whether a replica had all committed records before a change.
     fn had_all(&self, before: &PartitionImage, node: NodeId) -> bool {
-        // Whose damage turned out to be none, or was mended, has what it had before.
-        let is_back = before.damaged.iter().any(|damaged| damaged.node == node && damaged.was_eligible);
-        is_back || [&before.isr, &before.elr, &self.in_sync].iter().any(|set| set.contains(&node))
+        // A damaged replica that was restored has what it had before.
+        let is_restored = before.damaged.iter().any(|damaged| damaged.node == node && damaged.was_eligible);
+        is_restored || [&before.isr, &before.elr, &self.in_sync].iter().any(|set| set.contains(&node))
     }
 
-    /// Replicas that may have all committed records are dropped only when others have them, and as many as before or as must.
-    fn keeps_records(
+    /// Replicas that may have all committed records are dropped only if others have them, and the ISR stays
+    /// as large as before or as required.
+    fn check_no_loss(
         &self,
         of: TopicPartition,
         before: &PartitionImage,
         after: &PartitionImage,
-        enough: usize,
+        min_isr: usize,
     ) {
         let had_all = |node: &NodeId| self.had_all(before, *node);
         let may_have_all = |node: &NodeId| had_all(node) || before.last_known_elr.contains(node);
@@ -104,7 +106,7 @@ impl History {
             after.leader.is_some() && (recovers || after.isr.iter().all(had_all)),
             "{of} lost records by {after:?} after {before:?}"
         );
-        let least = before.isr.len().min(enough).min(after.replicas.len());
+        let least = before.isr.len().min(min_isr).min(after.replicas.len());
         let all_are_in_sync = after.isr.len() == after.replicas.len();
         assert!(
             all_are_in_sync || after.isr.len() >= least,

@@ -1,4 +1,4 @@
-//! What replay takes and refuses of access control lists, users and quotas.
+//! Replay of ACLs, users and quotas.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use vltava_proto::v1::metadata_record::Record;
 use vltava_proto::v1::{self, LoginSecretRecord, MetadataRecord, QuotaName, QuotaRecord};
 
 use crate::access::{acl_to, credential_to};
-use crate::error::{Fault, ReplayError};
+use crate::error::{RecordError, ReplayError};
 use crate::image::Image;
 use crate::record;
 
@@ -40,7 +40,7 @@ fn image() -> Image {
     image
 }
 
-fn fault(image: &Image, record: MetadataRecord) -> Fault {
+fn replay_error(image: &Image, record: MetadataRecord) -> RecordError {
     match image.clone().apply(image.offset(), std::slice::from_ref(&record)) {
         Err(ReplayError::Inconsistent { reason, .. }) => reason,
         other => panic!("{record:?}: {:?}", other.map(|_| ())),
@@ -60,17 +60,17 @@ fn nothing_about_access_is_written_below_its_level() {
         record::quota(&user, QuotaKey::ProducerByteRate, Some(1.0)),
         record::login_secret(&[1; 32]),
     ] {
-        assert!(matches!(fault(&first, early), Fault::TooEarly { .. }));
+        assert!(matches!(replay_error(&first, early), RecordError::TooEarly { .. }));
     }
 }
 
 #[test]
-fn an_entry_is_there_once_however_its_host_is_written() {
+fn an_acl_exists_once_however_its_host_is_written() {
     let mut image = image();
     image.apply(image.offset(), &[record::acl(&acl("0:0:0:0:0:0:0:1"))]).unwrap();
     assert_eq!(image.access().acls().collect::<Vec<_>>(), [&acl("::1")]);
-    assert!(matches!(fault(&image, record::acl(&acl("::1"))), Fault::Exists(_)));
-    assert!(matches!(fault(&image, record::acl_removed(&acl("*"))), Fault::Missing(_)));
+    assert!(matches!(replay_error(&image, record::acl(&acl("::1"))), RecordError::Exists(_)));
+    assert!(matches!(replay_error(&image, record::acl_removed(&acl("*"))), RecordError::Missing(_)));
     image.apply(image.offset(), &[record::acl_removed(&acl("::1"))]).unwrap();
     assert_eq!(image.access().acl_count(), 0);
 }
@@ -78,16 +78,17 @@ fn an_entry_is_there_once_however_its_host_is_written() {
 #[test]
 fn a_user_is_gone_with_its_last_password() {
     let mut image = image();
-    let (sha256, sha512) = (ScramMechanism::Sha256, ScramMechanism::Sha512);
+    let sha256 = ScramMechanism::Sha256;
+    let sha512 = ScramMechanism::Sha512;
     let set = |mechanism, iterations| record::scram("alice", &credential(mechanism, iterations));
     image.apply(image.offset(), &[set(sha512, 4096), set(sha256, 4096), set(sha512, 8192)]).unwrap();
     let known: Vec<_> =
         image.access().users().map(|(name, it)| (name, it.mechanism, it.iterations)).collect();
     assert_eq!(known, [("alice", sha256, 4096), ("alice", sha512, 8192)]);
     assert_eq!(image.access().user_count(), 1);
-    assert!(matches!(fault(&image, record::scram_removed("bob", sha256)), Fault::Missing(_)));
+    assert!(matches!(replay_error(&image, record::scram_removed("bob", sha256)), RecordError::Missing(_)));
     image.apply(image.offset(), &[record::scram_removed("alice", sha512)]).unwrap();
-    assert!(matches!(fault(&image, record::scram_removed("alice", sha512)), Fault::Missing(_)));
+    assert!(matches!(replay_error(&image, record::scram_removed("alice", sha512)), RecordError::Missing(_)));
     assert!(image.access().credential("alice", sha256).is_some());
     image.apply(image.offset(), &[record::scram_removed("alice", sha256)]).unwrap();
     assert_eq!((image.access().user_count(), image.access().users().count()), (0, 0));
@@ -98,11 +99,11 @@ fn the_login_secret_is_chosen_once() {
     let mut image = image();
     let short = LoginSecretRecord { secret: vec![1; 31].into() };
     let short = MetadataRecord { record: Some(Record::LoginSecret(short)) };
-    assert!(matches!(fault(&image, short), Fault::Malformed(_)));
+    assert!(matches!(replay_error(&image, short), RecordError::Malformed(_)));
     image.apply(image.offset(), &[record::login_secret(&[1; 32])]).unwrap();
     assert_eq!(image.access().login_secret(), Some(&[1; 32]));
-    assert!(matches!(fault(&image, record::login_secret(&[2; 32])), Fault::Exists(_)));
-    assert!(!format!("{image:?}").contains("1, 1, 1"), "nobody reads it in a log");
+    assert!(matches!(replay_error(&image, record::login_secret(&[2; 32])), RecordError::Exists(_)));
+    assert!(!format!("{image:?}").contains("1, 1, 1"), "it must not appear in logs");
 }
 
 #[test]
@@ -120,7 +121,7 @@ fn quotas_are_replaced_and_removed_and_zero_has_no_sign() {
 }
 
 #[test]
-fn malformed_records_are_faults() {
+fn malformed_records_are_refused() {
     let image = image();
     let good = acl_to(&acl("*"));
     let password = credential_to("alice", &credential(ScramMechanism::Sha256, 4096));
@@ -156,8 +157,8 @@ fn malformed_records_are_faults() {
         Record::Quota(QuotaRecord { value: Some(-1.0), ..quota }),
         Record::Quota(QuotaRecord { ip: name("somewhere"), ..connections }),
     ] {
-        let fault = fault(&image, MetadataRecord { record: Some(record.clone()) });
-        assert!(matches!(fault, Fault::Malformed(_)), "{record:?}: {fault}");
+        let replay_error = replay_error(&image, MetadataRecord { record: Some(record.clone()) });
+        assert!(matches!(replay_error, RecordError::Malformed(_)), "{record:?}: {replay_error}");
     }
 }
 

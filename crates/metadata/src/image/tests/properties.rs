@@ -9,23 +9,23 @@ use prost::Message;
 use vltava_model::{NodeId, TopicPartition};
 use vltava_proto::v1::MetadataRecord;
 
-use super::generate::{NODES, Source, records};
+use super::generate::{Lcg, NODES, records};
 use crate::delta::Delta;
 use crate::image::{ConfigTarget, Image, PartitionImage};
 
-fn same_every_run() -> Config {
+fn deterministic_config() -> Config {
     Config { cases: 60, rng_seed: RngSeed::Fixed(0x5eed), failure_persistence: None, ..Config::default() }
 }
 
 /// A log in entries, as the generator makes it for the image that it leads to.
 fn log(seed: u64, entries: usize) -> Vec<Vec<MetadataRecord>> {
-    let mut source = Source(seed);
+    let mut random = Lcg(seed);
     let mut image = Image::empty();
     let mut log = Vec::new();
     while log.len() < entries {
         let mut entry = Vec::new();
-        for _ in 0..=source.below(3) {
-            let more = records(&image, &mut source);
+        for _ in 0..=random.below(3) {
+            let more = records(&image, &mut random);
             image.apply(image.offset(), &more).unwrap();
             entry.extend(more);
         }
@@ -34,7 +34,7 @@ fn log(seed: u64, entries: usize) -> Vec<Vec<MetadataRecord>> {
     log
 }
 
-/// What one broker holds, kept by local changes alone.
+/// One broker's replicas, maintained from local changes alone.
 #[derive(Default, PartialEq, Debug)]
 struct Mirror {
     held: BTreeMap<TopicPartition, Arc<PartitionImage>>,
@@ -71,12 +71,14 @@ impl Mirror {
     }
 }
 
-/// Compares a delta with two images, thing by thing.
+/// Checks a delta against its two images.
 fn check_delta(delta: &Delta) {
-    let (before, after) = (delta.before(), delta.after());
+    let before = delta.before();
+    let after = delta.after();
     let of =
         |image: &Image| -> BTreeMap<_, _> { image.partitions().map(|(of, it)| (of, it.clone())).collect() };
-    let (old, new) = (of(before), of(after));
+    let old = of(before);
+    let new = of(after);
     for key in old.keys().chain(new.keys()) {
         let change = delta.partitions().get(key);
         assert_eq!(change.is_some(), old.get(key) != new.get(key), "{key}");
@@ -103,7 +105,7 @@ fn configs(image: &Image, target: &ConfigTarget) -> Vec<(String, String)> {
     image.configs().of(target).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// Compares the sets that are kept with the partitions.
+/// Checks the replica index against the partitions.
 fn check_index(image: &Image) {
     let filtered = |keep: &dyn Fn(&PartitionImage) -> bool| -> BTreeSet<TopicPartition> {
         image.partitions().filter(|(_, it)| keep(it)).map(|(of, _)| of).collect()
@@ -126,10 +128,10 @@ fn check_index(image: &Image) {
 }
 
 proptest! {
-    #![proptest_config(same_every_run())]
+    #![proptest_config(deterministic_config())]
 
     #[test]
-    fn deltas_and_indexes_tell_what_changed(seed: u64) {
+    fn deltas_and_indexes_match_the_images(seed: u64) {
         let mut image = Image::empty();
         let mut mirrors: Vec<_> = (0..NODES as u32).map(|node| (NodeId::new(node), Mirror::default())).collect();
         for entry in log(seed, 60) {

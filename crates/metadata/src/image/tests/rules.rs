@@ -7,7 +7,7 @@ use vltava_model::{
 use vltava_proto::v1::metadata_record::Record;
 use vltava_proto::v1::{LevelRecord, MetadataRecord};
 
-use crate::error::{Fault, ReplayError};
+use crate::error::{RecordError, ReplayError};
 use crate::image::{
     BrokerImage, BrokerState, ConfigTarget, DamagedReplica, Image, LeaderRecovery, METADATA_VERSION,
     PartitionImage,
@@ -70,8 +70,8 @@ fn image() -> Image {
     image
 }
 
-/// The fault of a record; the image must not move.
-fn fault(image: &Image, record: MetadataRecord) -> Fault {
+/// The error for a record; the image must stay unchanged.
+fn replay_error(image: &Image, record: MetadataRecord) -> RecordError {
     let mut tried = image.clone();
     let result = tried.apply(image.offset(), &[record::feature("x", 1), record]);
     assert_eq!(&tried, image, "a refused entry leaves nothing behind");
@@ -92,7 +92,7 @@ fn changed(change: impl Fn(&mut PartitionImage)) -> MetadataRecord {
 }
 
 #[test]
-fn records_must_follow() {
+fn records_must_follow_the_image_offset() {
     let mut image = image();
     let base = MetadataOffset::new(3);
     let expected = image.offset();
@@ -104,8 +104,8 @@ fn records_must_follow() {
 #[test]
 fn epochs_of_a_partition_move_by_one() {
     let image = image();
-    let what = |record| match fault(&image, record) {
-        Fault::Epoch { what, .. } => what,
+    let what = |record| match replay_error(&image, record) {
+        RecordError::Epoch { what, .. } => what,
         other => panic!("{other}"),
     };
     assert_eq!(what(changed(|it| it.partition_epoch = PartitionEpoch::ZERO)), "partition epoch");
@@ -145,7 +145,7 @@ fn a_partition_must_not_contradict_itself() {
         },
     ];
     for (i, contradiction) in contradictions.iter().enumerate() {
-        assert!(matches!(fault(&image, changed(contradiction)), Fault::Partition { .. }), "{i}");
+        assert!(matches!(replay_error(&image, changed(contradiction)), RecordError::Partition { .. }), "{i}");
     }
     let recovering = changed(|it| {
         (it.isr, it.leader_recovery) = (Vec::new(), LeaderRecovery::Recovering);
@@ -156,9 +156,9 @@ fn a_partition_must_not_contradict_itself() {
 #[test]
 fn a_new_replica_counts_once_it_has_been_in_sync() {
     let mut grows = partition();
-    assert_eq!((grows.settled_replicas(), grows.is_reassigned()), (3, false));
+    assert_eq!((grows.settled_replicas(), grows.is_reassigning()), (3, false));
     (grows.adding, grows.emptied) = (nodes(&[2, 3]), nodes(&[2, 3]));
-    assert_eq!((grows.settled_replicas(), grows.is_reassigned()), (1, true));
+    assert_eq!((grows.settled_replicas(), grows.is_reassigning()), (1, true));
     grows.emptied = nodes(&[3]);
     assert_eq!(grows.settled_replicas(), 2);
     let moves = PartitionImage { adding: nodes(&[3]), removing: nodes(&[1]), ..partition() };
@@ -169,22 +169,25 @@ fn a_new_replica_counts_once_it_has_been_in_sync() {
 #[test]
 fn partitions_appear_in_order_and_in_their_first_epochs() {
     let image = image();
-    assert!(matches!(fault(&image, record::partition(of(3), &partition())), Fault::Missing(_)));
+    assert!(matches!(replay_error(&image, record::partition(of(3), &partition())), RecordError::Missing(_)));
     let later = PartitionImage { partition_epoch: PartitionEpoch::new(1), ..partition() };
-    assert!(matches!(fault(&image, record::partition(of(2), &later)), Fault::Missing(_)));
+    assert!(matches!(replay_error(&image, record::partition(of(2), &later)), RecordError::Missing(_)));
     let gone = TopicPartition::new(TopicId::new(8), PartitionIndex::ZERO);
-    assert!(matches!(fault(&image, record::partition(gone, &later)), Fault::Missing(_)));
+    assert!(matches!(replay_error(&image, record::partition(gone, &later)), RecordError::Missing(_)));
 }
 
 #[test]
-fn topics_are_told_apart() {
+fn topic_ids_and_names_are_unique() {
     let image = image();
-    assert!(matches!(fault(&image, record::topic(TOPIC, "other")), Fault::Exists(_)));
-    assert!(matches!(fault(&image, record::topic(TopicId::new(8), "t")), Fault::Exists(_)));
-    assert!(matches!(fault(&image, record::topic(TopicId::new(8), "")), Fault::Malformed(_)));
-    assert!(matches!(fault(&image, record::topic_removed(TopicId::new(8))), Fault::Missing(_)));
+    assert!(matches!(replay_error(&image, record::topic(TOPIC, "other")), RecordError::Exists(_)));
+    assert!(matches!(replay_error(&image, record::topic(TopicId::new(8), "t")), RecordError::Exists(_)));
+    assert!(matches!(replay_error(&image, record::topic(TopicId::new(8), "")), RecordError::Malformed(_)));
+    assert!(matches!(replay_error(&image, record::topic_removed(TopicId::new(8))), RecordError::Missing(_)));
     let target = ConfigTarget::Topic("other".into());
-    assert!(matches!(fault(&image, record::config(&target, "retention.ms", Some("1"))), Fault::Missing(_)));
+    assert!(matches!(
+        replay_error(&image, record::config(&target, "retention.ms", Some("1"))),
+        RecordError::Missing(_)
+    ));
 }
 
 #[test]
@@ -207,7 +210,7 @@ fn a_topic_is_invisible_until_its_record() {
 }
 
 #[test]
-fn a_recreated_topic_is_another() {
+fn a_recreated_topic_is_a_different_topic() {
     let mut image = image();
     let again = TopicId::new(8);
     let records = [
@@ -224,7 +227,7 @@ fn a_recreated_topic_is_another() {
 }
 
 #[test]
-fn configs_go_with_what_they_belong_to() {
+fn configs_are_removed_with_their_target() {
     let mut image = image();
     let topic = ConfigTarget::Topic("t".into());
     let of_broker = ConfigTarget::Broker(node(1));
@@ -239,7 +242,7 @@ fn configs_go_with_what_they_belong_to() {
 }
 
 #[test]
-fn layers_of_configs_go_from_special_to_common() {
+fn specific_config_layers_override_general_ones() {
     let mut image = image();
     let file = |name: &str| (name == "log.retention.ms").then_some("1");
     let retention =
@@ -260,21 +263,21 @@ fn layers_of_configs_go_from_special_to_common() {
 fn broker_epochs_do_not_go_back_and_name_one_process() {
     let mut image = image();
     image.apply(image.offset(), &[record::broker(&broker(1, 5))]).unwrap();
-    assert!(matches!(fault(&image, record::broker(&broker(1, 4))), Fault::Epoch { .. }));
+    assert!(matches!(replay_error(&image, record::broker(&broker(1, 4))), RecordError::Epoch { .. }));
     let other = BrokerImage { incarnation: IncarnationId::new(99), ..broker(1, 5) };
-    assert!(matches!(fault(&image, record::broker(&other)), Fault::Exists(_)));
+    assert!(matches!(replay_error(&image, record::broker(&other)), RecordError::Exists(_)));
     let gone = record::broker_removed(node(1), BrokerEpoch::new(4));
-    assert!(matches!(fault(&image, gone), Fault::Missing(_)));
+    assert!(matches!(replay_error(&image, gone), RecordError::Missing(_)));
 }
 
 #[test]
 fn identities_are_fixed_and_producer_ids_grow() {
     let mut image = image();
-    assert!(matches!(fault(&image, record::cluster(ClusterId::new(2))), Fault::Exists(_)));
+    assert!(matches!(replay_error(&image, record::cluster(ClusterId::new(2))), RecordError::Exists(_)));
     let ids = |next| record::producer_ids(node(1), BrokerEpoch::new(1), ProducerId::new(next));
     image.apply(image.offset(), &[ids(1000)]).unwrap();
-    assert!(matches!(fault(&image, ids(1000)), Fault::Epoch { .. }));
-    assert!(matches!(fault(&image, ids(10)), Fault::Epoch { .. }));
+    assert!(matches!(replay_error(&image, ids(1000)), RecordError::Epoch { .. }));
+    assert!(matches!(replay_error(&image, ids(10)), RecordError::Epoch { .. }));
 }
 
 #[test]
@@ -295,15 +298,15 @@ fn the_feature_level_only_rises_and_what_it_allows_comes_after_it() {
     let mut image = image();
     assert_eq!(image.level(), Level::FIRST);
     let internal = record::topic_of_kind(TopicId::new(8), "__consumer_offsets", true);
-    assert!(matches!(fault(&image, internal.clone()), Fault::TooEarly { .. }));
+    assert!(matches!(replay_error(&image, internal.clone()), RecordError::TooEarly { .. }));
     let group = ConfigTarget::Group("billing".into());
     let config = record::config(&group, "consumer.session.timeout.ms", Some("50000"));
-    assert!(matches!(fault(&image, config.clone()), Fault::TooEarly { .. }));
+    assert!(matches!(replay_error(&image, config.clone()), RecordError::TooEarly { .. }));
     let moves = changed(|it| it.removing = nodes(&[3]));
-    assert!(matches!(fault(&image, moves.clone()), Fault::TooEarly { .. }));
-    // Release 0.1.0 reads this one, and can't be told by it of any other level.
+    assert!(matches!(replay_error(&image, moves.clone()), RecordError::TooEarly { .. }));
+    // Release 0.1.0 reads this kind of record, which therefore can't set any other level.
     image.apply(image.offset(), &[record::level(Level::FIRST)]).unwrap();
-    assert!(matches!(fault(&image, record::feature(METADATA_VERSION, 2)), Fault::Epoch { .. }));
+    assert!(matches!(replay_error(&image, record::feature(METADATA_VERSION, 2)), RecordError::Epoch { .. }));
 
     image.apply(image.offset(), &[record::level(Level::HIGHEST), internal, config, moves]).unwrap();
     assert_eq!(image.reassigned_partitions().collect::<Vec<_>>(), [of(0)]);
@@ -314,15 +317,16 @@ fn the_feature_level_only_rises_and_what_it_allows_comes_after_it() {
     for lower in
         [record::level(Level::FIRST), record::level(Level::HIGHEST), record::feature(METADATA_VERSION, 0)]
     {
-        assert!(matches!(fault(&image, lower), Fault::Epoch { .. }));
+        assert!(matches!(replay_error(&image, lower), RecordError::Epoch { .. }));
     }
     assert_eq!(Image::from_snapshot(&image.to_snapshot()).unwrap(), image);
 }
 
 #[test]
-fn a_level_of_a_later_release_names_it() {
+fn an_unknown_level_names_the_release_that_it_needs() {
     let mut image = image();
-    let (level, release) = (Level::HIGHEST.get() + 1, "9.9.0".to_owned());
+    let level = Level::HIGHEST.get() + 1;
+    let release = "9.9.0".to_owned();
     let later = MetadataRecord { record: Some(Record::Level(LevelRecord { level, release })) };
     let refused = image.apply(image.offset(), &[later]).unwrap_err();
     assert!(refused.needs_later_release());

@@ -1,5 +1,5 @@
-//! How fast a broker may copy to another one what a reassignment adds there: the bounds that were set for both, each of them shared by
-//! all copies for which it holds.
+//! The replication throttle of reassignments between two brokers. The rates set for the leader and for the
+//! follower are each shared by all copies to which they apply.
 
 use std::collections::BTreeSet;
 
@@ -8,29 +8,34 @@ use vltava_model::NodeId;
 use crate::image::Image;
 
 impl Image {
-    /// How many bytes a second `leader` sends at most to replicas that a reassignment adds on `follower`; `None` where no bound is set.
-    /// Looks at all partitions that are being reassigned: ask for it now and then, not for each message.
+    /// The most bytes per second that `leader` sends to replicas that a reassignment adds on `follower`;
+    /// `None` without a throttle. Scans all partitions that are being reassigned: call it periodically, not
+    /// for each message.
     pub fn copy_rate(&self, leader: NodeId, follower: NodeId) -> Option<u64> {
         let sent = self.broker_config(leader).copies_sent;
         let received = self.broker_config(follower).copies_received;
         if sent.is_none() && received.is_none() {
             return None;
         }
-        let (mut from, mut to) = (BTreeSet::from([leader]), BTreeSet::from([follower]));
+        let mut sources = BTreeSet::from([leader]);
+        let mut destinations = BTreeSet::from([follower]);
         for partition in self.reassigned_partitions().filter_map(|of| self.partition(of)) {
             let Some(source) = partition.leader else { continue };
             for node in partition.adding.iter().filter(|node| !partition.isr.contains(node)) {
                 if source == leader {
-                    to.insert(*node);
+                    destinations.insert(*node);
                 }
                 if *node == follower {
-                    from.insert(source);
+                    sources.insert(source);
                 }
             }
         }
-        let share = |rate: Option<u64>, among: usize| rate.map(|rate| (rate / among as u64).max(1));
-        share(sent, to.len()).into_iter().chain(share(received, from.len())).min()
+        share(sent, destinations.len()).into_iter().chain(share(received, sources.len())).min()
     }
+}
+
+fn share(rate: Option<u64>, among: usize) -> Option<u64> {
+    rate.map(|rate| (rate / among as u64).max(1))
 }
 
 #[cfg(test)]
@@ -48,7 +53,7 @@ mod tests {
     }
 
     /// Brokers 1 and 2 lead a partition each that goes to 3; that of 1 also goes to 4.
-    fn image(bounds: &[(ConfigTarget, &str, &str)]) -> Image {
+    fn image(throttles: &[(ConfigTarget, &str, &str)]) -> Image {
         let topic = TopicId::new(1);
         let mut records = vec![record::cluster(ClusterId::new(5)), record::level(Level::HIGHEST)];
         records.push(record::topic(topic, "t"));
@@ -67,17 +72,19 @@ mod tests {
             let of = TopicPartition::new(topic, PartitionIndex::new(index as u32));
             records.push(record::partition(of, &image));
         }
-        records.extend(bounds.iter().map(|(target, name, value)| record::config(target, name, Some(value))));
+        records
+            .extend(throttles.iter().map(|(target, name, value)| record::config(target, name, Some(value))));
         let mut image = Image::empty();
-        image.apply(MetadataOffset::ZERO, &records).expect("they are sound");
+        image.apply(MetadataOffset::ZERO, &records).expect("the records are valid");
         image
     }
 
     #[test]
-    fn whoever_copies_at_the_same_time_shares_a_bound() {
-        let (all, third) = (ConfigTarget::Cluster, ConfigTarget::Broker(node(3)));
-        let rates = |bounds: Vec<_>| {
-            let image = image(&bounds);
+    fn concurrent_copies_share_a_throttle() {
+        let all = ConfigTarget::Cluster;
+        let third = ConfigTarget::Broker(node(3));
+        let rates = |throttles: Vec<_>| {
+            let image = image(&throttles);
             [(1, 3), (1, 4), (2, 3)].map(|(leader, follower)| image.copy_rate(node(leader), node(follower)))
         };
         assert_eq!(rates(vec![]), [None; 3]);
@@ -89,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_byte_is_copied_too() {
+    fn a_shared_rate_is_at_least_one_byte_per_second() {
         let slowest = (ConfigTarget::Cluster, SENT.cluster_name, "1");
         assert_eq!(image(&[slowest]).copy_rate(node(1), node(3)), Some(1));
     }

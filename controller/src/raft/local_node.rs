@@ -4,14 +4,11 @@ use vltava_model::{ClusterId, DirectoryId, IncarnationId, LevelRange, NodeId};
 use vltava_proto::v1::ControllerStamp;
 use vltava_raft_store::VoterId;
 
-use crate::machine::Published;
+use crate::state_machine::Published;
 
-/// Who this controller is.
 #[derive(Clone, Debug)]
-pub(crate) struct Local {
-    /// Node and directory.
+pub(crate) struct LocalNode {
     pub voter: VoterId,
-    /// This process.
     pub incarnation: IncarnationId,
     /// `HOST:PORT` under which the others reach it.
     pub address: String,
@@ -23,13 +20,11 @@ pub(crate) struct Local {
     pub published: Published,
 }
 
-impl Local {
-    /// The node's number.
+impl LocalNode {
     pub(crate) fn node(&self) -> NodeId {
         NodeId::new(self.voter.node)
     }
 
-    /// The directory's id.
     pub(crate) fn directory(&self) -> DirectoryId {
         DirectoryId::new(self.voter.directory)
     }
@@ -39,12 +34,12 @@ impl Local {
         self.published.image().cluster_id().or(self.configured_cluster)
     }
 
-    /// The cluster's id as messages carry it: empty when it is not known.
+    /// The cluster id as sent in messages: empty if unknown.
     pub(crate) fn cluster_bytes(&self) -> bytes::Bytes {
         self.cluster().map(|id| id.to_bytes().to_vec().into()).unwrap_or_default()
     }
 
-    /// Names the speaker in messages to brokers.
+    /// Identifies the sender in messages to brokers.
     pub(crate) fn stamp(&self, term: u64) -> ControllerStamp {
         ControllerStamp {
             term,

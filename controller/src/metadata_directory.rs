@@ -1,4 +1,4 @@
-//! The metadata directory at start: the Raft store in it, and its identity. The two must not contradict each other.
+//! Opens the metadata directory: its Raft store and its identity, which must not contradict each other.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,16 +13,15 @@ use vltava_storage::Storage;
 
 use crate::feed::Feed;
 use crate::identity::{Identity, IdentityError};
-use crate::machine::{Machine, Published};
 use crate::options::FatalHook;
+use crate::state_machine::{MetadataStateMachine, Published};
 
-/// Why a controller does not start. Nothing was changed that another start could not go on from.
+/// Why a controller does not start. A failed start leaves nothing behind that hinders the next one.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The metadata directory does not open.
     #[error(transparent)]
     Store(#[from] OpenError),
-    /// The metadata directory is not this node's, or does not know whose it is.
+    /// The metadata directory belongs to another node, or its identity is unreadable.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The Raft log and the identity contradict each other.
@@ -35,52 +34,50 @@ pub enum StartError {
     Damaged {
         /// `metadata.log.dir`.
         directory: PathBuf,
-        /// What is wrong.
         what: &'static str,
     },
-    /// The operating system said no.
     #[error("{what}: {source}")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         what: String,
-        /// Its words.
         source: io::Error,
     },
     /// The settings contradict each other.
     #[error("the controller's settings can not work: {0}")]
     Settings(String),
-    /// Raft did not start.
     #[error("Raft did not start: {0}")]
     Raft(String),
 }
 
-/// What was opened from the metadata directory.
-pub(crate) struct Home {
-    pub opened: Opened<Machine>,
+pub(crate) struct MetadataDirectory {
+    pub opened: Opened<MetadataStateMachine>,
     pub identity: Identity,
     pub published: Published,
     pub feed: Arc<Feed>,
 }
 
-/// Which directory is opened, and how.
-pub(crate) struct Place {
+pub(crate) struct DirectoryOptions {
     pub storage: Arc<dyn Storage>,
     pub directory: PathBuf,
     pub engine: Option<LogEngine>,
     pub node: NodeId,
 }
 
-/// Opens the Raft directory and finds out who it is.
-pub(crate) async fn open(place: Place, feed_bytes: usize) -> Result<Home, StartError> {
-    let Place { storage, directory, engine, node } = place;
+/// Opens the Raft store, and reads or creates the directory's identity.
+pub(crate) async fn open(
+    directory_options: DirectoryOptions,
+    feed_bytes: usize,
+) -> Result<MetadataDirectory, StartError> {
+    let DirectoryOptions { storage, directory, engine, node } = directory_options;
     let published = Published::default();
     let feed = Arc::new(Feed::new(feed_bytes));
-    let machine = Machine::new(published.clone(), feed.clone());
-    let (disk, path) = (storage.clone(), directory.clone());
+    let machine = MetadataStateMachine::new(published.clone(), feed.clone());
+    let disk = storage.clone();
+    let path = directory.clone();
     let log_id = rand::rng().random();
     let opening = vltava_threads::offload(move || {
-        // The store creates the directory, and its name durably: a power cut must not take both. Its lock comes first: two
-        // processes must not both choose an identity.
+        // The store creates the directory and syncs its name, so that a power failure can't take both away.
+        // It also takes the lock first: two processes must not both choose an identity.
         let options = StoreOptions { engine, ..StoreOptions::new(disk.clone(), &path, log_id) };
         let opened = vltava_raft_store::open(&options, machine)?;
         let identity = Identity::read(disk, &path, node)?;
@@ -90,7 +87,7 @@ pub(crate) async fn open(place: Place, feed_bytes: usize) -> Result<Home, StartE
     let empty = is_empty(&mut opened).await.map_err(StartError::Raft)?;
     let damaged = |what| StartError::Damaged { directory: directory.clone(), what };
     let identity = match identity {
-        Some(identity) if identity.used && empty => {
+        Some(identity) if identity.is_used && empty => {
             return Err(damaged("it took part in the quorum, but its Raft log is gone"));
         }
         Some(identity) => identity,
@@ -101,20 +98,22 @@ pub(crate) async fn open(place: Place, feed_bytes: usize) -> Result<Home, StartE
         }
     };
     if empty {
-        // The directory is marked as used before the first true vote or entry is written. A crash between the two must not look
-        // like a log that is gone: so no log of a directory that may be used is empty. As a vote this one means none.
+        // The directory is marked as used before the first real vote or entry is written. A crash between the
+        // two must not look like a lost log, so a directory that may be marked never has an empty log. The
+        // default vote means no vote.
         opened.log.save_vote(&Vote::default()).await.map_err(|error| StartError::Raft(error.to_string()))?;
     }
-    Ok(Home { opened, identity, published, feed })
+    Ok(MetadataDirectory { opened, identity, published, feed })
 }
 
-async fn is_empty(opened: &mut Opened<Machine>) -> Result<bool, String> {
+async fn is_empty(opened: &mut Opened<MetadataStateMachine>) -> Result<bool, String> {
     let state = opened.log.get_log_state().await.map_err(|error| error.to_string())?;
     let vote = opened.log.read_vote().await.map_err(|error| error.to_string())?;
     Ok(state.last_log_id.is_none() && vote.is_none())
 }
 
-/// What is called before anything is written to a new Raft log: it remembers that the directory is used from then on.
+/// The callback that runs before the first write to a new Raft log. It marks the directory as used, and
+/// returns whether that succeeded.
 pub(crate) fn before_first_write(
     identity: Arc<Mutex<Identity>>,
     fatal: FatalHook,
@@ -123,8 +122,8 @@ pub(crate) fn before_first_write(
         let mut identity = identity.lock().unwrap_or_else(PoisonError::into_inner);
         match identity.mark_used() {
             Ok(()) => true,
-            // It is called again.
-            Err(error) if error.is_no_room() => {
+            // The caller retries.
+            Err(error) if error.is_disk_full() => {
                 tracing::warn!(%error, "the metadata directory can not be written yet");
                 false
             }
@@ -144,25 +143,26 @@ mod tests {
 
     use super::*;
 
-    async fn start(storage: &MemoryStorage) -> Result<Home, StartError> {
-        let place = Place {
+    async fn start(storage: &MemoryStorage) -> Result<MetadataDirectory, StartError> {
+        let directory_options = DirectoryOptions {
             storage: Arc::new(storage.clone()),
             directory: PathBuf::from("/metadata"),
             engine: Some("wal".parse().unwrap()),
             node: NodeId::new(1),
         };
-        open(place, 1 << 16).await
+        open(directory_options, 1 << 16).await
     }
 
-    /// Power fails after the directory was marked as used and before the first vote or entry is there: nothing was promised yet.
+    /// Power fails after the directory was marked as used and before the first vote or entry is written:
+    /// nothing was promised yet.
     #[tokio::test]
-    async fn a_crash_before_the_first_write_does_not_look_like_a_log_that_is_gone() {
+    async fn a_crash_before_the_first_write_does_not_look_like_a_lost_log() {
         let storage = MemoryStorage::new();
-        let mut home = start(&storage).await.unwrap_or_else(|error| panic!("{error}"));
-        home.identity.mark_used().unwrap();
+        let mut opened_directory = start(&storage).await.unwrap_or_else(|error| panic!("{error}"));
+        opened_directory.identity.mark_used().unwrap();
         let left = storage.survivor(&mut StdRng::seed_from_u64(1), CrashMode::LoseUnsynced);
         let again = start(&left).await.unwrap_or_else(|error| panic!("{error}"));
-        assert!(again.identity.used);
+        assert!(again.identity.is_used);
         let lost = storage.survivor(&mut StdRng::seed_from_u64(1), CrashMode::LoseUnsynced);
         for name in lost.list("/metadata".as_ref()).unwrap() {
             if name.starts_with("wal") {
@@ -170,6 +170,6 @@ mod tests {
                 lost.remove_dir_all(&path).or_else(|_| lost.remove(&path)).unwrap();
             }
         }
-        assert!(start(&lost).await.is_err(), "a log that is gone is told");
+        assert!(start(&lost).await.is_err(), "a lost log is reported");
     }
 }

@@ -1,4 +1,5 @@
-//! The replicated state machine: committed entries become the image that everything reads. It decides nothing.
+//! The replicated state machine: committed entries become the image that everything reads. It decides
+//! nothing.
 
 use std::sync::Arc;
 
@@ -21,12 +22,11 @@ pub struct Published {
 }
 
 impl Published {
-    /// The newest image.
     pub fn image(&self) -> Arc<Image> {
         self.image.load_full()
     }
 
-    /// The offset of the newest image, as it grows. The image is there before its offset is.
+    /// Watches the offset of the newest image. The image is published before its offset.
     pub fn offsets(&self) -> watch::Receiver<MetadataOffset> {
         self.offset.subscribe()
     }
@@ -38,16 +38,15 @@ impl Published {
     }
 }
 
-/// What became of a proposed entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Outcome {
-    /// Its records are facts.
+pub(crate) enum ApplyOutcome {
     Applied,
-    /// It was decided on an older state, by a controller that meanwhile lost its place. It changed nothing, anywhere.
+    /// It was decided on an older state, by a controller that lost leadership meanwhile. It changed nothing
+    /// on any node.
     Stale,
 }
 
-impl Outcome {
+impl ApplyOutcome {
     fn to_bytes(self) -> Bytes {
         Bytes::from_static(match self {
             Self::Applied => b"",
@@ -55,40 +54,41 @@ impl Outcome {
         })
     }
 
-    /// Reads what the state machine answered.
+    /// Decodes the state machine's response.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Self {
         if bytes.is_empty() { Self::Applied } else { Self::Stale }
     }
 }
 
-/// Applies entries and tells the feed.
+/// Applies entries to the image and pushes them to the feed.
 #[derive(Debug)]
-pub(crate) struct Machine {
+pub(crate) struct MetadataStateMachine {
     image: Image,
     published: Published,
     feed: Arc<Feed>,
 }
 
-impl Machine {
+impl MetadataStateMachine {
     pub(crate) fn new(published: Published, feed: Arc<Feed>) -> Self {
         Self { image: Image::empty(), published, feed }
     }
 }
 
-impl StateMachine for Machine {
+impl StateMachine for MetadataStateMachine {
     fn apply(&mut self, log_index: u64, command: &[u8]) -> Result<Bytes, ApplyError> {
         let fail = |why: String| ApplyError(format!("metadata entry {log_index}: {why}"));
         let entry = MetadataEntry::decode(command).map_err(|error| fail(error.to_string()))?;
         let base = MetadataOffset::new(entry.base_offset);
         if base < self.image.offset() {
-            // A proposer that lost and regained its place between deciding and proposing. Every node sees the same.
+            // The proposer lost and regained leadership between deciding and proposing. Every node sees the
+            // same.
             tracing::warn!(log_index, %base, expected = %self.image.offset(), "a stale metadata entry is refused");
-            return Ok(Outcome::Stale.to_bytes());
+            return Ok(ApplyOutcome::Stale.to_bytes());
         }
         self.image = self.image.replayed(base, &entry.records).map_err(|error| fail(error.to_string()))?;
         self.feed.push(base, entry.records.len(), command);
         self.published.publish(self.image.clone());
-        Ok(Outcome::Applied.to_bytes())
+        Ok(ApplyOutcome::Applied.to_bytes())
     }
 
     fn snapshot(&self) -> EncodeSnapshot {
@@ -101,11 +101,11 @@ impl StateMachine for Machine {
     }
 
     fn restore(&mut self, log_index: u64, snapshot: &[u8]) -> Result<(), RestoreError> {
-        let say = |why: String| format!("metadata snapshot at entry {log_index}: {why}");
+        let describe = |why: String| format!("metadata snapshot at entry {log_index}: {why}");
         let snapshot = MetadataSnapshot::decode(snapshot)
-            .map_err(|error| RestoreError::Damaged(say(error.to_string())))?;
+            .map_err(|error| RestoreError::Damaged(describe(error.to_string())))?;
         self.image = Image::from_snapshot(&snapshot).map_err(|error| {
-            let what = say(error.to_string());
+            let what = describe(error.to_string());
             if error.needs_later_release() {
                 RestoreError::NeedsLaterRelease(what)
             } else {
@@ -125,9 +125,9 @@ mod tests {
     use super::*;
     use vltava_metadata::record;
 
-    fn machine() -> (Machine, Published) {
+    fn machine() -> (MetadataStateMachine, Published) {
         let published = Published::default();
-        (Machine::new(published.clone(), Arc::new(Feed::new(1 << 20))), published)
+        (MetadataStateMachine::new(published.clone(), Arc::new(Feed::new(1 << 20))), published)
     }
 
     fn entry(base: u64, level: u32) -> Vec<u8> {
@@ -137,8 +137,8 @@ mod tests {
     #[test]
     fn entries_are_applied_and_published_in_order() {
         let (mut machine, published) = machine();
-        assert_eq!(Outcome::from_bytes(&machine.apply(1, &entry(0, 1)).unwrap()), Outcome::Applied);
-        assert_eq!(Outcome::from_bytes(&machine.apply(2, &entry(1, 2)).unwrap()), Outcome::Applied);
+        assert_eq!(ApplyOutcome::from_bytes(&machine.apply(1, &entry(0, 1)).unwrap()), ApplyOutcome::Applied);
+        assert_eq!(ApplyOutcome::from_bytes(&machine.apply(2, &entry(1, 2)).unwrap()), ApplyOutcome::Applied);
         assert_eq!(published.image().features().level("f"), Some(2));
         assert_eq!(*published.offsets().borrow(), MetadataOffset::new(2));
     }
@@ -147,7 +147,7 @@ mod tests {
     fn a_stale_entry_changes_nothing_and_a_gap_is_fatal() {
         let (mut machine, published) = machine();
         machine.apply(1, &entry(0, 1)).unwrap();
-        assert_eq!(Outcome::from_bytes(&machine.apply(2, &entry(0, 9)).unwrap()), Outcome::Stale);
+        assert_eq!(ApplyOutcome::from_bytes(&machine.apply(2, &entry(0, 9)).unwrap()), ApplyOutcome::Stale);
         assert_eq!(published.image().features().level("f"), Some(1));
         assert!(machine.apply(3, &entry(2, 9)).is_err(), "records are missing");
         assert!(machine.apply(3, b"\xff\xff").is_err(), "garbage");

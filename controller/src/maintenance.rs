@@ -1,0 +1,165 @@
+//! Tasks that the active controller starts by itself: fences overdue brokers, returns leaderships to the
+//! preferred replicas, completes unfinished changes of voters, corrects the controllers' addresses. Changes
+//! of the metadata go through the queue.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, MissedTickBehavior};
+use vltava_model::NodeId;
+
+use crate::active_term::ActiveTerm;
+use crate::decide::rebalance_leaders::RebalanceProgress;
+use crate::decide::{self, Decision};
+use crate::queue::{Queue, QueueError};
+use crate::raft::membership::Members;
+use crate::timing::Timing;
+
+/// The shortest pause between two rounds, and so the retry backoff.
+const PAUSE_MIN: Duration = Duration::from_millis(25);
+
+/// The longest pause between two rounds.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The interval between ticks of the session clock.
+const CLOCK_TICK: Duration = Duration::from_millis(100);
+
+/// The interval and the timeout of probes for brokers that have not reconnected yet.
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Runs whenever this controller is active, until the queue is closed.
+pub(crate) async fn run(queue: Queue, members: Members, timing: Timing) {
+    let mut active_terms = queue.active_term();
+    loop {
+        let current = active_terms.borrow_and_update().clone();
+        let changed = match current {
+            Some(active_term) => {
+                let task_members = members.clone();
+                tokio::spawn(async move { task_members.complete_joint_change().await });
+                tokio::select! {
+                    changed = active_terms.changed() => changed,
+                    () = fence_and_rebalance(&queue, &active_term, &timing) => Ok(()),
+                    () = run_clock(&active_term) => Ok(()),
+                    () = probe_expected_brokers(&active_term) => Ok(()),
+                    () = correct_addresses(&members) => Ok(()),
+                }
+            }
+            None => active_terms.changed().await,
+        };
+        if changed.is_err() {
+            return;
+        }
+    }
+}
+
+async fn correct_addresses(members: &Members) {
+    let mut interval = tokio::time::interval(PAUSE_MAX);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        interval.tick().await;
+        members.correct_addresses().await;
+    }
+}
+
+/// Separate from the other work, so that a slow queue does not look like a pause of the process.
+async fn run_clock(active_term: &ActiveTerm) {
+    let mut interval = tokio::time::interval(CLOCK_TICK);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        interval.tick().await;
+        active_term.tick();
+    }
+}
+
+/// A broker that died together with the previous controller would get a whole session timeout. If its address
+/// refuses connections, its process is gone; if it is only silent, it gets the timeout.
+async fn probe_expected_brokers(active_term: &Arc<ActiveTerm>) {
+    let mut interval = tokio::time::interval(PROBE_INTERVAL);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        interval.tick().await;
+        let expected: Vec<NodeId> = active_term.liveness().expected().collect();
+        if expected.is_empty() {
+            // Brokers are expected only from the start of the term: the list never grows.
+            return std::future::pending().await;
+        }
+        let mut probes = tokio::task::JoinSet::new();
+        for node in expected {
+            let Some(address) = active_term.address(node).map(str::to_owned) else { continue };
+            probes.spawn(async move { (node, is_connection_refused(address).await) });
+        }
+        while let Some(probe) = probes.join_next().await {
+            if let Ok((node, true)) = probe {
+                active_term.mark_unreachable(node);
+            }
+        }
+    }
+}
+
+/// A plain connection is enough: a refusal comes before the TLS handshake.
+async fn is_connection_refused(address: String) -> bool {
+    let connected = tokio::time::timeout(PROBE_INTERVAL, vltava_transport::knock(&address)).await;
+    matches!(connected, Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused)
+}
+
+async fn fence_and_rebalance(queue: &Queue, active_term: &Arc<ActiveTerm>, timing: &Timing) {
+    let mut last_rebalance = Instant::now();
+    loop {
+        let rebalance = timing.rebalance_interval();
+        let expired: Vec<NodeId> = active_term.liveness().expired(active_term.now()).collect();
+        for node in expired {
+            fence(queue, active_term, node).await;
+        }
+        if rebalance.is_some_and(|interval| last_rebalance.elapsed() >= interval) {
+            let more = queue.decide(|view| Ok(decide::rebalance_leaders::decide(view))).await;
+            if !matches!(more, Ok(done) if done.response == RebalanceProgress::More) {
+                last_rebalance = Instant::now();
+            }
+        }
+        let next_rebalance = rebalance.map(|interval| interval.saturating_sub(last_rebalance.elapsed()));
+        let pause = [active_term.next_deadline(), next_rebalance]
+            .into_iter()
+            .flatten()
+            .fold(PAUSE_MAX, Duration::min)
+            .max(PAUSE_MIN);
+        tokio::select! {
+            () = tokio::time::sleep(pause) => {}
+            () = active_term.deadline_changed() => {}
+        }
+    }
+}
+
+/// The result of trying to fence a broker whose session seemed expired.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FenceOutcome {
+    NotExpired,
+    Fenced,
+    AlreadyFenced,
+}
+
+async fn fence(queue: &Queue, active_term: &Arc<ActiveTerm>, node: NodeId) {
+    let fenced = queue.decide(move |view| {
+        // It may have reconnected while this job was queued.
+        if !view.liveness.expired(view.now).any(|expired| expired == node) {
+            return Ok(Decision::unchanged(FenceOutcome::NotExpired));
+        }
+        let Decision { records, response: () } = decide::fence_broker::decide(view, node);
+        let response = if records.is_empty() { FenceOutcome::AlreadyFenced } else { FenceOutcome::Fenced };
+        Ok(Decision { records, response })
+    });
+    match fenced.await {
+        Ok(done) if done.response != FenceOutcome::NotExpired => {
+            let mut liveness = active_term.liveness();
+            let is_still_expired = liveness.expired(active_term.now()).any(|expired| expired == node);
+            if is_still_expired {
+                liveness.forget(node);
+            }
+            // A fenced broker that reconnects and expires again is not logged twice.
+            if is_still_expired && done.response == FenceOutcome::Fenced {
+                tracing::warn!(broker = %node, "a broker's session is over: it is fenced");
+            }
+        }
+        Ok(_) | Err(QueueError::NotActive { .. }) => {}
+        Err(error) => tracing::warn!(broker = %node, %error, "a broker could not be fenced yet"),
+    }
+}

@@ -1,0 +1,88 @@
+//! Lets a controller without a vote follow the quorum: it asks the active controller to add it as an
+//! observer, and asks again whenever it hears no leader.
+//!
+//! So a controller that lost its vote keeps serving its metadata, and a new one is close to the end of the
+//! log before it gets a vote. Whether it may vote is decided elsewhere.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use vltava_proto::v1::IdentifyResponse;
+
+use super::Raft;
+use super::leadership::{LeaderState, Leadership};
+use super::local_node::LocalNode;
+use super::peers::Peers;
+use crate::options::ConfiguredVoter;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Consecutive checks without a leader before asking, so that a voter does not ask during an ordinary
+/// election.
+const LEADERLESS_CHECKS: u32 = 3;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Runs until Raft stops.
+pub(crate) async fn run(
+    raft: Raft,
+    local: std::sync::Arc<LocalNode>,
+    peers: Peers,
+    voters: Vec<ConfiguredVoter>,
+    leader_state: watch::Receiver<LeaderState>,
+) {
+    let mut leaderless_checks = 0;
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let metrics = raft.metrics().borrow().clone();
+        if metrics.running_state.is_err() {
+            return;
+        }
+        let has_leader = leader_state.borrow().leadership != Leadership::Unknown;
+        leaderless_checks = if has_leader { 0 } else { leaderless_checks + 1 };
+        if leaderless_checks < LEADERLESS_CHECKS {
+            continue;
+        }
+        let members = metrics.membership_config.membership().nodes().map(|(_, node)| node.address.clone());
+        let configured = voters.iter().map(|voter| voter.address.clone());
+        let addresses: BTreeSet<String> =
+            members.chain(configured).filter(|address| *address != local.address).collect();
+        if let Some(leader) = find_leader_to_observe(&local, &peers, addresses).await {
+            match peers.observe(&leader, REQUEST_TIMEOUT).await {
+                Ok(()) => tracing::info!(leader, "this controller has no vote and follows the quorum"),
+                Err(status) => {
+                    tracing::info!(leader, %status, "the quorum does not let this controller follow yet")
+                }
+            }
+            leaderless_checks = 0;
+        }
+    }
+}
+
+/// The address of the active controller, if it confirms that this node has no vote.
+async fn find_leader_to_observe(
+    local: &LocalNode,
+    peers: &Peers,
+    addresses: BTreeSet<String>,
+) -> Option<String> {
+    let responses = peers.identify_all(addresses.into_iter().collect(), REQUEST_TIMEOUT).await;
+    let named: BTreeSet<String> = responses
+        .into_iter()
+        .flatten()
+        .map(|response| response.leader_address)
+        .filter(|address| !address.is_empty() && *address != local.address)
+        .collect();
+    for address in named {
+        // Only the active controller's own list of voters counts.
+        if let Ok(response) = peers.identify(&address, REQUEST_TIMEOUT).await
+            && has_no_vote(local, &response)
+        {
+            return Some(address);
+        }
+    }
+    None
+}
+
+fn has_no_vote(local: &LocalNode, leader: &IdentifyResponse) -> bool {
+    leader.leader_id == Some(leader.node_id)
+        && leader.voters.iter().all(|voter| voter.node_id != local.voter.node)
+}
