@@ -28,7 +28,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".")
         .codec_path("crate::codec::SizedCodec")
-        // Taken apart one record at a time: see `src/plain.rs`.
+        // Decoded one record at a time: see `src/plain.rs`.
         .extern_path(".vltava.v1.PlainRecords", "crate::plain::PlainRecords")
         // Printed without their secrets: see `src/secrets.rs`.
         .skip_debug([".vltava.v1.ScramRecord", ".vltava.v1.LoginSecretRecord"])

@@ -1,7 +1,8 @@
-//! How messages become bytes on a stream: as prost says, into memory of the right size.
+//! A gRPC codec for prost messages that reserves the exact buffer size, and limits the size of small
+//! requests.
 //!
-//! A message is mostly one batch, behind a few small fields. An encoder that does not ask for room first lets the buffer
-//! grow under it, and what it had so far is copied once more. Knows nothing of what messages mean.
+//! A message is mostly one batch after a few small fields. Without reserving, the buffer would grow during
+//! encoding and copy its content again.
 
 use std::any::TypeId;
 use std::marker::PhantomData;
@@ -14,33 +15,33 @@ use tonic_prost::{ProstCodec, ProstDecoder};
 
 use crate::v1::{ConsumeRequest, FetchRequest, InitProducerRequest, ListOffsetsRequest, MetadataRequest};
 
-/// The largest request to the `Admin` service, in bytes: twenty thousand topics at once. Two bytes may stand for a part that
-/// takes two hundred in memory, so what is read whole and holds many parts must be short.
+/// The largest request to the `Admin` service, in bytes: enough for twenty thousand topics. Two bytes on the
+/// wire may decode to two hundred in memory, so messages with many elements must be short.
 pub const ADMIN_REQUEST_BYTES: usize = 1 << 20;
 
-/// The largest request to the `Log` service that carries no records, in bytes: the offsets of a hundred thousand partitions at once.
-/// The service itself takes messages as long as batches are.
+/// The largest request to the `Log` service that carries no records, in bytes: enough for the offsets of a
+/// hundred thousand partitions. The service's own limit is that of batches.
 pub const LOG_QUESTION_BYTES: usize = 4 << 20;
 
-/// How long a message may be, whatever the service takes.
+/// The size limit of a message type, in addition to the service's limit.
 fn length_max(message: TypeId) -> usize {
-    let questions = [
+    let small_requests = [
         TypeId::of::<ConsumeRequest>(),
         TypeId::of::<FetchRequest>(),
         TypeId::of::<InitProducerRequest>(),
         TypeId::of::<ListOffsetsRequest>(),
         TypeId::of::<MetadataRequest>(),
     ];
-    if questions.contains(&message) { LOG_QUESTION_BYTES } else { usize::MAX }
+    if small_requests.contains(&message) { LOG_QUESTION_BYTES } else { usize::MAX }
 }
 
-/// Buffers begin small: each grows to what its message needs, and a small message that is kept holds on to no large one. What
-/// is encoded goes out from 32 KiB on, as tonic has it by default.
+/// Buffers start small and grow to fit their message, so that a small message that is kept pins no large
+/// buffer. Encoded data is flushed from 32 KiB on, tonic's default.
 fn buffers() -> BufferSettings {
     BufferSettings::new(64, 32 * 1024)
 }
 
-/// Encodes `T`, decodes `U`.
+/// A codec that encodes `T` into an exactly sized buffer, and decodes `U` with a size limit.
 #[derive(Debug)]
 pub struct SizedCodec<T, U>(PhantomData<(T, U)>);
 
@@ -72,7 +73,7 @@ where
     }
 }
 
-/// Decodes `U`, unless it is too long for what it is.
+/// Decodes `U`, unless it exceeds the size limit of its type.
 #[derive(Debug)]
 pub struct BoundedDecoder<U> {
     decoder: ProstDecoder<U>,
@@ -84,7 +85,8 @@ impl<U: Message + Default> Decoder for BoundedDecoder<U> {
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        let (length, max) = (buffer.remaining(), self.length_max);
+        let length = buffer.remaining();
+        let max = self.length_max;
         if length > max {
             return Err(Status::out_of_range(format!(
                 "a request of {length} bytes without records; it may have {max}: ask for less at once"
@@ -98,7 +100,7 @@ impl<U: Message + Default> Decoder for BoundedDecoder<U> {
     }
 }
 
-/// Encodes `T`.
+/// Encodes `T` after reserving its exact size.
 #[derive(Debug)]
 pub struct SizedEncoder<T>(PhantomData<T>);
 

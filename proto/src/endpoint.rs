@@ -1,4 +1,4 @@
-//! How an endpoint is written.
+//! The address and the text form of an endpoint.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use vltava_model::Address;
 use crate::v1::Endpoint;
 
 impl Endpoint {
-    /// Where to connect. A port that is none becomes 0, to which nobody can connect.
+    /// The address to connect to. An invalid port becomes 0, to which no connection succeeds.
     pub fn address(&self) -> Address {
         Address::new(self.host.clone(), u16::try_from(self.port).unwrap_or(0))
     }

@@ -10,10 +10,12 @@ impl From<LevelRange> for v1::LevelRange {
     }
 }
 
-/// The levels that a node says it can read. Release 0.1.0 says nothing, and reads the first one; so does, for our purposes, a node
-/// whose range is none.
+/// The levels that a node reports as supported. A missing range (release 0.1.0 sends none) or an invalid one
+/// counts as level 1 only.
 pub fn levels(sent: Option<v1::LevelRange>) -> LevelRange {
-    let read = |sent: v1::LevelRange| LevelRange::new(Level::new(sent.lowest)?, Level::new(sent.highest)?);
+    fn read(sent: v1::LevelRange) -> Option<LevelRange> {
+        LevelRange::new(Level::new(sent.lowest)?, Level::new(sent.highest)?)
+    }
     sent.and_then(read).unwrap_or(LevelRange::OF_FIRST_RELEASE)
 }
 
@@ -22,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_survive_and_strange_ones_are_taken_for_the_first_release() {
+    fn ranges_round_trip_and_invalid_ones_mean_the_first_release() {
         assert_eq!(levels(Some(LevelRange::SUPPORTED.into())), LevelRange::SUPPORTED);
         for strange in [None, Some((0, 3)), Some((3, 2))] {
             let sent = strange.map(|(lowest, highest)| v1::LevelRange { lowest, highest });

@@ -1,4 +1,4 @@
-//! The protocol: messages and gRPC stubs made from the files in `proto/`, and the one form in which errors travel.
+//! The gRPC protocol: messages and stubs generated from the files in `proto/`, and the encoding of errors.
 //!
 //! Holds no logic of brokers, controllers or clients.
 
@@ -13,7 +13,7 @@ pub mod status;
 
 pub use level::levels;
 
-/// Version 1 of everything.
+/// All messages and services of the package `vltava.v1`.
 #[allow(missing_docs, clippy::all)]
 pub mod v1 {
     pub use crate::plain::PlainRecords;

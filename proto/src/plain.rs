@@ -1,7 +1,7 @@
-//! Records in plain form as they came over the wire: kept as bytes, taken apart one at a time.
+//! The message `PlainRecords`: kept as encoded bytes, and decoded one record at a time.
 //!
-//! An empty record takes two bytes on the wire and more than a hundred as a message in memory, so a list of messages would
-//! let one request take fifty times its size before anything is checked. Knows nothing of batches.
+//! An empty record takes two bytes on the wire and more than a hundred in memory, so a decoded list would let
+//! one request take fifty times its size before anything is checked.
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{self, DecodeContext, WireType};
@@ -20,10 +20,10 @@ const BASE_SEQUENCE: u32 = 5;
 /// The number of `headers` in `Record`.
 const HEADERS: u32 = 3;
 
-/// Why a record can't be taken out.
+/// Why a record can't be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlainError {
-    /// Its bytes are no record.
+    /// Its bytes are not a valid `Record` message.
     #[error("a record can't be read: {0}")]
     Malformed(#[from] DecodeError),
     /// It has too many headers, each of which may take far more memory than bytes.
@@ -31,10 +31,11 @@ pub enum PlainError {
     Headers,
 }
 
-/// Records in plain form, from which the server makes a batch: the message `PlainRecords`. Collect records to make one.
+/// Records in plain form, from which the server builds a batch: the message `PlainRecords`. Create one by
+/// collecting [`Record`]s.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct PlainRecords {
-    /// Each record behind its length, as on the wire without the field's number.
+    /// Length-prefixed records, as on the wire but without field tags.
     encoded: Vec<u8>,
     count: usize,
     /// How the server compresses the batch.
@@ -43,7 +44,7 @@ pub struct PlainRecords {
     pub producer_id: Option<u64>,
     /// The producer's epoch from `InitProducer`.
     pub producer_epoch: u32,
-    /// The number of the first record.
+    /// The first record's sequence number.
     pub base_sequence: u32,
 }
 
@@ -53,17 +54,17 @@ impl PlainRecords {
         self.count
     }
 
-    /// Whether there is none.
+    /// Whether there are no records.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// How many bytes the records take.
+    /// The encoded size of the records, in bytes.
     pub fn bytes(&self) -> usize {
         self.encoded.len()
     }
 
-    /// The records in order, each read when it is asked for. After an error the next one can be read all the same.
+    /// Decodes the records lazily, in order. Iteration can continue after an error.
     pub fn records(&self) -> impl Iterator<Item = Result<Record, PlainError>> + '_ {
         self.slices().map(|slice| {
             if count_headers(slice)? > MAX_RECORD_HEADERS {
@@ -76,10 +77,10 @@ impl PlainRecords {
     fn slices(&self) -> impl Iterator<Item = &[u8]> {
         let mut rest = &self.encoded[..];
         std::iter::from_fn(move || {
-            // Nothing else was ever put in than whole records behind their lengths.
+            // `encoded` only ever contains whole length-prefixed records.
             let length = usize::try_from(encoding::decode_varint(&mut rest).ok()?).ok()?;
-            let (slice, behind) = rest.split_at_checked(length)?;
-            rest = behind;
+            let (slice, after) = rest.split_at_checked(length)?;
+            rest = after;
             Some(slice)
         })
     }
@@ -91,7 +92,7 @@ impl PlainRecords {
     }
 }
 
-/// Without making anything of them.
+/// Counts a record's headers without decoding them.
 fn count_headers(mut record: &[u8]) -> Result<usize, DecodeError> {
     let mut count = 0;
     while record.has_remaining() {
@@ -143,7 +144,7 @@ impl Message for PlainRecords {
         match tag {
             RECORDS => {
                 if self.encoded.is_empty() {
-                    // No more can come: with the message's own bytes that is twice its size.
+                    // An upper bound, so that memory use stays at twice the message's size.
                     self.encoded.reserve_exact(buf.remaining());
                 }
                 let mut record = Bytes::new();
@@ -162,7 +163,7 @@ impl Message for PlainRecords {
     }
 
     fn encoded_len(&self) -> usize {
-        // Each record has its field's number in front, which takes one byte.
+        // Each record has a tag of one byte.
         let mut length = self.encoded.len() + self.count;
         if self.compression != 0 {
             length += encoding::int32::encoded_len(COMPRESSION, &self.compression);
@@ -189,7 +190,7 @@ mod tests {
     use super::*;
     use crate::v1::{Header, ProduceRequest, produce_request};
 
-    /// What would be generated for the message.
+    /// The message as prost would generate it.
     #[derive(Clone, PartialEq, Message)]
     struct Generated {
         #[prost(message, repeated, tag = "1")]
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_on_the_wire_what_would_be_generated() {
+    fn the_encoding_equals_the_generated_one() {
         for (compression, producer_id, producer_epoch, base_sequence) in
             [(0, None, 0, 0), (4, Some(0), 7, 1), (-1, Some(u64::MAX), u32::MAX, u32::MAX)]
         {
@@ -246,8 +247,8 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_records_are_refused_where_they_lie() {
-        // A list that ends within a record is no message; a record that ends within a field is none either.
+    fn malformed_records_fail_where_they_are_decoded() {
+        // A truncated list fails to decode; a truncated record fails when it is read.
         assert!(PlainRecords::decode(&b"\x0a\x05abc"[..]).is_err());
         assert!(PlainRecords::decode(&b"\x08\x01"[..]).is_err(), "a number where a record belongs");
         let plain = PlainRecords::decode(&b"\x0a\x02\x12\x09\x0a\x00"[..]).unwrap();
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_counted_before_anything_is_made_of_them() {
+    fn headers_are_counted_before_they_are_decoded() {
         let with = |count| [b"\x1a\x00".repeat(count), b"\x12\x01v".to_vec()].concat();
         let list = |record: Vec<u8>| [vec![0x0a], varint(record.len()), record].concat();
         let read = |count| {

@@ -1,4 +1,4 @@
-//! Messages that hold keys are printed without them: what is logged is read by many.
+//! `Debug` for messages that contain keys. It omits them, because logs are widely readable.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Errors between `Refusal`, the typed detail and the gRPC status.
+//! Conversions between `Refusal`, `ErrorDetail` and the gRPC status.
 
 use prost::Message;
 use tonic::{Code, Status};
@@ -59,7 +59,7 @@ pub fn refused(refusal: Refusal) -> Status {
     from_detail(refusal.into())
 }
 
-/// What another server's status says, in our words.
+/// Converts another server's status to a [`Refusal`].
 pub fn refusal_of(status: &Status) -> Refusal {
     detail_of(status).into()
 }
@@ -79,8 +79,8 @@ pub fn from_detail(detail: ErrorDetail) -> Status {
     Status::with_details(grpc, message, details.encode_to_vec().into())
 }
 
-/// The typed detail of a status. A status that carries none (from a proxy, a broken connection, another server) is
-/// given the one that fits its gRPC code.
+/// The typed detail of a status. A status that carries none (from a proxy, a broken connection, another
+/// server) is given the one that fits its gRPC code.
 pub fn detail_of(status: &Status) -> ErrorDetail {
     let sent = RpcStatus::decode(status.details()).ok().and_then(|details| {
         let any = details.details.into_iter().find(|any| any.type_url == DETAIL_TYPE)?;
@@ -88,8 +88,8 @@ pub fn detail_of(status: &Status) -> ErrorDetail {
     });
     sent.unwrap_or_else(|| {
         let code = match status.code() {
-            // What breaks on the way (a reset stream, a body that ends too soon) comes as Unknown or Internal, and our
-            // servers always send a detail: whether the request took effect is not known.
+            // Transport failures (a reset stream, a truncated body) come as Unknown or Internal. Our servers
+            // always send a detail, so it is unknown whether the request took effect.
             Code::Unavailable | Code::Cancelled | Code::Aborted | Code::Unknown | Code::Internal => {
                 ErrorCode::NetworkException
             }
@@ -105,7 +105,7 @@ pub fn detail_of(status: &Status) -> ErrorDetail {
     })
 }
 
-/// Why a call failed, in the words of the innermost cause: `Connection refused` instead of `transport error`.
+/// The message of a failed call's innermost cause: `Connection refused` instead of `transport error`.
 pub fn cause_of(status: &Status) -> String {
     let mut cause = std::error::Error::source(status);
     while let Some(inner) = cause.and_then(std::error::Error::source) {
@@ -114,7 +114,8 @@ pub fn cause_of(status: &Status) -> String {
     cause.map_or_else(|| detail_of(status).message, ToString::to_string)
 }
 
-/// The code of a detail; one that this version does not know becomes the unknown error, its action kept in the detail.
+/// The code of a detail; one that this version does not know becomes the unknown error, its action kept in
+/// the detail.
 pub fn code_of(detail: &ErrorDetail) -> ErrorCode {
     i16::try_from(detail.code).ok().and_then(ErrorCode::from_number).unwrap_or(ErrorCode::UnknownServerError)
 }
@@ -170,7 +171,7 @@ mod tests {
     fn a_status_without_detail_is_classified() {
         let read = detail_of(&Status::unavailable("connection refused"));
         assert_eq!(code_of(&read), ErrorCode::NetworkException);
-        // As a killed server's connection ends.
+        // The status when a server is killed.
         let read = detail_of(&Status::unknown("h2 protocol error: error reading a body from connection"));
         assert_eq!(code_of(&read), ErrorCode::NetworkException);
     }
