@@ -1,7 +1,6 @@
-//! `HOST:PORT`, as people write it and connections take it. IPv6 addresses stand in brackets there, so host and port are joined here
-//! only.
+//! `HOST:PORT` addresses. IPv6 addresses need brackets, so host and port are joined only here.
 //!
-//! Knows nothing of sockets: a host may be a name that nobody has resolved yet.
+//! A host may be an unresolved name.
 
 use std::fmt;
 
@@ -15,7 +14,7 @@ pub struct Address {
 }
 
 impl Address {
-    /// Makes an address.
+    /// An address of this host and port. The host is not validated.
     pub fn new(host: impl Into<String>, port: u16) -> Self {
         Self { host: host.into(), port }
     }
@@ -23,7 +22,7 @@ impl Address {
     /// Reads `HOST:PORT` or `[IPV6]:PORT`.
     ///
     /// # Errors
-    /// What is wrong with it, in words.
+    /// A message that says what is wrong.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (host, port) =
             text.rsplit_once(':').ok_or_else(|| format!("`{text}` has no port: write HOST:PORT"))?;
@@ -44,7 +43,7 @@ impl Address {
         Ok(Self::new(host, port))
     }
 
-    /// Whether this means every interface of the machine, so that nobody could connect to it as written.
+    /// Whether this is a wildcard address: valid for binding, but not for connecting.
     pub fn is_wildcard(&self) -> bool {
         matches!(self.host.as_str(), "" | "0.0.0.0" | "::")
     }

@@ -1,6 +1,6 @@
-//! Where each leader epoch begins in a partition's log: what truncation by epoch (KIP-101, KIP-279) asks.
+//! The start offset of each leader epoch in a partition's log, for truncation by epoch (KIP-101, KIP-279).
 //!
-//! Pure bookkeeping; it does not know files. It must always equal what a scan of the log would give.
+//! It does no I/O, and must always equal the result of a scan of the log.
 
 use crate::seeded::{SeededBug, seeded};
 use crate::{LeaderEpoch, Offset};
@@ -25,9 +25,9 @@ pub enum EpochsError {
 /// The end of an epoch in one replica's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The largest epoch known that is not above the one asked for.
+    /// The largest known epoch that is not above the requested one.
     pub epoch: LeaderEpoch,
-    /// The first offset behind it: the start of the next epoch, or the log end.
+    /// The first offset after it: the start of the next epoch, or the log end.
     pub end: Offset,
 }
 
@@ -51,7 +51,8 @@ impl LeaderEpochs {
     /// When epochs or starts do not strictly increase.
     pub fn from_entries(entries: Vec<(LeaderEpoch, Offset)>) -> Result<Self, EpochsError> {
         for pair in entries.windows(2) {
-            let ((latest, latest_start), (epoch, start)) = (pair[0], pair[1]);
+            let (latest, latest_start) = pair[0];
+            let (epoch, start) = pair[1];
             if epoch <= latest || start <= latest_start {
                 return Err(EpochsError::OutOfOrder { epoch, start, latest, latest_start });
             }
@@ -64,10 +65,10 @@ impl LeaderEpochs {
         &self.entries
     }
 
-    /// Notes that `epoch` begins at `start`, and says whether that changed anything.
+    /// Records that `epoch` begins at `start`. Returns whether anything changed.
     ///
-    /// The latest epoch may be assigned again at or behind its start: nothing changes. A newer epoch removes every
-    /// entry that begins at or behind `start`: those epochs hold no record that is left.
+    /// The latest epoch may be assigned again at or after its start, without effect. A newer epoch removes
+    /// every entry that begins at or after `start`: those epochs have no records left.
     ///
     /// # Errors
     /// When `epoch` is older than the latest one, or is the latest one but begins before its known start.
@@ -90,8 +91,8 @@ impl LeaderEpochs {
         self.entries.last().map(|(epoch, _)| *epoch)
     }
 
-    /// The epoch under which the record at `offset` was (or, at the log end, would be) written; `None` below the first
-    /// known start.
+    /// The epoch under which the record at `offset` was (or, at the log end, would be) written; `None` below
+    /// the first known start.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|(_, start)| *start <= offset);
         self.entries[..after].last().map(|(epoch, _)| *epoch)
@@ -99,8 +100,8 @@ impl LeaderEpochs {
 
     /// The largest known epoch that is not above `epoch`, and where it ends in a log that ends at `log_end`.
     ///
-    /// `None` when every known epoch is newer: nothing here is shared with a log whose last epoch is `epoch`, except
-    /// what lies below the first entry's start.
+    /// `None` when every known epoch is newer: nothing here is shared with a log whose last epoch is `epoch`,
+    /// except what lies below the first entry's start.
     pub fn end_of(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<EpochEnd> {
         let after = self.entries.partition_point(|(known, _)| *known <= epoch);
         let (epoch, _) = *self.entries[..after].last()?;
@@ -108,8 +109,8 @@ impl LeaderEpochs {
         Some(EpochEnd { epoch, end })
     }
 
-    /// As [`Self::end_of`], for a client that has read a record of this epoch here: `None` when the epoch is newer than all known ones.
-    /// Of one that is older than all of them nothing is left, so that it ends where this log begins.
+    /// As [`Self::end_of`], for a client that has read a record of this epoch: `None` when the epoch is newer
+    /// than all known ones. An epoch older than all of them has no records left, so it ends at the log start.
     pub fn end_for_reader(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<EpochEnd> {
         let (oldest, start) = *self.entries.first()?;
         if epoch < oldest {
@@ -118,10 +119,10 @@ impl LeaderEpochs {
         self.end_of(epoch, log_end).filter(|_| Some(epoch) <= self.latest())
     }
 
-    /// The log now ends at `end`: drops the entries that begin there or behind, and says whether there were any.
+    /// Truncates to `end`: drops the entries that begin at or after it. Returns whether there were any.
     ///
-    /// To be called even when the log was not longer than `end`: a leader that wrote nothing leaves an entry at the log
-    /// end, which the next leader's records must not be taken for.
+    /// Call it even when the log was not longer than `end`: a leader that wrote nothing leaves an entry at
+    /// the log end, to which the next leader's records must not be attributed.
     pub fn truncate_to(&mut self, end: Offset) -> bool {
         let kept = self.entries.partition_point(|(_, start)| {
             *start < end || (seeded(SeededBug::KeepsEmptyEpochs) && *start == end)
@@ -131,8 +132,8 @@ impl LeaderEpochs {
         changed
     }
 
-    /// The log now begins at `log_start`: drops the epochs that end at or before it and lets the one that covers it
-    /// begin there. Says whether anything changed.
+    /// Moves the log start: drops the epochs that end at or before `log_start`, and lets the one that covers
+    /// it begin there. Returns whether anything changed.
     ///
     /// The newest epoch is never dropped, so that an emptied log still knows its last epoch.
     pub fn advance_start(&mut self, log_start: Offset) -> bool {
@@ -186,8 +187,9 @@ mod tests {
     #[test]
     fn ends_of_epochs_follow_kip_279() {
         let cache = epochs(&[(2, 5), (4, 10), (7, 30)]);
-        let end =
-            |asked| cache.end_of(epoch(asked), at(44)).map(|found| (found.epoch.get(), found.end.get()));
+        let end = |requested| {
+            cache.end_of(epoch(requested), at(44)).map(|found| (found.epoch.get(), found.end.get()))
+        };
         assert_eq!(end(1), None);
         assert_eq!(end(2), Some((2, 10)));
         assert_eq!(end(3), Some((2, 10)));
@@ -198,11 +200,11 @@ mod tests {
     }
 
     #[test]
-    fn who_has_read_what_was_deleted_since_goes_on_where_the_log_begins() {
+    fn a_deleted_epoch_ends_at_the_log_start() {
         let mut cache = epochs(&[(2, 5), (4, 10), (7, 30)]);
         cache.advance_start(at(10));
-        let end = |asked| {
-            cache.end_for_reader(epoch(asked), at(44)).map(|found| (found.epoch.get(), found.end.get()))
+        let end = |requested| {
+            cache.end_for_reader(epoch(requested), at(44)).map(|found| (found.epoch.get(), found.end.get()))
         };
         assert_eq!(end(2), Some((2, 10)));
         assert_eq!(end(5), Some((4, 30)));
@@ -241,7 +243,7 @@ mod tests {
         }
     }
 
-    /// What a log would say of itself: the epoch of each record, by offset.
+    /// A model of a log: the epoch of each record, by offset.
     #[derive(Default)]
     struct Log {
         start: u64,
@@ -263,17 +265,17 @@ mod tests {
     }
 
     #[derive(Debug, Clone)]
-    enum Step {
+    enum LogOperation {
         Append { raise: u32, records: usize },
         Truncate { keep: u64 },
         Advance { by: u64 },
     }
 
-    fn step() -> impl Strategy<Value = Step> {
+    fn step() -> impl Strategy<Value = LogOperation> {
         prop_oneof![
-            (0u32..3, 1usize..5).prop_map(|(raise, records)| Step::Append { raise, records }),
-            (0u64..12).prop_map(|keep| Step::Truncate { keep }),
-            (0u64..6).prop_map(|by| Step::Advance { by }),
+            (0u32..3, 1usize..5).prop_map(|(raise, records)| LogOperation::Append { raise, records }),
+            (0u64..12).prop_map(|keep| LogOperation::Truncate { keep }),
+            (0u64..6).prop_map(|by| LogOperation::Advance { by }),
         ]
     }
 
@@ -284,19 +286,21 @@ mod tests {
         /// except for the last epoch of a log that was emptied from its start, which it remembers.
         #[test]
         fn the_cache_equals_a_scan(steps in prop::collection::vec(step(), 1..40)) {
-            let (mut log, mut cache, mut current) = (Log::default(), LeaderEpochs::new(), 0);
+            let mut log = Log::default();
+            let mut cache = LeaderEpochs::new();
+            let mut current = 0;
             for step in steps {
                 match step {
-                    Step::Append { raise, records } => {
+                    LogOperation::Append { raise, records } => {
                         current += raise;
                         cache.assign(epoch(current), at(log.end())).unwrap();
                         log.epochs.extend(std::iter::repeat_n(current, records));
                     }
-                    Step::Truncate { keep } => {
+                    LogOperation::Truncate { keep } => {
                         log.epochs.truncate(keep as usize);
                         cache.truncate_to(at(log.end()));
                     }
-                    Step::Advance { by } => {
+                    LogOperation::Advance { by } => {
                         let by = by.min(log.epochs.len() as u64);
                         log.start += by;
                         log.epochs.drain(..by as usize);
@@ -311,9 +315,9 @@ mod tests {
                         prop_assert_eq!(cache.epoch_of(at(log.start + i as u64)), Some(epoch(*value)));
                     }
                 }
-                for asked in 0..=current {
-                    let last = log.epochs.iter().rposition(|value| *value <= asked);
-                    if let (Some(last), Some(found)) = (last, cache.end_of(epoch(asked), at(log.end()))) {
+                for requested in 0..=current {
+                    let last = log.epochs.iter().rposition(|value| *value <= requested);
+                    if let (Some(last), Some(found)) = (last, cache.end_of(epoch(requested), at(log.end()))) {
                         prop_assert_eq!(found.end, at(log.start + last as u64 + 1));
                         prop_assert_eq!(found.epoch, epoch(log.epochs[last]));
                     }

@@ -1,15 +1,16 @@
-//! The one list of errors that a client of any front end can see, with what to do about each.
+//! All error codes that clients can see, each with the way to react to it.
 //!
-//! Names and numbers are Kafka's (`org.apache.kafka.common.protocol.Errors`), so that both fronts say the same thing.
+//! Names and numbers are Kafka's (`org.apache.kafka.common.protocol.Errors`), for gRPC and the Kafka protocol
+//! alike.
 
 use std::fmt;
 
-/// What the receiver of an error does next.
+/// How the receiver of an error should react.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum ErrorClass {
     /// The same request to the same node may succeed after a pause.
     Retry,
-    /// The sender's metadata is old: fetch it anew, then send the request to whom it names.
+    /// The sender's metadata are stale: refresh them, then send the request to the node that they name.
     Refresh,
     /// The request will never succeed as it is.
     GiveUp,
@@ -31,7 +32,7 @@ macro_rules! codes {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// What to do about it.
+            /// How to react to it.
             pub const fn class(self) -> ErrorClass {
                 match self { $(Self::$variant => ErrorClass::$class,)* }
             }
@@ -45,7 +46,7 @@ macro_rules! codes {
 }
 
 codes! {
-    /// Something went wrong that has no name; the server's log has more.
+    /// An unexpected error; the server's log has details.
     UnknownServerError = -1, "UNKNOWN_SERVER_ERROR", GiveUp;
     /// The offset is below the log start or above the high watermark.
     OffsetOutOfRange = 1, "OFFSET_OUT_OF_RANGE", GiveUp;
@@ -63,11 +64,11 @@ codes! {
     BrokerNotAvailable = 8, "BROKER_NOT_AVAILABLE", Retry;
     /// A record or batch is larger than the topic allows.
     MessageTooLarge = 10, "MESSAGE_TOO_LARGE", GiveUp;
-    /// The text beside a committed offset is longer than `offset.metadata.max.bytes`.
+    /// The metadata of a committed offset are longer than `offset.metadata.max.bytes`.
     OffsetMetadataTooLarge = 12, "OFFSET_METADATA_TOO_LARGE", GiveUp;
-    /// The connection broke before an answer came; whether the request took effect is unknown.
+    /// The connection broke before a response came; whether the request took effect is unknown.
     NetworkException = 13, "NETWORK_EXCEPTION", Refresh;
-    /// The group's coordinator is still reading what it takes over.
+    /// The coordinator is still loading its state.
     CoordinatorLoadInProgress = 14, "COORDINATOR_LOAD_IN_PROGRESS", Retry;
     /// No broker can coordinate the group now.
     CoordinatorNotAvailable = 15, "COORDINATOR_NOT_AVAILABLE", Refresh;
@@ -81,17 +82,17 @@ codes! {
     NotEnoughReplicasAfterAppend = 20, "NOT_ENOUGH_REPLICAS_AFTER_APPEND", Retry;
     /// `acks` is none of 0, 1, all.
     InvalidRequiredAcks = 21, "INVALID_REQUIRED_ACKS", GiveUp;
-    /// The member speaks of another generation than the group's.
+    /// The request's generation is not the group's current one.
     IllegalGeneration = 22, "ILLEGAL_GENERATION", GiveUp;
     /// The member has no type or protocol in common with the group.
     InconsistentGroupProtocol = 23, "INCONSISTENT_GROUP_PROTOCOL", GiveUp;
     /// The group's id is not legal.
     InvalidGroupId = 24, "INVALID_GROUP_ID", GiveUp;
-    /// The group has no such member (any more): join anew.
+    /// The group has no such member (any more): join again.
     UnknownMemberId = 25, "UNKNOWN_MEMBER_ID", GiveUp;
     /// The session timeout is outside of what the broker allows.
     InvalidSessionTimeout = 26, "INVALID_SESSION_TIMEOUT", GiveUp;
-    /// The group is about to assign its partitions anew: join again.
+    /// The group is rebalancing: join again.
     RebalanceInProgress = 27, "REBALANCE_IN_PROGRESS", GiveUp;
     /// The principal may not do this to the topic.
     TopicAuthorizationFailed = 29, "TOPIC_AUTHORIZATION_FAILED", GiveUp;
@@ -101,9 +102,9 @@ codes! {
     ClusterAuthorizationFailed = 31, "CLUSTER_AUTHORIZATION_FAILED", GiveUp;
     /// A timestamp lies outside what the topic accepts.
     InvalidTimestamp = 32, "INVALID_TIMESTAMP", GiveUp;
-    /// The listener does not let anybody log in by this SASL mechanism.
+    /// The listener does not offer this SASL mechanism.
     UnsupportedSaslMechanism = 33, "UNSUPPORTED_SASL_MECHANISM", GiveUp;
-    /// The request does not belong here in a login.
+    /// The request is not valid at this stage of a login.
     IllegalSaslState = 34, "ILLEGAL_SASL_STATE", GiveUp;
     /// The server does not know this version of the request.
     UnsupportedVersion = 35, "UNSUPPORTED_VERSION", GiveUp;
@@ -117,7 +118,7 @@ codes! {
     InvalidReplicaAssignment = 39, "INVALID_REPLICA_ASSIGNMENT", GiveUp;
     /// A configuration's name or value is not legal.
     InvalidConfig = 40, "INVALID_CONFIG", GiveUp;
-    /// The node that was asked is not the active controller.
+    /// The node is not the active controller.
     NotController = 41, "NOT_CONTROLLER", Refresh;
     /// The request contradicts itself or lacks something.
     InvalidRequest = 42, "INVALID_REQUEST", GiveUp;
@@ -127,11 +128,11 @@ codes! {
     PolicyViolation = 44, "POLICY_VIOLATION", GiveUp;
     /// A batch's sequence leaves a gap to the last one of this producer.
     OutOfOrderSequenceNumber = 45, "OUT_OF_ORDER_SEQUENCE_NUMBER", GiveUp;
-    /// An older batch of this producer, known to be written already, too old to name its offset.
+    /// A duplicate of a batch that was written, but is too old for its offset to be known.
     DuplicateSequenceNumber = 46, "DUPLICATE_SEQUENCE_NUMBER", GiveUp;
     /// A newer incarnation of this producer exists.
     InvalidProducerEpoch = 47, "INVALID_PRODUCER_EPOCH", GiveUp;
-    /// The transaction is not in a state that allows this, as a commit when nothing was written.
+    /// The transaction's state does not allow this, for example a commit when nothing was written.
     InvalidTxnState = 48, "INVALID_TXN_STATE", GiveUp;
     /// The transactional id is unknown, or has another producer id by now: initialise the producer again.
     InvalidProducerIdMapping = 49, "INVALID_PRODUCER_ID_MAPPING", GiveUp;
@@ -149,7 +150,7 @@ codes! {
     OperationNotAttempted = 55, "OPERATION_NOT_ATTEMPTED", GiveUp;
     /// The log directory of this partition failed.
     KafkaStorageError = 56, "KAFKA_STORAGE_ERROR", Refresh;
-    /// Nobody logs in with that.
+    /// The credentials were rejected.
     SaslAuthenticationFailed = 58, "SASL_AUTHENTICATION_FAILED", GiveUp;
     /// The broker does not know the producer id.
     UnknownProducerId = 59, "UNKNOWN_PRODUCER_ID", GiveUp;
@@ -161,9 +162,9 @@ codes! {
     GroupIdNotFound = 69, "GROUP_ID_NOT_FOUND", GiveUp;
     /// No such fetch session.
     FetchSessionIdNotFound = 70, "FETCH_SESSION_ID_NOT_FOUND", Retry;
-    /// Another request of the session came before, or the follower has subscribed on a later stream meanwhile.
+    /// The request's fetch session epoch is out of order, or the follower has subscribed on a later stream.
     InvalidFetchSessionEpoch = 71, "INVALID_FETCH_SESSION_EPOCH", Retry;
-    /// The partition's leader has no listener of the name that the client came to.
+    /// The partition's leader has no listener with the name that the client connected to.
     ListenerNotFound = 72, "LISTENER_NOT_FOUND", Refresh;
     /// The request names an older leader epoch than the broker knows.
     FencedLeaderEpoch = 74, "FENCED_LEADER_EPOCH", Refresh;
@@ -175,7 +176,7 @@ codes! {
     StaleBrokerEpoch = 77, "STALE_BROKER_EPOCH", GiveUp;
     /// Offsets of the request are not available yet on this leader.
     OffsetNotAvailable = 78, "OFFSET_NOT_AVAILABLE", Retry;
-    /// Join again, with the member id that came with this.
+    /// Join again with the member id from this response.
     MemberIdRequired = 79, "MEMBER_ID_REQUIRED", GiveUp;
     /// The preferred leader cannot lead now.
     PreferredLeaderNotAvailable = 80, "PREFERRED_LEADER_NOT_AVAILABLE", Retry;
@@ -185,7 +186,7 @@ codes! {
     FencedInstanceId = 82, "FENCED_INSTANCE_ID", GiveUp;
     /// No replica of the partition is eligible to lead.
     EligibleLeadersNotAvailable = 83, "ELIGIBLE_LEADERS_NOT_AVAILABLE", Retry;
-    /// Nothing to elect: the partition has the leader that was asked for.
+    /// The partition already has the requested leader.
     ElectionNotNeeded = 84, "ELECTION_NOT_NEEDED", GiveUp;
     /// The partition is not being reassigned, so there is nothing to cancel.
     NoReassignmentInProgress = 85, "NO_REASSIGNMENT_IN_PROGRESS", GiveUp;
@@ -209,7 +210,7 @@ codes! {
     InvalidUpdateVersion = 95, "INVALID_UPDATE_VERSION", Refresh;
     /// No topic has that id (any more).
     UnknownTopicId = 100, "UNKNOWN_TOPIC_ID", Refresh;
-    /// Another process registered the same node id and lives.
+    /// A live process has registered the same node id.
     DuplicateBrokerRegistration = 101, "DUPLICATE_BROKER_REGISTRATION", Retry;
     /// The broker is not registered.
     BrokerIdNotRegistered = 102, "BROKER_ID_NOT_REGISTERED", Refresh;
@@ -219,25 +220,25 @@ codes! {
     InconsistentClusterId = 104, "INCONSISTENT_CLUSTER_ID", GiveUp;
     /// No producer has that transactional id.
     TransactionalIdNotFound = 105, "TRANSACTIONAL_ID_NOT_FOUND", GiveUp;
-    /// The fetch session names topics in the other way: by id, or by name.
+    /// The fetch session identifies topics differently: by id instead of by name, or the reverse.
     FetchSessionTopicIdError = 106, "FETCH_SESSION_TOPIC_ID_ERROR", Retry;
     /// A broker in the new ISR is fenced, shutting down or of another epoch.
     IneligibleReplica = 107, "INELIGIBLE_REPLICA", Retry;
-    /// The ISR was changed, but this broker leads no more.
+    /// The ISR was changed, but this broker is no longer the leader.
     NewLeaderElected = 108, "NEW_LEADER_ELECTED", Refresh;
     /// The coordinator has another epoch for the member: it gives up its partitions and joins again.
     FencedMemberEpoch = 110, "FENCED_MEMBER_EPOCH", GiveUp;
     /// Another process has the same `group.instance.id`, and has not left.
     UnreleasedInstanceId = 111, "UNRELEASED_INSTANCE_ID", GiveUp;
-    /// The coordinator knows no such way of assigning partitions.
+    /// The coordinator does not know this assignor.
     UnsupportedAssignor = 112, "UNSUPPORTED_ASSIGNOR", GiveUp;
-    /// The member speaks of another epoch than the one in which it has the partition: its next heartbeat brings the right one.
+    /// The member's epoch is stale: its next heartbeat returns the current one.
     StaleMemberEpoch = 113, "STALE_MEMBER_EPOCH", Retry;
     /// The listener does not know addresses of this kind.
     MismatchedEndpointType = 114, "MISMATCHED_ENDPOINT_TYPE", GiveUp;
-    /// The controller does not let the broker in: it was decommissioned.
+    /// The controller rejects the broker because it was decommissioned.
     InvalidRegistration = 119, "INVALID_REGISTRATION", Retry;
-    /// The transaction can't be committed any more: abort it, then go on.
+    /// The transaction can't be committed any more: abort it, then continue.
     TransactionAbortable = 120, "TRANSACTION_ABORTABLE", GiveUp;
     /// A voter of that id exists already.
     DuplicateVoter = 126, "DUPLICATE_VOTER", GiveUp;
@@ -245,7 +246,8 @@ codes! {
     VoterNotFound = 127, "VOTER_NOT_FOUND", GiveUp;
     /// The regular expression can't be read, or takes too much memory.
     InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", GiveUp;
-    /// The connection leads to another broker or cluster than the client means: it begins anew at its bootstrap servers.
+    /// The connection leads to another broker or cluster than the client expects: it restarts from its
+    /// bootstrap servers.
     RebootstrapRequired = 129, "REBOOTSTRAP_REQUIRED", GiveUp;
 }
 

@@ -1,9 +1,9 @@
-//! Numbers taken off the front of bytes, as the files on disk have them: big-endian, one behind the other.
+//! Reads consecutive big-endian integers, as the files on disk store them.
 
-/// What is left of the bytes. Each method gives `None`, and takes nothing, where too few are left.
+/// A reader of big-endian fields. Each method returns `None` and consumes nothing if too few bytes are left.
 #[derive(Clone, Copy, Debug)]
 pub struct Fields<'a>(
-    /// The bytes that nobody has taken yet.
+    /// The unread bytes.
     pub &'a [u8],
 );
 
@@ -15,22 +15,22 @@ impl Fields<'_> {
         Some(*field)
     }
 
-    /// Two bytes.
+    /// The next two bytes, big-endian.
     pub fn u16(&mut self) -> Option<u16> {
         self.take().map(u16::from_be_bytes)
     }
 
-    /// Four bytes.
+    /// The next four bytes, big-endian.
     pub fn u32(&mut self) -> Option<u32> {
         self.take().map(u32::from_be_bytes)
     }
 
-    /// Eight bytes.
+    /// The next eight bytes, big-endian.
     pub fn u64(&mut self) -> Option<u64> {
         self.take().map(u64::from_be_bytes)
     }
 
-    /// Eight bytes, with a sign.
+    /// The next eight bytes, big-endian and signed.
     pub fn i64(&mut self) -> Option<i64> {
         self.take().map(i64::from_be_bytes)
     }

@@ -1,7 +1,6 @@
 //! A type for every number that could be mistaken for another.
 //!
-//! None converts into another by itself: what crosses a boundary is named there. There are no sentinels: a missing
-//! value is an `Option`.
+//! There are no implicit conversions and no sentinels: a missing value is an `Option`.
 
 use std::fmt;
 
@@ -21,7 +20,7 @@ macro_rules! number {
                 Self(value)
             }
 
-            /// The raw number, for formats and arithmetic at the edges.
+            /// The raw number, for serialisation and arithmetic.
             pub const fn get(self) -> $inner {
                 self.0
             }
@@ -29,7 +28,8 @@ macro_rules! number {
             /// The value after this one.
             ///
             /// # Panics
-            /// At the end of the range, which no running cluster reaches: a silent wrap would reuse an identity.
+            /// At the end of the range, which no running cluster reaches: a silent wrap would reuse an
+            /// identity.
             #[must_use]
             pub const fn next(self) -> Self {
                 match self.0.checked_add(1) {
@@ -99,7 +99,7 @@ macro_rules! identity {
 
             fn from_str(text: &str) -> Result<Self, ParseIdError> {
                 let hex: String = text.chars().filter(|c| *c != '-').collect();
-                // A sign is no digit, though the standard parser takes one.
+                // The standard parser would accept a sign.
                 if hex.len() != 32 || !hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
                     return Err(ParseIdError);
                 }
@@ -119,15 +119,17 @@ number! {
     Offset(u64)
 }
 number! {
-    /// Counts the leaderships of one partition; the controller raises it at each election. Kafka's leader epoch.
+    /// Counts the leaderships of one partition; the controller raises it at each election. Kafka's leader
+    /// epoch.
     LeaderEpoch(u32)
 }
 number! {
-    /// Counts the changes of one partition's record in the metadata; the compare-and-set key of `AlterPartition`.
+    /// Counts the changes of one partition's record in the metadata; the compare-and-set key of
+    /// `AlterPartition`.
     PartitionEpoch(u32)
 }
 number! {
-    /// Names one registration of a broker process; a request that carries an older one is refused (KIP-903).
+    /// Identifies one registration of a broker process; a request with an older one is rejected (KIP-903).
     BrokerEpoch(u64)
 }
 number! {
@@ -135,15 +137,15 @@ number! {
     MetadataOffset(u64)
 }
 number! {
-    /// A server's number, from its config file (`node.id`).
+    /// A server's id, from its config file (`node.id`).
     NodeId(u32)
 }
 number! {
-    /// A partition's number within its topic, from 0.
+    /// A partition's index within its topic, from 0.
     PartitionIndex(u32)
 }
 number! {
-    /// An idempotent producer's number, given out by the cluster.
+    /// An idempotent producer's id, allocated by the cluster.
     ProducerId(u64)
 }
 number! {
@@ -151,11 +153,13 @@ number! {
     ProducerEpoch(u16)
 }
 number! {
-    /// The number of an idempotent producer's record within one partition; wraps at 2^31 as in Kafka.
+    /// The sequence number of an idempotent producer's record within one partition; wraps at 2^31 as in
+    /// Kafka.
     Sequence(u32)
 }
 number! {
-    /// The term of the controller quorum in which its leader was elected; shown to people as the leader epoch.
+    /// The term of the controller quorum in which its leader was elected; shown to people as the leader
+    /// epoch.
     ControllerTerm(u64)
 }
 
@@ -168,7 +172,7 @@ identity! {
     DirectoryId
 }
 identity! {
-    /// One start of one process.
+    /// Identifies one run of one process.
     IncarnationId
 }
 identity! {
@@ -179,14 +183,14 @@ identity! {
 /// A partition of a topic, by the topic's identity.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TopicPartition {
-    /// The topic.
+    /// The topic's id.
     pub topic: TopicId,
     /// The partition within it.
     pub partition: PartitionIndex,
 }
 
 impl TopicPartition {
-    /// Names a partition.
+    /// The partition with this index in a topic.
     pub const fn new(topic: TopicId, partition: PartitionIndex) -> Self {
         Self { topic, partition }
     }

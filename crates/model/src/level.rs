@@ -1,11 +1,12 @@
 //! The feature level of a cluster: which records, files and messages its nodes may write.
 //!
-//! Every node can read a range of levels, and nothing above the cluster's level is written. It is raised on request, when all
-//! nodes can read the next one, and never lowered. It has nothing to do with the feature levels that Kafka's clients are shown.
+//! Every node can read a range of levels, and nothing above the cluster's level is written. It is raised on
+//! request, when all nodes can read the next one, and never lowered. It has nothing to do with the feature
+//! levels that Kafka's clients are shown.
 
 use std::fmt;
 
-/// A feature level.
+/// A feature level, from 1. Each named constant is the first level that has the feature.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Level(u32);
 
@@ -13,33 +14,34 @@ pub struct Level(u32);
 const RELEASES: &[&str] = &["0.1.0", "0.2.0", "0.3.0"];
 
 impl Level {
-    /// What release 0.1.0 reads and writes; also what a node keeps to that has no metadata yet.
+    /// The level of release 0.1.0, and of a node that has no metadata yet.
     pub const FIRST: Self = Self(1);
-    /// From here on topics can be internal.
+    /// Internal topics.
     pub const INTERNAL_TOPICS: Self = Self(2);
-    /// From here on the cluster knows every `compression.type`, not only `producer`.
+    /// Every `compression.type`, not only `producer`.
     pub const COMPRESSION: Self = Self(2);
-    /// From here on consumer groups have configs of their own.
+    /// Configs of consumer groups.
     pub const GROUP_CONFIGS: Self = Self(2);
-    /// From here on logs can be compacted: their batches have fewer records than offsets.
+    /// Compaction, which leaves batches with fewer records than offsets.
     pub const COMPACTION: Self = Self(2);
-    /// From here on logs have transactions: release 0.1.0 would show aborted records to every reader.
+    /// Transactions: release 0.1.0 would show aborted records to every reader.
     pub const TRANSACTIONS: Self = Self(2);
-    /// From here on retention waits for groups: release 0.1.0 would delete what they have not read.
+    /// Retention that waits for groups: release 0.1.0 would delete what they have not read.
     pub const RETENTION_UNTIL_CONSUMED: Self = Self(2);
-    /// From here on the metadata has access control lists, users and quotas: release 0.1.0 would let everybody do everything.
+    /// ACLs, users and quotas: release 0.1.0 would allow everything.
     pub const ACCESS_CONTROL: Self = Self(2);
-    /// From here on partitions can get other replicas: controllers of release 0.1.0 would never end a reassignment.
+    /// Reassignments: controllers of release 0.1.0 would never complete one.
     pub const REASSIGNMENT: Self = Self(2);
-    /// From here on brokers can be cordoned: controllers of release 0.1.0 would give them new replicas all the same.
+    /// Cordoned brokers: controllers of release 0.1.0 would still give them new replicas.
     pub const CORDONED_BROKERS: Self = Self(2);
-    /// From here on a topic can be protected against deletion: controllers of earlier releases would delete it all the same.
+    /// `delete.protection`: controllers of earlier releases would still delete the topic.
     pub const DELETE_PROTECTION: Self = Self(3);
-    /// From here on a broker stays drained: controllers of earlier releases would give it leaderships all the same.
+    /// Drained brokers: controllers of earlier releases would still give them leaderships.
     pub const DRAINED_BROKERS: Self = Self(3);
-    /// From here on `max.message.bytes` can be above 100 MiB: earlier releases would let the defaults hold for all configs of such a topic.
+    /// `max.message.bytes` above 100 MiB: earlier releases would fall back to the defaults for all configs of
+    /// such a topic.
     pub const MESSAGES_OF_ANY_SIZE: Self = Self(3);
-    /// From here on the host of an access control entry can be a name: earlier releases could not read such metadata.
+    /// Host names in ACL entries: earlier releases could not read such metadata.
     pub const ACL_HOST_NAMES: Self = Self(3);
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);
@@ -49,7 +51,7 @@ impl Level {
         if number == 0 { None } else { Some(Self(number)) }
     }
 
-    /// The number.
+    /// The level as a number, from 1.
     pub const fn get(self) -> u32 {
         self.0
     }
@@ -82,20 +84,20 @@ pub struct LevelRange {
 impl LevelRange {
     /// What this release can read.
     pub const SUPPORTED: Self = Self { lowest: Level::FIRST, highest: Level::HIGHEST };
-    /// What release 0.1.0 can read, which does not say so itself.
+    /// The range of release 0.1.0, which does not report one.
     pub const OF_FIRST_RELEASE: Self = Self { lowest: Level::FIRST, highest: Level::FIRST };
 
-    /// From `lowest` to `highest`; `None` when there is nothing between them.
+    /// From `lowest` to `highest`, inclusive; `None` if that is empty.
     pub fn new(lowest: Level, highest: Level) -> Option<Self> {
         (lowest <= highest).then_some(Self { lowest, highest })
     }
 
-    /// The lowest one.
+    /// The lowest supported level.
     pub const fn lowest(self) -> Level {
         self.lowest
     }
 
-    /// The highest one.
+    /// The highest supported level.
     pub const fn highest(self) -> Level {
         self.highest
     }
@@ -105,7 +107,8 @@ impl LevelRange {
         self.lowest <= level && level <= self.highest
     }
 
-    /// Why a node with this range can't be in a cluster of `level`, and what to do about it; `None` when it can.
+    /// Why a node with this range can't be in a cluster of `level`, and what to do about it; `None` when it
+    /// can.
     pub fn problem(self, level: Level) -> Option<String> {
         if level > self.highest {
             let release = level
@@ -138,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_does_not_fit_is_told_what_it_needs() {
+    fn an_incompatible_node_gets_a_remedy() {
         assert_eq!(LevelRange::SUPPORTED.problem(Level::HIGHEST), None);
         let old = LevelRange::OF_FIRST_RELEASE;
         assert_eq!(old.problem(Level::FIRST), None);

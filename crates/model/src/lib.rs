@@ -1,7 +1,6 @@
-//! The nouns of Vltava: numbers that must not be mixed up, record batches, configuration, and the errors that clients
-//! see.
+//! Vltava's basic data types: ids and offsets, record batches, configs, and error codes.
 //!
-//! Knows nothing of disks, networks, clocks or any other crate of the workspace.
+//! Does no I/O, reads no clock, and depends on no other crate of the workspace.
 //!
 //! | module | what |
 //! |---|---|
@@ -9,16 +8,16 @@
 //! | [`address`] | a host and a port, and how they are written |
 //! | [`ids`] | a type for every offset, epoch and identity |
 //! | [`batch`] | record batches, byte for byte Kafka's format 2: checked, read, built, compressed |
-//! | [`fields`] | numbers taken off the front of bytes |
+//! | [`fields`] | a reader of big-endian integers |
 //! | [`epochs`] | where each leader epoch begins in a log |
-//! | [`configs`] | what can be configured of topics and the cluster, and which value holds |
+//! | [`configs`] | the configs of topics, brokers and the cluster, and their effective values |
 //! | [`seeded`] | known bugs that can be put back in, to see whether the tests find them |
 //! | [`level`] | which records, files and messages a cluster's nodes may write |
-//! | [`text`] | text files as people save them |
+//! | [`text`] | decoding of text files in UTF-8 or UTF-16 |
 //! | [`topic_name`] | which names a topic may have |
 //! | [`time`] | monotonic time as an argument |
 //! | [`error`] | every error that a client can see, with what to do about it |
-//! | [`refusal`] | an error with what a client needs to know about it |
+//! | [`refusal`] | a request's error, with details for the client |
 
 #![warn(missing_docs)]
 

@@ -1,12 +1,12 @@
-//! Why a request is not done: the one error of all requests, whichever protocol they came by.
+//! The error type of all requests, whichever protocol they came by.
 
 use crate::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
-/// A request that was not done, or not as far as is known.
+/// The error of a request that failed, or whose outcome is unknown.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct Refusal {
-    /// The error.
+    /// The error code for the client.
     pub code: ErrorCode,
     /// What is wrong and, where that is known, what to do.
     pub message: String,
@@ -21,7 +21,7 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// A refusal.
+    /// An error without a leader hint or offsets.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -33,19 +33,19 @@ impl Refusal {
         }
     }
 
-    /// A client wants to write, change or delete one of the cluster's own topics.
+    /// The error for a client that tries to write, change or delete an internal topic.
     pub fn internal_topic(name: &str) -> Self {
         let what = format!("topic {name} is one of the cluster's own: clients can only read it");
         Self::new(ErrorCode::InvalidTopicException, what)
     }
 
-    /// Somebody names a topic that there is not. It begins as Kafka's own message, for which scripts search.
+    /// The error for an unknown topic. It begins like Kafka's message, which scripts search for.
     pub fn unknown_topic(name: &str) -> Self {
         let what = format!("This server does not host this topic-partition: topic {name} does not exist");
         Self::new(ErrorCode::UnknownTopicOrPartition, what)
     }
 
-    /// The same, with the node to ask instead.
+    /// Adds the node to ask instead.
     #[must_use]
     pub fn with_leader(self, leader: Option<NodeId>) -> Self {
         Self { leader, ..self }

@@ -1,13 +1,15 @@
-//! Known bugs that can be put back in, one at a time, to see whether the tests find them: `docs/reliability.md`.
+//! Known bugs that can be put back in, one at a time, to see whether the tests find them:
+//! `docs/reliability.md`.
 //!
-//! Without the feature `seeded-bugs` every site is `if false` and leaves no trace in the binary. With it, one build holds all
-//! bugs, and whoever starts a process plants one by its name, or none. Reads no environment itself.
+//! Without the feature `seeded-bugs` every site is `if false` and leaves no trace in the binary. With it, one
+//! build contains all bugs, and the process's entry point enables at most one by name. This module does not
+//! read the environment.
 
 mod bugs;
 
 pub use bugs::{Harm, SeededBug};
 
-/// The environment variable that names the bug to plant; read by those who start a process or a test.
+/// The environment variable that names the bug to enable; read at the start of a process or test.
 pub const VARIABLE: &str = "VLTAVA_BUG";
 
 /// Whether this build can hold bugs at all.
@@ -30,7 +32,7 @@ pub fn seeded(bug: SeededBug) -> bool {
 /// Why a bug cannot be planted.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PlantError {
-    /// No bug is called so.
+    /// No bug has this name.
     #[error("no seeded bug is called {0:?}")]
     Unknown(String),
     /// This is an ordinary build.
@@ -38,7 +40,8 @@ pub enum PlantError {
     NotBuilt,
 }
 
-/// Plants the bug of that name for the rest of the process, before anything else runs; nothing without a name.
+/// Plants the bug of that name for the rest of the process, before anything else runs; nothing without a
+/// name.
 ///
 /// # Errors
 /// When there is no such bug, or this build holds none.
@@ -63,7 +66,7 @@ mod planted {
 
     use super::{PlantError, SeededBug};
 
-    /// 0 is none.
+    /// 0 when no bug is enabled.
     pub(super) static PLANTED: AtomicU8 = AtomicU8::new(0);
 
     pub(super) const fn number(bug: SeededBug) -> u8 {

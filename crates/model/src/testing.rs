@@ -1,4 +1,4 @@
-//! What the tests of this crate share.
+//! Shared test helpers.
 
 use proptest::test_runner::{Config, RngSeed};
 

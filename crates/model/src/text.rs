@@ -1,18 +1,18 @@
-//! Text files as people save them, on whatever system: configs, passwords, certificates.
+//! Decodes text files from any system: configs, passwords, certificates.
 //!
-//! Editors of Windows begin UTF-8 with a byte order mark, PowerShell writes UTF-16. Neither the mark nor the encoding is part of the text.
+//! Windows editors begin UTF-8 with a byte order mark, and PowerShell writes UTF-16.
 
 use std::borrow::Cow;
 
-/// A file that is no text.
+/// The file is in none of the supported encodings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("it is not text in UTF-8, nor in UTF-16 with a byte order mark")]
 pub struct NotText;
 
-/// The text of a file. Ends of lines stay as they are.
+/// Decodes UTF-8, or UTF-16 with a byte order mark. Removes the mark and keeps line endings.
 ///
 /// # Errors
-/// When it is none.
+/// When the bytes are not valid in these encodings.
 pub fn decode(file: &[u8]) -> Result<Cow<'_, str>, NotText> {
     match file {
         [0xff, 0xfe, units @ ..] => utf16(units, u16::from_le_bytes),

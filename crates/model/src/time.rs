@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// A point of monotonic time: how long ago the caller's clock was started. Wall-clock time never comes in here.
+/// A point of monotonic time: how long ago the caller's clock was started. Wall-clock time never comes in
+/// here.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Time(Duration);
 

@@ -1,8 +1,6 @@
 //! Which names a topic may have: Kafka's rule.
-//!
-//! Knows no topics that exist: the caller asks for each pair whether two names collide.
 
-/// The longest legal name. With a partition's number behind it, it still is a legal file name.
+/// The longest legal name. With a partition index appended, it is still a legal file name.
 pub const MAX_TOPIC_NAME_LEN: usize = 249;
 
 /// Why a topic's name is not legal.
@@ -22,13 +20,13 @@ pub enum TopicNameError {
     Character(char),
 }
 
-/// The names of topics that only the cluster itself makes, as in Kafka.
+/// The names that are reserved for internal topics, as in Kafka.
 pub const RESERVED: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
-/// Checks a name.
+/// Checks a topic name against Kafka's rule.
 ///
 /// # Errors
-/// Says which rule it breaks.
+/// The rule that it breaks.
 pub fn validate(name: &str) -> Result<(), TopicNameError> {
     if let Some(bad) = name.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '.' | '_' | '-')) {
         return Err(TopicNameError::Character(bad));
@@ -41,14 +39,16 @@ pub fn validate(name: &str) -> Result<(), TopicNameError> {
     }
 }
 
-/// What two names share if they collide: in names of metrics '.' becomes '_', so `a.b` and `a_b` may not both exist.
+/// Equal for colliding names: '.' becomes '_' in metric names, so `a.b` and `a_b` may not both exist.
 pub fn collision_key(name: &str) -> String {
     name.replace('.', "_")
 }
 
 /// Whether two names would collide; a name collides with itself.
 pub fn collide(a: &str, b: &str) -> bool {
-    let same = |(x, y): (u8, u8)| x == y || (matches!(x, b'.' | b'_') && matches!(y, b'.' | b'_'));
+    fn same((x, y): (u8, u8)) -> bool {
+        x == y || (matches!(x, b'.' | b'_') && matches!(y, b'.' | b'_'))
+    }
     a.len() == b.len() && a.bytes().zip(b.bytes()).all(same)
 }
 
@@ -91,7 +91,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_judged(name: String) {
+        fn any_text_is_validated_without_panic(name: String) {
             let _ = validate(&name);
         }
     }

@@ -1,4 +1,4 @@
-//! However much a hostile batch claims to hold, what is reserved for it stays in proportion to its bytes.
+//! Allocations for a hostile batch stay in proportion to its bytes, whatever sizes it claims.
 //!
 //! Counts what goes through Rust's allocator; it cannot see what the C library of Zstandard reserves.
 
@@ -10,13 +10,13 @@ use vltava_model::batch::{
     Batch, BatchBuilder, Compression, HEADER_BYTES, MAX_DECOMPRESSED_BYTES, MAX_RECORD_HEADERS, RecordHeader,
 };
 
-struct Counting;
+struct CountingAllocator;
 
 static NOW: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
 
 // SAFETY: every call goes on to the system's allocator as it came.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         PEAK.fetch_max(NOW.fetch_add(layout.size(), Relaxed) + layout.size(), Relaxed);
         // SAFETY: the caller's promises are those that the system's allocator asks for.
@@ -31,9 +31,9 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// How much more was reserved at the worst moment of `work` than before it.
+/// The peak of additional memory during `work`, in bytes.
 fn peak_of(work: impl FnOnce()) -> usize {
     let before = NOW.load(Relaxed);
     PEAK.store(before, Relaxed);
@@ -56,7 +56,7 @@ fn seal(compression: Compression, record_count: u32, body: &[u8]) -> Bytes {
     bytes.into()
 }
 
-/// All that a node does with a batch of a client's.
+/// Processes a client's batch as a node does.
 fn handle(bytes: Bytes, limit: usize) {
     for batch in Batch::split(bytes, 1 << 20).into_iter().flatten() {
         let _ = batch.validate_records_within(limit);
@@ -73,7 +73,7 @@ fn stays_in_proportion(what: &str, bytes: Bytes, limit: usize) {
 /// The front of an LZ4 frame whose blocks may have 4 MiB.
 const FRAME: &[u8] = &[0x04, 0x22, 0x4d, 0x18, 0x60, 0x70, 0];
 
-// One test: others at the same time would be counted too.
+// A single test, because concurrent ones would be counted too.
 #[test]
 fn claims_reserve_nothing() {
     let zeros = vec![0; 64 << 20];

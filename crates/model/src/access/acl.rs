@@ -1,5 +1,5 @@
-//! Access control lists, as Kafka has them: each entry allows or denies one principal one operation on resources of one type whose
-//! name is given, or begins as given.
+//! Kafka's access control lists: each entry allows or denies one principal one operation on resources of one
+//! type, selected by name or prefix.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::kafka_enum;
 
 kafka_enum! {
-    /// What an operation is done to.
+    /// The type of resource that an entry applies to.
     ResourceType {
         /// A topic.
         Topic = 2, "Topic";
@@ -17,7 +17,8 @@ kafka_enum! {
         Cluster = 4, "Cluster";
         /// The producers with one `transactional.id`.
         TransactionalId = 5, "TransactionalId";
-        /// A delegation token. Kept and shown, though there are none.
+        /// A delegation token. Such entries are stored and listed, although delegation tokens are not
+        /// supported.
         DelegationToken = 6, "DelegationToken";
         /// A user, by principal.
         User = 7, "User";
@@ -25,43 +26,43 @@ kafka_enum! {
 }
 
 kafka_enum! {
-    /// How an entry names resources.
+    /// How an entry's name is matched.
     PatternType {
-        /// The resource of that very name; `*` means each.
+        /// The resource with exactly this name; `*` matches all.
         Literal = 3, "Literal";
-        /// Each resource whose name begins like this.
+        /// All resources whose names have this prefix.
         Prefixed = 4, "Prefixed";
     }
 }
 
 kafka_enum! {
-    /// What is done.
+    /// An operation that needs a permission.
     AclOperation {
-        /// Everything, in an entry; nobody asks for it.
+        /// All operations. Only valid in an entry, not in a request.
         All = 2, "All";
         /// Reads records or commits offsets.
         Read = 3, "Read";
         /// Appends records.
         Write = 4, "Write";
-        /// Makes it.
+        /// Creates the resource.
         Create = 5, "Create";
-        /// Deletes it, or records of it.
+        /// Deletes the resource, or its records.
         Delete = 6, "Delete";
-        /// Changes it.
+        /// Changes the resource.
         Alter = 7, "Alter";
-        /// Looks at metadata, offsets and state.
+        /// Reads metadata, offsets and state.
         Describe = 8, "Describe";
-        /// Speaks as a broker of this cluster.
+        /// Acts as a broker of this cluster.
         ClusterAction = 9, "ClusterAction";
-        /// Looks at configs.
+        /// Reads configs.
         DescribeConfigs = 10, "DescribeConfigs";
         /// Changes configs.
         AlterConfigs = 11, "AlterConfigs";
         /// Appends as an idempotent producer.
         IdempotentWrite = 12, "IdempotentWrite";
-        /// Makes delegation tokens.
+        /// Creates delegation tokens.
         CreateTokens = 13, "CreateTokens";
-        /// Looks at delegation tokens.
+        /// Lists delegation tokens.
         DescribeTokens = 14, "DescribeTokens";
         /// Prepares transactions that another system commits.
         TwoPhaseCommit = 15, "TwoPhaseCommit";
@@ -69,11 +70,11 @@ kafka_enum! {
 }
 
 kafka_enum! {
-    /// What an entry says of those who match it.
+    /// Whether an entry allows or denies.
     Permission {
-        /// They may not, whatever else allows it.
+        /// Denies; takes precedence over any entry that allows.
         Deny = 2, "Deny";
-        /// They may, unless another entry denies it.
+        /// Allows, unless another entry denies.
         Allow = 3, "Allow";
     }
 }
@@ -81,30 +82,30 @@ kafka_enum! {
 /// The only name that the cluster has as a resource.
 pub const CLUSTER: &str = "kafka-cluster";
 
-/// In an entry: every name, every host; after `User:`, every user.
+/// The wildcard in an entry: any name, any host, or after `User:` any user.
 pub const ANY: &str = "*";
 
-/// One entry.
+/// An entry of an access control list.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Acl {
-    /// What kind of resource.
+    /// The resource's type.
     pub resource: ResourceType,
-    /// How `name` is meant.
+    /// How `name` is matched.
     pub pattern: PatternType,
-    /// The resource's name, its beginning, or [`ANY`].
+    /// The resource's name, a prefix, or [`ANY`].
     pub name: Arc<str>,
     /// `User:alice`, or `User:*` for everybody.
     pub principal: Arc<str>,
     /// The client's IP address, or [`ANY`].
     pub host: Arc<str>,
-    /// What is done.
+    /// The operation that is allowed or denied.
     pub operation: AclOperation,
-    /// Whether that is allowed.
+    /// Allow or deny.
     pub permission: Permission,
 }
 
 impl Acl {
-    /// Whether it is about the resource of that name, if about its kind.
+    /// Whether the entry's pattern matches a resource name. Ignores the resource type.
     pub fn names(&self, name: &str) -> bool {
         match self.pattern {
             PatternType::Literal => *self.name == *name || &*self.name == ANY,
@@ -120,38 +121,38 @@ impl fmt::Display for Acl {
     }
 }
 
-/// How a filter names resources.
+/// How a filter matches resource names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PatternFilter {
     /// Entries of both pattern types with the filter's name.
     Any,
-    /// Entries that concern the resource of the filter's name: literal, prefixed or [`ANY`].
+    /// Entries that apply to the resource of the filter's name: literal, prefixed or [`ANY`].
     Match,
     /// Entries of that type with the filter's name.
     Exactly(PatternType),
 }
 
-/// Which entries are meant; `None` is each.
+/// Selects ACL entries. `None` matches anything.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AclFilter {
     /// The kind of resource.
     pub resource: Option<ResourceType>,
     /// How `name` is compared.
     pub pattern: PatternFilter,
-    /// The name.
+    /// The resource's name.
     pub name: Option<Arc<str>>,
-    /// The principal.
+    /// The entry's principal, as in `User:alice`.
     pub principal: Option<Arc<str>>,
-    /// The host.
+    /// The entry's host.
     pub host: Option<Arc<str>>,
-    /// The operation.
+    /// The entry's operation.
     pub operation: Option<AclOperation>,
     /// Allowed or denied.
     pub permission: Option<Permission>,
 }
 
 impl Default for AclFilter {
-    /// Each entry.
+    /// Matches all entries.
     fn default() -> Self {
         Self {
             resource: None,
@@ -166,7 +167,7 @@ impl Default for AclFilter {
 }
 
 impl AclFilter {
-    /// Whether an entry is meant.
+    /// Whether an entry passes the filter.
     pub fn matches(&self, acl: &Acl) -> bool {
         fn is<T: PartialEq>(wanted: &Option<T>, found: &T) -> bool {
             wanted.as_ref().is_none_or(|wanted| wanted == found)

@@ -1,12 +1,12 @@
-//! Who may do what, and how much of it: the nouns of security, with Kafka's names and numbers.
+//! Data types of ACLs, credentials and quotas, with Kafka's names and numbers.
 //!
 //! | module | what |
 //! |---|---|
 //! | [`acl`] | access control lists: resources, operations, patterns, and filters over them |
-//! | [`scram`] | what is kept of a user's password |
+//! | [`scram`] | the stored form of a user's password |
 //! | [`quota`] | limits of users, client ids and addresses |
 //!
-//! Decisions are made elsewhere; here is only what is written, sent and shown.
+//! The decisions are made in `vltava-security`.
 
 pub mod acl;
 pub mod quota;
@@ -33,7 +33,7 @@ macro_rules! kafka_enum {
                 self as i8
             }
 
-            /// Reads Kafka's number; `None` for one that means no single value or is unknown.
+            /// Parses Kafka's number; `None` for an unknown one, or a filter value such as ANY.
             pub const fn from_number(number: i8) -> Option<Self> {
                 match number { $($number => Some(Self::$variant),)* _ => None }
             }
@@ -43,7 +43,8 @@ macro_rules! kafka_enum {
                 match self { $(Self::$variant => $text,)* }
             }
 
-            /// Reads a name as people write it: `IdempotentWrite`, `idempotent-write`, `IDEMPOTENT_WRITE`.
+            /// Parses a name in any of the usual spellings: `IdempotentWrite`, `idempotent-write`,
+            /// `IDEMPOTENT_WRITE`.
             pub fn from_name(text: &str) -> Option<Self> {
                 let plain = |text: &str| text.replace(['-', '_'], "").to_ascii_lowercase();
                 let wanted = plain(text);

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-/// For whom a quota holds: `Some(None)` is the default of that kind, for everybody without one of their own.
+/// Whom a quota applies to. `Some(None)` is the default for users or client ids without a quota of their own.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum QuotaEntity {
-    /// A user, a client id, or one client id of a user. At least one of them is there.
+    /// A user, a client id, or one client id of a user. At least one of the two is set.
     Client {
         /// The user's name, without `User:`.
         user: Option<Option<Arc<str>>>,
-        /// What the client calls itself.
+        /// The `client.id`.
         client_id: Option<Option<Arc<str>>>,
     },
     /// An IP address: only its connections are limited.

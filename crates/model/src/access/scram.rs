@@ -1,4 +1,4 @@
-//! What is kept of a user's password: enough to check it (RFC 5802), not enough to log in with.
+//! The stored form of a user's password (RFC 5802): enough to verify a login, not enough to log in.
 
 use std::fmt;
 
@@ -19,20 +19,20 @@ kafka_enum! {
 /// A user's credential for one mechanism.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
-    /// For which mechanism.
+    /// The hash function that the keys were derived with.
     pub mechanism: ScramMechanism,
-    /// Random, the user's own.
+    /// A random salt, unique to the user.
     pub salt: Bytes,
-    /// How often the password was hashed.
+    /// The number of hash iterations.
     pub iterations: u32,
-    /// Checks what a client proves.
+    /// Verifies the client's proof.
     pub stored_key: Bytes,
-    /// Proves to the client that the server knows it, too.
+    /// Proves to the client that the server has the credential.
     pub server_key: Bytes,
 }
 
 impl fmt::Debug for ScramCredential {
-    /// Without the keys: they let others guess the password.
+    /// Omits the keys, which would allow guessing the password offline.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ScramCredential({}, {} iterations)", self.mechanism, self.iterations)
     }

@@ -1,6 +1,6 @@
-//! Makes record batches.
+//! Builds record batches.
 //!
-//! Knows nothing of when a batch is full: the caller has limits, and is told the size.
+//! The caller decides when a batch is full.
 
 use bytes::Bytes;
 
@@ -11,17 +11,17 @@ use super::record::{self, MAX_RECORD_HEADERS, RecordHeader, record_len_bound};
 use super::{Batch, BatchError, Compression};
 use crate::Offset;
 
-/// What one batch may hold before compression, in bytes: its length must fit Kafka's 31 bits, also where a codec makes
-/// the records larger.
+/// The limit of a batch before compression, in bytes: its length must fit Kafka's 31 bits even if a codec
+/// expands the records.
 const MAX_BUILD_BYTES: usize = 1 << 30;
 
-/// Gathers records and makes one batch of them, with base offset 0 and no leader epoch.
+/// Collects records into one batch, with base offset 0 and no leader epoch.
 #[derive(Debug, Clone)]
 pub struct BatchBuilder {
     compression: Compression,
     author: Author,
     is_transactional: bool,
-    /// Room for the header, then the records as they are before compression.
+    /// Space for the header, then the uncompressed records.
     buffer: Vec<u8>,
     count: u32,
     base_timestamp: i64,
@@ -29,12 +29,12 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// An empty batch whose records will be compressed so.
+    /// An empty batch with this codec.
     pub fn new(compression: Compression) -> Self {
         Self::with_room(compression, 0)
     }
 
-    /// An empty batch with room for so many bytes before compression; it takes more all the same.
+    /// An empty batch with an initial capacity of `bytes` before compression.
     pub fn with_room(compression: Compression, bytes: usize) -> Self {
         let mut buffer = Vec::with_capacity(bytes.max(HEADER_BYTES));
         buffer.resize(HEADER_BYTES, 0);
@@ -62,10 +62,12 @@ impl BatchBuilder {
         Self { is_transactional: true, ..self.producer(stamp) }
     }
 
-    /// Adds a record. `timestamp_ms` is in milliseconds since 1970, -1 for none; `None` is Kafka's null.
+    /// Adds a record. `timestamp_ms` is in milliseconds since the Unix epoch, -1 for none; `None` is Kafka's
+    /// null.
     ///
     /// # Errors
-    /// When the record has too many headers, its timestamp is too far from the first record's for 64 bits, or the batch
+    /// When the record has too many headers, its timestamp delta overflows 64 bits, or the batch would exceed
+    /// 1 GiB. The batch is then unchanged.
     /// would pass 1 GiB. The batch is as it was then.
     pub fn append(
         &mut self,
@@ -105,13 +107,13 @@ impl BatchBuilder {
         self.count == 0
     }
 
-    /// The size of the batch in bytes before compression: exact without compression, else an estimate from above that
-    /// only incompressible records exceed, and by little.
+    /// The size of the batch in bytes before compression. Exact without compression; otherwise an upper
+    /// estimate, which only incompressible records exceed slightly.
     pub const fn encoded_len_estimate(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Makes the batch's bytes.
+    /// Builds the batch and returns its bytes.
     ///
     /// # Panics
     /// As [`Self::build_batch`].
@@ -119,7 +121,7 @@ impl BatchBuilder {
         self.build_batch().into_bytes()
     }
 
-    /// Makes the batch.
+    /// Compresses the records and builds the batch.
     ///
     /// # Panics
     /// When there are no records: no such batch may be sent.
@@ -149,12 +151,12 @@ impl BatchBuilder {
             author: self.author,
             record_count: self.count,
         };
-        sealed(header, batch)
+        seal(header, batch)
     }
 }
 
-/// The batch of a header and its records, in front of which there is room for it; with its checksum.
-pub(super) fn sealed(mut header: BatchHeader, mut batch: Vec<u8>) -> Batch {
+/// Writes the header and the checksum into the space reserved at the start of `batch`.
+pub(super) fn seal(mut header: BatchHeader, mut batch: Vec<u8>) -> Batch {
     if let Some(front) = batch.first_chunk_mut() {
         header.write(front);
     }

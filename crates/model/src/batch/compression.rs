@@ -1,28 +1,28 @@
-//! How the records of a batch are compressed, exactly as Kafka's clients do and accept it.
+//! Compression of a batch's records, compatible with Kafka's clients.
 //!
-//! Bytes come from anywhere: output is capped, and nothing is reserved because a frame claims a size.
+//! Input is untrusted: output is capped, and no memory is reserved for a size that a frame claims.
 
 use std::fmt;
 use std::io::{self, Read, Write};
 
 use super::{BatchError, lz4};
 
-/// xerial's framing of snappy: a magic, two version numbers (both 1), then blocks, each behind its length as an i32.
+/// xerial's framing of snappy: a magic, two version numbers (both 1), then blocks, each behind its length as
+/// an i32.
 const XERIAL_HEADER: [u8; 16] = *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const XERIAL_MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 /// Kafka's block size, before compression.
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
-/// No snappy block gets larger than this many times its size: three bytes stand for 64 at best.
+/// The largest expansion of a snappy block: three bytes encode at most 64.
 const SNAPPY_MAX_RATIO: usize = 22;
 /// Kafka's default level.
 const ZSTD_LEVEL: i32 = 3;
-/// The largest window that any level up to 22 asks for, as a power of 2. The decoder touches it only as it fills.
+/// The largest window of any level up to 22, as a power of 2. The decoder touches it only as it fills.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
-/// What records were before they were compressed.
 pub(super) struct Decompressed {
     pub bytes: Vec<u8>,
-    /// Whether every Kafka client can read the compressed form. What their readers take differs, and so does what other writers write.
+    /// Whether every Kafka client can read the compressed form: clients differ in what they accept and write.
     pub is_portable: bool,
 }
 
@@ -34,7 +34,8 @@ pub enum Compression {
     None,
     /// gzip.
     Gzip,
-    /// Snappy: written in the blocks of Kafka's Java client (xerial's framing); one raw block is accepted as well.
+    /// Snappy: written in the blocks of Kafka's Java client (xerial's framing); one raw block is accepted as
+    /// well.
     Snappy,
     /// LZ4 frames of independent blocks.
     Lz4,
@@ -87,7 +88,7 @@ impl Compression {
         written.expect("writing to memory does not fail, and a codec takes any bytes");
     }
 
-    /// What `data` decompresses to, if that is not more than `limit` bytes.
+    /// Decompresses `data` to at most `limit` bytes.
     pub(super) fn decompress(self, data: &[u8], limit: usize) -> Result<Decompressed, BatchError> {
         let decompressed = match self {
             Self::None => {
@@ -141,14 +142,14 @@ fn compress_zstd(records: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     encoder.finish().map(drop)
 }
 
-/// All that `reader` gives, or `None` when that is more than `limit` bytes. Memory grows with what really comes.
+/// Reads to the end; `None` beyond `limit` bytes. Memory grows only with the actual output.
 fn read_capped(reader: impl Read, expected: usize, limit: usize) -> io::Result<Option<Vec<u8>>> {
     let mut bytes = Vec::with_capacity(expected.min(limit));
     reader.take((limit as u64).saturating_add(1)).read_to_end(&mut bytes)?;
     Ok((bytes.len() <= limit).then_some(bytes))
 }
 
-/// Adds what `following` gives to the content of the first frame, if there is anything. Several clients read one frame only.
+/// Appends any further frames to the first. Such data is not portable: several clients read only one frame.
 fn join_frames(
     first: Vec<u8>,
     rest: &[u8],
@@ -186,21 +187,21 @@ fn decompress_snappy(data: &[u8], limit: usize) -> io::Result<Option<Decompresse
     // Java's client refuses version 0, and Python's takes any other than 1 for a raw block.
     let is_portable = header == XERIAL_HEADER;
     while !rest.is_empty() {
-        let Some((length, behind)) = rest.split_first_chunk() else {
+        let Some((length, after)) = rest.split_first_chunk() else {
             return Err(io::ErrorKind::UnexpectedEof.into());
         };
-        let Some((block, behind)) = behind.split_at_checked(u32::from_be_bytes(*length) as usize) else {
+        let Some((block, after)) = after.split_at_checked(u32::from_be_bytes(*length) as usize) else {
             return Err(io::ErrorKind::UnexpectedEof.into());
         };
         if !append_snappy_block(&mut decoder, block, &mut out, limit)? {
             return Ok(None);
         }
-        rest = behind;
+        rest = after;
     }
     Ok(Some(Decompressed { bytes: out, is_portable }))
 }
 
-/// Says whether the block fitted into `limit`.
+/// Returns false if the block exceeds `limit`.
 fn append_snappy_block(
     decoder: &mut snap::raw::Decoder,
     block: &[u8],
@@ -302,7 +303,7 @@ mod tests {
 
     #[test]
     fn a_snappy_block_may_not_claim_more_than_it_can_hold() {
-        // The claim of 2^32 - 1 bytes, then nothing.
+        // Claims 2^32 - 1 bytes and has no data.
         let claim = [0xff, 0xff, 0xff, 0xff, 0x0f];
         let error = content(Compression::Snappy, &claim, usize::MAX).unwrap_err();
         assert!(matches!(error, BatchError::Decompress { .. }), "{error}");

@@ -1,4 +1,4 @@
-//! What can be wrong with the bytes of a record batch.
+//! Errors in the bytes of a record batch.
 
 use super::Compression;
 use crate::{ErrorCode, Refusal};
@@ -11,24 +11,24 @@ pub enum BatchError {
     Truncated {
         /// How many bytes there are.
         have: usize,
-        /// How many there should be.
+        /// How many are needed.
         need: usize,
     },
     /// There are more bytes than the one batch that was expected.
     #[error("{extra} bytes follow the batch: send one batch for each partition of a request")]
     TrailingBytes {
-        /// How many.
+        /// The number of extra bytes.
         extra: usize,
     },
-    /// A field holds a value that no writer writes.
+    /// A header field has an invalid value.
     #[error("malformed batch: {0}")]
     Malformed(&'static str),
     /// The checksum does not match the bytes.
     #[error("the batch's checksum is {stored:#010x}, its bytes have {computed:#010x}")]
     Checksum {
-        /// What the header says.
+        /// The checksum in the header.
         stored: u32,
-        /// What the bytes give.
+        /// The checksum of the bytes.
         computed: u32,
     },
     /// The format's version is not 2.
@@ -42,15 +42,15 @@ pub enum BatchError {
     /// The compressed part cannot be decompressed.
     #[error("{compression} data is damaged: {reason}")]
     Decompress {
-        /// How it claims to be compressed.
+        /// The codec in the header.
         compression: Compression,
-        /// What the decompressor says.
+        /// The decompressor's error message.
         reason: String,
     },
     /// The records decompress to more than is allowed.
     #[error("the records are larger than {limit} bytes when decompressed")]
     DecompressedTooLarge {
-        /// What is allowed, in bytes.
+        /// The limit, in bytes.
         limit: usize,
     },
     /// The batch is larger than is allowed.
@@ -58,16 +58,16 @@ pub enum BatchError {
     TooLarge {
         /// Its size in bytes.
         bytes: usize,
-        /// What is allowed, in bytes.
+        /// The limit, in bytes.
         limit: usize,
     },
-    /// The batch is whole, but its records break a rule.
+    /// The batch is intact, but its records break a rule.
     #[error("invalid record: {0}")]
     InvalidRecord(&'static str),
 }
 
 impl BatchError {
-    /// What a client is told. Only damage on the way is worth another attempt.
+    /// The error code for the client. Only corruption in transit is worth a retry.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Checksum { .. } => ErrorCode::CorruptMessage,

@@ -1,14 +1,14 @@
-//! A batch without some of its records: what compaction leaves of it, or what a follower lacks of it.
+//! Removes records from a batch: for compaction, or to send a follower only the part that it lacks.
 //!
-//! Offsets, timestamps, leader epoch and codec stay. Knows nothing of which records are to go.
+//! Offsets, timestamps, leader epoch and codec are preserved.
 
-use super::builder::sealed;
+use super::builder::seal;
 use super::reader::{MAX_DECOMPRESSED_BYTES, NO_TIMESTAMP};
 use super::record::put_encoded;
 use super::{Author, Batch, BatchError, BatchHeader, Compression, HEADER_BYTES, TimestampType};
 use crate::{LeaderEpoch, Offset};
 
-/// A record of a batch, nothing of which was copied.
+/// A borrowed view of a record.
 #[derive(Debug, Clone, Copy)]
 pub struct RecordView<'a> {
     /// Its offset in the partition.
@@ -19,25 +19,25 @@ pub struct RecordView<'a> {
     pub is_tombstone: bool,
 }
 
-/// What becomes of a batch that is thinned.
+/// The header changes for [`Batch::thin`].
 #[derive(Debug, Clone, Copy)]
 pub struct Thinned {
-    /// The first offset that it covers from then on: no later than its first record that stays, and at most 2^31 - 1 before its
-    /// last offset. Where it differs from the batch's own, the batch is nobody's: sequence numbers count from the base offset.
+    /// The new base offset: not above the first retained record, and at most 2^31 - 1 before the last offset.
+    /// If it changes, the batch loses its producer, since sequence numbers count from the base offset.
     pub base: Offset,
-    /// Whether its producer is still named.
+    /// Whether the batch keeps its producer id.
     pub keeps_producer: bool,
-    /// When its tombstones may go, in ms since 1970; kept as it is where this is `None`.
+    /// When its tombstones may be removed, in ms since 1970; `None` keeps the current value.
     pub delete_horizon_ms: Option<i64>,
 }
 
 impl Batch {
-    /// When its tombstones may go, in ms since 1970; `None` where compaction has not found any yet.
+    /// When its tombstones may be removed, in ms since 1970; `None` if compaction has not found any yet.
     pub fn delete_horizon_ms(&self) -> Option<i64> {
         self.header.has_delete_horizon.then_some(self.header.base_timestamp)
     }
 
-    /// Shows every record.
+    /// Calls `visit` for every record.
     ///
     /// # Errors
     /// When they can't be decompressed, or one is malformed.
@@ -55,19 +55,20 @@ impl Batch {
     }
 
     fn offset_of(&self, delta: u32) -> Offset {
-        // Reading the header has seen that the last delta fits, and none is above it.
+        // Parsing the header checked that the last delta fits, and none is larger.
         Offset::new(self.header.base_offset.get() + u64::from(delta))
     }
 
-    /// The batch with the records that `keeps` wants, up to the same last offset; `None` when there are none. Unless it is a marker, it is
-    /// part of no transaction any more: that must have been committed.
+    /// The batch with only the records that `keeps` accepts, and the same last offset; `None` if there are
+    /// none. Unless it is a marker, the result is not transactional, so the transaction must have been
+    /// committed.
     ///
     /// # Errors
-    /// When the records can't be decompressed, or one is malformed. Also when they can't have the new base: larger deltas may take more
-    /// than [`MAX_DECOMPRESSED_BYTES`], and a timestamp may be too far from the delete horizon.
+    /// When the records can't be decompressed, or one is malformed. Also when they can't be rebased: larger
+    /// deltas may exceed [`MAX_DECOMPRESSED_BYTES`], and a timestamp may be too far from the delete horizon.
     ///
     /// # Panics
-    /// When a record that stays comes before the new base, or that is too far away: the caller's own numbers.
+    /// When a retained record is below the new base, or the base is too far away: a bug in the caller.
     pub fn thin(
         &self,
         thinned: Thinned,
@@ -78,7 +79,8 @@ impl Batch {
         let base_timestamp = thinned.delete_horizon_ms.unwrap_or(header.base_timestamp);
         let mut kept = Vec::with_capacity(HEADER_BYTES + records.bytes().len());
         kept.resize(HEADER_BYTES, 0);
-        let (mut record_count, mut newest) = (0, NO_TIMESTAMP);
+        let mut record_count = 0;
+        let mut newest = NO_TIMESTAMP;
         while let Some(raw) = records.next_raw() {
             let raw = raw?;
             let offset = self.offset_of(raw.offset_delta);
@@ -87,14 +89,14 @@ impl Batch {
                 continue;
             }
             assert!(offset >= thinned.base, "the record at {offset} lies before {}", thinned.base);
-            let created = records.created(&raw)?;
-            let timestamp_delta = created
+            let create_time = records.create_time(&raw)?;
+            let timestamp_delta = create_time
                 .checked_sub(base_timestamp)
                 .ok_or(BatchError::InvalidRecord("a timestamp is too far from the batch's first"))?;
             let offset_delta = delta(thinned.base, offset);
             put_encoded(&mut kept, (timestamp_delta, offset_delta), &records.bytes()[raw.content.clone()]);
             record_count += 1;
-            newest = newest.max(created);
+            newest = newest.max(create_time);
         }
         if record_count == 0 {
             return Ok(None);
@@ -130,10 +132,10 @@ impl Batch {
             record_count,
             ..*header
         };
-        Ok(Some(sealed(header, bytes)))
+        Ok(Some(seal(header, bytes)))
     }
 
-    /// What the batch has from an offset on, within it: for a replica that has what comes before.
+    /// The rest of the batch from an offset within it, for a replica that has the earlier records.
     ///
     /// # Errors
     /// When the records can't be decompressed, or one is malformed.
@@ -143,22 +145,23 @@ impl Batch {
         let left = self.thin(thinned, |record| record.offset >= offset)?;
         let left = left.unwrap_or_else(|| Self::covering(offset, self.header.end_offset(), epoch));
         let Author::Producer(mut stamp) = self.header.author else { return Ok(left) };
-        // Its transaction may be open, or aborted: outside of it the records would hold.
+        // Stays transactional: otherwise records of an open or aborted transaction would count as committed.
         stamp.base_sequence = stamp.base_sequence.advance(delta(self.header.base_offset, offset));
-        let (author, is_transactional) = (Author::Producer(stamp), self.header.is_transactional);
-        Ok(sealed(BatchHeader { author, is_transactional, ..left.header }, left.bytes.into()))
+        let author = Author::Producer(stamp);
+        let is_transactional = self.header.is_transactional;
+        Ok(seal(BatchHeader { author, is_transactional, ..left.header }, left.bytes.into()))
     }
 
-    /// The batch without any record: it still says what its producer's last sequence number was.
+    /// The batch without records. It preserves its producer's last sequence number.
     #[must_use]
     pub fn emptied(&self) -> Self {
         let Self { header, .. } = self;
         let empty = Self::covering(header.base_offset, header.end_offset(), LeaderEpoch::default());
         let leader_epoch = header.leader_epoch;
-        sealed(BatchHeader { leader_epoch, author: header.author, ..empty.header }, vec![0; HEADER_BYTES])
+        seal(BatchHeader { leader_epoch, author: header.author, ..empty.header }, vec![0; HEADER_BYTES])
     }
 
-    /// A batch without any record, so that offsets have no gap.
+    /// An empty batch that fills a gap in the offsets.
     ///
     /// # Panics
     /// When it would cover nothing, or more than 2^31 offsets.
@@ -181,7 +184,7 @@ impl Batch {
             author: Author::Unnamed,
             record_count: 0,
         };
-        sealed(header, vec![0; HEADER_BYTES])
+        seal(header, vec![0; HEADER_BYTES])
     }
 }
 
@@ -206,7 +209,8 @@ mod tests {
     fn batch(compression: Compression) -> Batch {
         let mut builder = BatchBuilder::new(compression).producer(STAMP);
         for n in 0..10 {
-            let (key, value) = (format!("key {n}"), vec![b'v'; 300]);
+            let key = format!("key {n}");
+            let value = vec![b'v'; 300];
             let value = (n % 2 == 0).then_some(&value[..]);
             let headers = [RecordHeader::new("h", None)];
             builder.append(1_000 - 7 * n, Some(key.as_bytes()), value, &headers).unwrap();
@@ -223,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_is_as_it_was_and_the_batch_ends_where_it_did() {
+    fn filtering_preserves_records_and_the_end_offset() {
         for compression in Compression::ALL {
             let whole = batch(compression);
             for (base, horizon) in [(100, None), (90, None), (103, None), (0, Some(77_000))] {
@@ -243,7 +247,7 @@ mod tests {
                 assert_eq!(header.max_timestamp, 1_000 - 7 * 3);
                 assert_eq!(header.producer(), (base == 100).then_some(STAMP));
                 assert_eq!(thin.delete_horizon_ms(), horizon);
-                // The next time it stays.
+                // Filtering again changes nothing.
                 let again = thin.thin(thinned(base), |_| true).unwrap().unwrap();
                 assert_eq!(again, thin);
             }
@@ -265,7 +269,8 @@ mod tests {
         let empty = whole.emptied();
         assert_eq!(Batch::parse(empty.bytes().clone()).as_ref(), Ok(&empty));
         assert!(records(&empty).is_empty());
-        let (header, before) = (empty.header(), whole.header());
+        let header = empty.header();
+        let before = whole.header();
         assert_eq!(
             (header.base_offset, header.end_offset(), header.leader_epoch, header.producer()),
             (before.base_offset, before.end_offset(), before.leader_epoch, before.producer())
@@ -304,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_has_no_say_in_when_tombstones_go() {
+    fn a_client_cannot_set_the_delete_horizon() {
         let claimed = batch(Compression::None)
             .thin(Thinned { delete_horizon_ms: Some(1), ..thinned(100) }, |_| true)
             .unwrap()

@@ -1,4 +1,4 @@
-//! The fixed front part of a record batch, byte for byte Kafka's format 2.
+//! The fixed-size header of a record batch, byte for byte Kafka's format 2.
 //!
 //! ```text
 //!  0 base offset      i64   not covered by the checksum: set by the leader
@@ -16,8 +16,6 @@
 //! 57 record count     i32
 //! 61 records
 //! ```
-//!
-//! Knows nothing of what the records hold.
 
 use super::{BatchError, Compression};
 use crate::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
@@ -32,7 +30,7 @@ pub const MAGIC: i8 = 2;
 pub(super) const LEADER_EPOCH_AT: usize = 12;
 pub(super) const MAGIC_AT: usize = 16;
 pub(super) const CRC_AT: usize = 17;
-/// Where the bytes begin that the checksum covers.
+/// The first byte that the checksum covers.
 pub(super) const CRC_COVERS_FROM: usize = 21;
 pub(super) const ATTRIBUTES_AT: usize = 21;
 pub(super) const MAX_TIMESTAMP_AT: usize = 35;
@@ -51,7 +49,7 @@ const TRANSACTIONAL_BIT: u16 = 1 << 4;
 const CONTROL_BIT: u16 = 1 << 5;
 const DELETE_HORIZON_BIT: u16 = 1 << 6;
 
-/// Whose clock the timestamps of a batch are from.
+/// The source of a batch's timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum TimestampType {
     /// Each record has the time that its producer gave it.
@@ -60,25 +58,25 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// What an idempotent producer puts on its batches.
+/// The idempotence fields of a batch: producer id, epoch and base sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ProducerStamp {
-    /// Who wrote the batch.
+    /// The id of the producer that wrote the batch.
     pub id: ProducerId,
-    /// In which of its incarnations.
+    /// The producer's epoch.
     pub epoch: ProducerEpoch,
-    /// The number of the first record; each further record has the next number, with 0 after 2^31 - 1.
+    /// The first record's sequence number. Further records count up from it, wrapping to 0 after 2^31 - 1.
     pub base_sequence: Sequence,
 }
 
 impl ProducerStamp {
-    /// The number of the last of `record_count` records; `record_count` is at least 1.
+    /// The sequence number of the last of `record_count` records; `record_count` is at least 1.
     pub const fn last_sequence(&self, record_count: u32) -> Sequence {
         self.base_sequence.advance(record_count.saturating_sub(1))
     }
 }
 
-/// Who wrote a batch, as far as it says so.
+/// Who wrote a batch, according to its header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Author {
     /// A producer without an id.
@@ -87,24 +85,24 @@ pub enum Author {
     Producer(ProducerStamp),
     /// The transaction coordinator, on behalf of a producer. A control batch has no sequence number.
     Coordinator {
-        /// Whose transaction it is about.
+        /// The transaction's producer.
         producer: ProducerId,
-        /// In which of its incarnations.
+        /// The producer's epoch.
         epoch: ProducerEpoch,
     },
 }
 
-/// The fields of a batch's header. All of them are what the bytes say: only a [`super::Batch`] has had its checksum
-/// verified.
+/// The fields of a batch's header. They are unverified unless they come from a [`super::Batch`], whose
+/// checksum was checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// The offset of the first record (0 as a rule while a producer holds it).
+    /// The offset of the first record; usually 0 until the leader sets it.
     pub base_offset: Offset,
     /// The size of the whole batch in bytes, the 12 of the prefix included.
     pub length: usize,
     /// The epoch of the leader that appended it; `None` before a leader has.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// CRC-32C of everything behind the checksum field.
+    /// CRC-32C of everything after the checksum field.
     pub crc: u32,
     /// How the records are compressed.
     pub compression: Compression,
@@ -112,29 +110,29 @@ pub struct BatchHeader {
     pub timestamp_type: TimestampType,
     /// Part of a transaction.
     pub is_transactional: bool,
-    /// Holds a marker of a transaction instead of a client's records.
+    /// Contains a transaction marker instead of a client's records.
     pub is_control: bool,
-    /// Compaction found tombstones in it, and has noted when they may go: at `base_timestamp`.
+    /// Compaction found tombstones in it, and `base_timestamp` is the time from which they may be removed.
     pub has_delete_horizon: bool,
-    /// The last record's offset less the base offset, also where compaction removed that record.
+    /// The last record's offset minus the base offset, even if compaction removed that record.
     pub last_offset_delta: u32,
     /// What the timestamps of the records are relative to, in ms since 1970.
     pub base_timestamp: i64,
     /// The newest timestamp of all records, in ms since 1970; -1 when the producer set none.
     pub max_timestamp: i64,
-    /// Who wrote it.
+    /// Its producer id, epoch and sequence number, if it has them.
     pub author: Author,
     /// How many records the batch holds.
     pub record_count: u32,
 }
 
 impl BatchHeader {
-    /// Reads the header at the front of `bytes`; `None` when there are not enough bytes for one yet.
+    /// Reads the header at the start of `bytes`; `None` when there are not enough bytes yet.
     ///
-    /// Nothing behind the header need be there, and no checksum is verified.
+    /// The records need not be present, and the checksum is not verified.
     ///
     /// # Errors
-    /// When no writer can have written such a header.
+    /// When a field is invalid.
     pub fn peek(bytes: &[u8]) -> Result<Option<Self>, BatchError> {
         let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         Self::read(header).map(Some)
@@ -189,7 +187,7 @@ impl BatchHeader {
         }
     }
 
-    /// The producer that wrote it, or that it is about.
+    /// The producer that wrote it, or whose transaction it ends.
     pub const fn producer_id(&self) -> Option<ProducerId> {
         match self.author {
             Author::Unnamed => None,
@@ -200,7 +198,7 @@ impl BatchHeader {
 
     /// The offset of the last record.
     pub const fn last_offset(&self) -> Offset {
-        // Reading refuses a header whose offsets run past the largest one.
+        // Parsing rejects a header whose offsets overflow.
         Offset::new(self.base_offset.get() + self.last_offset_delta as u64)
     }
 
@@ -209,12 +207,12 @@ impl BatchHeader {
         self.last_offset().next()
     }
 
-    /// How many records its producer wrote, also where compaction has removed some of them.
+    /// How many records its producer wrote, including those that compaction has removed.
     pub const fn written_count(&self) -> u32 {
         self.last_offset_delta.saturating_add(1)
     }
 
-    /// The attributes' field, without any bit that has no field here.
+    /// The encoded attributes, without unknown bits.
     pub(super) fn attributes(&self) -> [u8; 2] {
         let mut attributes = u16::from(self.compression.number());
         if self.timestamp_type == TimestampType::LogAppendTime {
@@ -232,7 +230,7 @@ impl BatchHeader {
         attributes.to_be_bytes()
     }
 
-    /// Writes the header; the checksum is written as the field has it.
+    /// Writes the header, including `crc` as it is.
     pub(super) fn write(&self, header: &mut [u8; HEADER_BYTES]) {
         let (id, epoch, sequence) = match self.author {
             Author::Producer(stamp) => {
@@ -257,7 +255,8 @@ impl BatchHeader {
     }
 }
 
-/// Compares the bytes of the batch in front with its checksum. Where its length makes no sense, the batch is all that there is.
+/// Verifies the checksum of the first batch in `bytes`. If its length is invalid, the batch is taken to be
+/// all of `bytes`.
 pub(super) fn verify_checksum(bytes: &[u8]) -> Result<(), BatchError> {
     let Some(header) = bytes.first_chunk() else { return Ok(()) };
     let end = read_length(header).map_or(bytes.len(), |length| length.min(bytes.len()));
@@ -266,7 +265,6 @@ pub(super) fn verify_checksum(bytes: &[u8]) -> Result<(), BatchError> {
     if computed == stored { Ok(()) } else { Err(BatchError::Checksum { stored, computed }) }
 }
 
-/// The leader epoch's field.
 pub(super) fn leader_epoch_to_wire(epoch: Option<LeaderEpoch>) -> [u8; 4] {
     let Some(epoch) = epoch else { return (-1i32).to_be_bytes() };
     assert!(epoch <= LeaderEpoch::MAX, "leader epoch {epoch} does not fit Kafka's field");
@@ -300,7 +298,8 @@ fn read_author(header: &[u8; HEADER_BYTES], is_control: bool) -> Result<Author, 
     let Ok(epoch) = u16::try_from(i16::from_be_bytes(field(header, PRODUCER_EPOCH_AT))) else {
         return Err(BatchError::Malformed("the batch has a producer id, but no producer epoch"));
     };
-    let (id, epoch) = (ProducerId::new(id), ProducerEpoch::new(epoch));
+    let id = ProducerId::new(id);
+    let epoch = ProducerEpoch::new(epoch);
     if is_control {
         return Ok(Author::Coordinator { producer: id, epoch });
     }

@@ -1,10 +1,10 @@
 //! LZ4 frames, read straight into the output.
 //!
-//! The codec crate's own frame reader reserves whatever block size a frame claims, up to some 12 MiB for a frame of a
-//! few bytes; here memory grows only with what a block really holds.
+//! The codec crate's own frame reader reserves whatever block size a frame claims, up to some 12 MiB for a
+//! frame of a few bytes; here memory grows only with what a block really holds.
 //!
-//! More is read than Kafka's Java client can: it wants independent blocks, none of them empty, and a right header
-//! checksum, which some older clients compute over the wrong bytes.
+//! This accepts more than Kafka's Java client, which requires independent, non-empty blocks and a correct
+//! header checksum. Some older clients compute that checksum over the wrong bytes.
 
 use std::io::{self, ErrorKind};
 
@@ -29,11 +29,11 @@ const DICTIONARY: u8 = 1;
 
 const STORED_BLOCK: u32 = 1 << 31;
 
-/// What the one frame in `data` decompresses to, or `None` when that is more than `limit` bytes.
+/// Decompresses the single frame in `data`; `None` beyond `limit` bytes.
 pub(super) fn decompress_frame(data: &[u8], limit: usize) -> io::Result<Option<Decompressed>> {
     let mut input = Input(data);
-    let frame = Frame::read(&mut input)?;
-    let mut is_portable = frame.is_header_sound && !frame.is_linked;
+    let frame = FrameHeader::read(&mut input)?;
+    let mut is_portable = frame.is_header_valid && !frame.is_linked;
     let mut out = Vec::with_capacity(data.len().min(limit));
     loop {
         let length = u32::from_le_bytes(input.array()?);
@@ -74,20 +74,20 @@ fn checksum(bytes: &[u8]) -> [u8; 4] {
     XxHash32::oneshot(0, bytes).to_le_bytes()
 }
 
-/// What the front of a frame says.
-struct Frame {
+/// A frame's header.
+struct FrameHeader {
     max_block_bytes: usize,
     /// Blocks refer to those before them. Kafka's own clients do not write such frames, others may.
     is_linked: bool,
     has_block_checksums: bool,
     has_content_checksum: bool,
-    /// How many bytes the writer claims that there are.
+    /// The uncompressed size that the header claims.
     content_size: Option<u64>,
     /// Whether the header matches its checksum.
-    is_header_sound: bool,
+    is_header_valid: bool,
 }
 
-impl Frame {
+impl FrameHeader {
     fn read(input: &mut Input<'_>) -> io::Result<Self> {
         if input.array()? != MAGIC {
             return Err(invalid("not an LZ4 frame"));
@@ -117,28 +117,28 @@ impl Frame {
             has_block_checksums: flags & BLOCK_CHECKSUMS != 0,
             has_content_checksum: flags & CONTENT_CHECKSUM != 0,
             content_size,
-            is_header_sound: stored == expected,
+            is_header_valid: stored == expected,
         })
     }
 
-    /// Says whether the block fitted into `limit`.
+    /// Returns false if the block exceeds `limit`.
     fn append_block(&self, block: &[u8], out: &mut Vec<u8>, limit: usize) -> io::Result<bool> {
         let start = out.len();
-        let most = self.max_block_bytes.min(limit.saturating_sub(start));
-        let mut room = block.len().saturating_mul(4).min(most);
+        let max_bytes = self.max_block_bytes.min(limit.saturating_sub(start));
+        let mut room = block.len().saturating_mul(4).min(max_bytes);
         loop {
             out.resize(start + room, 0);
-            let (before, behind) = out.split_at_mut(start);
+            let (before, after) = out.split_at_mut(start);
             let window = if self.is_linked { &before[start.saturating_sub(WINDOW_BYTES)..] } else { &[] };
-            match decompress_into_with_dict(block, behind, window) {
+            match decompress_into_with_dict(block, after, window) {
                 Ok(written) => {
                     out.truncate(start + written);
                     return Ok(true);
                 }
-                Err(DecompressError::OutputTooSmall { .. }) if room < most => {
-                    room = room.saturating_mul(4).min(most);
+                Err(DecompressError::OutputTooSmall { .. }) if room < max_bytes => {
+                    room = room.saturating_mul(4).min(max_bytes);
                 }
-                Err(DecompressError::OutputTooSmall { .. }) if most < self.max_block_bytes => {
+                Err(DecompressError::OutputTooSmall { .. }) if max_bytes < self.max_block_bytes => {
                     return Ok(false);
                 }
                 Err(error) => return Err(io::Error::new(ErrorKind::InvalidData, error.to_string())),
@@ -147,7 +147,7 @@ impl Frame {
     }
 }
 
-/// What is left to read.
+/// The unread input.
 struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_that_nobody_writes_are_refused() {
+    fn invalid_frames_are_refused() {
         let good = frame(FrameInfo::new().block_size(BlockSize::Max64KB), b"records");
         assert_eq!(content(&good, 100), b"records");
         for (at, value) in [(0, 0x02), (4, 0x20), (4, 0x62), (4, 0x61), (5, 0x30), (5, 0x41), (10, 0x7f)] {
@@ -285,7 +285,8 @@ mod tests {
             let descriptor = [flags, 0x40];
             [&MAGIC[..], &descriptor, &[checksum(&descriptor)[1]]].concat()
         };
-        let (stored, end) = (|length: u32| (length | STORED_BLOCK).to_le_bytes(), [0; 4]);
+        let stored = |length: u32| (length | STORED_BLOCK).to_le_bytes();
+        let end = [0; 4];
         let plain = [&header(0x60)[..], &stored(2), b"ab", &end].concat();
         assert!(decompress_frame(&plain, 10).unwrap().unwrap().is_portable);
         let empty = [&header(0x60)[..], &stored(0), &stored(2), b"ab", &end].concat();

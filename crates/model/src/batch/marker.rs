@@ -1,18 +1,18 @@
-//! End markers: the control batches by which the transaction coordinator ends a transaction in each of its partitions.
+//! End markers: the control batches with which the transaction coordinator ends a transaction in each
+//! partition.
 //!
 //! A marker is one record, as in Kafka:
 //! ```text
 //! key    version i16, type i16: 0 abort, 1 commit
 //! value  version i16, coordinator epoch i32
 //! ```
-//! Knows nothing of which transactions there are.
 
-use super::builder::sealed;
+use super::builder::seal;
 use super::{Author, Batch, BatchBuilder, BatchHeader, Compression};
 use crate::fields::Fields;
 use crate::{LeaderEpoch, ProducerEpoch, ProducerId};
 
-/// The version of key and value that is written. Later ones have only more fields behind.
+/// The version that is written. Later versions only append fields.
 const VERSION: u16 = 0;
 
 const ABORT: u16 = 0;
@@ -21,20 +21,21 @@ const COMMIT: u16 = 1;
 /// How a transaction ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum TransactionResult {
-    /// All its records hold.
+    /// All its records take effect.
     Commit,
-    /// None of them does.
+    /// None of its records takes effect.
     Abort,
 }
 
-/// See the module.
+/// The control record that commits or aborts a transaction in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct EndMarker {
-    /// Whose transaction ends.
+    /// The transaction's producer.
     pub producer: ProducerId,
-    /// The producer's epoch. From the second version of Kafka's transactions on it is one that no record of the transaction has.
+    /// The producer's epoch. From version 2 of Kafka's transactions on, it differs from that of the
+    /// transaction's records.
     pub epoch: ProducerEpoch,
-    /// How it ends.
+    /// Commit or abort.
     pub result: TransactionResult,
     /// The leader epoch of the partition that has the coordinator's records: fences an earlier coordinator.
     pub coordinator_epoch: LeaderEpoch,
@@ -54,24 +55,28 @@ impl EndMarker {
         builder.append(now_ms, Some(&key), Some(&value), &[]).expect("one small record fits into a batch");
         let Batch { header, bytes } = builder.build_batch();
         let author = Author::Coordinator { producer: self.producer, epoch: self.epoch };
-        sealed(BatchHeader { is_transactional: true, is_control: true, author, ..header }, bytes.into())
+        seal(BatchHeader { is_transactional: true, is_control: true, author, ..header }, bytes.into())
     }
 }
 
 impl Batch {
-    /// The marker that the batch is; `None` for records of clients, and for control records of any other kind.
+    /// The batch's end marker; `None` for clients' records and for other control records.
     pub fn end_marker(&self) -> Option<EndMarker> {
         let Author::Coordinator { producer, epoch } = self.header.author else { return None };
         let record = self.records().ok()?.next()?.ok()?;
-        let (key, value) = (record.key?, record.value?);
-        let (mut key, mut value) = (Fields(&key), Fields(&value));
-        let (_version, kind) = (key.u16()?, key.u16()?);
+        let key = record.key?;
+        let value = record.value?;
+        let mut key = Fields(&key);
+        let mut value = Fields(&value);
+        let _version = key.u16()?;
+        let kind = key.u16()?;
         let result = match kind {
             ABORT => TransactionResult::Abort,
             COMMIT => TransactionResult::Commit,
             _ => return None,
         };
-        let (_version, coordinator_epoch) = (value.u16()?, LeaderEpoch::new(value.u32()?));
+        let _version = value.u16()?;
+        let coordinator_epoch = LeaderEpoch::new(value.u32()?);
         Some(EndMarker { producer, epoch, result, coordinator_epoch })
     }
 }
@@ -129,7 +134,7 @@ mod tests {
             let mut bytes = whole.bytes().to_vec();
             bytes[at] = byte;
             let header = *whole.header();
-            sealed(header, bytes).end_marker()
+            seal(header, bytes).end_marker()
         };
         // The low byte of the type: Kafka's controllers write others.
         assert_eq!((changed(69, 1), changed(69, 2)), (Some(MARKER), None));
@@ -145,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_stays_one_whatever_is_done_to_its_batch() {
+    fn a_marker_survives_filtering_and_recompression() {
         let batch = MARKER.to_batch(5).with_position(Offset::new(100), LeaderEpoch::new(4));
         let how = Thinned { base: Offset::new(90), keeps_producer: false, delete_horizon_ms: Some(77) };
         let thin = batch.thin(how, |_| true).unwrap().unwrap();

@@ -1,16 +1,21 @@
 //! Record batches: the unit in which records travel and are stored, byte for byte Kafka's format 2.
 //!
-//! A batch is checked once where it enters a node and then passed on as it is; only base offset and leader epoch, which
-//! lie outside the checksum, are set by the leader. Nothing here panics on bytes, nor reserves memory because some count
-//! in them says so.
+//! A batch is verified once when it enters a node and then passed on unchanged; the leader sets only the base
+//! offset and the leader epoch, which the checksum does not cover. No input causes a panic, and no memory is
+//! reserved for a count that the bytes claim.
 //!
-//! - `header`: the 61 bytes in front.  - `record`, `varint`: one record.  - `reader`: all records of a batch.
-//! - `builder`: makes batches.  - `compression`, `lz4`: the codecs.  - `recompress`: from one codec to another.
-//! - `thin`: a batch without some of its records.  - `marker`: the end of a transaction.  - `error`: what can be wrong.
+//! - `header`: the first 61 bytes.
+//! - `record`, `varint`, `reader`: one record, and all records of a batch.
+//! - `builder`: builds batches.
+//! - `compression`, `lz4`, `recompress`: the codecs, and conversion between them.
+//! - `filter`: removes records from a batch.
+//! - `marker`: the end of a transaction.
+//! - `error`: why a batch is invalid.
 
 mod builder;
 mod compression;
 mod error;
+mod filter;
 mod header;
 mod lz4;
 mod marker;
@@ -19,7 +24,6 @@ mod recompress;
 mod record;
 #[cfg(test)]
 mod tests;
-mod thin;
 mod varint;
 
 use bytes::{Bytes, BytesMut};
@@ -27,19 +31,19 @@ use bytes::{Bytes, BytesMut};
 pub use builder::BatchBuilder;
 pub use compression::Compression;
 pub use error::BatchError;
+pub use filter::{RecordView, Thinned};
 pub use header::{Author, BatchHeader, HEADER_BYTES, MAGIC, PREFIX_BYTES, ProducerStamp, TimestampType};
 pub use marker::{EndMarker, TransactionResult};
 pub use reader::{MAX_DECOMPRESSED_BYTES, NO_TIMESTAMP, Records, RecordsSummary};
 pub use record::{MAX_RECORD_HEADERS, Record, RecordHeader, record_len_bound};
-pub use thin::{RecordView, Thinned};
 
 use crate::{LeaderEpoch, Offset};
 
-/// The largest batch that is taken from a client, whatever configs allow, in bytes. A message of 64 MiB, which is what every client and
-/// broker takes, has room for it and for what is around it.
+/// The largest batch that is accepted from a client, whatever configs allow, in bytes. With its envelope it
+/// fits into 64 MiB, the message limit of all clients and brokers.
 pub const MAX_BATCH_BYTES: usize = (64 << 20) - (4 << 10);
 
-/// No record takes less: a length, attributes, two deltas, two absent values and a count of headers.
+/// The smallest record: a length, attributes, two deltas, a null key and value, and a header count.
 const MIN_RECORD_BYTES: usize = 7;
 
 /// One whole batch whose header and checksum have been verified.
@@ -52,12 +56,12 @@ pub struct Batch {
 impl Batch {
     /// Takes the bytes of exactly one batch and verifies length, version, checksum and counts.
     ///
-    /// The records themselves are not looked at: see [`Self::validate_records`].
+    /// The records are not checked: see [`Self::validate_records`].
     ///
     /// # Errors
-    /// Says what is wrong with the bytes.
+    /// When one of these checks fails.
     pub fn parse(bytes: Bytes) -> Result<Self, BatchError> {
-        // A field that makes no sense was damaged on the way, unless the checksum is right.
+        // An invalid field means corruption in transit, unless the checksum is right.
         let header = whole_header(&bytes).map_err(|error| match error {
             BatchError::Malformed(_) => header::verify_checksum(&bytes).err().unwrap_or(error),
             error => error,
@@ -75,14 +79,14 @@ impl Batch {
         Ok(Self { header, bytes })
     }
 
-    /// Takes any number of batches one behind the other, each at most `max_batch_bytes` long, and verifies each.
+    /// Splits consecutive batches, each at most `max_batch_bytes` long, and verifies each.
     ///
     /// The batches share the memory of `bytes`.
     ///
     /// # Errors
-    /// Says what is wrong with the first bad one; a batch that is cut off at the end is an error.
+    /// The error of the first invalid batch, including a truncated last one.
     pub fn split(bytes: Bytes, max_batch_bytes: usize) -> Result<Vec<Self>, BatchError> {
-        // The lengths are walked first, so that what is reserved stays in proportion to the bytes.
+        // Counts the batches first, so that the allocation stays in proportion to the bytes.
         let mut count = 0;
         let mut at = 0;
         while at < bytes.len() {
@@ -117,10 +121,11 @@ impl Batch {
         self.bytes
     }
 
-    /// Sets the two fields that the leader decides. Copies the bytes unless nobody else holds them.
+    /// Sets the base offset and the leader epoch. Copies the bytes if they are shared.
     ///
     /// # Panics
-    /// When the last record's offset would pass [`Offset::MAX`], or the epoch Kafka's 31 bits: the caller's own numbers.
+    /// When the last record's offset would exceed [`Offset::MAX`], or the epoch Kafka's 31 bits: a bug in the
+    /// caller.
     #[must_use]
     pub fn with_position(self, base_offset: Offset, leader_epoch: LeaderEpoch) -> Self {
         let end = base_offset.checked_add(u64::from(self.header.last_offset_delta) + 1);
@@ -133,8 +138,8 @@ impl Batch {
         Self { header, bytes: bytes.freeze() }
     }
 
-    /// Makes it another producer's, or gives it another number, and a new checksum. Copies the bytes unless nobody else
-    /// holds them.
+    /// Replaces the producer id, epoch and base sequence, and updates the checksum. Copies the bytes if they
+    /// are shared.
     #[must_use]
     pub fn with_producer(self, stamp: ProducerStamp) -> Self {
         let mut bytes = writable(self.bytes);
@@ -147,23 +152,23 @@ impl Batch {
         Self { header, bytes: bytes.freeze() }
     }
 
-    /// Gives every record the time at which the leader appends the batch (`message.timestamp.type=LogAppendTime`), and
-    /// the batch a new checksum. Copies the bytes unless nobody else holds them.
+    /// Gives every record the leader's append time (`message.timestamp.type=LogAppendTime`), and updates the
+    /// checksum. Copies the bytes if they are shared.
     #[must_use]
     pub fn with_append_time(self, now_ms: i64) -> Self {
         self.with_times(TimestampType::LogAppendTime, now_ms)
     }
 
-    /// Lets the records' own timestamps hold, whatever the client wrote into the header: `newest_ms` is the newest of them, as
-    /// [`Self::validate_records`] finds it. Copies and computes nothing where the header says so already.
+    /// Makes the records' own timestamps count, whatever the client wrote into the header. `newest_ms` is the
+    /// newest of them, from [`Self::validate_records`]. Copies nothing if the header is already right.
     #[must_use]
     pub fn with_create_time(self, newest_ms: i64) -> Self {
         self.with_times(TimestampType::CreateTime, newest_ms)
     }
 
-    /// Attributes that mean nothing here are cleared with it: a later reader may know them.
+    /// Also clears unknown attribute bits, which a later reader might interpret.
     fn with_times(self, timestamp_type: TimestampType, max_timestamp: i64) -> Self {
-        // A client may have set what only compaction sets.
+        // Only compaction may set the delete horizon, but a client may have.
         let own = BatchHeader { has_delete_horizon: false, ..self.header };
         let mut header = BatchHeader { timestamp_type, max_timestamp, ..own };
         let attributes = header.attributes();

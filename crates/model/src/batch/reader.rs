@@ -1,6 +1,6 @@
-//! Reads the records of a batch, and judges those that a client sent.
+//! Reads the records of a batch, and validates those from clients.
 //!
-//! Knows nothing of topics and their limits: the caller compares what it is told here.
+//! Topic limits are the caller's to check, against the [`RecordsSummary`].
 
 use bytes::Bytes;
 
@@ -8,10 +8,10 @@ use super::record::{RawRecord, Record};
 use super::varint::Cursor;
 use super::{Batch, BatchError, BatchHeader, Compression, HEADER_BYTES, TimestampType};
 
-/// Kafka's mark of a record without a timestamp.
+/// Kafka's timestamp for a record without one.
 pub const NO_TIMESTAMP: i64 = -1;
 
-/// What records may decompress to where the caller names no limit of its own, in bytes.
+/// The default limit for the decompressed size of a batch's records, in bytes.
 pub const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
 
 /// The records of one batch, in order; made by [`Batch::records`]. Ends after the first error.
@@ -24,21 +24,21 @@ pub struct Records {
     at: usize,
     read: u32,
     last_delta: Option<u32>,
-    ended: bool,
+    has_ended: bool,
 }
 
-/// What [`Batch::validate_records`] found out about the records. Their timestamps are those that the producer gave them, whatever the
-/// header says of them.
+/// The result of [`Batch::validate_records`]. Timestamps are those of the records, whatever the header
+/// claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordsSummary {
     /// The oldest timestamp, in ms since 1970; -1 when no record has one.
     pub oldest_timestamp: i64,
-    /// The newest timestamp, in ms since 1970; -1 when no record has one. The header's max timestamp is the client's claim and may
-    /// differ.
+    /// The newest timestamp, in ms since 1970; -1 when no record has one. The header's max timestamp is the
+    /// client's claim and may differ.
     pub newest_timestamp: i64,
     /// The size of the records when decompressed, in bytes.
     pub decompressed_bytes: usize,
-    /// Whether any record has no key, as a compacted topic refuses it.
+    /// Whether any record has no key, which a compacted topic rejects.
     pub has_null_key: bool,
     /// Whether every Kafka client can decompress the records as they are: see [`Batch::compressed_anew`].
     pub is_portable: bool,
@@ -70,10 +70,10 @@ impl Batch {
             }
         };
         let header = self.header;
-        Ok(Records { header, bytes, is_portable, at: 0, read: 0, last_delta: None, ended: false })
+        Ok(Records { header, bytes, is_portable, at: 0, read: 0, last_delta: None, has_ended: false })
     }
 
-    /// Checks what a client may send, with at most [`MAX_DECOMPRESSED_BYTES`] of records.
+    /// Validates a client's batch, with at most [`MAX_DECOMPRESSED_BYTES`] of records.
     ///
     /// # Errors
     /// As [`Self::validate_records_within`].
@@ -81,11 +81,11 @@ impl Batch {
         self.validate_records_within(MAX_DECOMPRESSED_BYTES)
     }
 
-    /// Checks what a client may send: at least one record, not a control batch, offsets that count up from the base
-    /// offset without a gap, every record well formed, nothing behind the last, and at most `limit` bytes of records.
+    /// Validates a client's batch: at least one record, not a control batch, consecutive offsets from the
+    /// base offset, well-formed records, no trailing bytes, and at most `limit` bytes of records.
     ///
     /// # Errors
-    /// Says which rule is broken.
+    /// When one of these rules is broken.
     pub fn validate_records_within(&self, limit: usize) -> Result<RecordsSummary, BatchError> {
         let header = &self.header;
         if header.is_control {
@@ -108,39 +108,40 @@ impl Batch {
             has_null_key: false,
             is_portable: records.is_portable,
         };
-        // Deltas increase and end at the last one, and there are as many records as deltas: so none is left out.
+        // Deltas increase and end at the last one, and there are as many records as deltas: so none is left
+        // out.
         while let Some(raw) = records.next_raw() {
             let raw = raw?;
-            let timestamp = records.created(&raw)?;
+            let timestamp = records.create_time(&raw)?;
             summary.newest_timestamp = summary.newest_timestamp.max(timestamp);
             if timestamp != NO_TIMESTAMP {
                 summary.oldest_timestamp = summary.oldest_timestamp.min(timestamp);
             }
             summary.has_null_key |= raw.key.is_none();
         }
-        // None has one then.
+        // Yields `NO_TIMESTAMP` if no record has a timestamp.
         summary.oldest_timestamp = summary.oldest_timestamp.min(summary.newest_timestamp);
         Ok(summary)
     }
 }
 
 impl Records {
-    /// How many records the header promises; more never come.
+    /// The header's record count: an upper limit for the iterator.
     pub const fn promised(&self) -> u32 {
         self.header.record_count
     }
 
-    /// How many bytes all records take, decompressed. What one of them shares memory with.
+    /// The decompressed size of all records. Each record shares this buffer.
     pub const fn decompressed_bytes(&self) -> usize {
         self.bytes.len()
     }
 
     pub(super) fn next_raw(&mut self) -> Option<Result<RawRecord, BatchError>> {
-        if self.ended {
+        if self.has_ended {
             return None;
         }
         if self.read == self.header.record_count {
-            self.ended = true;
+            self.has_ended = true;
             let left = self.bytes.len() - self.at;
             return (left > 0).then_some(Err(BatchError::InvalidRecord("bytes follow the last record")));
         }
@@ -163,7 +164,7 @@ impl Records {
     fn timestamp(&self, raw: &RawRecord) -> Result<i64, BatchError> {
         match self.header.timestamp_type {
             TimestampType::LogAppendTime => Ok(self.header.max_timestamp),
-            TimestampType::CreateTime => self.created(raw),
+            TimestampType::CreateTime => self.create_time(raw),
         }
     }
 
@@ -172,8 +173,8 @@ impl Records {
         &self.bytes
     }
 
-    /// The time that the producer gave it.
-    pub(super) fn created(&self, raw: &RawRecord) -> Result<i64, BatchError> {
+    /// The timestamp that the producer set.
+    pub(super) fn create_time(&self, raw: &RawRecord) -> Result<i64, BatchError> {
         let timestamp = self.header.base_timestamp.checked_add(raw.timestamp_delta);
         timestamp.ok_or(BatchError::InvalidRecord("a timestamp does not fit 64 bits"))
     }
@@ -181,7 +182,7 @@ impl Records {
     fn record(&self, raw: &RawRecord) -> Result<Record, BatchError> {
         let slice = |range: &std::ops::Range<usize>| self.bytes.slice(range.clone());
         Ok(Record {
-            // The header's reading has seen that the last delta fits, and this one is not above it.
+            // Parsing the header checked that the last delta fits, and this one is not larger.
             offset: crate::Offset::new(self.header.base_offset.get() + u64::from(raw.offset_delta)),
             timestamp_ms: self.timestamp(raw)?,
             key: raw.key.as_ref().map(slice),
@@ -196,7 +197,7 @@ impl Iterator for Records {
 
     fn next(&mut self) -> Option<Self::Item> {
         let record = self.next_raw()?.and_then(|raw| self.record(&raw));
-        self.ended |= record.is_err();
+        self.has_ended |= record.is_err();
         Some(record)
     }
 }

@@ -1,14 +1,15 @@
-//! The same records compressed by us: for a topic with a `compression.type` of its own, or because not every client could read them.
+//! Recompresses a batch: for a topic with its own `compression.type`, or because not every client could read
+//! it.
 
 use std::borrow::Cow;
 
-use super::builder::sealed;
+use super::builder::seal;
 use super::reader::MAX_DECOMPRESSED_BYTES;
 use super::{Batch, BatchError, BatchHeader, Compression, HEADER_BYTES};
 
 impl Batch {
-    /// Compresses the records so, if they are not yet. Takes memory for at most [`MAX_DECOMPRESSED_BYTES`] of records, and for what
-    /// they are compressed to.
+    /// Converts the batch to this codec, unless it has it. Needs memory for up to [`MAX_DECOMPRESSED_BYTES`]
+    /// of records, plus the output.
     ///
     /// # Errors
     /// When they can't be decompressed, or are too large.
@@ -16,7 +17,8 @@ impl Batch {
         if self.header.compression == compression { Ok(self) } else { self.compressed_as(compression) }
     }
 
-    /// Compresses the records with the same codec anew, in the form that all Kafka clients read. Takes as much memory.
+    /// Recompresses the records with the same codec, in the form that all Kafka clients read. Needs as much
+    /// memory as [`Self::with_compression`].
     ///
     /// # Errors
     /// When they can't be decompressed, or are too large.
@@ -34,7 +36,7 @@ impl Batch {
         let mut bytes = Vec::with_capacity(HEADER_BYTES + stored.len());
         bytes.resize(HEADER_BYTES, 0);
         compression.compress(&records, &mut bytes);
-        Ok(sealed(BatchHeader { compression, length: bytes.len(), ..self.header }, bytes))
+        Ok(seal(BatchHeader { compression, length: bytes.len(), ..self.header }, bytes))
     }
 }
 
@@ -47,7 +49,7 @@ mod tests {
     use crate::{ProducerEpoch, ProducerId, Sequence};
 
     #[test]
-    fn records_and_all_that_is_said_of_them_stay() {
+    fn recompression_preserves_records_and_header() {
         let stamp = ProducerStamp {
             id: ProducerId::new(7),
             epoch: ProducerEpoch::new(1),
@@ -63,7 +65,7 @@ mod tests {
             for to in Compression::ALL {
                 let other = batch.clone().with_compression(to).unwrap();
                 assert_eq!(records(&other), records(&batch), "{from} to {to}");
-                // What it says of itself is what its bytes say.
+                // The header agrees with the bytes.
                 assert_eq!(Batch::parse(other.bytes().clone()).as_ref(), Ok(&other), "{from} to {to}");
                 let BatchHeader { length, crc, .. } = *other.header();
                 let expected = BatchHeader { compression: to, length, crc, ..*batch.header() };
@@ -74,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_not_every_client_reads_is_compressed_anew() {
+    fn a_non_portable_batch_is_recompressed() {
         let sent = Batch::parse(Bytes::from_static(include_bytes!("fixtures/linked-lz4.batch"))).unwrap();
         assert!(!sent.validate_records().unwrap().is_portable);
         let stored = sent.clone().compressed_anew().unwrap();

@@ -1,10 +1,9 @@
-//! One record as it lies in a batch.
+//! The encoding of one record in a batch.
 //!
 //! ```text
-//! length (of what follows), attributes i8, timestamp delta, offset delta, key, value, count of headers, headers
+//! length (of what follows), attributes i8, timestamp delta, offset delta, key, value, header count, headers
 //! ```
-//! Numbers are variable-length; key, value and a header's parts are a length (-1 for null) and that many bytes.
-//! Knows nothing of headers of batches nor of compression.
+//! Numbers are varints; key, value and a header's parts are a length (-1 for null) and that many bytes.
 
 use std::ops::Range;
 
@@ -13,20 +12,20 @@ use bytes::Bytes;
 use super::{BatchError, varint, varint::Cursor};
 use crate::Offset;
 
-/// How many headers one record may have. A header of two bytes on the wire takes some sixty in memory.
+/// The most headers in one record. A header of two bytes on the wire takes about sixty in memory.
 pub const MAX_RECORD_HEADERS: usize = 10_000;
 
 /// A header of a record. The same key may come more than once.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RecordHeader {
-    /// Its name. What is not UTF-8 in a stored record is read with replacement characters, as Kafka's client does.
+    /// Its name. Invalid UTF-8 in a stored record is read with replacement characters, as in Kafka's client.
     pub key: String,
     /// Its value; `None` is Kafka's null.
     pub value: Option<Bytes>,
 }
 
 impl RecordHeader {
-    /// Makes a header.
+    /// A header with this key and value.
     pub fn new(key: impl Into<String>, value: Option<Bytes>) -> Self {
         Self { key: key.into(), value }
     }
@@ -37,7 +36,7 @@ impl RecordHeader {
 pub struct Record {
     /// Its offset in the partition.
     pub offset: Offset,
-    /// Milliseconds since 1970; -1 when the producer set none.
+    /// milliseconds since the Unix epoch; -1 when the producer set none.
     pub timestamp_ms: i64,
     /// Its key; `None` is Kafka's null.
     pub key: Option<Bytes>,
@@ -47,14 +46,14 @@ pub struct Record {
     pub headers: Vec<RecordHeader>,
 }
 
-/// The most bytes that a record takes in a batch before compression, wherever in the batch it comes.
+/// An upper bound for a record's size in a batch before compression, at any position.
 pub fn record_len_bound(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[RecordHeader]) -> usize {
     // Length, attributes, timestamp delta, offset delta.
     let fixed = 5 + 1 + 10 + 5;
     fixed + content_len(key, value, headers)
 }
 
-/// A record whose parts are known by their positions; nothing is copied or reserved for it.
+/// A record as byte ranges into its batch; nothing is copied or allocated.
 #[derive(Debug)]
 pub(super) struct RawRecord {
     pub(super) timestamp_delta: i64,
@@ -63,7 +62,7 @@ pub(super) struct RawRecord {
     pub(super) value: Option<Range<usize>>,
     header_count: usize,
     headers_at: usize,
-    /// All behind the deltas.
+    /// Everything after the deltas.
     pub(super) content: Range<usize>,
 }
 
@@ -102,7 +101,7 @@ impl RawRecord {
 
     /// Copies out the headers; `bytes` are those that the record was read from.
     pub(super) fn headers(&self, bytes: &Bytes) -> Result<Vec<RecordHeader>, BatchError> {
-        // Reading has seen that there are so many.
+        // Parsing has verified the count.
         let mut headers = Vec::with_capacity(self.header_count);
         let mut cursor = Cursor::new(bytes, self.headers_at);
         for _ in 0..self.header_count {

@@ -1,4 +1,4 @@
-//! Batches as a whole: known bytes, what is written is read, and whatever was damaged is refused.
+//! Tests of whole batches: golden bytes, round trips, and rejection of damage.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -55,7 +55,8 @@ fn golden_records() -> Vec<Record> {
 fn build(compression: Compression, records: &[Record]) -> Bytes {
     let mut builder = BatchBuilder::new(compression).producer(stamp());
     for record in records {
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         builder.append(record.timestamp_ms, key, value, &record.headers).unwrap();
     }
     builder.build()
@@ -65,7 +66,7 @@ fn read(batch: &Batch) -> Result<Vec<Record>, BatchError> {
     batch.records()?.collect()
 }
 
-/// Lets changed bytes pass for whole: sets length and checksum anew.
+/// Updates the length and checksum of modified bytes.
 fn reseal(mut bytes: Vec<u8>) -> Bytes {
     let length = (bytes.len() - PREFIX_BYTES) as i32;
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
@@ -74,7 +75,7 @@ fn reseal(mut bytes: Vec<u8>) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// A batch with this body behind the header of the golden one.
+/// A batch with this body after the header of the golden one.
 fn with_body(compression: Compression, record_count: u32, body: &[u8]) -> Result<Batch, BatchError> {
     let mut bytes = GOLDEN.concat()[..HEADER_BYTES].to_vec();
     bytes[header::ATTRIBUTES_AT + 1] = compression.number();
@@ -84,7 +85,7 @@ fn with_body(compression: Compression, record_count: u32, body: &[u8]) -> Result
     Batch::parse(reseal(bytes))
 }
 
-/// The golden batch with some bytes replaced, and whole again.
+/// The golden batch with some bytes replaced, resealed.
 fn patched(at: usize, bytes: &[u8]) -> Result<Batch, BatchError> {
     let mut batch = GOLDEN.concat();
     batch[at..at + bytes.len()].copy_from_slice(bytes);
@@ -146,7 +147,7 @@ fn batches_of_kafkas_own_client_are_read() {
 }
 
 #[test]
-fn a_header_comes_only_when_it_is_whole() {
+fn peek_needs_the_whole_header() {
     let bytes = GOLDEN.concat();
     for end in 0..HEADER_BYTES {
         assert_eq!(BatchHeader::peek(&bytes[..end]), Ok(None));
@@ -162,7 +163,7 @@ fn every_truncation_is_an_error() {
             let cut = bytes.slice(..end);
             assert!(matches!(Batch::parse(cut.clone()), Err(BatchError::Truncated { .. })), "{end}");
             assert_eq!(Batch::split(cut, 1 << 20).is_ok(), end == 0, "{end}");
-            // Bytes that were lost before the checksum was made.
+            // Truncated before the checksum was computed.
             if end > HEADER_BYTES
                 && let Ok(batch) = Batch::parse(reseal(bytes[..end].to_vec()))
             {
@@ -197,7 +198,7 @@ fn every_flipped_bit_is_noticed() {
 }
 
 #[test]
-fn headers_that_no_writer_writes_are_refused() {
+fn invalid_headers_are_refused() {
     let malformed: &[(usize, &[u8])] = &[
         (0, &[0x80]),                                           // negative base offset
         (0, &[0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]), // the offsets overflow
@@ -229,7 +230,7 @@ fn headers_that_no_writer_writes_are_refused() {
 #[test]
 fn a_count_that_the_bytes_cannot_hold_is_refused() {
     assert!(matches!(with_body(Compression::None, u32::MAX >> 1, &[0; 70]), Err(BatchError::Malformed(_))));
-    // Compressed, it is found out as soon as the records end.
+    // With compression, it is detected when the records end.
     let batch = build(Compression::Gzip, &golden_records());
     let batch = with_body(Compression::Gzip, u32::MAX >> 1, &batch[HEADER_BYTES..]).unwrap();
     assert_eq!(batch.records().unwrap().count(), 4);
@@ -268,13 +269,13 @@ fn a_position_is_set_outside_the_checksum() {
 
 #[test]
 #[should_panic(expected = "would pass the largest offset")]
-fn a_position_past_the_largest_offset_is_our_own_fault() {
+fn a_position_past_the_largest_offset_panics() {
     let batch = Batch::parse(GOLDEN.concat().into()).unwrap();
     drop(batch.with_position(Offset::MAX, LeaderEpoch::ZERO));
 }
 
 #[test]
-fn a_batch_is_numbered_anew() {
+fn a_batch_can_be_renumbered() {
     for compression in Compression::ALL {
         let bytes = build(compression, &golden_records());
         let before = Batch::parse(bytes.clone()).unwrap();
@@ -295,7 +296,7 @@ fn the_append_time_replaces_every_timestamp() {
         assert_eq!(Batch::parse(batch.bytes().clone()).as_ref(), Ok(&batch));
         assert_eq!(batch.header().compression, compression);
         assert!(read(&batch).unwrap().iter().all(|record| record.timestamp_ms == 77));
-        // What the producer said is still known.
+        // The producer's timestamps are still there.
         let newest = batch.validate_records().unwrap().newest_timestamp;
         assert_eq!(newest, BASE_MS + 300);
         assert_eq!(batch.with_create_time(newest).bytes(), &build(compression, &golden_records()));
@@ -303,7 +304,7 @@ fn the_append_time_replaces_every_timestamp() {
 }
 
 #[test]
-fn a_client_decides_nothing_by_the_header_alone() {
+fn the_headers_timestamp_claims_are_overwritten() {
     for compression in Compression::ALL {
         let good = Batch::parse(build(compression, &golden_records())).unwrap();
         let newest = good.validate_records().unwrap().newest_timestamp;

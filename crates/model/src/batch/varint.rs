@@ -1,6 +1,4 @@
 //! Kafka's variable-length integers: zigzag, seven bits a byte, the lowest first.
-//!
-//! Knows nothing of what the numbers mean.
 
 use super::BatchError;
 
@@ -24,7 +22,7 @@ const fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64
 }
 
-/// Reads numbers and spans from bytes that may hold anything.
+/// Reads varints and byte ranges from untrusted bytes.
 #[derive(Debug, Clone)]
 pub(super) struct Cursor<'a> {
     bytes: &'a [u8],
@@ -78,12 +76,12 @@ impl<'a> Cursor<'a> {
         i32::try_from(value).map_err(|_| BatchError::InvalidRecord("a number does not fit 32 bits"))
     }
 
-    /// A number that counts something.
+    /// A varint that must not be negative.
     pub(super) fn count(&mut self) -> Result<usize, BatchError> {
         usize::try_from(self.varint()?).map_err(|_| BatchError::InvalidRecord("a count is negative"))
     }
 
-    /// A length and that many bytes, given by their positions; `None` for the length -1.
+    /// The range of a length-prefixed field; `None` for the length -1.
     pub(super) fn span(&mut self) -> Result<Option<std::ops::Range<usize>>, BatchError> {
         let length = self.varint()?;
         if length == -1 {

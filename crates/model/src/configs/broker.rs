@@ -1,26 +1,27 @@
-//! Everything that configs say about one broker, typed. What its config file says, too, is not here.
+//! The typed configs of one broker, without those from its config file.
 
 use super::{ConfigError, ConfigValue, Layer, Resolver, table};
 
-/// The values that hold for one broker.
+/// The effective configs of one broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BrokerConfig {
     /// `cordoned.log.dirs`: whether it is given no new replicas.
     pub is_cordoned: bool,
     /// `drained`: whether it leads only what no other replica in sync can lead.
     pub is_drained: bool,
-    /// `leader.replication.throttled.rate`: how many bytes a second it sends at most to replicas that a reassignment adds; `None` sets no
-    /// bound.
+    /// `leader.replication.throttled.rate`: bytes per second that it sends at most to replicas that a
+    /// reassignment adds; `None` for no limit.
     pub copies_sent: Option<u64>,
-    /// `follower.replication.throttled.rate`: how many bytes a second all brokers together send it at most for such replicas.
+    /// `follower.replication.throttled.rate`: bytes per second that all brokers together send it at most for
+    /// such replicas.
     pub copies_received: Option<u64>,
 }
 
 impl BrokerConfig {
-    /// The values that hold when these were set, most specific layer first: the broker's, then the cluster's.
+    /// Resolves the values from layers, most specific first: the broker's, then the cluster's.
     ///
     /// # Errors
-    /// When a value that was set is none: only values that [`super::validate`] accepted should be recorded.
+    /// When a value is invalid: only values that [`super::validate`] accepted should be recorded.
     pub fn resolve<'l, 'v>(layers: &'l [Layer<'l, 'v>]) -> Result<Self, ConfigError> {
         let layers = Resolver { topic: None, brokers: layers };
         Ok(Self {
@@ -33,7 +34,6 @@ impl BrokerConfig {
 }
 
 impl Default for BrokerConfig {
-    /// The values that hold where nobody set any.
     fn default() -> Self {
         Self::resolve(&[]).expect("a test reads every default")
     }

@@ -1,8 +1,8 @@
-//! Everything that configs say about the cluster itself, typed. The defaults of topics are not here.
+//! The typed configs of the cluster, without the defaults for topics.
 
 use super::{ConfigError, Layer, Resolver, table};
 
-/// The values that hold for the cluster.
+/// The effective configs of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterConfig {
     /// `num.partitions`.
@@ -26,10 +26,10 @@ pub struct ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// The values that hold when these were set, most specific layer first: the cluster's, then the config file's.
+    /// Resolves the values from layers, most specific first: the cluster's, then the config file's.
     ///
     /// # Errors
-    /// When a value that was set is none: only values that [`super::validate`] accepted should be recorded.
+    /// When a value is invalid: only values that [`super::validate`] accepted should be recorded.
     pub fn resolve<'l, 'v>(layers: &'l [Layer<'l, 'v>]) -> Result<Self, ConfigError> {
         let layers = Resolver { topic: None, brokers: layers };
         let seconds = layers.integer(&table::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS)?;
@@ -48,12 +48,13 @@ impl ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// Checks how the values fit together.
+    /// Checks that the values are consistent.
     ///
     /// # Errors
     /// [`NoRoomForHeartbeats`].
     pub const fn check(&self) -> Result<(), NoRoomForHeartbeats> {
-        let (session_ms, heartbeat_ms) = (self.broker_session_timeout_ms, self.broker_heartbeat_interval_ms);
+        let session_ms = self.broker_session_timeout_ms;
+        let heartbeat_ms = self.broker_heartbeat_interval_ms;
         match heartbeat_ms.saturating_mul(2) <= session_ms {
             true => Ok(()),
             false => Err(NoRoomForHeartbeats { session_ms, heartbeat_ms }),
@@ -61,7 +62,7 @@ impl ClusterConfig {
     }
 }
 
-/// A broker whose one heartbeat is lost would be fenced.
+/// The session timeout is so short that one lost heartbeat would fence a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "broker.session.timeout.ms ({session_ms}) must be at least twice broker.heartbeat.interval.ms ({heartbeat_ms}), so that one \
@@ -75,7 +76,6 @@ pub struct NoRoomForHeartbeats {
 }
 
 impl Default for ClusterConfig {
-    /// The values that hold where nobody set any.
     fn default() -> Self {
         Self::resolve(&[]).expect("a test reads every default")
     }

@@ -1,46 +1,47 @@
-//! Why a config is refused, and what to do instead.
+//! Errors for invalid configs, with remedies.
 
 use super::{ConfigKind, ConfigScope};
 
-/// Why a config is refused. Scripts search for the beginnings of the first and the last two texts, which are Kafka's.
+/// Why a config is rejected. The first and the last two messages begin like Kafka's, because scripts search
+/// for those.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// There is no config of that name.
     #[error("Unknown {scope} config name: {}{}", shortened(.name), advice(*.remedy))]
     Unknown {
-        /// What it was to be set on.
+        /// Where it was to be set.
         scope: ConfigScope,
-        /// The name that was asked for.
+        /// The unknown name.
         name: String,
         /// What to do instead, where that is known.
         remedy: Option<Remedy>,
     },
-    /// It holds for all brokers alike.
+    /// It can only be set for the whole cluster.
     #[error("config {name} can't differ from broker to broker: set it for the cluster")]
     OfCluster {
-        /// The config.
+        /// The config's name.
         name: &'static str,
     },
-    /// It is set on one broker at a time.
+    /// It can only be set on single brokers.
     #[error("config {name} is set on single brokers, not for the cluster")]
     OfBroker {
-        /// The config.
+        /// The config's name.
         name: &'static str,
     },
     /// The value is of the wrong type or out of range.
     #[error("Invalid value {} for configuration {name}: it takes {expected}", shortened(.value))]
     InvalidValue {
-        /// The config.
+        /// The config's name.
         name: &'static str,
         /// The value that was given.
         value: String,
-        /// What it takes.
+        /// The values that it accepts.
         expected: ConfigKind,
     },
-    /// The value asks for something that there is not.
+    /// The value requests an unsupported feature.
     #[error("Invalid value {} for configuration {name}: {instead}", shortened(.value))]
     Unavailable {
-        /// The config.
+        /// The config's name.
         name: &'static str,
         /// The value that was given.
         value: String,
@@ -49,14 +50,14 @@ pub enum ConfigError {
     },
 }
 
-/// What to do about a name that no config has.
+/// A suggestion for an unknown config name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Remedy {
-    /// This one may have been meant.
+    /// The most similar known name.
     Nearest(&'static str),
-    /// This one says the same in milliseconds.
+    /// The equivalent config in milliseconds.
     InMillis(&'static str),
-    /// Nothing takes its place, for this reason.
+    /// It has no equivalent and can be omitted, for this reason.
     LeaveOut(&'static str),
 }
 
@@ -69,10 +70,10 @@ fn advice(remedy: Option<Remedy>) -> String {
     }
 }
 
-/// Names and values come from anywhere and may be long; an error need not be.
+/// Names and values are untrusted and may be very long.
 fn shortened(text: &str) -> String {
-    const MOST: usize = 80;
-    match text.char_indices().nth(MOST) {
+    const MAX_CHARS: usize = 80;
+    match text.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{}…", text[..end].escape_debug()),
         None => text.escape_debug().to_string(),
     }

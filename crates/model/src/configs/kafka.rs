@@ -1,5 +1,5 @@
-//! Configs of Kafka that change nothing here. Tools name them, mostly with Kafka's defaults, so they are recorded and shown. A value
-//! that asks for something else than what happens anyway is refused.
+//! Kafka's configs that have no effect here. Tools set them, mostly to Kafka's defaults, so they are recorded
+//! and listed. A value that requests an unsupported feature is rejected.
 
 use super::table::integer;
 use super::{ConfigKey, ConfigKind, ConfigScope};
@@ -21,7 +21,7 @@ const fn topic(name: &'static str, kind: ConfigKind, default: &'static str, doc:
     }
 }
 
-/// A topic's config that takes no value but its default; `instead` says why, and what to write.
+/// A topic config that accepts only its default; `instead` gives the reason and the alternative.
 const fn fixed(
     name: &'static str,
     kind: ConfigKind,
@@ -33,14 +33,15 @@ const fn fixed(
 }
 
 const fn broker(name: &'static str, kind: ConfigKind, default: &'static str) -> ConfigKey {
-    ConfigKey { topic_name: None, per_broker: true, ..topic(name, kind, default, BY_ITSELF) }
+    ConfigKey { topic_name: None, per_broker: true, ..topic(name, kind, default, MANAGED_BY_BROKER) }
 }
 
-const BY_ITSELF: &str = "Has no effect: a broker sees to that itself.";
+const MANAGED_BY_BROKER: &str = "Has no effect: brokers manage this automatically.";
 const NO_TIERS: &str = "Has no effect: all records stay on the brokers' disks.";
-const LEVEL: &str = "Has no effect: where compression.type has a broker compress batches, it does so at Kafka's default level.";
+const LEVEL: &str = "Has no effect: when compression.type makes a broker compress batches, it uses Kafka's \
+    default level.";
 
-/// On topics.
+/// Topic configs without effect.
 pub static TOPIC_KEYS: &[&ConfigKey] = &[
     &topic("compression.gzip.level", integer(-1, 9), "-1", LEVEL),
     &topic("compression.lz4.level", integer(1, 17), "9", LEVEL),
@@ -53,25 +54,26 @@ pub static TOPIC_KEYS: &[&ConfigKey] = &[
         "remote.storage.enable",
         ConfigKind::Boolean,
         "false",
-        "there is no tiered storage: leave it out, and all records stay on the brokers' disks as long as retention.ms and \
-         retention.bytes say",
+        "there is no tiered storage: leave it out, and all records stay on the brokers' disks as long as \
+         retention.ms and retention.bytes say",
         NO_TIERS,
     ),
     &topic(
         "segment.jitter.ms",
         integer(0, LONG),
         "0",
-        "Has no effect: partitions begin new segments at different times anyway, since segment.ms counts from a segment's first append.",
+        "Has no effect: partitions begin new segments at different times anyway, since segment.ms counts \
+         from a segment's first append.",
     ),
 ];
 
-/// On topics of Kafka 3: shown only where they were set.
+/// Topic configs of Kafka 3, listed only where they were set.
 pub static FORMER_TOPIC_KEYS: &[&ConfigKey] = &[
     &topic(
         "message.downconversion.enable",
         ConfigKind::Boolean,
         "true",
-        "Has no effect: no client is served that needs records in an older format.",
+        "Has no effect: clients that need an older record format are not supported.",
     ),
     &topic(
         "message.format.version",
@@ -88,7 +90,7 @@ pub static FORMER_TOPIC_KEYS: &[&ConfigKey] = &[
     ),
 ];
 
-/// On brokers, where tools set them while the cluster runs. A node's file has none of these names.
+/// Dynamic broker configs without effect. They are not valid in a node's config file.
 pub static BROKER_KEYS: &[&ConfigKey] = &[
     &broker("background.threads", integer(1, INT), "10"),
     &broker("log.cleaner.io.buffer.load.factor", ConfigKind::Ratio, "0.9"),
@@ -99,16 +101,16 @@ pub static BROKER_KEYS: &[&ConfigKey] = &[
     &broker("num.replica.fetchers", integer(1, INT), "1"),
 ];
 
-/// Beginnings of names that nothing here has, with the reason why they can be left out.
-const ABSENT: &[(ConfigScope, &str, &str)] = &[
+/// Prefixes of unsupported configs, with the reason why they can be omitted.
+const UNSUPPORTED_PREFIXES: &[(ConfigScope, &str, &str)] = &[
     (ConfigScope::Topic, "remote.", "all records stay on the brokers' disks"),
     (ConfigScope::Topic, "local.", "all records stay on the brokers' disks"),
     (ConfigScope::Topic, "confluent.", "only Confluent's brokers have it"),
     (ConfigScope::Topic, "redpanda.", "only Redpanda's brokers have it"),
 ];
 
-/// Why a config that there is not can be left out, where that is known.
+/// Why an unknown config can be omitted, if that is known.
 pub(super) fn reason_to_leave_out(scope: ConfigScope, name: &str) -> Option<&'static str> {
-    let fits = |(on, beginning, _): &&(ConfigScope, &str, &str)| *on == scope && name.starts_with(beginning);
-    ABSENT.iter().find(fits).map(|(.., reason)| *reason)
+    let fits = |(on, prefix, _): &&(ConfigScope, &str, &str)| *on == scope && name.starts_with(prefix);
+    UNSUPPORTED_PREFIXES.iter().find(fits).map(|(.., reason)| *reason)
 }

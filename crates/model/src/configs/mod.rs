@@ -1,10 +1,11 @@
-//! The configuration of topics and of the cluster that can be changed while it runs, as data: names, values, meanings.
+//! The dynamic configs of topics, brokers, groups and the cluster: names, types, defaults and descriptions.
 //!
-//! Names and meanings are Kafka's. Knows nothing of where values are kept; whoever asks brings them along in layers.
+//! Names and meanings are Kafka's. Values are not stored here: callers pass them in as layers.
 //!
-//! - `table`: the configs themselves.  - `topic`, `broker`, `cluster`: all values of one resource, typed.
-//! - `kafka`: configs of Kafka that change nothing here.
-//! - `nearest`: what a mistyped name, or one in another unit, may have meant.
+//! - `table`: the definitions.
+//! - `topic`, `broker`, `cluster`: the typed values of one resource.
+//! - `kafka`: Kafka's configs that have no effect here.
+//! - `nearest`: suggestions for mistyped names, or names in another unit.
 
 mod broker;
 mod cluster;
@@ -27,7 +28,7 @@ pub use topic::{CleanupPolicy, TopicConfig};
 pub enum ConfigScope {
     /// One topic.
     Topic,
-    /// One broker; goes before what is set for all of them.
+    /// One broker; overrides the cluster's value.
     Broker,
     /// All brokers.
     Cluster,
@@ -58,14 +59,14 @@ impl fmt::Display for ConfigScope {
 pub enum ConfigKind {
     /// A plain integer.
     Integer {
-        /// The smallest one.
+        /// The minimum, inclusive.
         min: i64,
-        /// The largest one.
+        /// The maximum, inclusive.
         max: i64,
     },
     /// A plain integer, or -1 for "no limit".
     Limit {
-        /// The smallest one beside -1.
+        /// The minimum, apart from -1.
         min: i64,
     },
     /// `true` or `false`.
@@ -78,17 +79,18 @@ pub enum ConfigKind {
     Ratio,
     /// Ids of consumer groups, with commas between them; empty for none.
     Groups,
-    /// Replicas of a topic, each as `PARTITION:BROKER`, with commas between them; `*` for all, empty for none.
+    /// Replicas of a topic, each as `PARTITION:BROKER`, with commas between them; `*` for all, empty for
+    /// none.
     Replicas,
     /// A release of Kafka that writes records in format 2, as `3.0-IV1`.
     RecordFormat,
 }
 
 impl ConfigKind {
-    /// The longest value that is recorded, in bytes: no other one means anything.
+    /// The longest value that is recorded, in bytes. No meaningful value is longer.
     pub const fn max_bytes(self) -> usize {
         match self {
-            // A text of Kafka's protocol is no longer.
+            // The longest string in Kafka's protocol.
             Self::Replicas => i16::MAX as usize,
             _ => 1024,
         }
@@ -117,7 +119,7 @@ impl fmt::Display for ConfigKind {
     }
 }
 
-/// A value that was read and lies in its config's range.
+/// A parsed value within its config's range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigValue {
     /// Of [`ConfigKind::Integer`] or [`ConfigKind::Limit`].
@@ -128,7 +130,7 @@ pub enum ConfigValue {
     Boolean(bool),
     /// Of [`ConfigKind::Word`] or [`ConfigKind::RecordFormat`].
     Word(&'static str),
-    /// Of [`ConfigKind::List`]: bit n stands for the word n of those that it takes.
+    /// Of [`ConfigKind::List`]: bit n is set if the list has the nth allowed word.
     List(u32),
     /// Of [`ConfigKind::Ratio`], in millionths.
     Ratio(u32),
@@ -138,24 +140,25 @@ pub enum ConfigValue {
     Replicas,
 }
 
-/// One config.
+/// The definition of one config.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ConfigKey {
-    /// Its name on a topic; `None` when it is none of a topic's.
+    /// Its name on a topic; `None` if it is not a topic config.
     pub topic_name: Option<&'static str>,
-    /// Its name on a broker or the cluster. For a topic's config that is the default of all topics. A group's config has no other name.
+    /// Its name on a broker or the cluster, where a topic config sets the default for all topics. The only
+    /// name of a group config.
     pub cluster_name: &'static str,
     /// Whether one broker may have a value of its own.
     pub per_broker: bool,
-    /// Whether it does anything here. Else it is recorded and shown for those of Kafka's tools that set it.
+    /// Whether it has any effect. Otherwise it is only recorded and listed, for Kafka's tools.
     pub is_read: bool,
     /// Which values it takes.
     pub kind: ConfigKind,
-    /// The value that holds where nobody set one.
+    /// The default value, as text.
     pub default: &'static str,
-    /// Where no other value than the default is taken: why, and what to do instead.
+    /// Set if only the default is accepted: the reason, and the alternative.
     pub instead: Option<&'static str>,
-    /// A value that a sensible user would set, as a config file takes it: with a unit where that reads better.
+    /// A typical value as written in a config file, with a unit where that reads better.
     pub example: &'static str,
     /// What it does, in a sentence or two.
     pub doc: &'static str,
@@ -179,7 +182,7 @@ impl ConfigKey {
         }
     }
 
-    /// Reads a value. Blanks around it do not count, nor does the case of `true` and `false`.
+    /// Parses a value, ignoring surrounding whitespace and the case of `true` and `false`.
     ///
     /// # Errors
     /// [`ConfigError::InvalidValue`].
@@ -199,7 +202,7 @@ impl ConfigKey {
 }
 
 impl ConfigKind {
-    /// Reads a value without blanks around it; `None` where it is none.
+    /// Parses a trimmed value; `None` if it is invalid.
     fn parse(self, trimmed: &str) -> Option<ConfigValue> {
         let integer = || plain_integer(trimmed);
         match self {
@@ -237,7 +240,7 @@ fn is_format_2(release: &str) -> bool {
     is_well_formed && (major, minor) >= (0, 11)
 }
 
-/// Which of these words a list has, as bits; `None` where it has another, or none.
+/// The listed words as a bit set; `None` if the list is empty or has an unknown word.
 fn listed(words: &[&str], text: &str) -> Option<u32> {
     text.split(',').try_fold(0, |bits, item| {
         let at = words.iter().position(|word| *word == item.trim())?;
@@ -259,16 +262,18 @@ pub fn groups(text: &str) -> impl Iterator<Item = &str> {
 
 /// Whether this is a value of [`ConfigKind::Replicas`].
 fn are_replicas(text: &str) -> bool {
-    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let is_replica = |item: &str| {
+    fn is_number(text: &str) -> bool {
+        !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+    }
+    fn is_replica(item: &str) -> bool {
         item.trim()
             .split_once(':')
             .is_some_and(|(partition, broker)| is_number(partition) && is_number(broker))
-    };
+    }
     text.is_empty() || text == "*" || text.split(',').all(is_replica)
 }
 
-/// Digits, perhaps behind a minus: no units, no plus, no blanks.
+/// Digits with an optional minus sign: no units, plus sign or whitespace.
 fn plain_integer(text: &str) -> Option<i64> {
     if text.starts_with('+') { None } else { text.parse().ok() }
 }
@@ -298,12 +303,12 @@ pub fn all(scope: ConfigScope) -> Vec<(&'static str, &'static ConfigKey)> {
     named(keys(scope), scope)
 }
 
-/// All configs that hold on a broker, also those that can't differ from one to another, by their names there, in alphabetical order.
+/// All configs that apply to a broker, including cluster-wide ones, sorted by their names there.
 pub fn on_brokers() -> Vec<(&'static str, &'static ConfigKey)> {
     named(keys(ConfigScope::Broker), ConfigScope::Cluster)
 }
 
-/// The configs that a node's file can give a default, by their names there, in alphabetical order.
+/// The configs whose default a node's config file can set, sorted by their names there.
 pub fn in_files() -> Vec<(&'static str, &'static ConfigKey)> {
     named(table::KEYS.iter().copied(), ConfigScope::Cluster)
 }
@@ -311,7 +316,7 @@ pub fn in_files() -> Vec<(&'static str, &'static ConfigKey)> {
 /// The config of that name.
 ///
 /// # Errors
-/// [`ConfigError::Unknown`], with what may have been meant; [`ConfigError::OfCluster`]; [`ConfigError::OfBroker`].
+/// [`ConfigError::Unknown`], with a suggestion; [`ConfigError::OfCluster`]; [`ConfigError::OfBroker`].
 pub fn find(scope: ConfigScope, name: &str) -> Result<&'static ConfigKey, ConfigError> {
     keys(scope).find(|key| key.name_on(scope) == Some(name)).ok_or_else(|| {
         let of_cluster = table::KEYS.iter().find(|key| key.cluster_name == name && !key.per_broker);
@@ -327,7 +332,7 @@ pub fn find(scope: ConfigScope, name: &str) -> Result<&'static ConfigKey, Config
 }
 
 fn remedy(scope: ConfigScope, name: &str) -> Option<Remedy> {
-    // A default's name on a topic, or the other way round, is no typing error: the other name is meant.
+    // A cluster name on a topic, or the reverse, is not a typo: suggest the config's other name.
     let either = |name: &str| {
         let key = keys(scope).find(|key| key.topic_name == Some(name) || key.cluster_name == name);
         key.and_then(|key| key.name_on(scope))
@@ -348,7 +353,7 @@ pub fn validate(scope: ConfigScope, name: &str, value: &str) -> Result<ConfigVal
     find(scope, name)?.parse(value)
 }
 
-/// Gives the values that were set on one resource, by name: a function that lives for `'l` and texts that live for `'v`.
+/// Looks up the values set on one resource by name. The function lives for `'l`, the values for `'v`.
 pub type Layer<'l, 'v> = &'l (dyn Fn(&str) -> Option<&'v str> + 'l);
 
 /// Finds values in layers.
@@ -369,7 +374,7 @@ impl Resolver<'_, '_> {
         key.parse(self.text(key))
     }
 
-    /// A value of a config whose range holds nothing negative.
+    /// For a config without negative values.
     fn integer(&self, key: &ConfigKey) -> Result<u64, ConfigError> {
         Ok(self.limit(key)?.unwrap_or(u64::MAX))
     }
@@ -381,7 +386,7 @@ impl Resolver<'_, '_> {
         }
     }
 
-    /// A value of a config whose range fits 32 bits.
+    /// For a config whose range fits 32 bits.
     fn count(&self, key: &ConfigKey) -> Result<u32, ConfigError> {
         Ok(u32::try_from(self.integer(key)?).unwrap_or(u32::MAX))
     }

@@ -1,6 +1,6 @@
-//! The known name that is nearest to one that was mistyped. Knows no configs.
+//! Suggests the known name that is most similar to a mistyped one.
 
-/// Names from anywhere are not compared beyond this length: the effort grows with the product of both.
+/// Longer names are not compared: the cost is the product of both lengths.
 const MAX_LEN: usize = 100;
 
 /// The candidate that differs least from `name`, if no more than a third of it, or two characters, differ.
@@ -17,15 +17,15 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         .map(|(_, candidate)| candidate)
 }
 
-/// The known name that says in milliseconds what `name` says in another unit, as Kafka's `log.retention.hours` does.
+/// The known config in milliseconds for a `name` in another unit, such as Kafka's `log.retention.hours`.
 pub fn in_millis<T>(name: &str, find: impl Fn(&str) -> Option<T>) -> Option<T> {
     let (stem, unit) = name.rsplit_once('.')?;
     ["seconds", "minutes", "hours", "days"].contains(&unit).then(|| find(&format!("{stem}.ms")))?
 }
 
-/// How many bytes must be inserted, removed or replaced to make `b` of `a`.
+/// The Levenshtein distance, in bytes.
 fn distance(a: &[u8], b: &[u8]) -> usize {
-    // The distances of what was seen of `a` to every beginning of `b`.
+    // The distances from the processed prefix of `a` to every prefix of `b`.
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.iter().enumerate() {
         let mut diagonal = std::mem::replace(&mut row[0], i + 1);

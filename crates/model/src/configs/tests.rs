@@ -1,4 +1,4 @@
-//! The table is sound, values are judged, and layers go before each other in order.
+//! Tests of the config table, of validation, and of the precedence of layers.
 
 use std::collections::BTreeMap;
 
@@ -77,25 +77,27 @@ fn topics_have_the_configs_that_are_promised() {
 
 #[test]
 fn unknown_names_get_the_nearest_known_one() {
-    let said = |scope, name| find(scope, name).unwrap_err().to_string();
+    let error_text = |scope, name| find(scope, name).unwrap_err().to_string();
     assert_eq!(
-        said(ConfigScope::Topic, "retention.mss"),
+        error_text(ConfigScope::Topic, "retention.mss"),
         "Unknown topic config name: retention.mss; did you mean \"retention.ms\"?"
     );
-    // The name that a default has elsewhere, however different.
-    assert!(said(ConfigScope::Topic, "log.roll.ms").contains("\"segment.ms\""));
-    assert!(said(ConfigScope::Cluster, "flush.messages").contains("\"log.flush.interval.messages\""));
-    assert_eq!(said(ConfigScope::Topic, "colour"), "Unknown topic config name: colour");
+    // The config's name in the other scope, however different.
+    assert!(error_text(ConfigScope::Topic, "log.roll.ms").contains("\"segment.ms\""));
+    assert!(error_text(ConfigScope::Cluster, "flush.messages").contains("\"log.flush.interval.messages\""));
+    assert_eq!(error_text(ConfigScope::Topic, "colour"), "Unknown topic config name: colour");
     // In another unit, under either name.
     for name in ["log.retention.hours", "retention.hours"] {
-        assert!(said(ConfigScope::Topic, name).ends_with("write \"retention.ms\" instead, in milliseconds"));
+        assert!(
+            error_text(ConfigScope::Topic, name).ends_with("write \"retention.ms\" instead, in milliseconds")
+        );
     }
-    assert!(said(ConfigScope::Topic, "confluent.placement.constraints").contains("leave it out: "));
-    // What holds for all brokers alike is not set on one.
-    assert!(said(ConfigScope::Broker, "num.partitions").contains("set it for the cluster"));
+    assert!(error_text(ConfigScope::Topic, "confluent.placement.constraints").contains("leave it out: "));
+    // A cluster-wide config can't be set on one broker.
+    assert!(error_text(ConfigScope::Broker, "num.partitions").contains("set it for the cluster"));
     assert!(find(ConfigScope::Broker, "log.retention.ms").is_ok());
     // And the other way round.
-    assert!(said(ConfigScope::Cluster, "cordoned.log.dirs").contains("set on single brokers"));
+    assert!(error_text(ConfigScope::Cluster, "cordoned.log.dirs").contains("set on single brokers"));
     assert!(find(ConfigScope::Broker, "cordoned.log.dirs").is_ok());
     assert!(find(ConfigScope::Topic, "").is_err());
 }
@@ -131,24 +133,25 @@ fn values_out_of_range_are_refused_with_the_range() {
         let error = validate(ConfigScope::Topic, name, value).unwrap_err();
         assert!(matches!(error, ConfigError::InvalidValue { .. }), "{name}={value}");
     }
-    let said = |name, value| validate(ConfigScope::Topic, name, value).unwrap_err().to_string();
+    let error_text = |name, value| validate(ConfigScope::Topic, name, value).unwrap_err().to_string();
     assert_eq!(
-        said("segment.bytes", "1"),
+        error_text("segment.bytes", "1"),
         "Invalid value 1 for configuration segment.bytes: it takes an integer from 16384 to 2147483647"
     );
     assert_eq!(
-        said("retention.ms", "x\n"),
+        error_text("retention.ms", "x\n"),
         "Invalid value x\\n for configuration retention.ms: it takes an integer of at least 0, or -1 for no limit"
     );
-    assert!(said("cleanup.policy", "both").contains("delete, compact, or several of these"));
-    assert!(said("retention.ms", &"9".repeat(1 << 20)).len() < 500);
+    assert!(error_text("cleanup.policy", "both").contains("delete, compact, or several of these"));
+    assert!(error_text("retention.ms", &"9".repeat(1 << 20)).len() < 500);
     let of_broker = validate(ConfigScope::Broker, "cordoned.log.dirs", "/data/1").unwrap_err().to_string();
     assert_eq!(of_broker, "Invalid value /data/1 for configuration cordoned.log.dirs: it takes * or nothing");
 }
 
-/// Tools for topics as code set all that they have read of a topic in Kafka, defaults too: one refusal, and the topic is not made.
+/// Infrastructure-as-code tools set every config that they read from a Kafka topic, including defaults: one
+/// rejection fails the topic's creation.
 #[test]
-fn every_topic_of_kafka_with_its_defaults_is_taken() {
+fn all_of_kafkas_topic_defaults_are_accepted() {
     let defaults = include_str!("kafka-defaults.txt").lines().filter(|line| !line.starts_with('#'));
     for line in defaults {
         let (name, value) = line.split_once('=').expect("a name and its value");
@@ -157,11 +160,12 @@ fn every_topic_of_kafka_with_its_defaults_is_taken() {
 }
 
 #[test]
-fn what_can_not_be_had_is_refused_with_a_way_out() {
-    let said = |name, value| validate(ConfigScope::Topic, name, value).unwrap_err().to_string();
-    assert!(said("remote.storage.enable", "true").contains("leave it out"));
+fn unsupported_features_are_refused_with_a_remedy() {
+    let error_text = |name, value| validate(ConfigScope::Topic, name, value).unwrap_err().to_string();
+    assert!(error_text("remote.storage.enable", "true").contains("leave it out"));
     assert!(
-        said("message.timestamp.difference.max.ms", "5").contains("write message.timestamp.before.max.ms")
+        error_text("message.timestamp.difference.max.ms", "5")
+            .contains("write message.timestamp.before.max.ms")
     );
     let is_taken = |release| validate(ConfigScope::Topic, "message.format.version", release).is_ok();
     assert!(["0.11.0", "0.11.0-IV2", "1.0", "2.8-IV1", "3.9-IV0"].into_iter().all(is_taken));
@@ -226,7 +230,9 @@ fn the_topics_own_value_goes_first_then_layer_by_layer() {
         ("log.retention.bytes", "-1"),
         ("unclean.leader.election.enable", "true"),
     ]);
-    let (topic, broker, cluster) = (layer(&topic), layer(&broker), layer(&cluster));
+    let topic = layer(&topic);
+    let broker = layer(&broker);
+    let cluster = layer(&cluster);
     let layers: [Layer<'_, '_>; 2] = [&broker, &cluster];
     let config = TopicConfig::resolve(&topic, &layers).unwrap();
     let expected = TopicConfig {
@@ -270,7 +276,7 @@ fn groups_are_named_with_commas_between_them() {
 }
 
 #[test]
-fn a_recorded_value_that_is_none_is_an_error() {
+fn an_invalid_recorded_value_is_an_error() {
     let topic = BTreeMap::from([("retention.ms", "soon")]);
     assert!(TopicConfig::resolve(&layer(&topic), &[]).is_err());
     let cluster = BTreeMap::from([("num.partitions", "0")]);
@@ -286,7 +292,7 @@ fn acknowledged_records_survive_one_loss_by_default() {
 }
 
 #[test]
-fn timestamps_are_judged_by_both_bounds() {
+fn timestamps_are_checked_against_both_bounds() {
     let config =
         TopicConfig { timestamp_before_max_ms: 10, timestamp_after_max_ms: 5, ..TopicConfig::default() };
     let accepted = [-2, -1, 89, 90, 100, 105, 106].map(|timestamp| config.accepts_timestamp(timestamp, 100));
@@ -301,7 +307,7 @@ proptest! {
     #![proptest_config(crate::testing::same_every_run())]
 
     #[test]
-    fn any_name_and_value_is_judged(name: String, value: String) {
+    fn any_name_and_value_is_validated_without_panic(name: String, value: String) {
         for scope in SCOPES {
             if let Err(error) = validate(scope, &name, &value) {
                 let _ = error.to_string();
@@ -340,7 +346,7 @@ fn another(key: &ConfigKey) -> Option<String> {
     candidates.into_iter().map(|value| value.to_string()).find(|value| value != key.default)
 }
 
-/// A config that nobody reads does nothing: each one changes something that is typed, or says that it has no effect.
+/// Each config changes a typed value, or its description says that it has no effect.
 #[test]
 fn every_config_has_a_reader() {
     let ours = [table::KEYS, table::COPY_KEYS, table::BROKER_KEYS, table::TOPIC_KEYS];

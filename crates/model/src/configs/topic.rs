@@ -1,11 +1,11 @@
-//! Everything that configs say about one topic, typed. Knows nothing of text but the layers that it is read from.
+//! The typed configs of one topic.
 
 use std::sync::Arc;
 
 use super::{ConfigError, ConfigValue, Layer, Resolver, groups, table};
 use crate::batch::{Compression, NO_TIMESTAMP, TimestampType};
 
-/// `cleanup.policy`: what becomes of old segments. At least one of both.
+/// `cleanup.policy`: what happens to old segments. At least one of the two is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanupPolicy {
     /// They are deleted by age and size.
@@ -15,11 +15,11 @@ pub struct CleanupPolicy {
 }
 
 impl CleanupPolicy {
-    /// What holds where nobody set anything.
+    /// The default policy.
     pub const DELETE: Self = Self { delete: true, compact: false };
 }
 
-/// The values that hold for one topic.
+/// The effective configs of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicConfig {
     /// `retention.ms`; `None` keeps records for ever.
@@ -50,7 +50,7 @@ pub struct TopicConfig {
     pub min_insync_replicas: u32,
     /// `flush.messages`; see [`Self::is_synced`].
     pub flush_messages: u64,
-    /// `flush.ms`; holds where `flush_messages` is larger than 1.
+    /// `flush.ms`; applies if `flush_messages` is larger than 1.
     pub flush_ms: u64,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
@@ -75,11 +75,11 @@ pub struct TopicConfig {
 }
 
 impl TopicConfig {
-    /// The values that hold when these were set: on the topic itself (by topic names), then on brokers (by `log.*`
+    /// Resolves the values from the topic's layer (by topic names), then from the brokers' layers (by `log.*`
     /// names, most specific first: one broker, the cluster, the config file).
     ///
     /// # Errors
-    /// When a value that was set is none: only values that [`super::validate`] accepted should be recorded.
+    /// When a value is invalid: only values that [`super::validate`] accepted should be recorded.
     pub fn resolve<'l, 'v>(topic: Layer<'l, 'v>, brokers: &'l [Layer<'l, 'v>]) -> Result<Self, ConfigError> {
         Self::from_layers(&Resolver { topic: Some(topic), brokers })
     }
@@ -135,18 +135,20 @@ impl TopicConfig {
         })
     }
 
-    /// How many replicas must be in sync for a write with `acks=all`: what was set, but never more than there are.
+    /// How many replicas must be in sync for a write with `acks=all`: `min.insync.replicas`, capped at the
+    /// number of replicas.
     pub fn min_in_sync(&self, replicas: usize) -> usize {
         replicas.min(self.min_insync_replicas as usize)
     }
 
-    /// Whether every acknowledged record is on stable storage. Else the topic is relaxed, as Kafka's are by default.
+    /// Whether every acknowledged record is on stable storage. Otherwise syncs are deferred, as by default in
+    /// Kafka.
     pub const fn is_synced(&self) -> bool {
         self.flush_messages == 1
     }
 
-    /// Whether a producer may set this timestamp (in ms since 1970) when the broker's clock shows `now_ms`. A record
-    /// without one is always taken, as in Kafka.
+    /// Whether a producer may set this timestamp (in ms since 1970) when the broker's clock shows `now_ms`. A
+    /// record without one is always taken, as in Kafka.
     pub fn accepts_timestamp(&self, timestamp_ms: i64, now_ms: i64) -> bool {
         if timestamp_ms == NO_TIMESTAMP {
             true
@@ -159,7 +161,6 @@ impl TopicConfig {
 }
 
 impl Default for TopicConfig {
-    /// The values that hold where nobody set any.
     fn default() -> Self {
         Self::from_layers(&Resolver { topic: None, brokers: &[] }).expect("a test reads every default")
     }

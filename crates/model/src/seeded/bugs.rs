@@ -1,13 +1,13 @@
-//! The seeded bugs: which there are, where they come from, what each does wrong.
+//! The list of seeded bugs: the area of each, and what it does wrong.
 //!
 //! A plain list without any dependency: `cargo xtask mutants` includes this file as its own.
 
-/// What a bug costs when nobody notices it.
+/// The effect of a bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Harm {
-    /// Acknowledged records or committed metadata are lost, doubled, or come back wrong.
+    /// Acknowledged records or committed metadata are lost, duplicated or corrupted.
     LosesData,
-    /// Nothing is lost, but something stands still, or is refused, that should go on.
+    /// Nothing is lost, but an operation hangs or is wrongly rejected.
     Stalls,
 }
 
@@ -21,7 +21,7 @@ macro_rules! bugs {
         }
 
         impl SeededBug {
-            /// All of them.
+            /// All seeded bugs.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
             /// Its name, as `VLTAVA_BUG` takes it.
@@ -39,7 +39,7 @@ macro_rules! bugs {
                 match self { $(Self::$name => $what,)* }
             }
 
-            /// What it costs.
+            /// Whether it loses data or only stalls.
             pub const fn harm(self) -> Harm {
                 match self { $(Self::$name => Harm::$harm,)* }
             }
