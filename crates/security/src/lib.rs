@@ -3,7 +3,7 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`principal`] | who somebody is: a user's name, taken from a login or a certificate |
+//! | [`principal`] | a user's identity, from a login or a certificate |
 //! | [`acls`] | decisions by access control lists, with the entry that decided |
 //! | [`sasl`] | logins: PLAIN, SCRAM, OAUTHBEARER, each as an exchange of messages |
 //! | [`quotas`] | rates that are measured and limited, for users, client ids and addresses |

@@ -11,7 +11,7 @@
 //! | [`jwks`] | the keys that tokens are signed with (RFC 7517) |
 //! | `plain`, `bearer` | the messages of PLAIN (RFC 4616) and OAUTHBEARER (RFC 7628) |
 //!
-//! # What a stranger learns
+//! # What an unauthenticated client learns
 //! Nothing about users. A client that tries an unknown user gets a challenge like any other, and fails at the
 //! proof; checking a plain password for it takes the usual time, and every failure is answered with
 //! [`Mechanism::refusal`]. Only the log has the cause, from [`exchange::Refusal`].
@@ -27,9 +27,9 @@ pub mod exchange;
 mod gs2;
 pub mod jwks;
 pub mod mechanism;
+mod password_cache;
 pub mod passwords;
 mod plain;
-mod remembered;
 pub mod scram;
 pub mod token;
 
@@ -44,9 +44,9 @@ pub use mechanism::Mechanism;
 pub use passwords::Passwords;
 pub use scram::Nonce;
 
-/// In bytes.
+/// The longest user name, in bytes.
 pub const MAX_NAME: usize = 255;
-/// In bytes.
+/// The longest password, in bytes.
 pub const MAX_PASSWORD: usize = 1024;
 
 /// A message that is invalid for its mechanism.

@@ -16,13 +16,13 @@ const EVERYBODY: &str = "User:*";
 
 /// The entries for one resource type.
 #[derive(Debug)]
-pub(super) struct Index {
+pub(super) struct AclIndex {
     /// By principal and host; the host is `None` in entries for all hosts.
     callers: BTreeMap<Arc<str>, BTreeMap<Option<IpAddr>, Patterns>>,
     named: Names,
 }
 
-impl Index {
+impl AclIndex {
     pub(super) fn new(acls: Vec<Acl>) -> Self {
         let named = Names::new(&acls);
         let mut callers: BTreeMap<Arc<str>, BTreeMap<_, Vec<Acl>>> = BTreeMap::new();
@@ -134,19 +134,19 @@ impl Patterns {
     }
 
     /// The entries that apply to the resource `name`, the most specific ones first.
-    pub(super) fn naming<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Acl> {
+    pub(super) fn matching<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Acl> {
         let last = self.last_up_to(name);
         let literal = last.map(|last| &self.named[last]).filter(|last| *last.name == *name);
         literal
             .into_iter()
             .flat_map(|pattern| &pattern.literal)
             .inspect(|_| step())
-            .chain(self.beginning(last, name))
+            .chain(self.prefix_matches(last, name))
     }
 
     /// The entries that apply to all resources whose names begin with `start`.
-    pub(super) fn naming_all<'a>(&'a self, start: &str) -> impl Iterator<Item = &'a Acl> {
-        self.beginning(self.last_up_to(start), start)
+    pub(super) fn matching_prefix<'a>(&'a self, start: &str) -> impl Iterator<Item = &'a Acl> {
+        self.prefix_matches(self.last_up_to(start), start)
     }
 
     /// The index of the last name that is not greater.
@@ -160,7 +160,7 @@ impl Patterns {
 
     /// The prefixed entries for prefixes of `name`, and those for all resources. `last` is from
     /// [`Self::last_up_to`].
-    fn beginning<'a>(&'a self, last: Option<usize>, name: &str) -> impl Iterator<Item = &'a Acl> {
+    fn prefix_matches<'a>(&'a self, last: Option<usize>, name: &str) -> impl Iterator<Item = &'a Acl> {
         iter::successors(last, move |pattern| self.named[*pattern].shorter)
             .map(move |pattern| &self.named[pattern])
             .inspect(|_| step())

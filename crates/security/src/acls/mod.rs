@@ -23,7 +23,7 @@ use std::net::IpAddr;
 
 use vltava_model::access::{Acl, AclOperation, PatternType, Permission, ResourceType};
 
-use self::index::{Index, Patterns};
+use self::index::{AclIndex, Patterns};
 use crate::principal::Principal;
 
 /// The configuration of the authorizer.
@@ -42,7 +42,7 @@ pub struct Settings {
 #[derive(Debug)]
 pub struct Authorizer {
     settings: Settings,
-    resources: BTreeMap<ResourceType, Index>,
+    resources: BTreeMap<ResourceType, AclIndex>,
 }
 
 /// Whether a request is allowed, and why.
@@ -86,7 +86,8 @@ impl Authorizer {
         for acl in acls {
             resources.entry(acl.resource).or_default().push(acl);
         }
-        let resources = resources.into_iter().map(|(resource, acls)| (resource, Index::new(acls))).collect();
+        let resources =
+            resources.into_iter().map(|(resource, acls)| (resource, AclIndex::new(acls))).collect();
         Self { settings, resources }
     }
 
@@ -104,8 +105,8 @@ impl Authorizer {
         }
         let Some(index) = self.resources.get(&resource) else { return self.without_acl() };
         let mut allowing = None;
-        let concerned = index.callers(principal, host).flat_map(|patterns| patterns.naming(name));
-        for acl in concerned.filter(|acl| concerns(acl, operation)) {
+        let candidates = index.callers(principal, host).flat_map(|patterns| patterns.matching(name));
+        for acl in candidates.filter(|acl| applies_to(acl, operation)) {
             match acl.permission {
                 Permission::Deny => return Decision { allowed: false, reason: Reason::Acl(acl) },
                 Permission::Allow => allowing = allowing.or(Some(acl)),
@@ -138,19 +139,20 @@ impl Authorizer {
             return self.without_acl();
         }
         let callers: Vec<&Patterns> = index.callers(principal, host).collect();
-        let denies = |acl: &Acl| acl.permission == Permission::Deny && concerns(acl, operation);
+        let denies = |acl: &Acl| acl.permission == Permission::Deny && applies_to(acl, operation);
         let denied = |allowing: &Acl| {
-            let (pattern, name) = (allowing.pattern, &*allowing.name);
+            let pattern = allowing.pattern;
+            let name = &*allowing.name;
             callers.iter().any(|patterns| match pattern {
-                _ if index::is_for_all(allowing) => patterns.naming_all("").any(denies),
-                PatternType::Literal => patterns.naming(name).any(denies),
-                PatternType::Prefixed => patterns.naming_all(name).any(denies),
+                _ if index::is_for_all(allowing) => patterns.matching_prefix("").any(denies),
+                PatternType::Literal => patterns.matching(name).any(denies),
+                PatternType::Prefixed => patterns.matching_prefix(name).any(denies),
             })
         };
         let allowing = callers
             .iter()
             .flat_map(|patterns| patterns.all())
-            .filter(|acl| acl.permission == Permission::Allow && concerns(acl, operation))
+            .filter(|acl| acl.permission == Permission::Allow && applies_to(acl, operation))
             .find(|acl| !denied(acl));
         match allowing {
             Some(acl) => Decision { allowed: true, reason: Reason::Acl(acl) },
@@ -175,12 +177,12 @@ impl Authorizer {
 }
 
 /// Whether an entry applies to an operation.
-fn concerns(acl: &Acl, asked: AclOperation) -> bool {
+fn applies_to(acl: &Acl, requested: AclOperation) -> bool {
     use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
-    acl.operation == asked
+    acl.operation == requested
         || acl.operation == All
         || acl.permission == Permission::Allow
-            && match asked {
+            && match requested {
                 Describe => matches!(acl.operation, Read | Write | Delete | Alter),
                 DescribeConfigs => acl.operation == AlterConfigs,
                 _ => false,

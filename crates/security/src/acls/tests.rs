@@ -1,4 +1,4 @@
-//! Entries, questions and answers, line by line; and the index held against a plain scan.
+//! Transcripts of authorization decisions, and a comparison of the index with a plain scan.
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -37,9 +37,9 @@ fn authorizer_with(settings: Settings, acls: &str) -> Authorizer {
     Authorizer::new(settings, acls.lines().map(str::trim).filter(|line| !line.is_empty()).map(acl))
 }
 
-/// Answers `PRINCIPAL OPERATION RESOURCE NAME [HOST]`. Without a name, the question is whether there is any.
-fn ask(authorizer: &Authorizer, question: &str) -> String {
-    let words: Vec<&str> = question.split_whitespace().collect();
+/// Decides `PRINCIPAL OPERATION RESOURCE NAME [HOST]`. Without a name, asks for any resource of the type.
+fn ask(authorizer: &Authorizer, request: &str) -> String {
+    let words: Vec<&str> = request.split_whitespace().collect();
     let principal = words[0].parse().unwrap();
     let operation = AclOperation::from_name(words[1]).unwrap();
     let resource = ResourceType::from_name(words[2]).unwrap();
@@ -51,12 +51,12 @@ fn ask(authorizer: &Authorizer, question: &str) -> String {
     format!("{}: {}", if decision.allowed { "yes" } else { "no" }, decision.reason)
 }
 
-/// Holds a transcript of questions and answers, a pair of lines each, against the authorizer.
+/// Checks a transcript of alternating requests and decisions.
 fn check(authorizer: &Authorizer, transcript: &str) {
     let lines: Vec<&str> = transcript.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    let answered: Vec<String> =
+    let decided: Vec<String> =
         lines.chunks(2).flat_map(|it| [it[0].into(), ask(authorizer, it[0])]).collect();
-    assert_eq!(answered, lines);
+    assert_eq!(decided, lines);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn the_entry_that_decided_is_named() {
 }
 
 #[test]
-fn who_denies_everything_denies_what_others_imply() {
+fn denying_all_also_denies_implied_operations() {
     let authorizer = authorizer(
         "Deny User:alice All on Topic foo (Literal) from *
          Allow User:alice Read on Topic foo (Prefixed) from *
@@ -117,7 +117,7 @@ fn who_denies_everything_denies_what_others_imply() {
 
 #[test]
 fn some_operations_allow_to_describe_but_none_denies_it() {
-    for (asked, held, implied) in [
+    for (requested, granted, implied) in [
         ("Describe", "Read", true),
         ("Describe", "Write", true),
         ("Describe", "Delete", true),
@@ -129,14 +129,14 @@ fn some_operations_allow_to_describe_but_none_denies_it() {
         ("Read", "Describe", false),
         ("Read", "All", true),
     ] {
-        let allowing = authorizer(&format!("Allow User:bob {held} on Topic foo_ (Prefixed) from *"));
-        let question = format!("User:bob {asked} Topic foo_bar");
-        assert_eq!(ask(&allowing, &question).starts_with("yes"), implied, "{asked} {held}");
+        let allowing = authorizer(&format!("Allow User:bob {granted} on Topic foo_ (Prefixed) from *"));
+        let request = format!("User:bob {requested} Topic foo_bar");
+        assert_eq!(ask(&allowing, &request).starts_with("yes"), implied, "{requested} {granted}");
         let denying = authorizer(&format!(
-            "Allow User:bob {asked} on Topic * (Literal) from *
-             Deny User:bob {held} on Topic foo_ (Prefixed) from *"
+            "Allow User:bob {requested} on Topic * (Literal) from *
+             Deny User:bob {granted} on Topic foo_ (Prefixed) from *"
         ));
-        assert_eq!(ask(&denying, &question).starts_with("no"), held == "All", "{asked} {held}");
+        assert_eq!(ask(&denying, &request).starts_with("no"), granted == "All", "{requested} {granted}");
     }
 }
 
@@ -210,8 +210,13 @@ fn a_prefix_that_is_denied_covers_longer_ones() {
     ];
     for count in 1..=steps.len() {
         let acls: Vec<&str> = steps[..count].iter().map(|step| step.0).collect();
-        let answer = ask(&authorizer(&acls.join("\n")), "User:bob Read Group");
-        assert_eq!(answer.starts_with("yes"), steps[count - 1].1, "{}: {answer}", steps[count - 1].0);
+        let decision_text = ask(&authorizer(&acls.join("\n")), "User:bob Read Group");
+        assert_eq!(
+            decision_text.starts_with("yes"),
+            steps[count - 1].1,
+            "{}: {decision_text}",
+            steps[count - 1].0
+        );
         assert!(ask(&authorizer(&acls.join("\n")), "User:root Read Group").starts_with("yes"));
     }
 }
@@ -235,7 +240,7 @@ fn scan(
             acl.permission == permission
                 && [principal, "User:*"].contains(&&*acl.principal)
                 && [host, ANY].contains(&&*acl.host)
-                && concerns(acl, operation)
+                && applies_to(acl, operation)
         })
     };
     !decides(Permission::Deny) && (decides(Permission::Allow) || named.is_empty() && settings.allow_if_no_acl)
@@ -274,12 +279,13 @@ proptest! {
         let authorizer = Authorizer::new(settings.clone(), acls.clone());
         for principal in ["User:a", "User:b", "User:c", "Group:a"] {
             for (host, operation) in [("10.0.0.1", AclOperation::Read), ("10.0.0.3", AclOperation::Describe)] {
-                let asked = (principal, host, operation);
-                let scan = |name: &str| scan(&settings, &acls, asked, name);
-                let (principal, host) = (principal.parse().unwrap(), host.parse().unwrap());
+                let requested = (principal, host, operation);
+                let scan = |name: &str| scan(&settings, &acls, requested, name);
+                let principal = principal.parse().unwrap();
+                let host = host.parse().unwrap();
                 for name in NAMES.iter().copied().chain(["abac", "ac", "d"]) {
                     let decision = authorizer.decide(&principal, host, operation, ResourceType::Topic, name);
-                    prop_assert_eq!(decision.allowed, scan(name), "{:?} {} {:?}", asked, name, decision);
+                    prop_assert_eq!(decision.allowed, scan(name), "{:?} {} {:?}", requested, name, decision);
                     if let Reason::Acl(acl) = decision.reason {
                         prop_assert!(acls.contains(acl));
                         prop_assert_eq!(decision.allowed, acl.permission == Permission::Allow);
@@ -288,7 +294,7 @@ proptest! {
                 // Some name begins with each prefix and is none of the others.
                 let some = NAMES.iter().any(|name| scan(name) || scan(&format!("{name}~")));
                 let decision = authorizer.decide_any(&principal, host, operation, ResourceType::Topic);
-                prop_assert_eq!(decision.allowed, some, "{:?} {:?}", asked, decision);
+                prop_assert_eq!(decision.allowed, some, "{:?} {:?}", requested, decision);
             }
         }
     }
@@ -319,7 +325,8 @@ fn entries_that_do_not_concern_a_decision_do_not_slow_it_down() {
         ("groups", &|number| format!("Allow User:bob Read on Group orders{number} (Prefixed) from *")),
     ];
     for (kind, unrelated) in unrelated {
-        let (few, many) = (steps(unrelated, 100), steps(unrelated, 10_000));
+        let few = steps(unrelated, 100);
+        let many = steps(unrelated, 10_000);
         // A binary search takes 7 steps more for a hundred times as many, and there are at most eight.
         assert!(many <= few + 8 * 7, "{kind}: {few} steps with 100 entries, {many} with 10,000");
     }

@@ -50,7 +50,7 @@ pub enum UnmappedName {
 #[derive(Clone, Debug)]
 enum Rule {
     Default,
-    Replace { pattern: Pattern, replacement: Vec<Part>, case: Case },
+    Replace { pattern: Pattern, replacement: Vec<ReplacementPart>, case: Case },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +62,7 @@ enum Case {
 
 /// A piece of a replacement.
 #[derive(Clone, Copy, Debug)]
-enum Part {
+enum ReplacementPart {
     Text(char),
     Group(usize),
 }
@@ -102,16 +102,19 @@ impl MappingRules {
 }
 
 /// Replaces every match like Java's `replaceAll`: an empty match may directly follow another match.
-fn replace(pattern: &Pattern, replacement: &[Part], text: &str) -> Result<String, UnmappedName> {
+fn replace(pattern: &Pattern, replacement: &[ReplacementPart], text: &str) -> Result<String, UnmappedName> {
     let mut name = String::new();
-    let (mut copied, mut start) = (0, 0);
+    let mut copied = 0;
+    let mut start = 0;
     while let Some(groups) = pattern.part.captures_at(text, start) {
         let found = groups.get_match();
         name.push_str(&text[copied..found.start()]);
         for part in replacement {
             match part {
-                Part::Text(next) => name.push(*next),
-                Part::Group(number) => name.push_str(groups.get(*number).map_or("", |group| group.as_str())),
+                ReplacementPart::Text(next) => name.push(*next),
+                ReplacementPart::Group(number) => {
+                    name.push_str(groups.get(*number).map_or("", |group| group.as_str()))
+                }
             }
         }
         if name.len() > NAME_MAX {
@@ -194,12 +197,12 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
 /// Reads a replacement for a pattern with this number of groups.
 ///
 /// `$12` is group 12, or group 1 followed by a 2 if there are fewer. `$3` is literal if there are only two.
-fn read_replacement(text: &str, groups: usize) -> Result<Vec<Part>, &'static str> {
+fn read_replacement(text: &str, groups: usize) -> Result<Vec<ReplacementPart>, &'static str> {
     let mut parts = Vec::new();
     let mut rest = text.chars().peekable();
     while let Some(next) = rest.next() {
         parts.push(match next {
-            '\\' => Part::Text(rest.next().ok_or("nothing follows the last backslash")?),
+            '\\' => ReplacementPart::Text(rest.next().ok_or("nothing follows the last backslash")?),
             '$' => {
                 let digit = |next: Option<&char>| Some(next?.to_digit(10)? as usize);
                 let first = digit(rest.peek())
@@ -208,7 +211,7 @@ fn read_replacement(text: &str, groups: usize) -> Result<Vec<Part>, &'static str
                     if groups == 0 {
                         return Err("the pattern has no group, which is written in parentheses");
                     }
-                    Part::Text('$')
+                    ReplacementPart::Text('$')
                 } else {
                     let mut number = 0;
                     while let Some(longer) = digit(rest.peek()).map(|digit| number * 10 + digit)
@@ -217,10 +220,10 @@ fn read_replacement(text: &str, groups: usize) -> Result<Vec<Part>, &'static str
                         number = longer;
                         rest.next();
                     }
-                    Part::Group(number)
+                    ReplacementPart::Group(number)
                 }
             }
-            _ => Part::Text(next),
+            _ => ReplacementPart::Text(next),
         });
     }
     Ok(parts)
@@ -275,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_no_rule_does_not_get_in() {
+    fn a_name_without_a_matching_rule_is_rejected() {
         assert_eq!(name("", "CN=a"), "NoRule");
         assert_eq!(name(" , ,", "CN=a"), "NoRule");
         assert_eq!(name("RULE:CN=(a)/$1/", "CN=ab"), "NoRule");
@@ -313,8 +316,8 @@ mod tests {
         assert_eq!(error(&"DEFAULT,".repeat(RULES_MAX + 1)), "there are more than 100 rules");
     }
 
-    /// Texts of what means something in rules.
-    fn scraps() -> impl Strategy<Value = String> {
+    /// Random strings of the characters that have a meaning in rules.
+    fn rule_fragments() -> impl Strategy<Value = String> {
         let signs =
             "( ) [ ] { } ? * + | ^ $ . - \\ / , < : = 1 2 a ä b N DEFAULT L".split(' ').collect::<Vec<_>>();
         prop::collection::vec(select(signs), 0..9).prop_map(|signs| signs.concat())
@@ -326,7 +329,7 @@ mod tests {
         })]
 
         #[test]
-        fn any_rule_is_read_or_refused(pattern in scraps(), replacement in scraps(), name in scraps()) {
+        fn any_rule_is_read_or_refused(pattern in rule_fragments(), replacement in rule_fragments(), name in rule_fragments()) {
             if let Ok(rules) = format!("RULE:{pattern}/{replacement}/").parse::<MappingRules>() {
                 let _ = rules.name(&name);
             }

@@ -42,7 +42,7 @@ impl Pattern {
 
 /// What precedes a repetition sign.
 #[derive(Clone, Copy, PartialEq)]
-enum Before {
+enum Preceding {
     /// A character, a class or a group; or nothing, which the crate refuses.
     Item,
     /// An item with a repetition, which `?` can make lazy.
@@ -54,7 +54,7 @@ enum Before {
 fn translate(java: &str) -> Result<String, String> {
     let mut rest = java.chars().peekable();
     let mut text = String::new();
-    let mut before = Before::Item;
+    let mut before = Preceding::Item;
     while let Some(next) = rest.next() {
         before = match next {
             '*' | '+' | '?' | '{' => repetition(next, before, &mut rest, &mut text)?,
@@ -66,7 +66,7 @@ fn translate(java: &str) -> Result<String, String> {
                     '(' => group(&mut rest, &mut text)?,
                     _ => text.push(next),
                 }
-                Before::Item
+                Preceding::Item
             }
         };
     }
@@ -75,20 +75,22 @@ fn translate(java: &str) -> Result<String, String> {
 
 fn repetition(
     sign: char,
-    before: Before,
+    before: Preceding,
     rest: &mut Peekable<Chars<'_>>,
     text: &mut String,
-) -> Result<Before, String> {
+) -> Result<Preceding, String> {
     match (before, sign) {
-        (Before::Repeated, '?') => {
+        (Preceding::Repeated, '?') => {
             text.push(sign);
-            return Ok(Before::Lazy);
+            return Ok(Preceding::Lazy);
         }
-        (Before::Repeated, '+') => {
+        (Preceding::Repeated, '+') => {
             return Err("possessive repetitions such as *+ are not supported".to_owned());
         }
-        (Before::Repeated | Before::Lazy, _) => return Err("a repetition follows another one".to_owned()),
-        (Before::Item, _) => text.push(sign),
+        (Preceding::Repeated | Preceding::Lazy, _) => {
+            return Err("a repetition follows another one".to_owned());
+        }
+        (Preceding::Item, _) => text.push(sign),
     }
     if sign == '{' {
         while let Some(next) = rest.next_if(|next| next.is_ascii_digit() || *next == ',') {
@@ -99,7 +101,7 @@ fn repetition(
         }
         text.push('}');
     }
-    Ok(Before::Repeated)
+    Ok(Preceding::Repeated)
 }
 
 /// Translates the character after a backslash.
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_java_reads_otherwise_is_refused() {
+    fn patterns_with_another_meaning_in_java_are_refused() {
         for java in [
             "a*+",
             "a?+",

@@ -21,12 +21,12 @@ pub(super) trait Meter: Default {
 pub(super) struct Accounts<K, M> {
     meters: BTreeMap<K, M>,
     /// When idle meters were last removed.
-    swept: Time,
+    swept_at: Time,
 }
 
 impl<K, M> Default for Accounts<K, M> {
     fn default() -> Self {
-        Self { meters: BTreeMap::new(), swept: Time::default() }
+        Self { meters: BTreeMap::new(), swept_at: Time::default() }
     }
 }
 
@@ -37,14 +37,14 @@ impl<K: Ord, M: Meter> Accounts<K, M> {
         let full = self.meters.len() >= ACCOUNTS_MAX;
         // Removing idle meters reads all of them, so it must not happen for each new name.
         let pause = if full && !known { windows.length } else { windows.span() };
-        if now.since(self.swept) >= pause {
-            self.swept = now;
+        if now.since(self.swept_at) >= pause {
+            self.swept_at = now;
             self.meters.retain(|_, meter| !meter.is_idle(windows, now));
         }
         let own = known || self.meters.len() < ACCOUNTS_MAX;
         let account = if own { account } else { rest };
         if self.meters.len() >= 2 * ACCOUNTS_MAX && !self.meters.contains_key(&account) {
-            // This takes as many different users at the same time. One of them starts anew.
+            // Only reached with that many different users at once. One of them loses its history.
             self.meters.pop_first();
         }
         self.meters.entry(account).or_default()

@@ -32,37 +32,37 @@ pub(super) enum Scope {
 #[derive(Clone, Default, Debug)]
 pub struct Limits {
     clients: BTreeMap<QuotaKey, ClientLimits>,
-    connections: Named<IpAddr, f64>,
+    connections: WithDefault<IpAddr, f64>,
 }
 
 /// The quotas of clients for one resource.
 #[derive(Clone, Default, Debug)]
 struct ClientLimits {
-    users: Named<Arc<str>, UserLimits>,
-    clients: Named<Arc<str>, f64>,
+    users: WithDefault<Arc<str>, UserLimits>,
+    clients: WithDefault<Arc<str>, f64>,
 }
 
 /// The quotas of a user, or the default for users.
 #[derive(Clone, Default, Debug)]
 struct UserLimits {
     own: Option<f64>,
-    clients: Named<Arc<str>, f64>,
+    clients: WithDefault<Arc<str>, f64>,
 }
 
 /// Values for some names, and a default for all others.
 #[derive(Clone, Debug)]
-struct Named<K, V> {
+struct WithDefault<K, V> {
     named: BTreeMap<K, V>,
     default: Option<V>,
 }
 
-impl<K, V> Default for Named<K, V> {
+impl<K, V> Default for WithDefault<K, V> {
     fn default() -> Self {
         Self { named: BTreeMap::new(), default: None }
     }
 }
 
-impl<K: Ord, V> Named<K, V> {
+impl<K: Ord, V> WithDefault<K, V> {
     fn set(&mut self, name: Option<K>, value: V) {
         match name {
             Some(name) => drop(self.named.insert(name, value)),
@@ -105,7 +105,7 @@ impl Limits {
     pub(super) fn of_client(&self, key: QuotaKey, client: Client<'_>) -> Option<(f64, Scope)> {
         let limits = self.clients.get(&key)?;
         let of_id =
-            |clients: &Named<Arc<str>, f64>| clients.named.get(client.id).copied().or(clients.default);
+            |clients: &WithDefault<Arc<str>, f64>| clients.named.get(client.id).copied().or(clients.default);
         let of_user = |user: &UserLimits| {
             let of_client = of_id(&user.clients).map(|limit| (limit, Scope::UserAndClient));
             of_client.or_else(|| Some((user.own?, Scope::User)))
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_no_quota_takes_the_default() {
+    fn a_client_without_a_quota_gets_the_default() {
         let quotas =
             [("* -", 1.0), ("- *", 2.0), ("* *", 3.0), ("ann -", 4.0), ("ann app", 5.0), ("bob *", 6.0)];
         let limits: Limits =

@@ -4,8 +4,8 @@
 //! | module | holds |
 //! |---|---|
 //! | `limits` | which quota holds for a client or an address, and who shares it |
-//! | `usage` | what is used of each thing that has a quota, and the wait that follows |
-//! | `accounts` | the memory of that, which is bounded whatever clients call themselves |
+//! | `usage` | the usage of each resource with a quota, and the resulting throttle time |
+//! | `accounts` | bounded storage for usage, whatever ids clients choose |
 //! | `rate` | a rate over the latest windows |
 //! | `bucket` | a token bucket, for changes that come in bursts |
 //!

@@ -18,7 +18,7 @@ pub(super) struct Rate {
 
 #[derive(Debug)]
 struct Sample {
-    begun: Time,
+    started_at: Time,
     latest: Time,
     used: f64,
 }
@@ -27,12 +27,12 @@ impl Rate {
     /// Adds usage. A negative amount takes back what was not used after all.
     pub(super) fn record(&mut self, used: f64, windows: Windows, now: Time) {
         match self.samples.back_mut() {
-            Some(sample) if now.since(sample.begun) < windows.length => {
+            Some(sample) if now.since(sample.started_at) < windows.length => {
                 sample.used += used;
                 sample.latest = sample.latest.max(now);
             }
             _ => {
-                self.samples.push_back(Sample { begun: now, latest: now, used });
+                self.samples.push_back(Sample { started_at: now, latest: now, used });
                 if self.samples.len() > windows.count as usize + 1 {
                     self.samples.pop_front();
                 }
@@ -43,7 +43,7 @@ impl Rate {
     /// How long the client has to wait until the rate is at most `limit`; zero if it is.
     pub(super) fn excess(&mut self, limit: f64, windows: Windows, now: Time) -> Duration {
         while self.samples.pop_front_if(|oldest| now.since(oldest.latest) >= windows.span()).is_some() {}
-        let mut elapsed = self.samples.front().map_or(Duration::ZERO, |oldest| now.since(oldest.begun));
+        let mut elapsed = self.samples.front().map_or(Duration::ZERO, |oldest| now.since(oldest.started_at));
         if elapsed < windows.complete() {
             // Over a shorter time, the first use would result in a high rate. So only the latest window may
             // be incomplete.
@@ -85,7 +85,7 @@ mod tests {
         // 6300 in 10.5 seconds are 600 a second, a fifth too many: 2.1 seconds more bring them down.
         rate.record(2300.0, windows, at(10_500));
         assert_eq!(excess(&mut rate, 500.0, 10_500), 2100);
-        // Use below the limit goes on until the spike is out of sight.
+        // Usage stays below the limit until the spike has left the windows.
         for second in 13..23 {
             rate.record(400.0, windows, at(second * 1000));
         }
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_of_nothing_takes_no_time_that_can_not_be_sent() {
+    fn a_quota_of_zero_gives_the_longest_throttle_time() {
         let mut rate = Rate::default();
         rate.record(1.0, Windows::default(), at(0));
         assert_eq!(excess(&mut rate, 0.0, 0), i32::MAX as u128);

@@ -8,7 +8,7 @@ use vltava_model::access::QuotaKey;
 
 use super::Windows;
 use super::accounts::Accounts;
-use super::bucket::Bucket;
+use super::bucket::TokenBucket;
 use super::limits::{Client, Limits, Scope};
 use super::rate::Rate;
 
@@ -27,7 +27,8 @@ enum Account {
 
 impl Account {
     fn new(scope: Scope, client: Client<'_>) -> Self {
-        let (user, id) = (short(client.user), short(client.id));
+        let user = short(client.user);
+        let id = short(client.id);
         match scope {
             Scope::UserAndClient => Self::UserAndClient(user, id),
             Scope::User => Self::User(user),
@@ -81,7 +82,7 @@ impl ClientUsage {
 #[derive(Debug)]
 pub struct MutationUsage {
     windows: Windows,
-    accounts: Accounts<Account, Bucket>,
+    accounts: Accounts<Account, TokenBucket>,
 }
 
 impl MutationUsage {
@@ -119,7 +120,7 @@ impl MutationUsage {
         bucket.debt(windows, now)
     }
 
-    fn bucket(&mut self, limits: &Limits, client: Client<'_>, now: Time) -> Option<(&mut Bucket, f64)> {
+    fn bucket(&mut self, limits: &Limits, client: Client<'_>, now: Time) -> Option<(&mut TokenBucket, f64)> {
         let (limit, scope) = limits.of_client(QuotaKey::ControllerMutationRate, client)?;
         let rest = Account::Rest(short(client.user));
         Some((self.accounts.meter(Account::new(scope, client), rest, self.windows, now), limit))
@@ -228,7 +229,8 @@ mod tests {
         let client = Client { user: "ann", id: "app" };
         let windows = Windows { count: 10, ..Windows::default() };
         let mut strict = MutationUsage::new(windows);
-        // A hundred tokens are there: the second change takes 80 more than that, and the third one has to wait for them.
+        // A hundred tokens are there: the second change takes 80 more than that, and the third one has to
+        // wait for them.
         assert_eq!(strict.admit(&limits, client, 90.0, at(0)), Ok(()));
         assert_eq!(strict.admit(&limits, client, 90.0, at(0)), Ok(()));
         assert_eq!(strict.admit(&limits, client, 90.0, at(0)), Err(Duration::from_secs(8)));
@@ -275,7 +277,7 @@ mod tests {
             usage.record(&limits, Client { user: "ann", id: "new" }, 1000.0, at(1200)),
             Duration::ZERO
         );
-        // All of that is forgotten when it does not matter any more.
+        // Idle accounts are removed.
         usage.record(&limits, Client { user: "ann", id: "new" }, 1.0, at(13_000));
         assert_eq!(usage.accounts.len(), 1);
     }

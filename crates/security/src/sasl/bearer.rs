@@ -7,7 +7,7 @@ use super::gs2::Gs2;
 
 /// The response to a client whose token is refused.
 pub(super) const REFUSAL: &str = r#"{"status":"invalid_token"}"#;
-/// The client's answer to [`REFUSAL`].
+/// The client's response to [`REFUSAL`].
 pub(super) const ACKNOWLEDGEMENT: &[u8] = b"\x01";
 
 const SEPARATOR: char = '\x01';
@@ -60,7 +60,9 @@ fn is_key(text: &str) -> bool {
 }
 
 fn is_value(text: &str) -> bool {
-    let fits = |byte: u8| byte.is_ascii_graphic() || matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
+    fn fits(byte: u8) -> bool {
+        byte.is_ascii_graphic() || matches!(byte, b' ' | b'\t' | b'\r' | b'\n')
+    }
     !text.is_empty() && text.bytes().all(fits)
 }
 

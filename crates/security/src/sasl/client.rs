@@ -14,15 +14,15 @@ use zeroize::Zeroizing;
 
 use super::exchange::MAX_MESSAGE;
 use super::plain::Plain;
-use super::scram::client::{Asked, Password, Proven, begin};
+use super::scram::client::{AwaitingChallenge, AwaitingSignature, Password, begin};
 use super::{MAX_NAME, MAX_PASSWORD, Malformed, Mechanism, Nonce, bearer, excerpt};
 
 /// The credentials for a login. Clones share the keys that SCRAM derives from the password, so that only the
 /// first login is slow: use one for all connections of a client.
 #[derive(Clone)]
-pub struct Login(Arc<Kind>);
+pub struct Login(Arc<LoginKind>);
 
-enum Kind {
+enum LoginKind {
     Plain { name: String, password: Zeroizing<String> },
     Scram(Arc<Password>),
     Token(Zeroizing<String>),
@@ -46,30 +46,30 @@ impl Login {
     /// For PLAIN, which sends the password itself: only for encrypted connections.
     pub fn plain(name: &str, password: &str) -> Result<Self, Unusable> {
         check(name, password)?;
-        Ok(Self::of(Kind::Plain { name: name.into(), password: Zeroizing::new(password.into()) }))
+        Ok(Self::of(LoginKind::Plain { name: name.into(), password: Zeroizing::new(password.into()) }))
     }
 
     pub fn scram(mechanism: ScramMechanism, name: &str, password: &str) -> Result<Self, Unusable> {
         check(name, password)?;
-        Ok(Self::of(Kind::Scram(Arc::new(Password::new(mechanism, name, password)))))
+        Ok(Self::of(LoginKind::Scram(Arc::new(Password::new(mechanism, name, password)))))
     }
 
     /// For OAUTHBEARER.
     pub fn token(token: &str) -> Result<Self, Unusable> {
         let fits = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
-        let kind = fits.then(|| Kind::Token(Zeroizing::new(token.into())));
+        let kind = fits.then(|| LoginKind::Token(Zeroizing::new(token.into())));
         kind.map(Self::of).ok_or(Unusable::Token)
     }
 
     pub fn mechanism(&self) -> Mechanism {
         match &*self.0 {
-            Kind::Plain { .. } => Mechanism::Plain,
-            Kind::Scram(password) => Mechanism::Scram(password.mechanism()),
-            Kind::Token(_) => Mechanism::OAuthBearer,
+            LoginKind::Plain { .. } => Mechanism::Plain,
+            LoginKind::Scram(password) => Mechanism::Scram(password.mechanism()),
+            LoginKind::Token(_) => Mechanism::OAuthBearer,
         }
     }
 
-    fn of(kind: Kind) -> Self {
+    fn of(kind: LoginKind) -> Self {
         Self(Arc::new(kind))
     }
 }
@@ -81,7 +81,9 @@ impl fmt::Debug for Login {
 }
 
 fn check(name: &str, password: &str) -> Result<(), Unusable> {
-    let fits = |text: &str, most: usize| (1..=most).contains(&text.len()) && !text.contains('\0');
+    fn fits(text: &str, max_bytes: usize) -> bool {
+        (1..=max_bytes).contains(&text.len()) && !text.contains('\0')
+    }
     if !fits(name, MAX_NAME) {
         return Err(Unusable::Name);
     }
@@ -89,13 +91,13 @@ fn check(name: &str, password: &str) -> Result<(), Unusable> {
 }
 
 /// A login that waits for the server's next message.
-pub struct Client(State);
+pub struct Client(ClientState);
 
-enum State {
+enum ClientState {
     /// The server has everything that it needs.
     Sent,
-    Asked(Asked),
-    Proven(Proven),
+    AwaitingChallenge(AwaitingChallenge),
+    AwaitingSignature(AwaitingSignature),
     /// The server has refused the token, and waits for an acknowledgement.
     Refused(String),
 }
@@ -130,11 +132,11 @@ impl Client {
     /// Begins a login, and returns the first message. Only SCRAM uses the nonce.
     pub fn begin(login: &Login, nonce: &Nonce) -> (Self, Vec<u8>) {
         match &*login.0 {
-            Kind::Plain { name, password } => (Self(State::Sent), Plain::write(name, password)),
-            Kind::Token(token) => (Self(State::Sent), bearer::Bearer::write(token)),
-            Kind::Scram(password) => {
-                let (asked, message) = begin(password, nonce);
-                (Self(State::Asked(asked)), message)
+            LoginKind::Plain { name, password } => (Self(ClientState::Sent), Plain::write(name, password)),
+            LoginKind::Token(token) => (Self(ClientState::Sent), bearer::Bearer::write(token)),
+            LoginKind::Scram(password) => {
+                let (awaiting, message) = begin(password, nonce);
+                (Self(ClientState::AwaitingChallenge(awaiting)), message)
             }
         }
     }
@@ -146,17 +148,17 @@ impl Client {
             return Err(Malformed("it is too long").into());
         }
         match self.0 {
-            State::Sent if response.is_empty() => Ok(ClientStep::Done),
-            State::Sent => {
-                let client = Self(State::Refused(excerpt(&String::from_utf8_lossy(response))));
+            ClientState::Sent if response.is_empty() => Ok(ClientStep::Done),
+            ClientState::Sent => {
+                let client = Self(ClientState::Refused(excerpt(&String::from_utf8_lossy(response))));
                 Ok(ClientStep::Continue { client, message: bearer::ACKNOWLEDGEMENT.into() })
             }
-            State::Asked(asked) => {
-                let (proven, message) = asked.prove(response)?;
-                Ok(ClientStep::Continue { client: Self(State::Proven(proven)), message })
+            ClientState::AwaitingChallenge(awaiting) => {
+                let (awaiting, message) = awaiting.prove(response)?;
+                Ok(ClientStep::Continue { client: Self(ClientState::AwaitingSignature(awaiting)), message })
             }
-            State::Proven(proven) => proven.finish(response).map(|()| ClientStep::Done),
-            State::Refused(refusal) => Err(ClientError::Refused(refusal)),
+            ClientState::AwaitingSignature(awaiting) => awaiting.finish(response).map(|()| ClientStep::Done),
+            ClientState::Refused(refusal) => Err(ClientError::Refused(refusal)),
         }
     }
 }
@@ -165,10 +167,10 @@ impl fmt::Debug for Client {
     /// Omits secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0 {
-            State::Sent => "Client that has sent all",
-            State::Asked(_) => "Client before its proof",
-            State::Proven(_) => "Client after its proof",
-            State::Refused(_) => "Client that is refused",
+            ClientState::Sent => "Client that has sent all",
+            ClientState::AwaitingChallenge(_) => "Client before its proof",
+            ClientState::AwaitingSignature(_) => "Client after its proof",
+            ClientState::Refused(_) => "Client that is refused",
         })
     }
 }

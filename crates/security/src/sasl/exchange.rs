@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use vltava_model::access::{ScramCredential, ScramMechanism};
 
 use super::plain::Plain;
-use super::scram::server::{Challenged, challenge};
+use super::scram::server::{AwaitingProof, challenge};
 use super::token::{TokenError, Tokens};
 use super::{Malformed, Mechanism, Nonce, Passwords, bearer, excerpt};
 
@@ -36,13 +36,13 @@ pub struct Server<'a, U> {
 
 /// A login that waits for the client's next message.
 #[derive(Debug)]
-pub struct Exchange(State);
+pub struct Exchange(ExchangeState);
 
 #[derive(Debug)]
-enum State {
+enum ExchangeState {
     Plain,
     ScramFirst(ScramMechanism, Nonce),
-    ScramFinal(Box<Challenged>),
+    ScramFinal(Box<AwaitingProof>),
     Bearer,
     /// The client was told that its token is refused, and has to acknowledge that.
     BearerRefused(Refusal),
@@ -102,7 +102,7 @@ impl Step {
     /// Whether a token is about to be refused for lack of a key. With newer keys, a new exchange may accept
     /// the same message.
     pub fn lacks_key(&self) -> bool {
-        matches!(self, Self::Continue { exchange: Exchange(State::BearerRefused(refusal)), .. } if refusal.lacks_key())
+        matches!(self, Self::Continue { exchange: Exchange(ExchangeState::BearerRefused(refusal)), .. } if refusal.lacks_key())
     }
 }
 
@@ -110,22 +110,22 @@ impl Exchange {
     /// Begins a login. Only SCRAM uses the nonce.
     pub fn begin(mechanism: Mechanism, nonce: Nonce) -> Self {
         Self(match mechanism {
-            Mechanism::Plain => State::Plain,
-            Mechanism::Scram(mechanism) => State::ScramFirst(mechanism, nonce),
-            Mechanism::OAuthBearer => State::Bearer,
+            Mechanism::Plain => ExchangeState::Plain,
+            Mechanism::Scram(mechanism) => ExchangeState::ScramFirst(mechanism, nonce),
+            Mechanism::OAuthBearer => ExchangeState::Bearer,
         })
     }
 
     /// Whether the login depends on the users in the metadata. Those with tokens are only known to their
     /// issuer.
     pub fn needs_users(&self) -> bool {
-        !matches!(self.0, State::Bearer | State::BearerRefused(_))
+        !matches!(self.0, ExchangeState::Bearer | ExchangeState::BearerRefused(_))
     }
 
     /// Whether the message takes milliseconds of a processor, and should not be processed on a runtime's
     /// worker: it has a plain password that is not remembered (see [`Passwords::check`]).
     pub fn is_slow<U: Users>(&self, message: &[u8], server: &Server<'_, U>) -> bool {
-        let State::Plain = self.0 else { return false };
+        let ExchangeState::Plain = self.0 else { return false };
         let remembers =
             |plain: Plain<'_>| server.passwords.remembers(server.users, plain.name, plain.password);
         Plain::parse(message).is_ok_and(|plain| !remembers(plain))
@@ -141,31 +141,34 @@ impl Exchange {
 
     fn advance<U: Users>(self, message: &[u8], server: &Server<'_, U>) -> Result<Step, Refusal> {
         match self.0 {
-            State::Plain => {
+            ExchangeState::Plain => {
                 let Plain { authorisation_id, name, password } = Plain::parse(message)?;
                 may_act_as(name, Some(authorisation_id).filter(|id| !id.is_empty()))?;
                 server.passwords.check(server.users, name, password)?;
                 Ok(Step::Done { name: name.into(), response: Vec::new(), session_lifetime: None })
             }
-            State::ScramFirst(mechanism, nonce) => {
+            ExchangeState::ScramFirst(mechanism, nonce) => {
                 let (challenged, response) =
                     challenge(mechanism, &nonce, message, server.users, server.passwords)?;
-                Ok(Step::Continue { exchange: Self(State::ScramFinal(Box::new(challenged))), response })
+                Ok(Step::Continue {
+                    exchange: Self(ExchangeState::ScramFinal(Box::new(challenged))),
+                    response,
+                })
             }
-            State::ScramFinal(challenged) => {
+            ExchangeState::ScramFinal(challenged) => {
                 let (name, response) = challenged.finish(message)?;
                 Ok(Step::Done { name, response, session_lifetime: None })
             }
-            State::Bearer => Ok(match admit_token(message, server) {
+            ExchangeState::Bearer => Ok(match admit_token(message, server) {
                 Ok((name, lifetime)) => {
                     Step::Done { name, response: Vec::new(), session_lifetime: Some(lifetime) }
                 }
                 Err(refusal) => Step::Continue {
-                    exchange: Self(State::BearerRefused(refusal)),
+                    exchange: Self(ExchangeState::BearerRefused(refusal)),
                     response: bearer::REFUSAL.into(),
                 },
             }),
-            State::BearerRefused(refusal) => Err(refusal),
+            ExchangeState::BearerRefused(refusal) => Err(refusal),
         }
     }
 }

@@ -59,7 +59,7 @@ enum Algorithm {
 
 /// A key in a document. Other members are ignored.
 #[derive(Deserialize)]
-struct Published {
+struct JsonWebKey {
     kty: String,
     kid: Option<String>,
     alg: Option<String>,
@@ -90,8 +90,8 @@ impl Jwks {
         if found > MAX_KEYS {
             return Err(JwksError::TooMany(found));
         }
-        let understood = keys.into_iter().filter_map(|key| Published::deserialize(key).ok());
-        let usable: Vec<Key> = understood.filter_map(Published::into_key).collect();
+        let understood = keys.into_iter().filter_map(|key| JsonWebKey::deserialize(key).ok());
+        let usable: Vec<Key> = understood.filter_map(JsonWebKey::into_key).collect();
         if usable.is_empty() { Err(JwksError::NoKeys(found)) } else { Ok(Self(usable)) }
     }
 
@@ -167,7 +167,7 @@ impl PublicKey {
     }
 }
 
-impl Published {
+impl JsonWebKey {
     fn into_key(self) -> Option<Key> {
         let signs = self.purpose.as_deref().is_none_or(|purpose| purpose == "sig")
             && self.key_ops.as_ref().is_none_or(|operations| operations.iter().any(|done| done == "verify"));
@@ -185,7 +185,8 @@ impl Published {
 
     fn rsa(&self) -> Option<PublicKey> {
         const LENGTHS: std::ops::RangeInclusive<usize> = 2048 / 8..=8192 / 8;
-        let (n, e) = (decode(&self.n)?, decode(&self.e)?);
+        let n = decode(&self.n)?;
+        let e = decode(&self.e)?;
         // Some issuers write a leading zero byte, as other formats require.
         let n = n[n.iter().position(|byte| *byte != 0)?..].to_vec();
         LENGTHS.contains(&n.len()).then_some(PublicKey::Rsa(RsaPublicKeyComponents { n, e }))
@@ -194,7 +195,8 @@ impl Published {
     /// The uncompressed point with both coordinates, each with `length` bytes.
     fn point(&self, length: usize) -> Option<Vec<u8>> {
         const UNCOMPRESSED: u8 = 4;
-        let (x, y) = (decode(&self.x)?, decode(&self.y)?);
+        let x = decode(&self.x)?;
+        let y = decode(&self.y)?;
         (x.len() == length && y.len() == length).then(|| [&[UNCOMPRESSED][..], &x, &y].concat())
     }
 }

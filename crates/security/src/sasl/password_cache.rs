@@ -16,7 +16,7 @@ const CAPACITY: usize = 4096;
 
 type Tag = [u8; 32];
 
-pub(super) struct Remembered {
+pub(super) struct PasswordCache {
     key: hmac::Key,
     entries: Mutex<Entries>,
 }
@@ -27,7 +27,7 @@ struct Entries {
     oldest_first: VecDeque<Tag>,
 }
 
-impl Remembered {
+impl PasswordCache {
     pub fn new(key: &[u8; 32]) -> Self {
         Self { key: hmac::Key::new(hmac::HMAC_SHA256, key), entries: Mutex::default() }
     }
@@ -84,13 +84,13 @@ mod tests {
             stored_key: Bytes::from_static(b"stored"),
             server_key: Bytes::new(),
         };
-        let remembered = Remembered::new(&[0; 32]);
-        let contains = |password: usize| remembered.contains(&password.to_string(), &credential);
+        let cache = PasswordCache::new(&[0; 32]);
+        let contains = |password: usize| cache.contains(&password.to_string(), &credential);
         for password in (0..CAPACITY).chain([0]) {
-            remembered.add(&password.to_string(), &credential);
+            cache.add(&password.to_string(), &credential);
         }
         assert!(contains(0) && contains(CAPACITY - 1) && !contains(CAPACITY));
-        remembered.add(&CAPACITY.to_string(), &credential);
+        cache.add(&CAPACITY.to_string(), &credential);
         assert!(!contains(0) && contains(1) && contains(CAPACITY));
     }
 }

@@ -7,28 +7,28 @@ use ring::hmac;
 use vltava_model::access::{ScramCredential, ScramMechanism};
 
 use super::exchange::{Refusal, Users};
-use super::remembered::Remembered;
+use super::password_cache::PasswordCache;
 use super::scram::keys::{Hash, SaltedPassword, same};
 use super::scram::{ITERATIONS, SALT_RANDOMNESS, salt};
 
 /// Checks passwords for a whole broker.
 pub struct Passwords {
     decoys: hmac::Key,
-    remembered: Remembered,
+    cache: PasswordCache,
 }
 
 /// The credential against which a login is checked.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct CredentialLookup {
     /// The user's credential, or a generated one.
     pub credential: ScramCredential,
-    known: bool,
+    user_exists: bool,
 }
 
-impl Found {
+impl CredentialLookup {
     /// Accepts the login if the user exists and has proven to know the password.
     pub fn admit(&self, proven: bool, name: &str) -> Result<(), Refusal> {
-        match (self.known, proven) {
+        match (self.user_exists, proven) {
             (true, true) => Ok(()),
             (true, false) => Err(Refusal::WrongPassword(name.into())),
             (false, _) => Err(Refusal::UnknownUser(name.into())),
@@ -43,7 +43,7 @@ impl Passwords {
     pub fn new(cluster_secret: &[u8], process_key: &[u8; 32]) -> Self {
         Self {
             decoys: hmac::Key::new(hmac::HMAC_SHA256, cluster_secret),
-            remembered: Remembered::new(process_key),
+            cache: PasswordCache::new(process_key),
         }
     }
 
@@ -62,7 +62,7 @@ impl Passwords {
             let right = is_password(&user.credential, password);
             match user.admit(right, name) {
                 Ok(()) => {
-                    self.remembered.add(password, &user.credential);
+                    self.cache.add(password, &user.credential);
                     verdict = Ok(());
                 }
                 Err(Refusal::UnknownUser(_)) => {}
@@ -76,16 +76,16 @@ impl Passwords {
     pub fn remembers(&self, users: &impl Users, name: &str, password: &str) -> bool {
         let mut credentials =
             ScramMechanism::ALL.iter().filter_map(|&mechanism| users.credential(name, mechanism));
-        credentials.any(|credential| self.remembered.contains(password, &credential))
+        credentials.any(|credential| self.cache.contains(password, &credential))
     }
 
     /// The user's credential, or a generated one.
-    pub(super) fn find(&self, users: &impl Users, name: &str, mechanism: ScramMechanism) -> Found {
+    pub(super) fn find(&self, users: &impl Users, name: &str, mechanism: ScramMechanism) -> CredentialLookup {
         // Generated also for existing users, so that both cases take the same time.
         let decoy = self.decoy(name, mechanism);
         match users.credential(name, mechanism) {
-            Some(credential) => Found { credential, known: true },
-            None => Found { credential: decoy, known: false },
+            Some(credential) => CredentialLookup { credential, user_exists: true },
+            None => CredentialLookup { credential: decoy, user_exists: false },
         }
     }
 
@@ -114,12 +114,13 @@ fn is_password(credential: &ScramCredential, password: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{Table, passwords};
+    use super::super::testing::{UserTable, passwords};
     use super::*;
 
     #[test]
     fn a_plain_password_is_right_if_it_is_that_of_any_mechanism() {
-        let (mut users, passwords) = (Table::default(), passwords());
+        let mut users = UserTable::default();
+        let passwords = passwords();
         users.add("alice", ScramMechanism::Sha256, "old");
         users.add("alice", ScramMechanism::Sha512, "new");
         users.add("bob", ScramMechanism::Sha512, "bob's");
@@ -134,7 +135,8 @@ mod tests {
 
     #[test]
     fn a_right_password_is_remembered_until_it_changes() {
-        let (mut users, passwords) = (Table::default(), passwords());
+        let mut users = UserTable::default();
+        let passwords = passwords();
         users.add("alice", ScramMechanism::Sha256, "first");
         assert!(!passwords.remembers(&users, "alice", "first"));
         assert!(passwords.check(&users, "alice", "wrong").is_err());
@@ -145,13 +147,14 @@ mod tests {
         users.add("alice", ScramMechanism::Sha256, "second");
         assert!(!passwords.remembers(&users, "alice", "first"));
         assert!(passwords.check(&users, "alice", "first").is_err());
-        users = Table::default();
+        users = UserTable::default();
         assert!(passwords.check(&users, "alice", "first").is_err());
     }
 
     #[test]
-    fn an_invented_credential_is_a_users_own_and_stays() {
-        let (users, passwords) = (Table::default(), passwords());
+    fn a_decoy_credential_is_stable_and_unique_per_user() {
+        let users = UserTable::default();
+        let passwords = passwords();
         let salt_of = |passwords: &Passwords, name, mechanism| {
             let found = passwords.find(&users, name, mechanism);
             assert_eq!(found.admit(true, name), Err(Refusal::UnknownUser(name.into())), "whatever is proven");

@@ -36,7 +36,7 @@ use keys::{Hash, SaltedPassword};
 pub const ITERATIONS: u32 = 4096;
 /// The same range as in Kafka.
 pub const ALLOWED_ITERATIONS: RangeInclusive<u32> = ITERATIONS..=16_384;
-/// In bytes.
+/// The longest salt, in bytes.
 pub const MAX_SALT: usize = 256;
 
 /// The number of random bytes for [`salt`].
@@ -88,7 +88,7 @@ pub fn credential(
     }
     let rounds = check(&salt, iterations)?;
     let salted = SaltedPassword::derive(Hash::of(mechanism), password, &salt, rounds);
-    Ok(keep(mechanism, &salted, salt, iterations))
+    Ok(to_credential(mechanism, &salted, salt, iterations))
 }
 
 /// As [`credential`], for a password that the client has salted, as in Kafka's AlterUserScramCredentials.
@@ -99,12 +99,13 @@ pub fn credential_of_salted(
     iterations: u32,
 ) -> Result<ScramCredential, Unacceptable> {
     check(&salt, iterations)?;
-    let (expected, found) = (Hash::of(mechanism).len(), salted_password.len());
+    let expected = Hash::of(mechanism).len();
+    let found = salted_password.len();
     if expected != found {
         return Err(Unacceptable::SaltedPassword { mechanism, expected, found });
     }
     let salted = SaltedPassword::given(Hash::of(mechanism), salted_password);
-    Ok(keep(mechanism, &salted, salt, iterations))
+    Ok(to_credential(mechanism, &salted, salt, iterations))
 }
 
 fn check(salt: &[u8], iterations: u32) -> Result<NonZeroU32, Unacceptable> {
@@ -116,7 +117,12 @@ fn check(salt: &[u8], iterations: u32) -> Result<NonZeroU32, Unacceptable> {
         .ok_or(Unacceptable::Iterations(iterations))
 }
 
-fn keep(mechanism: ScramMechanism, salted: &SaltedPassword, salt: Bytes, iterations: u32) -> ScramCredential {
+fn to_credential(
+    mechanism: ScramMechanism,
+    salted: &SaltedPassword,
+    salt: Bytes,
+    iterations: u32,
+) -> ScramCredential {
     let keys = salted.keys();
     ScramCredential {
         mechanism,

@@ -18,9 +18,9 @@ use super::token::{Rules, Tokens};
 
 /// Users in memory.
 #[derive(Default)]
-pub(super) struct Table(BTreeMap<(String, ScramMechanism), ScramCredential>);
+pub(super) struct UserTable(BTreeMap<(String, ScramMechanism), ScramCredential>);
 
-impl Table {
+impl UserTable {
     /// Sets a user's password.
     pub fn add(&mut self, name: &str, mechanism: ScramMechanism, password: &str) {
         let made = credential(mechanism, password, salt([7; SALT_RANDOMNESS]), ITERATIONS).unwrap();
@@ -32,7 +32,7 @@ impl Table {
     }
 }
 
-impl Users for Table {
+impl Users for UserTable {
     fn credential(&self, name: &str, mechanism: ScramMechanism) -> Option<ScramCredential> {
         self.0.get(&(name.to_owned(), mechanism)).cloned()
     }
@@ -55,7 +55,8 @@ pub(super) fn tokens(rules: Rules) -> Tokens {
 
 pub(super) fn token(header: &Value, claims: &Value) -> String {
     let decode = |text| BASE64.decode(text).unwrap();
-    let (public, random) = ([vec![4], decode(X), decode(Y)].concat(), SystemRandom::new());
+    let public = [vec![4], decode(X), decode(Y)].concat();
+    let random = SystemRandom::new();
     let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
     let key =
         EcdsaKeyPair::from_private_key_and_public_key(algorithm, &decode(PRIVATE), &public, &random).unwrap();

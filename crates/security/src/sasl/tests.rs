@@ -1,4 +1,5 @@
-//! Logins from end to end: a client and a server of ours, the standards' examples, strangers, and messages that somebody changed.
+//! End-to-end tests of logins: our client and server, the standards' examples, unknown users, and tampered
+//! messages.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -11,28 +12,28 @@ use vltava_model::access::ScramMechanism;
 
 use super::client::{ClientError, ClientStep};
 use super::scram::credential;
-use super::testing::{Table, fewer_cases, passwords, token, tokens};
+use super::testing::{UserTable, fewer_cases, passwords, token, tokens};
 use super::token::{Rules, TokenError, Tokens};
 use super::*;
 
 const NOW: u64 = 1_800_000_000;
 
 struct Broker {
-    users: Table,
+    users: UserTable,
     passwords: Passwords,
     tokens: Option<Tokens>,
 }
 
 impl Broker {
     fn new(name: &str, password: &str) -> Self {
-        let mut users = Table::default();
+        let mut users = UserTable::default();
         for &mechanism in ScramMechanism::ALL {
             users.add(name, mechanism, password);
         }
         Self { users, passwords: passwords(), tokens: Some(tokens(Rules::default())) }
     }
 
-    fn server(&self) -> Server<'_, Table> {
+    fn server(&self) -> Server<'_, UserTable> {
         let Self { users, passwords, tokens } = self;
         let now: SystemTime = UNIX_EPOCH + Duration::from_secs(NOW);
         Server { users, passwords, tokens: tokens.as_ref(), now }
@@ -56,8 +57,8 @@ impl Broker {
             };
             change(number + 1, &mut response);
             match (client.step(&response).map_err(|error| error.to_string())?, next) {
-                (ClientStep::Continue { client: waits, message: answer }, Ok(goes_on)) => {
-                    (client, message, exchange) = (waits, answer, goes_on);
+                (ClientStep::Continue { client: waits, message: answer }, Ok(next_state)) => {
+                    (client, message, exchange) = (waits, answer, next_state);
                 }
                 (ClientStep::Done, Err(name)) => return Ok(name),
                 (step, _) => return Err(format!("client and server do not end together: {step:?}")),
@@ -137,15 +138,15 @@ fn one_changed_bit_in_any_message_ends_a_login() {
 fn a_proof_is_good_once() {
     let broker = Broker::new("alice", "secret");
     let [_, login, _] = logins("alice", "secret");
-    let mut heard = Vec::new();
-    assert!(broker.log_in(&login, |_, message| heard.push(message.clone())).is_ok());
+    let mut captured = Vec::new();
+    assert!(broker.log_in(&login, |_, message| captured.push(message.clone())).is_ok());
     let exchange = Exchange::begin(login.mechanism(), Nonce::new([3; 24]));
-    let Step::Continue { exchange, .. } = exchange.step(&heard[0], &broker.server()) else { panic!() };
-    assert!(matches!(exchange.step(&heard[2], &broker.server()), Step::Refused(Refusal::Malformed(_))));
+    let Step::Continue { exchange, .. } = exchange.step(&captured[0], &broker.server()) else { panic!() };
+    assert!(matches!(exchange.step(&captured[2], &broker.server()), Step::Refused(Refusal::Malformed(_))));
 }
 
 #[test]
-fn a_stranger_cannot_tell_who_exists() {
+fn a_client_cannot_tell_which_users_exist() {
     let broker = Broker::new("alice", "secret");
     for &mechanism in ScramMechanism::ALL {
         let challenge = |name: &str| {
@@ -155,7 +156,8 @@ fn a_stranger_cannot_tell_who_exists() {
                 step => panic!("{step:?}"),
             }
         };
-        let (alice, eve) = (challenge("alice"), challenge("eve"));
+        let alice = challenge("alice");
+        let eve = challenge("eve");
         assert_eq!(eve, challenge("eve"), "as a real one, it stays");
         let shape = |text: &str| {
             let parts: Vec<&str> = text.split(',').collect();
@@ -174,7 +176,7 @@ fn a_stranger_cannot_tell_who_exists() {
 }
 
 #[test]
-fn a_server_that_does_not_know_the_user_is_found_out() {
+fn a_server_without_the_credential_is_detected() {
     let mut broker = Broker::new("alice", "secret");
     let mut forged = broker.users.credential("alice", ScramMechanism::Sha256).unwrap();
     forged.server_key = Bytes::from(vec![0; 32]);
@@ -240,10 +242,10 @@ fn a_refused_token_gets_an_error_and_then_the_end() {
     let mut broker = Broker::new("alice", "secret");
     let expired = token(&json!({ "alg": "ES256" }), &json!({ "sub": "alice", "exp": NOW - 60 }));
     let login = Login::token(&expired).unwrap();
-    let mut heard = Vec::new();
-    let end = broker.log_in(&login, |_, message| heard.push(message.clone()));
+    let mut captured = Vec::new();
+    let end = broker.log_in(&login, |_, message| captured.push(message.clone()));
     assert_eq!(end, Err(Refusal::Token(TokenError::Expired(60)).to_string()));
-    assert_eq!(heard[1..], [br#"{"status":"invalid_token"}"#.to_vec(), b"\x01".to_vec()]);
+    assert_eq!(captured[1..], [br#"{"status":"invalid_token"}"#.to_vec(), b"\x01".to_vec()]);
 
     broker.tokens = None;
     assert_eq!(broker.log_in(&login, |_, _| {}), Err(Refusal::NoTokens.to_string()));
@@ -260,7 +262,7 @@ fn secrets_are_not_shown() {
     }
 }
 
-/// Messages of any bytes, and such that have the characters of good ones.
+/// Random bytes, and strings that resemble valid messages.
 fn message() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         prop::collection::vec(any::<u8>(), 0..80),
@@ -299,7 +301,7 @@ proptest! {
             let mut exchange = Exchange::begin(mechanism, Nonce::new([2; 24]));
             for message in &messages {
                 match exchange.step(message, &broker.server()) {
-                    Step::Continue { exchange: goes_on, .. } => exchange = goes_on,
+                    Step::Continue { exchange: next_state, .. } => exchange = next_state,
                     Step::Refused(refusal) => {
                         prop_assert!(!refusal.to_string().is_empty());
                         break;
@@ -316,7 +318,7 @@ proptest! {
             let (mut client, _) = Client::begin(&login, &Nonce::literal("a"));
             for message in &messages {
                 match client.step(message) {
-                    Ok(ClientStep::Continue { client: goes_on, .. }) => client = goes_on,
+                    Ok(ClientStep::Continue { client: next_state, .. }) => client = next_state,
                     Ok(ClientStep::Done) => {
                         let proven = matches!(login.mechanism(), Mechanism::Scram(_));
                         prop_assert!(!proven, "a server was believed without a signature");

@@ -106,7 +106,7 @@ impl Tokens {
             signed.split_once('.').map(|(header, claims)| (signed, header, claims, signature))
         });
         let (signed, header, claims, signature) =
-            parts.ok_or(TokenError::Malformed("it has no three parts"))?;
+            parts.ok_or(TokenError::Malformed("it does not have three parts"))?;
         let header: Header = json(header)?;
         if header.crit.is_some() {
             return Err(TokenError::Malformed("it has extensions that must be understood"));
@@ -143,8 +143,11 @@ impl Rules {
 
     /// Checks the times of a token, and returns its expiration.
     fn check_times(&self, claims: &Map<String, Value>, now: SystemTime) -> Result<SystemTime, TokenError> {
-        let whole = |duration: Duration| i64::try_from(duration.as_secs()).unwrap_or(i64::MAX);
-        let (now, skew) = (whole(now.duration_since(UNIX_EPOCH).unwrap_or_default()), whole(self.clock_skew));
+        fn whole_seconds(duration: Duration) -> i64 {
+            i64::try_from(duration.as_secs()).unwrap_or(i64::MAX)
+        }
+        let now = whole_seconds(now.duration_since(UNIX_EPOCH).unwrap_or_default());
+        let skew = whole_seconds(self.clock_skew);
         let expires = seconds(claims, "exp")?.ok_or(TokenError::Malformed("it has no claim \"exp\""))?;
         if now >= expires.saturating_add(skew) {
             return Err(TokenError::Expired(now - expires));
@@ -167,7 +170,7 @@ fn seconds(claims: &Map<String, Value>, claim: &str) -> Result<Option<i64>, Toke
     const LAST: f64 = 253_402_300_799.0;
     let Some(value) = claims.get(claim) else { return Ok(None) };
     let seconds = value.as_f64().filter(|seconds| (0.0..=LAST).contains(seconds));
-    seconds.map(|seconds| Some(seconds as i64)).ok_or(TokenError::Malformed("a claim is no time"))
+    seconds.map(|seconds| Some(seconds as i64)).ok_or(TokenError::Malformed("a time claim is invalid"))
 }
 
 /// Reads a claim that is a text or a list of texts.

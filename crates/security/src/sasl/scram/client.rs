@@ -25,10 +25,10 @@ pub(in crate::sasl) struct Password {
     mechanism: ScramMechanism,
     name: String,
     password: Zeroizing<String>,
-    derived: Mutex<Option<Derived>>,
+    derived: Mutex<Option<DerivedKeys>>,
 }
 
-struct Derived {
+struct DerivedKeys {
     salt: Vec<u8>,
     iterations: NonZeroU32,
     keys: Arc<Keys>,
@@ -56,33 +56,33 @@ impl Password {
         }
         let hash = Hash::of(self.mechanism);
         let keys = Arc::new(SaltedPassword::derive(hash, &self.password, salt, iterations).keys());
-        *derived = Some(Derived { salt: salt.into(), iterations, keys: Arc::clone(&keys) });
+        *derived = Some(DerivedKeys { salt: salt.into(), iterations, keys: Arc::clone(&keys) });
         keys
     }
 }
 
 /// A client that waits for the challenge.
-pub(in crate::sasl) struct Asked {
+pub(in crate::sasl) struct AwaitingChallenge {
     password: Arc<Password>,
     nonce: String,
     first_bare: String,
 }
 
 /// A client that waits for the server's signature, which it has computed already.
-pub(in crate::sasl) struct Proven {
+pub(in crate::sasl) struct AwaitingSignature {
     signature: Vec<u8>,
 }
 
 /// Begins a login, and returns the first message.
-pub(in crate::sasl) fn begin(password: &Arc<Password>, nonce: &Nonce) -> (Asked, Vec<u8>) {
+pub(in crate::sasl) fn begin(password: &Arc<Password>, nonce: &Nonce) -> (AwaitingChallenge, Vec<u8>) {
     let first_bare = ClientFirst::write(&password.name, &nonce.0);
     let message = [HEADER, &first_bare].concat().into_bytes();
-    (Asked { password: Arc::clone(password), nonce: nonce.0.clone(), first_bare }, message)
+    (AwaitingChallenge { password: Arc::clone(password), nonce: nonce.0.clone(), first_bare }, message)
 }
 
-impl Asked {
+impl AwaitingChallenge {
     /// Answers the challenge.
-    pub fn prove(self, challenge: &[u8]) -> Result<(Proven, Vec<u8>), ClientError> {
+    pub fn prove(self, challenge: &[u8]) -> Result<(AwaitingSignature, Vec<u8>), ClientError> {
         let challenge = text(challenge)?;
         let ServerFirst { nonce, salt, iterations } = ServerFirst::parse(challenge)?;
         if nonce.strip_prefix(self.nonce.as_str()).is_none_or(str::is_empty) {
@@ -91,16 +91,17 @@ impl Asked {
         if !ACCEPTED.contains(&iterations.get()) {
             return Err(ClientError::Iterations(iterations.get()));
         }
-        let (hash, keys) = (Hash::of(self.password.mechanism), self.password.keys(&salt, iterations));
+        let hash = Hash::of(self.password.mechanism);
+        let keys = self.password.keys(&salt, iterations);
         let without_proof = ClientFinal::write(HEADER, nonce);
         let exchange = signed(&self.first_bare, challenge, &without_proof);
         let message = ClientFinal::with_proof(&without_proof, &prove(hash, &keys, &exchange));
         let signature = hash.sign(&keys.server, exchange.as_bytes()).as_ref().to_vec();
-        Ok((Proven { signature }, message.into_bytes()))
+        Ok((AwaitingSignature { signature }, message.into_bytes()))
     }
 }
 
-impl Proven {
+impl AwaitingSignature {
     /// Checks the server's proof that it knows the user.
     pub fn finish(self, response: &[u8]) -> Result<(), ClientError> {
         match ServerFinal::parse(text(response)?)? {

@@ -60,7 +60,7 @@ impl<'a> ServerFirst<'a> {
         let nonce = nonce(&mut attributes)?;
         let salt = decode(attribute(&mut attributes, "s=")?)?;
         let iterations = attribute(&mut attributes, "i=")?;
-        let iterations = iterations.parse().map_err(|_| Malformed("the number of iterations is none"))?;
+        let iterations = iterations.parse().map_err(|_| Malformed("the number of iterations is invalid"))?;
         extensions(attributes)?;
         Ok(Self { nonce, salt, iterations })
     }
@@ -159,7 +159,7 @@ fn extensions<'a>(mut attributes: impl Iterator<Item = &'a str>) -> Result<(), M
         let (name, value) = attribute.split_once('=').unwrap_or_default();
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphabetic()) && !value.is_empty()
     });
-    fits.then_some(()).ok_or(Malformed("an extension is no attribute"))
+    fits.then_some(()).ok_or(Malformed("an extension is not an attribute"))
 }
 
 fn decode(text: &str) -> Result<Vec<u8>, Malformed> {

@@ -7,13 +7,13 @@ use super::keys::{Hash, is_proof};
 use super::messages::{ClientFinal, ClientFirst, ServerFinal, ServerFirst, signed, text};
 use crate::sasl::Malformed;
 use crate::sasl::exchange::{Refusal, Users, may_act_as};
-use crate::sasl::passwords::{Found, Passwords};
+use crate::sasl::passwords::{CredentialLookup, Passwords};
 
 /// A server that has sent its challenge.
 #[derive(Debug)]
-pub(in crate::sasl) struct Challenged {
+pub(in crate::sasl) struct AwaitingProof {
     name: String,
-    user: Found,
+    user: CredentialLookup,
     header: String,
     client_first_bare: String,
     server_first: String,
@@ -27,14 +27,14 @@ pub(in crate::sasl) fn challenge(
     message: &[u8],
     users: &impl Users,
     passwords: &Passwords,
-) -> Result<(Challenged, Vec<u8>), Refusal> {
+) -> Result<(AwaitingProof, Vec<u8>), Refusal> {
     let first = ClientFirst::parse(text(message)?)?;
     may_act_as(&first.name, first.authorisation_id.as_deref())?;
     let user = passwords.find(users, &first.name, mechanism);
     let server_first =
         ServerFirst::write(first.nonce, &nonce.0, &user.credential.salt, user.credential.iterations);
     let response = server_first.clone().into_bytes();
-    let challenged = Challenged {
+    let challenged = AwaitingProof {
         user,
         header: first.header.into(),
         client_first_bare: first.bare.into(),
@@ -45,7 +45,7 @@ pub(in crate::sasl) fn challenge(
     Ok((challenged, response))
 }
 
-impl Challenged {
+impl AwaitingProof {
     /// Processes the client's last message, and returns the user's name and the server's last message.
     pub fn finish(self, message: &[u8]) -> Result<(String, Vec<u8>), Refusal> {
         let last = ClientFinal::parse(text(message)?)?;
@@ -72,12 +72,13 @@ impl Challenged {
 mod tests {
     use super::super::keys::{SaltedPassword, prove};
     use super::*;
-    use crate::sasl::testing::{Table, passwords};
+    use crate::sasl::testing::{UserTable, passwords};
 
     #[test]
     fn a_client_may_repeat_its_part_of_the_nonce_but_not_change_the_servers() {
-        let (mechanism, first) = (ScramMechanism::Sha256, "n=alice,r=client");
-        let mut users = Table::default();
+        let mechanism = ScramMechanism::Sha256;
+        let first = "n=alice,r=client";
+        let mut users = UserTable::default();
         users.add("alice", mechanism, "secret");
         let gets_in = |nonce: &str| {
             let message = ["n,,", first].concat();

@@ -1,4 +1,4 @@
-//! Tokens that are good, and each way in which one is not.
+//! Valid tokens, and each way in which a token can be invalid.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
