@@ -1,4 +1,4 @@
-//! Creates a topic unless it is there, then shows the brokers and who leads each of its partitions.
+//! Creates a topic unless it exists, then prints the brokers and the leader of each partition.
 //!
 //! Run: `cargo run -p vltava-client --example admin -- 127.0.0.1:7092 greetings`
 
@@ -15,11 +15,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let admin = Admin::new(Client::connect(&servers)?);
 
-    // How many replicas it gets, and every config that is not named here, is the cluster's default.
-    let wanted = NewTopic { name: topic.clone(), partition_count: 3, ..NewTopic::default() };
-    match admin.create_topic(wanted).await {
+    // The replication factor and all configs not set here take the cluster's defaults.
+    let new_topic = NewTopic { name: topic.clone(), partition_count: 3, ..NewTopic::default() };
+    match admin.create_topic(new_topic).await {
         Ok(_) => println!("created {topic}"),
-        Err(error) if error.code() == ErrorCode::TopicAlreadyExists => println!("{topic} is there already"),
+        Err(error) if error.code() == ErrorCode::TopicAlreadyExists => println!("{topic} exists already"),
         Err(error) => return Err(error.into()),
     }
 

@@ -1,4 +1,4 @@
-//! Reads a topic from its first record on and prints what it finds, until nothing has come for five seconds.
+//! Prints a topic from its first record, until no record has arrived for five seconds.
 //!
 //! Run: `cargo run -p vltava-client --example consumer -- 127.0.0.1:7092 greetings`
 
@@ -6,6 +6,10 @@ use std::error::Error;
 use std::time::Duration;
 
 use vltava_client::{Client, Consumer, ConsumerOptions, StartAt};
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -15,8 +19,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
 
     let mut consumer = Consumer::new(Client::connect(&servers)?, ConsumerOptions::default());
-    // Positions are the application's to keep: begin at `StartAt::Offset` with what it has saved, by `assign_in` with the
-    // topic's id beside it, since a topic that was created anew under the name has other records at its offsets.
+    // The application stores the positions. To resume, pass `StartAt::Offset` and the topic's id to
+    // `assign_in`: a recreated topic has other records at the same offsets.
     let partitions = consumer.assign_topic(&topic, StartAt::Earliest).await?;
     println!("{topic} has {partitions} partitions");
 
@@ -26,7 +30,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
             return Ok(());
         }
         for record in records {
-            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             let key = record.key.as_deref().map_or("null".to_owned(), text);
             let value = record.value.as_deref().map_or("null".to_owned(), text);
             println!("partition {} offset {}: {key} = {value}", record.partition, record.offset);

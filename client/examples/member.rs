@@ -1,4 +1,5 @@
-//! Prints records as a member of a consumer group, until Ctrl-C. Start it several times: each record is printed by one of them.
+//! Prints records as a member of a consumer group, until Ctrl-C. Start it several times: each record is
+//! printed by one of them.
 //!
 //! Run: `cargo run -p vltava-client --example member -- 127.0.0.1:7092 billing greetings`
 
@@ -16,9 +17,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
 
     let subscription = Subscription::new(group, [topic]).on_rebalance(|change| match change {
-        Rebalance::Assigned(partitions) => eprintln!("new: {:?}", partitions.keys()),
-        Rebalance::Revoked(partitions) => eprintln!("given to others: {:?}", partitions.keys()),
-        Rebalance::Lost(partitions) => eprintln!("taken by others: {partitions:?}"),
+        Rebalance::Assigned(partitions) => eprintln!("assigned: {:?}", partitions.keys()),
+        Rebalance::Revoked(partitions) => eprintln!("revoked: {:?}", partitions.keys()),
+        Rebalance::Lost(partitions) => eprintln!("lost: {partitions:?}"),
     });
     let mut consumer = Consumer::new(Client::connect(&servers)?, ConsumerOptions::default());
     consumer.subscribe(subscription)?;
@@ -33,7 +34,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             println!("{}", String::from_utf8_lossy(&record.value.unwrap_or_default()));
         }
     }
-    // Commits the rest, and lets the others have the partitions at once.
+    // Commits the remaining offsets and releases the partitions to other members at once.
     consumer.close().await?;
     Ok(())
 }

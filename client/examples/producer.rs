@@ -1,5 +1,5 @@
-//! Writes ten records and says where each one went. The topic must exist:
-//! `cargo run -p vltava-client --example admin -- 127.0.0.1:7092 greetings` makes it.
+//! Writes ten records and prints their partitions and offsets. The topic must exist:
+//! `cargo run -p vltava-client --example admin -- 127.0.0.1:7092 greetings` creates it.
 //!
 //! Run: `cargo run -p vltava-client --example producer -- 127.0.0.1:7092 greetings`
 
@@ -14,10 +14,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return Err("usage: producer HOST:PORT[,HOST:PORT]... TOPIC".into());
     };
 
-    // The defaults are the safe ones: every in-sync replica has it on stable storage, and retries write nothing twice.
+    // The defaults are safe: every in-sync replica has the record on stable storage, and retries write no
+    // duplicates.
     let producer = Producer::new(Client::connect(&servers)?, ProducerOptions::default());
 
-    // `send` returns as soon as there is room, so that records travel in batches; the outcome comes later.
+    // `send` returns as soon as the record is buffered, so that records travel in batches; the result comes
+    // later.
     let mut deliveries = Vec::new();
     for number in 0..10 {
         // Records with the same key go to the same partition, and stay in order there.

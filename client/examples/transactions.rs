@@ -1,5 +1,5 @@
-//! Writes each record of one topic in capitals to another one: exactly once, whatever fails, until Ctrl-C. Both topics must exist. Start it
-//! several times, each with a name of its own, and the processes share the work.
+//! Copies each record of one topic to another in upper case, exactly once, until Ctrl-C. Both topics must
+//! exist. Start it several times, each with its own transactional id, and the processes share the work.
 //!
 //! Run: `cargo run -p vltava-client --example transactions -- 127.0.0.1:7092 capitals-1 greetings capitals`
 
@@ -32,12 +32,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         };
         match done {
             Ok(()) => {}
-            // What it has read is read again.
-            Err(TransactionError::Aborted(why)) => eprintln!("once more: {why}"),
+            // The consumer has been rewound: the next transaction reads the same records.
+            Err(TransactionError::Aborted(why)) => eprintln!("aborted, retrying: {why}"),
             Err(error) => return Err(error.into()),
         }
     }
-    // Lets the others have the partitions at once.
+    // Releases the partitions to other members at once.
     consumer.close().await?;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Connections, with the settings that decide throughput and how fast a silent server is noticed.
+//! gRPC channels, with the settings for throughput and for detecting an unresponsive server.
 
 use std::time::Duration;
 
@@ -10,30 +10,32 @@ use vltava_transport::Dialer;
 use crate::error::ClientError;
 use crate::security::Credentials;
 
-/// A connection whose calls carry the client's login: what every service of this crate is called through.
+/// A channel that adds the client's credentials to each call. All service clients of this crate use it.
 pub(crate) type SecuredChannel = InterceptedService<Channel, Credentials>;
 
 /// The largest message that this client takes, in bytes.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 
 const STREAM_WINDOW: u32 = 8 * 1024 * 1024;
-/// What is read ahead is bounded by what consumers grant. The HTTP/2 library ends a connection with many small frames that are not read
-/// yet, as a slow consumer of single records has them; the larger this window, the more it takes.
+/// Large, because the HTTP/2 library closes a connection with too many small unread frames relative to this
+/// window, which a slow consumer of single records causes. Consumers' credits bound the read-ahead, not this
+/// window.
 const CONNECTION_WINDOW: u32 = 512 * 1024 * 1024;
-/// What the server may send in one HTTP/2 frame: each costs a call of the system at both ends.
+/// The largest HTTP/2 frame from the server. Each frame costs a system call at both ends.
 const FRAME_BYTES: u32 = 64 * 1024;
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
-/// What errors say of an address that a broker named. Where a client comes through a tunnel or a published port, it is often one that only
-/// the brokers' own network knows.
+/// Added to errors about an advertised address. Behind a tunnel or a published port, such an address is often
+/// reachable only from the brokers' own network.
 pub(crate) const ADVERTISED: &str = ", which a broker's `advertised.listeners` names";
 
-/// What is said of a call to an address, with the address.
-pub(crate) fn naming(address: &str, said: &str) -> String {
-    if said.contains(address) { said.to_owned() } else { format!("{address}: {said}") }
+/// Prefixes an error message with the address, unless it contains it.
+pub(crate) fn with_address(address: &str, message: &str) -> String {
+    if message.contains(address) { message.to_owned() } else { format!("{address}: {message}") }
 }
 
-/// A channel to `HOST:PORT` that connects when first used. Its calls carry no login. `origin` follows the address in errors.
+/// A channel to `HOST:PORT` that connects on first use and sends no credentials. `origin` follows the address
+/// in errors.
 pub(crate) fn lazy(address: &str, dialer: &Dialer, origin: &'static str) -> Result<Channel, ClientError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| {
         ClientError::new(ErrorCode::InvalidRequest, format!("'{address}' is not HOST:PORT: {error}"))

@@ -13,83 +13,83 @@ use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{MetadataResponse, TopicMetadata};
 
 use crate::channel::{self, MAX_MESSAGE_BYTES, SecuredChannel};
-use crate::doubt;
 use crate::error::ClientError;
-use crate::fresh::{Interest, Interests, Listener};
-use crate::known::{Known, KnownTopic};
-use crate::pin::Pin;
+use crate::leader_timeout;
+use crate::metadata_cache::{CachedTopic, MetadataCache};
+use crate::metadata_watcher::{MetadataWatcher, TopicWatch, WatchedTopics};
 use crate::security::{self, Security};
-use crate::streams::{Connections, StreamPlace};
-use crate::waits::{Wait, Waiting, Waits};
+use crate::streams::{ConnectionPool, StreamSlot};
+use crate::topic_id_guard::TopicIdGuard;
+use crate::waits::{Wait, WaitRegistry, Waiting};
 
+mod coalescer;
 mod leaders;
 mod lookup;
-mod questions;
 
+use coalescer::RequestCoalescer;
 pub use leaders::Leader;
-use questions::Questions;
 
-/// How a client behaves.
+/// Connection settings of a [`Client`].
 #[derive(Debug, Clone)]
 pub struct ClientOptions {
-    /// `HOST:PORT` of some brokers; the others are learned from them.
+    /// Bootstrap servers as `HOST:PORT`; the other brokers are discovered from them.
     pub servers: Vec<String>,
     /// How long one request may take.
     pub request_timeout: Duration,
 }
 
-/// A shared view of one cluster. Cloning it shares it.
+/// Connections to one cluster and its cached metadata. Clones share them.
 #[derive(Clone)]
 pub struct Client {
-    inner: Arc<Inner>,
+    inner: Arc<ClientInner>,
 }
 
-pub(crate) struct Inner {
+pub(crate) struct ClientInner {
     options: ClientOptions,
     pub(crate) security: Security,
-    known: Mutex<Known>,
-    /// How often a known topic went, or a name came to mean another one.
+    cache: Mutex<MetadataCache>,
+    /// Counts deletions and recreations of cached topics.
     topic_changes: AtomicU64,
-    /// Counts questions, so that not the same broker is asked first each time.
+    /// Rotates the broker that is tried first.
     turn: AtomicUsize,
-    questions: Questions,
-    listener: Mutex<Listener>,
-    pub(crate) interests: Interests,
-    /// Told each time that something was learned of topics.
-    news: watch::Sender<()>,
-    waits: Arc<Waits>,
+    coalescer: RequestCoalescer,
+    watcher: Mutex<MetadataWatcher>,
+    pub(crate) watched_topics: WatchedTopics,
+    /// Notified whenever topic metadata are updated.
+    updates: watch::Sender<()>,
+    waits: Arc<WaitRegistry>,
 }
 
-impl From<Arc<Inner>> for Client {
-    fn from(inner: Arc<Inner>) -> Self {
+impl From<Arc<ClientInner>> for Client {
+    fn from(inner: Arc<ClientInner>) -> Self {
         Self { inner }
     }
 }
 
 impl Client {
-    /// A client of the cluster that the brokers at `servers` (`HOST:PORT`, comma-separated) belong to. Nothing connects
-    /// before the first request, but it must be called within a tokio runtime.
+    /// A client of the cluster with these bootstrap `servers` (`HOST:PORT`, comma-separated). Connects on the
+    /// first request, but must be called within a tokio runtime.
     ///
     /// # Errors
-    /// When an address is none.
+    /// When an address is invalid.
     pub fn connect(servers: &str) -> Result<Self, ClientError> {
         let servers: Vec<String> =
             servers.split(',').map(|s| s.trim().to_owned()).filter(|s| !s.is_empty()).collect();
         Self::with(ClientOptions { servers, request_timeout: Duration::from_secs(30) })
     }
 
-    /// A client with options of your own.
+    /// A client with explicit options, without TLS or credentials.
     ///
     /// # Errors
-    /// When there is no address, or one is none.
+    /// When there is no address, or one is invalid.
     pub fn with(options: ClientOptions) -> Result<Self, ClientError> {
         Self::secured(options, Security::default())
     }
 
-    /// A client whose connections are encrypted, or that logs in.
+    /// A client with TLS, credentials or both.
     ///
     /// # Errors
-    /// When there is no address, or one is none. Whether servers let the client in is seen with the first request.
+    /// When there is no address, or one is invalid. Authentication errors appear with the first request.
     pub fn secured(options: ClientOptions, security: Security) -> Result<Self, ClientError> {
         if options.servers.is_empty() {
             return Err(ClientError::new(ErrorCode::InvalidRequest, "name at least one server as HOST:PORT"));
@@ -97,65 +97,68 @@ impl Client {
         for server in &options.servers {
             channel::lazy(server, &security.dialer, "")?;
         }
-        let inner = Inner {
+        let inner = ClientInner {
             options,
             security,
-            known: Mutex::default(),
+            cache: Mutex::default(),
             topic_changes: AtomicU64::new(0),
             turn: AtomicUsize::new(0),
-            questions: Questions::default(),
-            listener: Mutex::default(),
-            interests: Interests::default(),
-            news: watch::Sender::new(()),
+            coalescer: RequestCoalescer::default(),
+            watcher: Mutex::default(),
+            watched_topics: WatchedTopics::default(),
+            updates: watch::Sender::new(()),
             waits: Arc::default(),
         };
         Ok(Arc::new(inner).into())
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.inner.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, MetadataCache> {
+        self.inner.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How often a known topic went, or a name came to mean another one: what was pinned before such a change is to be
-    /// looked at again.
+    /// Counts deletions and recreations of cached topics. When it changes, each [`TopicIdGuard`] must be
+    /// checked again.
     pub(crate) fn topic_changes(&self) -> u64 {
         self.inner.topic_changes.load(Ordering::Acquire)
     }
 
-    /// The topic that a name means, as far as is known without asking.
-    pub(crate) fn known_pin(&self, name: &str) -> Option<Pin> {
-        let known = self.known();
-        let topic = known.topics.get(name)?;
+    /// A guard for the cached topic of this name.
+    pub(crate) fn cached_guard(&self, name: &str) -> Option<TopicIdGuard> {
+        let cache = self.cache();
+        let topic = cache.topics.get(name)?;
         let id = TopicId::from_slice(&topic.metadata.topic_id)?;
-        Some(Pin::new(name, id, topic.seen_at))
+        Some(TopicIdGuard::new(name, id, topic.seen_at))
     }
 
-    /// The largest batch that a pinned topic takes, in bytes, if that is known.
-    pub(crate) fn batch_limit(&self, pin: &Pin) -> Option<usize> {
-        let known = self.known();
-        let topic = known.topics.get(pin.name()).filter(|topic| pin.is(&topic.metadata))?;
+    /// The topic's `max.message.bytes`, if it is cached.
+    pub(crate) fn batch_limit(&self, guard: &TopicIdGuard) -> Option<usize> {
+        let cache = self.cache();
+        let topic = cache.topics.get(guard.name()).filter(|topic| guard.matches(&topic.metadata))?;
         usize::try_from(topic.metadata.max_message_bytes?).ok()
     }
 
-    /// Takes note of a change that an administrator was told of: of what the name means since when, if anything.
-    pub(crate) fn changed(&self, name: &str, now: Option<&[u8]>, metadata_offset: u64) {
-        let mut known = self.known();
-        known.metadata_offset = known.metadata_offset.max(metadata_offset);
-        let old = |known: &KnownTopic| {
-            known.seen_at < metadata_offset && now.is_none_or(|now| known.metadata.topic_id != now)
+    /// Applies an admin call's result to the cache: from `metadata_offset` on, the name has this topic id, or
+    /// none.
+    pub(crate) fn note_topic_change(&self, name: &str, topic_id: Option<&[u8]>, metadata_offset: u64) {
+        let mut cache = self.cache();
+        cache.metadata_offset = cache.metadata_offset.max(metadata_offset);
+        let old = |cached: &CachedTopic| {
+            cached.seen_at < metadata_offset
+                && topic_id.is_none_or(|topic_id| cached.metadata.topic_id != topic_id)
         };
-        if known.topics.get(name).is_some_and(old) {
-            known.topics.remove(name);
+        if cache.topics.get(name).is_some_and(old) {
+            cache.topics.remove(name);
             self.inner.topic_changes.fetch_add(1, Ordering::AcqRel);
         }
     }
 
-    /// What this client and all that use it have waited for the longest, if they wait for anything: to be shown to people.
+    /// The longest pending operation of this client and its producers, consumers and admin clients, for
+    /// progress messages.
     pub fn waiting(&self) -> Option<Waiting> {
         self.inner.waits.longest()
     }
 
-    /// Has [`Self::waiting`] tell of something that a caller waits for by itself, until the result is dropped.
+    /// Registers an operation of the caller's own with [`Self::waiting`], until the result is dropped.
     pub fn wait_for(&self, what: impl Into<String>) -> Wait {
         self.inner.waits.begin(what)
     }
@@ -165,124 +168,122 @@ impl Client {
         self.inner.options.request_timeout
     }
 
-    /// The connection to an address, shared by all who use it. It is encrypted if this client's are, but what is sent over it by hand
-    /// carries no password and no token: there it is the business of the caller to send the header `authorization`.
+    /// The shared channel to an address. It uses this client's TLS settings, but sends no password or token:
+    /// the caller has to set the `authorization` header.
     ///
     /// # Errors
-    /// When the address is none.
+    /// When the address is invalid.
     pub fn channel(&self, address: &str) -> Result<Channel, ClientError> {
-        let mut known = self.known();
-        Ok(self.connections(&mut known, address)?.first().clone())
+        let mut cache = self.cache();
+        Ok(self.connections(&mut cache, address)?.first().clone())
     }
 
     fn connections<'a>(
         &self,
-        known: &'a mut Known,
+        cache: &'a mut MetadataCache,
         address: &str,
-    ) -> Result<&'a mut Connections, ClientError> {
-        if !known.channels.contains_key(address) {
-            known.channels.insert(address.to_owned(), Connections::new(self.open(address)?));
+    ) -> Result<&'a mut ConnectionPool, ClientError> {
+        if !cache.channels.contains_key(address) {
+            cache.channels.insert(address.to_owned(), ConnectionPool::new(self.open(address)?));
         }
-        Ok(known.channels.get_mut(address).expect("it was there or has been added"))
+        Ok(cache.channels.get_mut(address).expect("the entry was just inserted"))
     }
 
-    /// Another connection to an address. Its errors tell addresses that the cluster advertised from those of this client's options.
+    /// Opens another channel. Its errors distinguish advertised addresses from bootstrap servers.
     fn open(&self, address: &str) -> Result<Channel, ClientError> {
         let is_configured = self.inner.options.servers.iter().any(|server| server == address);
         let origin = if is_configured { "" } else { channel::ADVERTISED };
         channel::lazy(address, &self.inner.security.dialer, origin)
     }
 
-    /// The same connection, whose calls carry this client's login.
+    /// As [`Self::channel`], with this client's credentials.
     pub(crate) fn secured_channel(&self, address: &str) -> Result<SecuredChannel, ClientError> {
-        Ok(self.logged_in(self.channel(address)?))
+        Ok(self.with_credentials(self.channel(address)?))
     }
 
-    fn logged_in(&self, channel: Channel) -> SecuredChannel {
+    fn with_credentials(&self, channel: Channel) -> SecuredChannel {
         InterceptedService::new(channel, self.inner.security.credentials.clone())
     }
 
-    /// The error of a call to `address`, told from one that may pass when the cause is the login, a certificate or the protocol.
-    pub(crate) async fn refusal(&self, address: &str, status: &Status) -> Option<ClientError> {
-        let is_new = self.known().brokers.is_empty();
-        security::refusal(&self.inner.security, address, status, is_new).await
+    /// The error of a call to `address` if the cause is the login, a certificate or a TLS mismatch.
+    pub(crate) async fn security_error(&self, address: &str, status: &Status) -> Option<ClientError> {
+        let is_new = self.cache().brokers.is_empty();
+        security::diagnose(&self.inner.security, address, status, is_new).await
     }
 
-    /// Where to ask what any broker can answer: the configured servers, which may be all that is left when every broker has moved, and
-    /// known brokers.
+    /// Addresses for requests that any broker serves: the bootstrap servers, which may be the only valid ones
+    /// after all brokers have moved, then the cached brokers.
     pub fn addresses(&self) -> Vec<String> {
-        let known = self.known();
+        let cache = self.cache();
         let mut addresses = self.inner.options.servers.clone();
-        addresses.extend(known.brokers.values().filter(|a| !self.inner.options.servers.contains(a)).cloned());
+        addresses.extend(cache.brokers.values().filter(|a| !self.inner.options.servers.contains(a)).cloned());
         addresses
     }
 
-    /// `HOST:PORT` of a broker, as far as is known without asking.
+    /// A broker's `HOST:PORT`, from the metadata cache.
     pub fn broker_address(&self, node: NodeId) -> Option<String> {
-        self.known().brokers.get(&node).cloned()
+        self.cache().brokers.get(&node).cloned()
     }
 
-    /// A client of one address. Its calls carry no login, as those over [`Self::channel`].
+    /// A raw client of the `Log` service at an address. Like [`Self::channel`], it sends no credentials.
     ///
     /// # Errors
-    /// When the address is none.
+    /// When the address is invalid.
     pub fn log(&self, address: &str) -> Result<LogClient<Channel>, ClientError> {
         Ok(LogClient::new(self.channel(address)?)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    /// The same with this client's login.
+    /// As [`Self::log`], with this client's credentials.
     pub(crate) fn secured_log(&self, address: &str) -> Result<LogClient<SecuredChannel>, ClientError> {
         Ok(log_client(self.secured_channel(address)?))
     }
 
-    /// The same for one stream that may last, with its place on a connection that has room for it: to be kept as long as the stream.
+    /// As [`Self::secured_log`], for one long-lived stream. Keep the slot as long as the stream.
     pub(crate) fn secured_stream(
         &self,
         address: &str,
-    ) -> Result<(LogClient<SecuredChannel>, StreamPlace), ClientError> {
-        let mut known = self.known();
-        let (channel, place) = self.connections(&mut known, address)?.place(|| self.open(address))?;
-        Ok((log_client(self.logged_in(channel)), place))
+    ) -> Result<(LogClient<SecuredChannel>, StreamSlot), ClientError> {
+        let mut cache = self.cache();
+        let (channel, slot) = self.connections(&mut cache, address)?.reserve_slot(|| self.open(address))?;
+        Ok((log_client(self.with_credentials(channel)), slot))
     }
 
-    /// Takes note of an answer, and has somebody tell what changes from now on.
-    pub(crate) fn learn(&self, response: &MetadataResponse) {
-        let mut known = self.known();
-        if known.learn(response) {
+    /// Updates the cache from a response, and starts the metadata watcher unless it runs.
+    pub(crate) fn update_metadata(&self, response: &MetadataResponse) {
+        let mut cache = self.cache();
+        if cache.update(response) {
             self.inner.topic_changes.fetch_add(1, Ordering::AcqRel);
         }
-        known.forget_channels(&self.inner.options.servers);
-        drop(known);
+        cache.prune_channels(&self.inner.options.servers);
+        drop(cache);
         if !response.topics.is_empty() {
-            self.inner.news.send_replace(());
+            self.inner.updates.send_replace(());
         }
-        let mut listener = self.inner.listener.lock().unwrap_or_else(PoisonError::into_inner);
-        listener.keep(Arc::downgrade(&self.inner));
+        let mut watcher = self.inner.watcher.lock().unwrap_or_else(PoisonError::into_inner);
+        watcher.ensure_running(Arc::downgrade(&self.inner));
     }
 
-    /// Watches whether something is learned of topics.
-    pub(crate) fn news(&self) -> watch::Receiver<()> {
-        self.inner.news.subscribe()
+    pub(crate) fn metadata_updates(&self) -> watch::Receiver<()> {
+        self.inner.updates.subscribe()
     }
 
-    /// Has changes of a topic told as they happen, until the result is dropped.
-    pub(crate) fn tell_of(&self, topic: &str) -> Interest {
-        self.inner.interests.add(topic)
+    /// Subscribes to a topic's metadata changes until the result is dropped.
+    pub(crate) fn watch_topic(&self, topic: &str) -> TopicWatch {
+        self.inner.watched_topics.add(topic)
     }
 
-    /// A topic as far as it is known without asking.
-    pub(crate) fn known_topic(&self, name: &str) -> Option<(Pin, Arc<TopicMetadata>)> {
-        let pin = self.known_pin(name)?;
-        let metadata = self.known().topics.get(name)?.metadata.clone();
-        pin.is(&metadata).then_some((pin, metadata))
+    pub(crate) fn cached_topic(&self, name: &str) -> Option<(TopicIdGuard, Arc<TopicMetadata>)> {
+        let guard = self.cached_guard(name)?;
+        let metadata = self.cache().topics.get(name)?.metadata.clone();
+        guard.matches(&metadata).then_some((guard, metadata))
     }
 
-    /// All brokers, beginning with another one each time.
-    pub(crate) fn in_turn(&self) -> Vec<LogClient<SecuredChannel>> {
+    /// Clients of all brokers, starting with another one each time.
+    pub(crate) fn rotated_log_clients(&self) -> Vec<LogClient<SecuredChannel>> {
         let addresses = self.addresses();
-        let all = doubt::witnesses(&addresses, None, self.next_turn(), addresses.len());
+        let all = leader_timeout::other_brokers(&addresses, None, self.next_turn(), addresses.len());
         all.iter().filter_map(|address| self.secured_log(address).ok()).collect()
     }
 
@@ -302,17 +303,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_an_administrator_was_told_is_known_at_once() {
+    async fn admin_results_update_the_cache_at_once() {
         let client = Client::connect("127.0.0.1:1").unwrap();
         let named =
             TopicMetadata { name: "t".into(), topic_id: vec![1; 16].into(), ..TopicMetadata::default() };
-        client.known().learn_topic(&named, 10);
-        client.changed("t", Some(&[1; 16]), 10);
-        assert!(client.known_pin("t").is_some(), "it is the one that was created");
+        client.cache().update_topic(&named, 10);
+        client.note_topic_change("t", Some(&[1; 16]), 10);
+        assert!(client.cached_guard("t").is_some(), "it is the one that was created");
         let before = client.topic_changes();
-        client.changed("t", None, 12);
-        assert!(client.known_pin("t").is_none());
+        client.note_topic_change("t", None, 12);
+        assert!(client.cached_guard("t").is_none());
         assert_ne!(client.topic_changes(), before);
-        assert_eq!(client.known().metadata_offset, 12, "older answers are not taken");
+        assert_eq!(client.cache().metadata_offset, 12, "older responses are ignored");
     }
 }

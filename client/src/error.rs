@@ -7,18 +7,18 @@ use vltava_proto::v1::ErrorDetail;
 
 use crate::security;
 
-/// Whether what was asked for took effect, when no success was told.
+/// Whether a failed request took effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Certainty {
     /// It did not, and never will.
     NotDone,
-    /// It may have, or may yet: a request was on its way and its answer is not known, or leaves it open.
+    /// It may have, or still may: the response was lost, or leaves the outcome open.
     Unknown,
 }
 
 impl Certainty {
-    /// What one server's answer with this code tells of one attempt. Codes that a server also gives when it has begun the work
-    /// (it lost its leadership or its disk meanwhile, time was over) leave it open.
+    /// The certainty that an error code gives about one attempt. Codes that a server also returns after it
+    /// has begun the work (lost leadership, disk failure, timeout) give `Unknown`.
     pub fn of(code: ErrorCode) -> Self {
         use ErrorCode::*;
         match code {
@@ -65,7 +65,7 @@ impl Certainty {
     }
 }
 
-/// An error from a server or on the way to it.
+/// An error from a server, from the connection or from the client itself.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct ClientError {
@@ -76,44 +76,44 @@ pub struct ClientError {
 }
 
 impl ClientError {
-    /// An error that this library found by itself. Whether anything was done is as with a server's answer of that code.
+    /// A client-side error. Its certainty is that of a server's response with this code.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), certainty: Certainty::of(code), detail: None }
     }
 
-    /// The same error, where more is known of what took effect than the code says.
+    /// Overrides the certainty that the code implies.
     #[must_use]
     pub fn with_certainty(mut self, certainty: Certainty) -> Self {
         self.certainty = certainty;
         self
     }
 
-    /// Whether what was asked for took effect: for a record, whether it may have been written.
+    /// Whether the request took effect: for a record, whether it may have been written.
     pub fn certainty(&self) -> Certainty {
         self.certainty
     }
 
-    /// Kafka's name for it.
+    /// The error code, as in Kafka.
     pub fn code(&self) -> ErrorCode {
         self.code
     }
 
-    /// In words.
+    /// A description for people.
     pub fn message(&self) -> &str {
         &self.message
     }
 
-    /// What to do about it.
+    /// How to react to the error.
     pub fn class(&self) -> ErrorClass {
         self.code.class()
     }
 
-    /// Whether sending the same again may help.
+    /// Whether a retry may succeed.
     pub fn is_retriable(&self) -> bool {
         self.class() != ErrorClass::GiveUp
     }
 
-    /// What the server said, if it was a server that said it.
+    /// The details from the server; `None` for a client-side error.
     pub fn detail(&self) -> Option<&ErrorDetail> {
         self.detail.as_deref()
     }
@@ -122,18 +122,20 @@ impl ClientError {
 impl From<ErrorDetail> for ClientError {
     fn from(detail: ErrorDetail) -> Self {
         let code = status::code_of(&detail);
-        let (message, certainty) = (detail.message.clone(), Certainty::of(code));
+        let message = detail.message.clone();
+        let certainty = Certainty::of(code);
         Self { code, message, certainty, detail: Some(Box::new(detail)) }
     }
 }
 
 impl From<Status> for ClientError {
     fn from(status: Status) -> Self {
-        if let Some(error) = security::of_status(&status) {
+        if let Some(error) = security::from_status(&status) {
             return error;
         }
         let error = Self::from(status::detail_of(&status));
-        // A status without a detail is not one of our servers' answers: it was made on the way, also on the way back.
+        // A status without details comes from the connection, not from a server, and may have replaced a
+        // response.
         if status.details().is_empty() { error.with_certainty(Certainty::Unknown) } else { error }
     }
 }
@@ -158,7 +160,7 @@ mod tests {
         ] {
             assert_eq!(certainty(status::status(code, "begun")), Certainty::Unknown, "{code}");
         }
-        // As when the answer, not the request, is too large for this client.
+        // For example, the response was too large for this client.
         assert_eq!(certainty(Status::out_of_range("decoded message length too large")), Certainty::Unknown);
     }
 }

@@ -1,6 +1,8 @@
-//! Detects that a silent leader was replaced: when to ask other brokers for newer metadata, which ones, and which answers count.
+//! Detects that an unresponsive leader was replaced: when to ask other brokers for newer metadata, which
+//! ones, and which responses count.
 //!
-//! The keep-alive closes a connection to an isolated machine after ten seconds; other brokers know of a new leader after three. Pure: time, addresses and answers are arguments.
+//! The keep-alive closes a connection to an isolated machine after ten seconds; other brokers know of a new
+//! leader after three. Does no I/O and reads no clock.
 
 use std::time::Duration;
 
@@ -8,59 +10,62 @@ use tokio::time::Instant;
 use vltava_model::{LeaderEpoch, NodeId};
 use vltava_proto::v1::TopicMetadata;
 
-use crate::known::partition_of;
+use crate::metadata_cache::partition_of;
 
-/// Silence of a leader that owes an answer: others are asked when it has lasted so long, and again after as much more.
-pub(crate) const LATE: Duration = Duration::from_secs(1);
+/// After this long without a response from a leader, other brokers are asked, and again at this interval.
+pub(crate) const SLOW_RESPONSE: Duration = Duration::from_secs(1);
 
-/// How many others are asked at once, at most: each of them may be cut off together with the leader.
-pub(crate) const WITNESSES: usize = 2;
+/// How many other brokers are asked at once: any one of them may be cut off together with the leader.
+pub(crate) const LEADER_CHECK_BROKERS: usize = 2;
 
-/// A leader owes an answer.
+/// Tracks how long a leader's response has been pending.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Silence {
+pub(crate) struct LeaderTimeout {
     since: Instant,
-    ask_at: Instant,
-    late: Duration,
+    check_at: Instant,
+    interval: Duration,
 }
 
-impl Silence {
-    /// It begins to owe one; others are asked when it is `late`.
-    pub(crate) fn begins(now: Instant, late: Duration) -> Self {
-        Self { since: now, ask_at: now + late, late }
+impl LeaderTimeout {
+    pub(crate) fn start(now: Instant, interval: Duration) -> Self {
+        Self { since: now, check_at: now + interval, interval }
     }
 
-    /// It answered, and may owe another answer.
-    pub(crate) fn broken(&mut self, now: Instant) {
-        *self = Self::begins(now, self.late);
+    /// Restarts the timer after a response.
+    pub(crate) fn reset(&mut self, now: Instant) {
+        *self = Self::start(now, self.interval);
     }
 
-    /// When others are to be asked, whatever else happens until then.
-    pub(crate) fn ask_at(&self) -> Instant {
-        self.ask_at
+    /// When to ask other brokers next.
+    pub(crate) fn check_at(&self) -> Instant {
+        self.check_at
     }
 
-    /// They were asked, and know of no other leader.
-    pub(crate) fn asked(&mut self, now: Instant) {
-        self.ask_at = now + self.late;
+    /// Schedules the next check after one that found no new leader.
+    pub(crate) fn mark_checked(&mut self, now: Instant) {
+        self.check_at = now + self.interval;
     }
 
-    /// How long it has lasted.
-    pub(crate) fn lasts(&self, now: Instant) -> Duration {
+    pub(crate) fn elapsed(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.since)
     }
 }
 
-/// Whom to ask about a leader: others than itself, which may be the only one that does not know, and not the same ones each
-/// `turn`.
-pub(crate) fn witnesses(addresses: &[String], leader: Option<&str>, turn: usize, most: usize) -> Vec<String> {
+/// Up to `most` addresses, rotated by `turn`. Excludes the leader, which may be the only broker unaware of
+/// its successor.
+pub(crate) fn other_brokers(
+    addresses: &[String],
+    leader: Option<&str>,
+    turn: usize,
+    most: usize,
+) -> Vec<String> {
     let others: Vec<&String> = addresses.iter().filter(|address| Some(address.as_str()) != leader).collect();
     let begin = turn.checked_rem(others.len()).unwrap_or(0);
     others.iter().cycle().skip(begin).take(others.len().min(most)).map(|address| (*address).clone()).collect()
 }
 
-/// The leader that these metadata name for a partition, if its epoch is later than the known one. Metadata with the same or
-/// an older leader epoch are stale and ignored.
+/// The leader that these metadata name for a partition, if its epoch is later than the known one. Metadata
+/// with the same or an older leader epoch are stale and ignored.
 pub(crate) fn successor(
     topic: &TopicMetadata,
     partition: u32,
@@ -78,25 +83,25 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_silence_is_asked_about_each_second_whatever_else_happens() {
+    async fn a_slow_leader_is_checked_every_second() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut silence = Silence::begins(start, LATE);
-        assert_eq!(silence.ask_at(), at(1000));
-        silence.asked(at(1040));
-        assert_eq!((silence.ask_at(), silence.lasts(at(1040))), (at(2040), Duration::from_millis(1040)));
-        silence.broken(at(1500));
-        assert_eq!((silence.ask_at(), silence.lasts(at(1600))), (at(2500), Duration::from_millis(100)));
+        let mut timer = LeaderTimeout::start(start, SLOW_RESPONSE);
+        assert_eq!(timer.check_at(), at(1000));
+        timer.mark_checked(at(1040));
+        assert_eq!((timer.check_at(), timer.elapsed(at(1040))), (at(2040), Duration::from_millis(1040)));
+        timer.reset(at(1500));
+        assert_eq!((timer.check_at(), timer.elapsed(at(1600))), (at(2500), Duration::from_millis(100)));
     }
 
     #[test]
-    fn others_are_asked_in_turns_and_never_the_leader_itself() {
+    fn other_brokers_rotate_and_exclude_the_leader() {
         let all: Vec<String> = ["a", "b", "c", "d"].map(str::to_owned).to_vec();
-        assert_eq!(witnesses(&all, Some("b"), 0, 2), ["a", "c"]);
-        assert_eq!(witnesses(&all, Some("b"), 1, 2), ["c", "d"]);
-        assert_eq!(witnesses(&all, Some("b"), 2, 2), ["d", "a"]);
-        assert_eq!(witnesses(&all, None, 7, 9), ["d", "a", "b", "c"]);
-        assert!(witnesses(&all[..1], Some("a"), 3, 2).is_empty());
+        assert_eq!(other_brokers(&all, Some("b"), 0, 2), ["a", "c"]);
+        assert_eq!(other_brokers(&all, Some("b"), 1, 2), ["c", "d"]);
+        assert_eq!(other_brokers(&all, Some("b"), 2, 2), ["d", "a"]);
+        assert_eq!(other_brokers(&all, None, 7, 9), ["d", "a", "b", "c"]);
+        assert!(other_brokers(&all[..1], Some("a"), 3, 2).is_empty());
     }
 
     #[test]

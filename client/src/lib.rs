@@ -1,7 +1,7 @@
-//! The Rust client of Vltava: a producer, a consumer and an administrator over gRPC.
+//! The Rust client of Vltava: a producer, a consumer and an admin client over gRPC.
 //!
-//! A program depends on it, and on tokio, by the path of a clone or by the address of the repository. The crates that it needs from there
-//! come along:
+//! Depend on it by the path of a clone or by the repository's address, and on tokio. Cargo finds the other
+//! crates that it needs there:
 //!
 //! ```toml
 //! [dependencies]
@@ -9,7 +9,8 @@
 //! tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 //! ```
 //!
-//! Everything that its signatures name is here, too: the requests and answers of [`Admin`] in [`proto`], [`Bytes`], and [`tonic`].
+//! All types in its signatures are re-exported: the requests and responses of [`Admin`] in [`proto`],
+//! [`Bytes`], and [`tonic`].
 //!
 //! ```no_run
 //! use vltava_client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, Record, StartAt};
@@ -31,32 +32,30 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | [`cluster`] | [`Client`]: who leads what, and a connection to each broker |
+//! | [`cluster`] | [`Client`]: the metadata cache, and a connection to each broker |
 //! | [`producer`] | [`Producer`]: batches by partition, retries in order, idempotence, bounded memory |
-//! | [`transactions`] | [`TransactionalProducer`]: records, and how far others are processed, that take effect together |
-//! | [`consumer`] | [`Consumer`]: assignment by hand or by a group, positions, commits, pausing, following leaders that move |
+//! | [`transactions`] | [`TransactionalProducer`]: records and consumer offsets that are committed atomically |
+//! | [`consumer`] | [`Consumer`]: manual or group assignment, positions, commits, pausing, leader changes |
 //! | [`admin`] | [`Admin`]: topics, configs, brokers, the controller quorum |
-//! | [`security`] | [`Security`]: encrypted connections, and what a client logs in with |
-//! | [`error`] | [`ClientError`]: what failed, what to do, and whether anything was done |
-//!
-//! Knows the protocol and nothing of how a broker works.
+//! | [`security`] | [`Security`]: TLS and credentials |
+//! | [`error`] | [`ClientError`]: what failed, whether to retry, and whether the request took effect |
 
 #![warn(missing_docs)]
 
 pub mod admin;
-mod answers;
 mod backoff;
 mod channel;
 pub mod cluster;
 pub mod consumer;
-mod doubt;
 pub mod error;
-mod fresh;
-mod known;
-mod pin;
+mod leader_timeout;
+mod metadata_cache;
+mod metadata_selector;
+mod metadata_watcher;
 pub mod producer;
 pub mod security;
 mod streams;
+mod topic_id_guard;
 pub mod transactions;
 mod waits;
 
@@ -68,7 +67,7 @@ pub use consumer::{
     Subscription, TopicPartition,
 };
 pub use error::{Certainty, ClientError};
-pub use producer::{Delivery, Partitioner, Producer, ProducerOptions, Record, Written};
+pub use producer::{Delivery, Partitioner, Producer, ProducerOptions, Record, RecordMetadata, Written};
 pub use security::{Security, SecurityError};
 pub use tonic;
 pub use transactions::{

@@ -1,7 +1,8 @@
-//! Subscribes to metadata changes at one broker, so that the client's metadata stay current, and with them its certificate or token.
+//! Subscribes to metadata changes at one broker, so that the client's metadata stay current, and with them
+//! its certificate or token.
 //!
-//! Without it a client would refresh its metadata only after an error. If all other brokers had moved by then, it would have no valid
-//! address left.
+//! Without it a client would refresh its metadata only after an error. If all other brokers had moved by
+//! then, it would have no valid address left.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -15,32 +16,32 @@ use vltava_proto::v1::log_client::LogClient;
 
 use crate::backoff::Backoff;
 use crate::channel::SecuredChannel;
-use crate::cluster::{Client, Inner};
+use crate::cluster::{Client, ClientInner};
 use crate::security::Security;
 
-/// A client that lives no longer than this needs nothing fresh.
-const SOON: Duration = Duration::from_secs(1);
+/// Short-lived clients need no watcher.
+const START_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a broker may take to begin.
-const BEGIN: Duration = Duration::from_secs(2);
+/// Timeout for a broker's first response.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long one broker is listened to: one that is cut off from the controllers tells of no change.
-const TURN: Duration = Duration::from_secs(60);
+/// How long one broker is watched: one that is cut off from the controllers reports no changes.
+const ROTATION_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The task that listens; it ends when this is dropped.
+/// The background task; aborted on drop.
 #[derive(Default)]
-pub(crate) struct Listener(Option<AbortHandle>);
+pub(crate) struct MetadataWatcher(Option<AbortHandle>);
 
-impl Listener {
-    /// Begins, unless it runs. The runtime in which it ran may have ended.
-    pub(crate) fn keep(&mut self, client: Weak<Inner>) {
+impl MetadataWatcher {
+    /// Starts the task unless it is running. Its previous runtime may have shut down.
+    pub(crate) fn ensure_running(&mut self, client: Weak<ClientInner>) {
         if self.0.as_ref().is_none_or(AbortHandle::is_finished) {
-            self.0 = Some(tokio::spawn(listen(client)).abort_handle());
+            self.0 = Some(tokio::spawn(watch(client)).abort_handle());
         }
     }
 }
 
-impl Drop for Listener {
+impl Drop for MetadataWatcher {
     fn drop(&mut self) {
         if let Some(task) = &self.0 {
             task.abort();
@@ -48,24 +49,24 @@ impl Drop for Listener {
     }
 }
 
-/// Topics of which changes are to be told, too.
+/// The topics whose changes are watched, in addition to the brokers.
 #[derive(Default)]
-pub(crate) struct Interests {
+pub(crate) struct WatchedTopics {
     topics: Mutex<Vec<(String, Weak<()>)>>,
-    more: Arc<Notify>,
+    added: Arc<Notify>,
 }
 
-/// Keeps a topic among them.
-pub(crate) struct Interest(#[expect(dead_code, reason = "held for its weak references")] Arc<()>);
+/// Keeps a topic watched until it is dropped.
+pub(crate) struct TopicWatch(#[expect(dead_code, reason = "held for its weak references")] Arc<()>);
 
-impl Interests {
-    pub(crate) fn add(&self, topic: &str) -> Interest {
+impl WatchedTopics {
+    pub(crate) fn add(&self, topic: &str) -> TopicWatch {
         let holder = Arc::new(());
         let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
         topics.push((topic.to_owned(), Arc::downgrade(&holder)));
         drop(topics);
-        self.more.notify_one();
-        Interest(holder)
+        self.added.notify_one();
+        TopicWatch(holder)
     }
 
     fn topics(&self) -> BTreeSet<String> {
@@ -75,19 +76,20 @@ impl Interests {
     }
 }
 
-async fn listen(client: Weak<Inner>) {
-    tokio::time::sleep(SOON).await;
+async fn watch(client: Weak<ClientInner>) {
+    tokio::time::sleep(START_DELAY).await;
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
     loop {
         let Some(inner) = client.upgrade() else { return };
-        let (topics, more) = (inner.interests.topics(), inner.interests.more.clone());
+        let topics = inner.watched_topics.topics();
+        let added = inner.watched_topics.added.clone();
         refresh(inner.security.clone()).await;
-        for broker in Client::from(inner).in_turn() {
-            let told = tokio::select! {
-                told = listen_to(&client, broker, &topics) => told,
-                () = more.notified() => true,
+        for broker in Client::from(inner).rotated_log_clients() {
+            let has_received = tokio::select! {
+                has_received = watch_broker(&client, broker, &topics) => has_received,
+                () = added.notified() => true,
             };
-            if told {
+            if has_received {
                 backoff.reset();
                 break;
             }
@@ -96,36 +98,38 @@ async fn listen(client: Weak<Inner>) {
     }
 }
 
-/// Reads certificates and tokens again whose files have changed: new ones are put there before the old ones end.
+/// Reloads certificates and tokens whose files have changed: they are rotated before they expire.
 async fn refresh(security: Security) {
     if security.has_files()
         && let Ok(Err(error)) = tokio::task::spawn_blocking(move || security.refresh()).await
     {
-        tracing::warn!(%error, "what this client logs in with can't be read again");
+        tracing::warn!(%error, "the client's certificates or token can't be reloaded");
     }
 }
 
-/// Learns what one broker tells, for as long as its turn lasts; whether it told anything.
-async fn listen_to(
-    client: &Weak<Inner>,
+/// Applies one broker's updates for up to [`ROTATION_INTERVAL`]. Returns whether it sent any.
+async fn watch_broker(
+    client: &Weak<ClientInner>,
     mut broker: LogClient<SecuredChannel>,
     topics: &BTreeSet<String>,
 ) -> bool {
     let request =
         MetadataRequest { topics: topics.iter().cloned().collect(), brokers_only: topics.is_empty() };
-    let begin_by = Instant::now() + BEGIN;
-    let Ok(Ok(answers)) = tokio::time::timeout_at(begin_by, broker.watch_metadata(request)).await else {
+    let open_deadline = Instant::now() + OPEN_TIMEOUT;
+    let Ok(Ok(updates)) = tokio::time::timeout_at(open_deadline, broker.watch_metadata(request)).await else {
         return false;
     };
-    let (mut answers, mut until, mut told) = (answers.into_inner(), begin_by, false);
-    while let Ok(Ok(Some(answer))) = tokio::time::timeout_at(until, answers.message()).await {
+    let mut updates = updates.into_inner();
+    let mut until = open_deadline;
+    let mut has_received = false;
+    while let Ok(Ok(Some(update))) = tokio::time::timeout_at(until, updates.message()).await {
         let Some(inner) = client.upgrade() else { break };
-        Client::from(inner).learn(&answer);
-        if !told {
-            (told, until) = (true, Instant::now() + TURN);
+        Client::from(inner).update_metadata(&update);
+        if !has_received {
+            (has_received, until) = (true, Instant::now() + ROTATION_INTERVAL);
         }
     }
-    told
+    has_received
 }
 
 #[cfg(test)]
@@ -138,7 +142,7 @@ mod tests {
     use crate::ClientOptions;
 
     #[tokio::test]
-    async fn a_client_that_lives_on_takes_a_new_token_by_itself() {
+    async fn a_long_lived_client_reloads_its_token() {
         let directory = tempfile::tempdir().unwrap();
         let token = directory.path().join("token");
         std::fs::write(&token, "first").unwrap();
@@ -149,7 +153,7 @@ mod tests {
         let options = ClientOptions { servers, request_timeout: Duration::from_secs(1) };
         let client = Client::secured(options, security.clone()).unwrap();
         std::fs::write(&token, "second").unwrap();
-        client.learn(&MetadataResponse::default());
+        client.update_metadata(&MetadataResponse::default());
         let sent = || {
             let request = security.credentials.clone().call(Request::new(())).unwrap();
             request.metadata().get("authorization").unwrap().to_str().unwrap().to_owned()

@@ -1,8 +1,7 @@
-//! Which of the topics that bore a name is meant.
+//! Binds an operation to a topic's id, to detect that the topic was deleted or recreated.
 //!
-//! A name may come to mean another topic: one that was deleted and created anew. Records that were taken for the old one
-//! must not go into the new one, and offsets of the old one mean nothing in the new one. So whoever goes on with a topic
-//! holds its id, and requests name it. Knows neither connections nor leaders.
+//! Records accepted for a deleted topic must not go into a new one of the same name, and the old offsets mean
+//! nothing in it. So long-running operations hold the topic's id and send it with each request.
 
 use std::sync::Arc;
 
@@ -14,14 +13,14 @@ use crate::error::ClientError;
 
 /// A topic by its name and the id that it had.
 #[derive(Debug, Clone)]
-pub(crate) struct Pin {
+pub(crate) struct TopicIdGuard {
     name: Arc<str>,
     id: TopicId,
-    /// The newest metadata in which it was there, as an offset of the metadata log.
+    /// The newest metadata offset at which the topic existed.
     seen_at: u64,
 }
 
-impl Pin {
+impl TopicIdGuard {
     pub(crate) fn new(name: &str, id: TopicId, seen_at: u64) -> Self {
         Self { name: name.into(), id, seen_at }
     }
@@ -39,23 +38,22 @@ impl Pin {
         self.id.to_bytes().to_vec().into()
     }
 
-    /// Whether metadata are this topic's.
-    pub(crate) fn is(&self, topic: &TopicMetadata) -> bool {
+    pub(crate) fn matches(&self, topic: &TopicMetadata) -> bool {
         topic.error.is_none() && topic.topic_id[..] == self.id.to_bytes()[..]
     }
 
-    /// Looks into what metadata of an offset say of this topic's name, if they say anything.
+    /// Checks the topic against metadata of `metadata_offset`, if they mention its name.
     ///
     /// # Errors
-    /// When the topic is gone for certain: metadata that are not older than those in which it was do not have it. Ids are
-    /// never used again, so it will not come back.
-    pub(crate) fn judge(
+    /// When the topic was certainly deleted: metadata at least as new as `seen_at` lack its id. Ids are never
+    /// reused, so this is permanent.
+    pub(crate) fn check(
         &mut self,
         metadata_offset: u64,
         topic: Option<&TopicMetadata>,
     ) -> Result<(), ClientError> {
         let Some(topic) = topic else { return Ok(()) };
-        if self.is(topic) {
+        if self.matches(topic) {
             self.seen_at = self.seen_at.max(metadata_offset);
             return Ok(());
         }
@@ -63,7 +61,7 @@ impl Pin {
             return Ok(());
         }
         match &topic.error {
-            None => Err(self.recreated()),
+            None => Err(self.recreated_error()),
             Some(error) if status::code_of(error) == ErrorCode::UnknownTopicOrPartition => {
                 let message = format!("topic '{}' was deleted", self.name);
                 Err(ClientError::new(ErrorCode::UnknownTopicOrPartition, message))
@@ -72,16 +70,15 @@ impl Pin {
         }
     }
 
-    /// What is said to a caller who means another topic than the one that has the name.
-    pub(crate) fn is_not(&self, meant: TopicId) -> ClientError {
-        let message = format!("topic '{}' has id {} as far as is known, not {meant}", self.name, self.id);
+    /// The error for a caller that expects another topic id.
+    pub(crate) fn id_mismatch(&self, expected: TopicId) -> ClientError {
+        let message = format!("topic '{}' has id {} as far as is known, not {expected}", self.name, self.id);
         ClientError::new(ErrorCode::UnknownTopicId, message)
     }
 
-    /// What is said when the name means another topic.
-    fn recreated(&self) -> ClientError {
+    fn recreated_error(&self) -> ClientError {
         let message = format!(
-            "topic '{}' was deleted and created anew: what has this name now is another topic than the one with id {}",
+            "topic '{}' was deleted and created anew: the topic of this name no longer has id {}",
             self.name, self.id
         );
         ClientError::new(ErrorCode::UnknownTopicId, message)
@@ -104,14 +101,14 @@ mod tests {
     #[test]
     fn only_metadata_that_are_not_older_tell_that_a_topic_is_gone() {
         let gone = || refused(ErrorCode::UnknownTopicOrPartition);
-        let mut pin = Pin::new("t", TopicId::from_slice(&[1; 16]).unwrap(), 7);
-        let mut code = |offset, topic| pin.judge(offset, Some(&topic)).err().map(|error| error.code());
+        let mut guard = TopicIdGuard::new("t", TopicId::from_slice(&[1; 16]).unwrap(), 7);
+        let mut code = |offset, topic| guard.check(offset, Some(&topic)).err().map(|error| error.code());
         assert_eq!(code(6, gone()), None);
         assert_eq!(code(6, named(2)), None);
         assert_eq!(code(7, refused(ErrorCode::LeaderNotAvailable)), None);
         assert_eq!(code(7, gone()), Some(ErrorCode::UnknownTopicOrPartition));
         assert_eq!(code(7, named(2)), Some(ErrorCode::UnknownTopicId));
-        // Seen again by newer metadata, it can't have gone before.
+        // Once newer metadata have the topic, older ones can't report its deletion.
         assert_eq!(code(9, named(1)), None);
         assert_eq!(code(8, gone()), None);
         assert_eq!(code(8, named(2)), None);

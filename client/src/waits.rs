@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Something that a client waits for.
+/// A snapshot of a pending operation, from [`Client::waiting`](crate::Client::waiting).
 #[derive(Debug, Clone)]
 pub struct Waiting {
     what: String,
@@ -16,17 +16,22 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// What it waits for, in words.
+    /// A description of the operation.
     pub fn what(&self) -> &str {
         &self.what
     }
 
-    /// For how long already.
+    /// How long it has been pending.
     pub fn lasts(&self) -> Duration {
         self.since.elapsed()
     }
 
-    /// The last error that was seen meanwhile; `None` when nobody has answered yet.
+    /// Another name for [`Self::lasts`].
+    pub fn elapsed(&self) -> Duration {
+        self.lasts()
+    }
+
+    /// Its last error; `None` when there has been no response yet.
     pub fn reason(&self) -> Option<&str> {
         self.reason.as_deref()
     }
@@ -41,16 +46,15 @@ impl fmt::Display for Waiting {
     }
 }
 
-/// All that a client waits for.
+/// The last id given out, and the pending operations by id.
 #[derive(Default)]
-pub(crate) struct Waits(Mutex<(u64, BTreeMap<u64, Waiting>)>);
+pub(crate) struct WaitRegistry(Mutex<(u64, BTreeMap<u64, Waiting>)>);
 
-impl Waits {
+impl WaitRegistry {
     fn all(&self) -> MutexGuard<'_, (u64, BTreeMap<u64, Waiting>)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins to wait for something.
     pub(crate) fn begin(self: &Arc<Self>, what: impl Into<String>) -> Wait {
         let mut all = self.all();
         all.0 += 1;
@@ -59,22 +63,23 @@ impl Waits {
         Wait { waits: self.clone(), id }
     }
 
-    /// What has been waited for the longest, of that for which a reason is known, if there is any.
+    /// The oldest pending operation, preferring those with a known reason.
     pub(crate) fn longest(&self) -> Option<Waiting> {
         let all = self.all();
         all.1.values().max_by_key(|waiting| (waiting.reason.is_some(), waiting.lasts())).cloned()
     }
 }
 
-/// Waits until it is dropped.
+/// Keeps an operation listed as pending until it is dropped: see
+/// [`Client::wait_for`](crate::Client::wait_for).
 #[must_use]
 pub struct Wait {
-    waits: Arc<Waits>,
+    waits: Arc<WaitRegistry>,
     id: u64,
 }
 
 impl Wait {
-    /// It goes on, for this reason.
+    /// Sets the reason why the operation is still pending.
     pub fn because(&self, reason: impl fmt::Display) {
         if let Some(waiting) = self.waits.all().1.get_mut(&self.id) {
             waiting.reason = Some(reason.to_string());
@@ -97,7 +102,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_longest_with_a_reason_is_shown() {
-        let waits = Arc::new(Waits::default());
+        let waits = Arc::new(WaitRegistry::default());
         let shown = || waits.longest().map(|waiting| waiting.to_string());
         assert_eq!(shown(), None);
         let first = waits.begin("first");

@@ -1,4 +1,4 @@
-//! The examples are what programs outside of this repository begin with: they may use this crate and tokio, and no other.
+//! Users copy the examples into their own projects, so they may only use this crate and tokio.
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,6 @@
-//! Clients and servers that agree on encryption and logins, and those that do not: whoever is kept out learns why, and at once.
+//! Matching and mismatching TLS and login settings: a rejected client learns the reason at once.
 //!
-//! The servers are this process's own.
+//! The servers run in this process.
 
 #![allow(clippy::unwrap_used)]
 
@@ -16,14 +16,14 @@ use vltava_proto::v1::group_admin_server::{GroupAdmin, GroupAdminServer};
 use vltava_proto::v1::*;
 use vltava_transport::{ClientAuth, Listener, Places, ServerTls, ServerTlsOptions};
 
-/// What is told at once, on a machine that does much else.
+/// The limit for "at once", generous for a loaded machine.
 const AT_ONCE: Duration = Duration::from_secs(3);
 
 /// A broker without groups.
-struct Broker;
+struct FakeBroker;
 
 #[tonic::async_trait]
-impl GroupAdmin for Broker {
+impl GroupAdmin for FakeBroker {
     async fn list_groups(
         &self,
         _: Request<ListGroupsRequest>,
@@ -35,32 +35,32 @@ impl GroupAdmin for Broker {
         &self,
         _: Request<DescribeGroupRequest>,
     ) -> Result<Response<DescribeGroupResponse>, Status> {
-        Err(Status::unimplemented("nobody asks"))
+        Err(Status::unimplemented("not used by this test"))
     }
 
     async fn alter_group_offsets(
         &self,
         _: Request<AlterGroupOffsetsRequest>,
     ) -> Result<Response<AlterGroupOffsetsResponse>, Status> {
-        Err(Status::unimplemented("nobody asks"))
+        Err(Status::unimplemented("not used by this test"))
     }
 
     async fn delete_group_offsets(
         &self,
         _: Request<DeleteGroupOffsetsRequest>,
     ) -> Result<Response<DeleteGroupOffsetsResponse>, Status> {
-        Err(Status::unimplemented("nobody asks"))
+        Err(Status::unimplemented("not used by this test"))
     }
 
     async fn delete_group(
         &self,
         _: Request<DeleteGroupRequest>,
     ) -> Result<Response<DeleteGroupResponse>, Status> {
-        Err(Status::unimplemented("nobody asks"))
+        Err(Status::unimplemented("not used by this test"))
     }
 }
 
-/// An authority, and what it signs.
+/// A certificate authority.
 struct Authority {
     certificate: String,
     issuer: Issuer<'static, KeyPair>,
@@ -89,7 +89,7 @@ impl Authority {
     }
 }
 
-/// Serves with TLS or without, and lets `alice` in only, if a login is wanted.
+/// Starts a server with or without TLS. With `wants_login` it accepts only `alice`.
 async fn serve(tls: Option<ServerTlsOptions>, wants_login: bool) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -97,7 +97,7 @@ async fn serve(tls: Option<ServerTlsOptions>, wants_login: bool) -> String {
     if let Some(tls) = tls {
         listener = listener.with_tls(ServerTls::new(tls).unwrap());
     }
-    let door = move |request: Request<()>| {
+    let authenticate = move |request: Request<()>| {
         let login = request.metadata().get("authorization").and_then(|login| login.to_str().ok());
         // alice:secret
         match !wants_login || login == Some("Basic YWxpY2U6c2VjcmV0") {
@@ -105,20 +105,20 @@ async fn serve(tls: Option<ServerTlsOptions>, wants_login: bool) -> String {
             false => Err(Status::unauthenticated("the name or the password is wrong")),
         }
     };
-    let server = Server::builder().add_service(GroupAdminServer::with_interceptor(Broker, door));
+    let server = Server::builder().add_service(GroupAdminServer::with_interceptor(FakeBroker, authenticate));
     tokio::spawn(server.serve_with_incoming(listener.incoming(Places::new(100))));
     address
 }
 
-/// Asks a server for something, and measures whether its refusal comes at once.
-async fn ask(address: &str, security: Security) -> Result<(), ClientError> {
+/// Sends a request and asserts that its result comes at once.
+async fn call(address: &str, security: Security) -> Result<(), ClientError> {
     let options =
         ClientOptions { servers: vec![address.to_owned()], request_timeout: Duration::from_secs(30) };
     let admin = Admin::new(Client::secured(options, security).unwrap());
     let begun_at = Instant::now();
-    let answer = admin.list_groups().await.map(drop);
-    assert!(begun_at.elapsed() < AT_ONCE, "{answer:?} took {:?}", begun_at.elapsed());
-    answer
+    let result = admin.list_groups().await.map(drop);
+    assert!(begun_at.elapsed() < AT_ONCE, "{result:?} took {:?}", begun_at.elapsed());
+    result
 }
 
 fn tls(truststore: Option<Pem>, keystore: Option<Pem>) -> Security {
@@ -126,13 +126,14 @@ fn tls(truststore: Option<Pem>, keystore: Option<Pem>) -> Security {
 }
 
 fn server_tls(authority: &Authority, address: &str, client_auth: ClientAuth) -> Option<ServerTlsOptions> {
-    let (keystore, truststore) = (authority.keystore(address), authority.truststore());
+    let keystore = authority.keystore(address);
+    let truststore = authority.truststore();
     Some(ServerTlsOptions { keystore, truststore, client_auth, plaintext_too: false })
 }
 
 #[track_caller]
-fn assert_refused(answer: Result<(), ClientError>, code: ErrorCode, why: &[&str]) {
-    let error = answer.unwrap_err();
+fn assert_refused(result: Result<(), ClientError>, code: ErrorCode, why: &[&str]) {
+    let error = result.unwrap_err();
     assert_eq!(error.code(), code, "{error}");
     assert!(!error.is_retriable(), "{error}");
     for why in why {
@@ -141,20 +142,20 @@ fn assert_refused(answer: Result<(), ClientError>, code: ErrorCode, why: &[&str]
 }
 
 #[tokio::test]
-async fn a_login_goes_with_each_call_and_a_refused_one_is_told_at_once() {
+async fn each_call_carries_the_login_and_a_rejection_is_reported_at_once() {
     let address = serve(None, true).await;
     let login = |user, password| Security::trusted_network().with_password(user, password).unwrap();
-    assert_eq!(ask(&address, login("alice", "secret")).await, Ok(()));
+    assert_eq!(call(&address, login("alice", "secret")).await, Ok(()));
     let refused = ErrorCode::SaslAuthenticationFailed;
-    let wrong = ask(&address, login("alice", "other")).await;
+    let wrong = call(&address, login("alice", "other")).await;
     assert_refused(wrong, refused, &[&address, "user 'alice'", "password"]);
     assert_refused(
-        ask(&address, Security::default()).await,
+        call(&address, Security::default()).await,
         refused,
         &[&address, "without user and password"],
     );
     let token = Security::trusted_network().with_token("a.b.c").unwrap();
-    assert_refused(ask(&address, token).await, refused, &["the token"]);
+    assert_refused(call(&address, token).await, refused, &["the token"]);
 }
 
 #[tokio::test]
@@ -162,32 +163,33 @@ async fn both_sides_speak_tls_or_the_client_learns_that_one_does_not() {
     let authority = Authority::new("ca");
     let encrypted = serve(server_tls(&authority, "127.0.0.1", ClientAuth::None), true).await;
     let alice = tls(authority.truststore(), None).with_password("alice", "secret").unwrap();
-    assert_eq!(ask(&encrypted, alice.clone()).await, Ok(()));
+    assert_eq!(call(&encrypted, alice.clone()).await, Ok(()));
     let plain = serve(None, false).await;
     let mismatch = ErrorCode::InvalidConfig;
-    assert_refused(ask(&encrypted, Security::default()).await, mismatch, &[&encrypted, "speaks TLS"]);
-    assert_refused(ask(&plain, alice).await, mismatch, &[&plain, "speaks no TLS"]);
+    assert_refused(call(&encrypted, Security::default()).await, mismatch, &[&encrypted, "speaks TLS"]);
+    assert_refused(call(&plain, alice).await, mismatch, &[&plain, "speaks no TLS"]);
 }
 
 #[tokio::test]
 async fn a_certificate_that_keeps_the_client_out_is_named() {
-    let (authority, other) = (Authority::new("ca"), Authority::new("other"));
+    let authority = Authority::new("ca");
+    let other = Authority::new("other");
     let mismatch = ErrorCode::InvalidConfig;
     let open = serve(server_tls(&authority, "127.0.0.1", ClientAuth::None), false).await;
     assert_refused(
-        ask(&open, tls(other.truststore(), None)).await,
+        call(&open, tls(other.truststore(), None)).await,
         mismatch,
         &[&open, "certificate", "truststore"],
     );
     let elsewhere = serve(server_tls(&authority, "10.0.0.1", ClientAuth::None), false).await;
-    assert_refused(ask(&elsewhere, tls(authority.truststore(), None)).await, mismatch, &["10.0.0.1"]);
+    assert_refused(call(&elsewhere, tls(authority.truststore(), None)).await, mismatch, &["10.0.0.1"]);
 
     let closed = serve(server_tls(&authority, "127.0.0.1", ClientAuth::Required), false).await;
     let known = Some(authority.keystore("client"));
-    assert_eq!(ask(&closed, tls(authority.truststore(), known)).await, Ok(()));
-    let without = ask(&closed, tls(authority.truststore(), None)).await;
+    assert_eq!(call(&closed, tls(authority.truststore(), known)).await, Ok(()));
+    let without = call(&closed, tls(authority.truststore(), None)).await;
     assert_refused(without, mismatch, &["ssl.keystore.location"]);
     let unknown = Some(other.keystore("client"));
-    let refused = ask(&closed, tls(authority.truststore(), unknown)).await;
+    let refused = call(&closed, tls(authority.truststore(), unknown)).await;
     assert_refused(refused, mismatch, &["ssl.keystore.location"]);
 }

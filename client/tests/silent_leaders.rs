@@ -1,7 +1,7 @@
-//! A producer whose leader is cut off, or was: it must find the next one long before the keep-alive finds the connection dead. And one
-//! whose leader goes when nobody else is where the client was told at first.
+//! A producer whose leader is cut off must find the new leader long before the keep-alive closes the
+//! connection. It must also survive the loss of its only bootstrap server.
 //!
-//! Brokers are servers in this process that say what the test wants; one that is cut off is a socket that nobody serves.
+//! The brokers are fakes in this process; one that is cut off is a socket that nobody serves.
 
 #![allow(clippy::unwrap_used)]
 
@@ -23,43 +23,44 @@ use vltava_proto::v1::*;
 
 const TOPIC: &str = "t";
 
-/// Far below the ten seconds after which a keep-alive gives a connection up, and far above what is needed.
-const SOON: Duration = Duration::from_secs(5);
+/// Far below the keep-alive's ten seconds, and far above what is needed.
+const FAILOVER_LIMIT: Duration = Duration::from_secs(5);
 
 /// What a broker does with appends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Appends {
+enum AppendBehavior {
     Acknowledged,
     Refused,
     Unanswered,
 }
 
-/// What a broker says of the partition's leader: who, in which epoch, by metadata of which offset.
-type Says = (u32, u32, u64);
+/// The leader, leader epoch and metadata offset that a broker reports.
+type LeaderView = (u32, u32, u64);
 
-/// A broker of the test's own.
 #[derive(Clone)]
-struct Fake {
+struct FakeBroker {
     /// The ports of brokers 1, 2 and so on.
     ports: Vec<u16>,
-    /// To the first question, and to all later ones.
-    says: [Says; 2],
-    appends: Appends,
-    questions: Arc<AtomicU32>,
+    /// For the first metadata request, and for all later ones.
+    views: [LeaderView; 2],
+    appends: AppendBehavior,
+    metadata_requests: Arc<AtomicU32>,
     acknowledged: Arc<AtomicU32>,
-    /// What it tells those who listen, and then: the ports of more brokers. It is gone as soon as it has.
-    news: Option<Vec<u16>>,
+    /// The broker ports that it announces to watchers, after which it stops.
+    announced: Option<Vec<u16>>,
     is_gone: Arc<AtomicBool>,
 }
 
-impl Fake {
-    /// # Errors
-    /// When it is gone.
-    fn lives(&self) -> Result<(), Status> {
+impl FakeBroker {
+    fn check_alive(&self) -> Result<(), Status> {
         if self.is_gone.load(Ordering::SeqCst) { Err(Status::unavailable("it is gone")) } else { Ok(()) }
     }
 
-    fn answer(&self, (leader, leader_epoch, metadata_offset): Says, ports: &[u16]) -> MetadataResponse {
+    fn metadata_response(
+        &self,
+        (leader, leader_epoch, metadata_offset): LeaderView,
+        ports: &[u16],
+    ) -> MetadataResponse {
         let broker = |(node_id, port): (u32, &u16)| {
             let endpoint =
                 Endpoint { listener: "GRPC".into(), host: "127.0.0.1".into(), port: u32::from(*port) };
@@ -84,7 +85,7 @@ impl Fake {
 type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl Log for Fake {
+impl Log for FakeBroker {
     type ProduceStream = BoxStream<ProduceResponse>;
     type ConsumeStream = BoxStream<FetchResponse>;
     type WatchMetadataStream = BoxStream<MetadataResponse>;
@@ -94,32 +95,32 @@ impl Log for Fake {
         request: Request<Streaming<ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
         let this = self.clone();
-        self.lives()?;
-        let answers = request.into_inner().filter_map(move |request| {
-            if let Err(gone) = this.lives() {
+        self.check_alive()?;
+        let responses = request.into_inner().filter_map(move |request| {
+            if let Err(gone) = this.check_alive() {
                 return Some(Err(gone));
             }
             let correlation_id = request.ok()?.correlation_id;
             match this.appends {
-                Appends::Unanswered => None,
-                Appends::Refused => {
+                AppendBehavior::Unanswered => None,
+                AppendBehavior::Refused => {
                     let error = Some(status::detail(ErrorCode::NotLeaderOrFollower, "not I"));
                     Some(Ok(ProduceResponse { correlation_id, error, ..ProduceResponse::default() }))
                 }
-                Appends::Acknowledged => {
+                AppendBehavior::Acknowledged => {
                     this.acknowledged.fetch_add(1, Ordering::SeqCst);
                     let base_offset = Some(0);
                     Some(Ok(ProduceResponse { correlation_id, base_offset, ..ProduceResponse::default() }))
                 }
             }
         });
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn metadata(&self, _: Request<MetadataRequest>) -> Result<Response<MetadataResponse>, Status> {
-        let is_first = self.questions.fetch_add(1, Ordering::SeqCst) == 0;
-        self.lives()?;
-        Ok(Response::new(self.answer(self.says[usize::from(!is_first)], &self.ports)))
+        let is_first = self.metadata_requests.fetch_add(1, Ordering::SeqCst) == 0;
+        self.check_alive()?;
+        Ok(Response::new(self.metadata_response(self.views[usize::from(!is_first)], &self.ports)))
     }
 
     async fn init_producer(
@@ -130,49 +131,52 @@ impl Log for Fake {
     }
 
     async fn append(&self, _: Request<ProduceRequest>) -> Result<Response<ProduceResponse>, Status> {
-        Err(Status::unimplemented("nobody asks"))
+        Err(Status::unimplemented("not used by this test"))
     }
 
     async fn fetch(&self, _: Request<FetchRequest>) -> Result<Response<FetchResponse>, Status> {
-        Err(Status::unimplemented("nobody asks"))
+        Err(Status::unimplemented("not used by this test"))
     }
 
     async fn consume(
         &self,
         _: Request<Streaming<ConsumeRequest>>,
     ) -> Result<Response<Self::ConsumeStream>, Status> {
-        Err(Status::unimplemented("nobody asks"))
+        Err(Status::unimplemented("not used by this test"))
     }
 
     async fn list_offsets(
         &self,
         _: Request<ListOffsetsRequest>,
     ) -> Result<Response<ListOffsetsResponse>, Status> {
-        Err(Status::unimplemented("nobody asks"))
+        Err(Status::unimplemented("not used by this test"))
     }
 
     async fn watch_metadata(
         &self,
         _: Request<MetadataRequest>,
     ) -> Result<Response<Self::WatchMetadataStream>, Status> {
-        self.lives()?;
-        let Some(ports) = &self.news else { return Err(Status::unimplemented("it tells nothing")) };
-        let (news, is_gone) = (self.answer((1, 1, 11), ports), self.is_gone.clone());
+        self.check_alive()?;
+        let Some(ports) = &self.announced else { return Err(Status::unimplemented("it tells nothing")) };
+        let announced = self.metadata_response((1, 1, 11), ports);
+        let is_gone = self.is_gone.clone();
         let later = tokio_stream::iter([()]).then(move |()| {
             let is_gone = is_gone.clone();
             async move {
-                // It takes a moment until the news have arrived.
+                // Gives the update time to arrive.
                 tokio::time::sleep(Duration::from_millis(200)).await;
                 is_gone.store(true, Ordering::SeqCst);
                 Err(Status::unavailable("it is gone"))
             }
         });
-        Ok(Response::new(Box::pin(tokio_stream::once(Ok(news)).chain(later))))
+        Ok(Response::new(Box::pin(tokio_stream::once(Ok(announced)).chain(later))))
     }
 }
 
 /// Brokers 1, 2 and so on; `None` is one that is cut off.
-async fn brokers(fakes: &[Option<([Says; 2], Appends)>]) -> (Vec<u16>, Arc<AtomicU32>, Vec<TcpListener>) {
+async fn brokers(
+    fakes: &[Option<([LeaderView; 2], AppendBehavior)>],
+) -> (Vec<u16>, Arc<AtomicU32>, Vec<TcpListener>) {
     let acknowledged = Arc::new(AtomicU32::new(0));
     let mut listeners = Vec::new();
     for _ in fakes {
@@ -181,17 +185,17 @@ async fn brokers(fakes: &[Option<([Says; 2], Appends)>]) -> (Vec<u16>, Arc<Atomi
     let ports: Vec<u16> = listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
     let mut cut_off = Vec::new();
     for (fake, listener) in fakes.iter().zip(listeners) {
-        let Some((says, appends)) = *fake else {
+        let Some((views, appends)) = *fake else {
             cut_off.push(listener);
             continue;
         };
-        let fake = Fake {
+        let fake = FakeBroker {
             ports: ports.clone(),
-            says,
+            views,
             appends,
-            questions: Arc::default(),
+            metadata_requests: Arc::default(),
             acknowledged: acknowledged.clone(),
-            news: None,
+            announced: None,
             is_gone: Arc::default(),
         };
         serve(fake, listener);
@@ -199,12 +203,12 @@ async fn brokers(fakes: &[Option<([Says; 2], Appends)>]) -> (Vec<u16>, Arc<Atomi
     (ports, acknowledged, cut_off)
 }
 
-fn serve(fake: Fake, listener: TcpListener) {
+fn serve(fake: FakeBroker, listener: TcpListener) {
     let server = Server::builder().add_service(LogServer::new(fake));
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
 }
 
-/// Writes one record as a client that knows these ports; how long that took.
+/// Writes one record with these bootstrap ports and returns how long that took.
 async fn write(ports: &[u16]) -> Duration {
     let servers: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let producer = Producer::new(Client::connect(&servers.join(",")).unwrap(), ProducerOptions::default());
@@ -215,59 +219,61 @@ async fn write(ports: &[u16]) -> Duration {
 }
 
 #[tokio::test]
-async fn one_that_takes_connections_and_says_nothing_is_left_when_another_was_elected() {
+async fn an_unresponsive_leader_is_left_when_another_was_elected() {
     let elected = [(1, 1, 10), (2, 2, 11)];
-    let (ports, acknowledged, cut_off) = brokers(&[None, Some((elected, Appends::Acknowledged))]).await;
+    let (ports, acknowledged, cut_off) =
+        brokers(&[None, Some((elected, AppendBehavior::Acknowledged))]).await;
     let took = write(&ports).await;
-    assert!(took < SOON, "{took:?}");
+    assert!(took < FAILOVER_LIMIT, "{took:?}");
     assert_eq!(acknowledged.load(Ordering::SeqCst), 1);
     cut_off[0].accept().await.expect("the first leader was tried");
 }
 
 #[tokio::test]
-async fn one_that_is_cut_off_from_the_controllers_does_not_vouch_for_itself() {
-    let stale = ([(1, 1, 10); 2], Appends::Unanswered);
-    let elected = ([(2, 2, 11); 2], Appends::Acknowledged);
+async fn a_leader_cut_off_from_the_controllers_does_not_confirm_itself() {
+    let stale = ([(1, 1, 10); 2], AppendBehavior::Unanswered);
+    let elected = ([(2, 2, 11); 2], AppendBehavior::Acknowledged);
     let (ports, acknowledged, _) = brokers(&[Some(stale), Some(elected)]).await;
     let took = write(&ports[..1]).await;
-    assert!(took < SOON, "{took:?}");
+    assert!(took < FAILOVER_LIMIT, "{took:?}");
     assert_eq!(acknowledged.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
-async fn one_that_never_hears_of_elections_is_not_asked_each_time() {
-    let stale = ([(2, 1, 10); 2], Appends::Unanswered);
-    let deposed = ([(3, 2, 11); 2], Appends::Refused);
-    let elected = ([(3, 2, 11); 2], Appends::Acknowledged);
+async fn a_broker_with_stale_metadata_is_not_asked_each_time() {
+    let stale = ([(2, 1, 10); 2], AppendBehavior::Unanswered);
+    let deposed = ([(3, 2, 11); 2], AppendBehavior::Refused);
+    let elected = ([(3, 2, 11); 2], AppendBehavior::Acknowledged);
     let (ports, acknowledged, _) = brokers(&[Some(stale), Some(deposed), Some(elected)]).await;
     let took = write(&ports[..1]).await;
-    assert!(took < SOON, "{took:?}");
+    assert!(took < FAILOVER_LIMIT, "{took:?}");
     assert_eq!(acknowledged.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
-async fn one_that_stays_the_longest_leaves_clients_that_heard_of_the_others() {
-    let (first, second) =
-        (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+async fn a_client_learns_of_new_brokers_before_its_bootstrap_server_stops() {
+    let first = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let second = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let ports = [&first, &second].map(|listener| listener.local_addr().unwrap().port());
     let is_gone = Arc::new(AtomicBool::new(false));
-    let fake = |ports: &[u16], says, news| Fake {
+    let fake = |ports: &[u16], views, announced| FakeBroker {
         ports: ports.to_vec(),
-        says: [says; 2],
-        appends: Appends::Acknowledged,
-        questions: Arc::default(),
+        views: [views; 2],
+        appends: AppendBehavior::Acknowledged,
+        metadata_requests: Arc::default(),
         acknowledged: Arc::default(),
-        news,
+        announced,
         is_gone: Arc::default(),
     };
-    let leader = Fake { is_gone: is_gone.clone(), ..fake(&ports[..1], (1, 1, 10), Some(ports.to_vec())) };
+    let leader =
+        FakeBroker { is_gone: is_gone.clone(), ..fake(&ports[..1], (1, 1, 10), Some(ports.to_vec())) };
     serve(leader, first);
     serve(fake(&ports, (2, 2, 12), None), second);
     let client = Client::connect(&format!("127.0.0.1:{}", ports[0])).unwrap();
     let producer = Producer::new(client, ProducerOptions::default());
     let write = || async {
         let delivery = producer.send(Record::new(TOPIC).value("v").partition(0)).await.unwrap();
-        tokio::time::timeout(SOON, delivery).await.expect("an outcome").unwrap();
+        tokio::time::timeout(FAILOVER_LIMIT, delivery).await.expect("an outcome").unwrap();
     };
     while !is_gone.load(Ordering::SeqCst) {
         write().await;

@@ -1,32 +1,34 @@
-//! Access: access control lists, users that log in with passwords, and quotas. Any broker (or controller) answers.
+//! Admin calls for ACLs, users with passwords, and quotas. Any broker or controller serves them.
 
 use vltava_proto::v1::access_client::AccessClient;
 use vltava_proto::v1::*;
 
-use super::{Admin, Call, ask};
+use super::{Admin, CallKind, call};
 use crate::channel::MAX_MESSAGE_BYTES;
 use crate::error::ClientError;
 
 impl Admin {
-    /// Shows the entries of access control lists that a filter finds; the default filter finds all.
+    /// Lists the ACL entries that match a filter; the default filter matches all.
     ///
     /// # Errors
-    /// `SECURITY_DISABLED` when the cluster has no authorizer; when no server answers, or refuses.
+    /// `SECURITY_DISABLED` when the cluster has no authorizer; when no server responds, or it rejects the
+    /// request.
     pub async fn describe_acls(&self, filter: AclFilter) -> Result<Vec<Acl>, ClientError> {
         let request = DescribeAclsRequest { filter: Some(filter) };
-        Ok(ask!(self, AccessClient, describe_acls, request.clone(), Call::Looks)?.acls)
+        Ok(call!(self, AccessClient, describe_acls, request.clone(), CallKind::ReadOnly)?.acls)
     }
 
-    /// Adds entries to access control lists; look into each result. One that is there already is no error.
+    /// Creates ACL entries; check each result for an error. An entry that exists already is not an error.
     ///
     /// # Errors
     /// As [`Self::describe_acls`].
     pub async fn create_acls(&self, acls: Vec<Acl>) -> Result<Vec<AclResult>, ClientError> {
         let request = CreateAclsRequest { acls };
-        Ok(ask!(self, AccessClient, create_acls, request.clone(), Call::Repeats)?.results)
+        Ok(call!(self, AccessClient, create_acls, request.clone(), CallKind::Idempotent)?.results)
     }
 
-    /// Deletes all entries that filters find, and shows them: one result for each filter. With `validate_only` it deletes nothing.
+    /// Deletes the ACL entries that match the filters and returns them, one result per filter. With
+    /// `validate_only` it deletes nothing.
     ///
     /// # Errors
     /// As [`Self::describe_acls`].
@@ -36,52 +38,54 @@ impl Admin {
         validate_only: bool,
     ) -> Result<Vec<AclResult>, ClientError> {
         let request = DeleteAclsRequest { filters, validate_only };
-        let kind = if validate_only { Call::Looks } else { Call::Repeats };
-        Ok(ask!(self, AccessClient, delete_acls, request.clone(), kind)?.results)
+        let kind = if validate_only { CallKind::ReadOnly } else { CallKind::Idempotent };
+        Ok(call!(self, AccessClient, delete_acls, request.clone(), kind)?.results)
     }
 
-    /// Tells whether somebody may do something, and what decides it.
+    /// Checks whether a principal may perform an operation, and returns the reason.
     ///
     /// # Errors
-    /// When no server answers, or refuses to tell.
+    /// When no server responds, or it rejects the request.
     pub async fn check_access(
         &self,
         request: CheckAccessRequest,
     ) -> Result<CheckAccessResponse, ClientError> {
-        ask!(self, AccessClient, check_access, request.clone(), Call::Looks)
+        call!(self, AccessClient, check_access, request.clone(), CallKind::ReadOnly)
     }
 
-    /// Shows users that log in with a password, and by which mechanisms; all when none is named. Those that do not exist are left out.
+    /// Lists users that have a password, with their mechanisms; all when none is named. Unknown users are
+    /// omitted.
     ///
     /// # Errors
-    /// When no server answers, or refuses.
+    /// When no server responds, or it rejects the request.
     pub async fn describe_users(&self, names: Vec<String>) -> Result<Vec<User>, ClientError> {
         let request = DescribeUsersRequest { names };
-        Ok(ask!(self, AccessClient, describe_users, request.clone(), Call::Looks)?.users)
+        Ok(call!(self, AccessClient, describe_users, request.clone(), CallKind::ReadOnly)?.users)
     }
 
-    /// Sets and deletes passwords; look into each result.
+    /// Sets and deletes passwords; check each result for an error.
     ///
     /// # Errors
-    /// When no server answers, or refuses the call as a whole.
+    /// When no server responds, or it rejects the request as a whole.
     pub async fn alter_users(&self, request: AlterUsersRequest) -> Result<Vec<UserResult>, ClientError> {
-        // A password that was deleted can't be deleted again.
-        let kind = if request.delete.is_empty() { Call::Repeats } else { Call::Changes };
-        Ok(ask!(self, AccessClient, alter_users, request.clone(), kind)?.results)
+        // Deleting a password is not idempotent: a retry would fail.
+        let kind = if request.delete.is_empty() { CallKind::Idempotent } else { CallKind::NonIdempotent };
+        Ok(call!(self, AccessClient, alter_users, request.clone(), kind)?.results)
     }
 
     /// Shows all quotas.
     ///
     /// # Errors
-    /// When no server answers, or refuses.
+    /// When no server responds, or it rejects the request.
     pub async fn describe_quotas(&self) -> Result<Vec<QuotaRecord>, ClientError> {
-        Ok(ask!(self, AccessClient, describe_quotas, DescribeQuotasRequest {}, Call::Looks)?.quotas)
+        Ok(call!(self, AccessClient, describe_quotas, DescribeQuotasRequest {}, CallKind::ReadOnly)?.quotas)
     }
 
-    /// Sets quotas, and removes those without a value: all of them, or none if one is wrong. With `validate_only` it changes nothing.
+    /// Sets quotas and removes those without a value, atomically: if one is invalid, nothing changes. With
+    /// `validate_only` it changes nothing.
     ///
     /// # Errors
-    /// When no server answers, or refuses.
+    /// When no server responds, or it rejects the request.
     pub async fn alter_quotas(
         &self,
         quotas: Vec<QuotaRecord>,
@@ -89,7 +93,7 @@ impl Admin {
     ) -> Result<(), ClientError> {
         let request = AlterQuotasRequest { quotas, validate_only };
         let altered: Result<AlterQuotasResponse, _> =
-            ask!(self, AccessClient, alter_quotas, request.clone(), Call::Repeats);
+            call!(self, AccessClient, alter_quotas, request.clone(), CallKind::Idempotent);
         altered.map(drop)
     }
 }

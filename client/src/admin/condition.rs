@@ -1,19 +1,20 @@
-//! The condition of brokers.
+//! Admin call for the health conditions of brokers.
 
 use vltava_proto::v1::condition_client::ConditionClient;
 use vltava_proto::v1::*;
 
-use super::{Admin, Call, ask};
+use super::{Admin, CallKind, call};
 use crate::channel::MAX_MESSAGE_BYTES;
 use crate::error::ClientError;
 
 impl Admin {
-    /// Asks all brokers for what may do harm soon: certificates that expire, disks that fill up, groups that nobody reads in, and so on.
+    /// Collects warnings from all brokers: expiring certificates, filling disks, groups without consumers,
+    /// and so on.
     ///
     /// # Errors
-    /// When no server answers; `UNSUPPORTED_VERSION` when one of release 0.2.0 or earlier does.
+    /// When no server responds; `UNSUPPORTED_VERSION` from a server of release 0.2.0 or earlier.
     pub async fn describe_conditions(&self) -> Result<Vec<BrokerCondition>, ClientError> {
         let request = DescribeBrokersRequest::default();
-        Ok(ask!(self, ConditionClient, describe_brokers, request, Call::Looks)?.brokers)
+        Ok(call!(self, ConditionClient, describe_brokers, request, CallKind::ReadOnly)?.brokers)
     }
 }

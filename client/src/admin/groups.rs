@@ -1,4 +1,5 @@
-//! Consumer groups: any broker lists them, and each group's coordinator does the rest. It is found by asking.
+//! Admin calls for consumer groups. Any broker lists them; other calls are redirected to the group's
+//! coordinator.
 
 use tokio::time::timeout;
 use vltava_model::{ErrorCode, NodeId};
@@ -6,14 +7,14 @@ use vltava_proto::v1::group_admin_client::GroupAdminClient;
 use vltava_proto::v1::new_group_offset::To;
 use vltava_proto::v1::*;
 
-use super::{Admin, Call, ask};
+use super::{Admin, CallKind, call};
 use crate::channel::MAX_MESSAGE_BYTES;
-use crate::doubt::LATE;
 use crate::error::{Certainty, ClientError};
+use crate::leader_timeout::SLOW_RESPONSE;
 
 impl Admin {
-    /// Where the coordinator is that the broker at `address` named when it refused.
-    pub(super) async fn coordinator(&self, address: &str, refusal: &ClientError) -> Option<String> {
+    /// The address of the coordinator, if the error from `address` names it.
+    pub(super) async fn coordinator_address(&self, address: &str, refusal: &ClientError) -> Option<String> {
         let coordinator = NodeId::new(refusal.detail()?.leader_id?);
         let known = self.client.broker_address(coordinator);
         if known.is_some() {
@@ -21,33 +22,33 @@ impl Admin {
         }
         let request = MetadataRequest { topics: Vec::new(), brokers_only: true };
         let mut log = self.client.secured_log(address).ok()?;
-        let brokers = timeout(LATE, log.metadata(request)).await.ok()?.ok()?;
-        self.client.learn(brokers.get_ref());
+        let brokers = timeout(SLOW_RESPONSE, log.metadata(request)).await.ok()?.ok()?;
+        self.client.update_metadata(brokers.get_ref());
         self.client.broker_address(coordinator)
     }
 
     /// Lists all consumer groups; see [`ListGroupsResponse::error`] for those that are missing.
     ///
     /// # Errors
-    /// When no broker answers; `UNSUPPORTED_VERSION` when one of 0.1.0 does.
+    /// When no broker responds; `UNSUPPORTED_VERSION` from a broker of release 0.1.0.
     pub async fn list_groups(&self) -> Result<ListGroupsResponse, ClientError> {
-        ask!(self, GroupAdminClient, list_groups, ListGroupsRequest { here: false }, Call::Looks)
+        call!(self, GroupAdminClient, list_groups, ListGroupsRequest { here: false }, CallKind::ReadOnly)
     }
 
-    /// Shows a consumer group: its members, what they own, committed offsets and lag.
+    /// Describes a consumer group: its members, their assignments, committed offsets and lag.
     ///
     /// # Errors
-    /// `GROUP_ID_NOT_FOUND` when there is none; when its coordinator can't be asked.
+    /// `GROUP_ID_NOT_FOUND` when there is none; when its coordinator can't be reached.
     pub async fn describe_group(&self, group: &str) -> Result<DescribeGroupResponse, ClientError> {
         let request = DescribeGroupRequest { group_id: group.to_owned() };
-        ask!(self, GroupAdminClient, describe_group, request.clone(), Call::Looks)
+        call!(self, GroupAdminClient, describe_group, request.clone(), CallKind::ReadOnly)
     }
 
-    /// Sets where a consumer group without members reads on, in all partitions named or in none. With `validate_only` only says what would
-    /// be committed. A group that does not exist begins with it.
+    /// Sets the committed offsets of a consumer group without members, in all named partitions or in none.
+    /// With `validate_only`, only returns what would be committed. Creates the group if it does not exist.
     ///
     /// # Errors
-    /// `NON_EMPTY_GROUP` when it has members; when its coordinator or a partition's leader can't be asked.
+    /// `NON_EMPTY_GROUP` when it has members; when its coordinator or a partition's leader can't be reached.
     pub async fn alter_group_offsets(
         &self,
         group: &str,
@@ -56,64 +57,71 @@ impl Admin {
     ) -> Result<Vec<AlteredGroupOffset>, ClientError> {
         let mut request =
             AlterGroupOffsetsRequest { group_id: group.to_owned(), partitions, validate_only: true };
-        let planned = ask!(self, GroupAdminClient, alter_group_offsets, request.clone(), Call::Looks)?;
+        let planned =
+            call!(self, GroupAdminClient, alter_group_offsets, request.clone(), CallKind::ReadOnly)?;
         if validate_only {
             return Ok(planned.partitions);
         }
-        // Now by number, so that repeating it shifts nothing twice.
+        // Commit absolute offsets, so that a retry does not apply a shift twice.
         for (new, planned) in request.partitions.iter_mut().zip(&planned.partitions) {
             new.to = Some(To::Offset(planned.offset));
         }
         request.validate_only = false;
-        ask!(self, GroupAdminClient, alter_group_offsets, request.clone(), Call::Repeats)?;
+        call!(self, GroupAdminClient, alter_group_offsets, request.clone(), CallKind::Idempotent)?;
         Ok(planned.partitions)
     }
 
-    /// Forgets committed offsets of a consumer group; look into each result. Those of topics that its members read stay.
+    /// Deletes committed offsets of a consumer group; check each result for an error. Offsets of topics that
+    /// its members read are kept.
     ///
     /// # Errors
-    /// `GROUP_ID_NOT_FOUND` when there is none; when its coordinator can't be asked.
+    /// `GROUP_ID_NOT_FOUND` when there is none; when its coordinator can't be reached.
     pub async fn delete_group_offsets(
         &self,
         group: &str,
         partitions: Vec<NamedPartition>,
     ) -> Result<Vec<DeletedGroupOffset>, ClientError> {
-        self.find_group(group).await?;
+        self.check_group_exists(group).await?;
         let request = DeleteGroupOffsetsRequest { group_id: group.to_owned(), partitions };
-        match ask!(self, GroupAdminClient, delete_group_offsets, request.clone(), Call::Repeats) {
-            // An earlier attempt forgot the last ones, and the group with them.
-            Err(error) if is_gone_by_now(&error) => {
-                let deleted = |partition| DeletedGroupOffset { partition: Some(partition), error: None };
-                Ok(request.partitions.into_iter().map(deleted).collect())
+        match call!(self, GroupAdminClient, delete_group_offsets, request.clone(), CallKind::Idempotent) {
+            // An earlier attempt deleted the last offsets, and with them the group.
+            Err(error) if may_be_deleted_by_retry(&error) => {
+                let deleted = request
+                    .partitions
+                    .into_iter()
+                    .map(|partition| DeletedGroupOffset { partition: Some(partition), error: None });
+                Ok(deleted.collect())
             }
-            answer => Ok(answer?.partitions),
+            result => Ok(result?.partitions),
         }
     }
 
-    /// Checks that there is a group before it is changed. Afterwards nobody could tell whether an earlier attempt is why there is none.
-    async fn find_group(&self, group: &str) -> Result<(), ClientError> {
+    /// Checks that the group exists before a change. Afterwards, a missing group could be the result of an
+    /// earlier attempt.
+    async fn check_group_exists(&self, group: &str) -> Result<(), ClientError> {
         let request = DescribeGroupRequest { group_id: group.to_owned() };
         let found: Result<DescribeGroupResponse, _> =
-            ask!(self, GroupAdminClient, describe_group, request.clone(), Call::Repeats);
+            call!(self, GroupAdminClient, describe_group, request.clone(), CallKind::Idempotent);
         found.map(drop).map_err(|error| error.with_certainty(Certainty::NotDone))
     }
 
-    /// Forgets a consumer group without members, with its offsets.
+    /// Deletes a consumer group without members, and its offsets.
     ///
     /// # Errors
-    /// `GROUP_ID_NOT_FOUND` when there is none, `NON_EMPTY_GROUP` when it has members; when its coordinator can't be asked.
+    /// `GROUP_ID_NOT_FOUND` when there is none, `NON_EMPTY_GROUP` when it has members; when its coordinator
+    /// can't be reached.
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
-        self.find_group(group).await?;
+        self.check_group_exists(group).await?;
         let request = DeleteGroupRequest { group_id: group.to_owned() };
-        match ask!(self, GroupAdminClient, delete_group, request.clone(), Call::Repeats) {
-            Err(error) if is_gone_by_now(&error) => Ok(()),
-            answer => answer.map(drop),
+        match call!(self, GroupAdminClient, delete_group, request.clone(), CallKind::Idempotent) {
+            Err(error) if may_be_deleted_by_retry(&error) => Ok(()),
+            result => result.map(drop),
         }
     }
 }
 
-/// Whether an earlier attempt, whose outcome was not known, may be why there is no such group.
-fn is_gone_by_now(error: &ClientError) -> bool {
+/// Whether an earlier attempt with an unknown outcome may have deleted the group.
+fn may_be_deleted_by_retry(error: &ClientError) -> bool {
     error.code() == ErrorCode::GroupIdNotFound && error.certainty() == Certainty::Unknown
 }
 
@@ -132,15 +140,15 @@ mod tests {
     use super::*;
     use crate::cluster::Client;
 
-    /// A broker that knows one group or none, and answers with these errors first.
+    /// A fake broker with at most one group, which returns `errors` first.
     #[derive(Clone)]
-    struct Broker {
+    struct FakeBroker {
         has_group: Arc<Mutex<bool>>,
         errors: Arc<Mutex<VecDeque<ErrorCode>>>,
     }
 
-    impl Broker {
-        fn answer(&self) -> Result<(), Status> {
+    impl FakeBroker {
+        fn result(&self) -> Result<(), Status> {
             let error = self.errors.lock().unwrap().pop_front();
             let error = error.or((!*self.has_group.lock().unwrap()).then_some(ErrorCode::GroupIdNotFound));
             error.map_or(Ok(()), |code| Err(status::status(code, "no")))
@@ -148,57 +156,58 @@ mod tests {
     }
 
     #[tonic::async_trait]
-    impl GroupAdmin for Broker {
+    impl GroupAdmin for FakeBroker {
         async fn list_groups(
             &self,
             _: Request<ListGroupsRequest>,
         ) -> Result<Response<ListGroupsResponse>, Status> {
-            Err(Status::unimplemented("nobody asks"))
+            Err(Status::unimplemented("not used by this test"))
         }
 
         async fn describe_group(
             &self,
             _: Request<DescribeGroupRequest>,
         ) -> Result<Response<DescribeGroupResponse>, Status> {
-            self.answer().map(|()| Response::new(Default::default()))
+            self.result().map(|()| Response::new(Default::default()))
         }
 
         async fn alter_group_offsets(
             &self,
             _: Request<AlterGroupOffsetsRequest>,
         ) -> Result<Response<AlterGroupOffsetsResponse>, Status> {
-            Err(Status::unimplemented("nobody asks"))
+            Err(Status::unimplemented("not used by this test"))
         }
 
         async fn delete_group_offsets(
             &self,
             _: Request<DeleteGroupOffsetsRequest>,
         ) -> Result<Response<DeleteGroupOffsetsResponse>, Status> {
-            self.answer().map(|()| Response::new(Default::default()))
+            self.result().map(|()| Response::new(Default::default()))
         }
 
-        /// It is gone, whether the client hears of that or not.
+        /// Deletes the group even when it returns an error.
         async fn delete_group(
             &self,
             _: Request<DeleteGroupRequest>,
         ) -> Result<Response<DeleteGroupResponse>, Status> {
-            let answer = self.answer();
+            let result = self.result();
             *self.has_group.lock().unwrap() = false;
-            answer.map(|()| Response::new(Default::default()))
+            result.map(|()| Response::new(Default::default()))
         }
     }
 
     #[tokio::test]
-    async fn a_group_that_never_was_is_not_deleted_and_one_that_was_is_deleted_once() {
+    async fn deleting_a_missing_group_fails_and_an_existing_one_is_deleted_once() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (has_group, errors) = (Arc::new(Mutex::new(false)), Arc::default());
-        let broker = Broker { has_group, errors };
+        let has_group = Arc::new(Mutex::new(false));
+        let errors = Arc::default();
+        let broker = FakeBroker { has_group, errors };
         let server = Server::builder().add_service(GroupAdminServer::new(broker.clone()));
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
         let admin = Admin::new(Client::connect(&address).unwrap());
 
-        // It names no other coordinator: for all that the client knows, it has begun.
+        // The error names no coordinator, so the client must assume that the request may have been applied.
         broker.errors.lock().unwrap().push_back(ErrorCode::NotCoordinator);
         let none = admin.delete_group("g").await.unwrap_err();
         assert_eq!((none.code(), none.certainty()), (ErrorCode::GroupIdNotFound, Certainty::NotDone));

@@ -1,4 +1,4 @@
-//! A call to a cluster: one server after the other is asked until one answers, as often as that does no harm.
+//! Retries of admin calls: tries one server after another until one responds, as long as a retry is safe.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -12,44 +12,44 @@ use vltava_proto::v1::{DescribeQuorumRequest, MetadataRequest};
 
 use super::Admin;
 use crate::backoff::Backoff;
-use crate::channel::{SecuredChannel, naming};
-use crate::doubt::LATE;
+use crate::channel::{SecuredChannel, with_address};
 use crate::error::{Certainty, ClientError};
+use crate::leader_timeout::SLOW_RESPONSE;
 use crate::waits::Wait;
 
-/// How long descriptions wait for a server with current metadata, and everything for one that can be reached.
-pub(super) const SOON: Duration = Duration::from_secs(6);
+/// How long read-only calls wait for a server with current metadata, and any call for a reachable server.
+pub(super) const SHORT_RETRY_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// What a server gets at least, however little time is left.
-const LEAST: Duration = Duration::from_millis(200);
+/// The minimum timeout of an attempt, even past the call's deadline.
+const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// One attempt. Boxed, so that a task of any runtime may await what an administrator does.
-type Attempt<'a, T> = dyn Fn(SecuredChannel, Duration) -> Answer<T> + Send + Sync + 'a;
-type Answer<T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send>>;
+/// One attempt of a call. Boxed, so that admin futures are `Send` and can be spawned.
+type Attempt<'a, T> = dyn Fn(SecuredChannel, Duration) -> ResponseFuture<T> + Send + Sync + 'a;
+type ResponseFuture<T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send>>;
 
-/// What may be done about a call that got no answer.
+/// Decides whether a call without a response may be retried.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Call {
-    /// It only looks: another server may be asked the same.
-    Looks,
-    /// It changes something, and done twice it is the same as done once.
-    Repeats,
-    /// It may have changed something: repeating it could do its work twice.
-    Changes,
+pub(super) enum CallKind {
+    /// May be sent to another server.
+    ReadOnly,
+    /// A change that has the same effect when applied twice.
+    Idempotent,
+    /// A change that a retry could apply twice.
+    NonIdempotent,
 }
 
-/// Asks one server after the other until one answers.
-macro_rules! ask {
+/// Calls an RPC with [`Admin::call_with_retries`].
+macro_rules! call {
     ($self:ident, $method:ident, $request:expr) => {
-        ask!($self, $method, $request, Call::Changes)
+        call!($self, $method, $request, CallKind::NonIdempotent)
     };
     ($self:ident, $method:ident, $request:expr, $kind:expr) => {
-        ask!($self, AdminClient, $method, $request, $kind)
+        call!($self, AdminClient, $method, $request, $kind)
     };
     ($self:ident, $service:ident, $method:ident, $request:expr, $kind:expr) => {{
         let message = $request;
         $self
-            .ask($kind, &|channel: $crate::channel::SecuredChannel, timeout| {
+            .call_with_retries($kind, &|channel: $crate::channel::SecuredChannel, timeout| {
                 let mut request = tonic::Request::new(message.clone());
                 request.set_timeout(timeout);
                 let mut service = $service::new(channel)
@@ -60,37 +60,43 @@ macro_rules! ask {
             .await
     }};
 }
-pub(super) use ask;
+pub(super) use call;
 
 impl Admin {
-    /// Asks all servers in turn, for as long as they are between two controllers or coordinators and the time for it lasts.
-    pub(super) async fn ask<T>(&self, kind: Call, attempt: &Attempt<'_, T>) -> Result<T, ClientError> {
-        let patience = if kind == Call::Looks { self.patience } else { self.timeout };
+    /// Tries all servers in turn. Retries until the timeout while the controller or coordinator is changing.
+    pub(super) async fn call_with_retries<T>(
+        &self,
+        kind: CallKind,
+        attempt: &Attempt<'_, T>,
+    ) -> Result<T, ClientError> {
+        let retry_timeout = if kind == CallKind::ReadOnly { self.retry_timeout } else { self.timeout };
         let wait = self.client.wait_for("asking the cluster");
-        let (begun_at, mut backoff) =
-            (Instant::now(), Backoff::new(Duration::from_millis(50), Duration::from_secs(1)));
-        // A controller that was replaced meanwhile may have begun, or a coordinator.
-        let mut begun = false;
+        let started_at = Instant::now();
+        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+        // A controller or coordinator that has since been replaced may have applied the request.
+        let mut may_have_applied = false;
         loop {
-            let (mut last, mut refused) = (None, None);
+            let mut last = None;
+            let mut refused = None;
             let mut servers = VecDeque::from(self.client.addresses());
             let mut redirected = false;
             while let Some(address) = servers.pop_front() {
-                let until = (begun_at + self.timeout).max(Instant::now() + LEAST);
-                // The server's limit is the later one: what is said when time is over is for this side to say.
-                let answer = attempt(self.client.secured_channel(&address)?, until - Instant::now() + LATE);
-                let status = match self.answer(kind, &wait, &address, until, answer).await {
+                let until = (started_at + self.timeout).max(Instant::now() + MIN_ATTEMPT_TIMEOUT);
+                // The server gets a later deadline, so that the client reports the timeout, with its reason.
+                let pending =
+                    attempt(self.client.secured_channel(&address)?, until - Instant::now() + SLOW_RESPONSE);
+                let status = match self.await_response(kind, &wait, &address, until, pending).await {
                     Ok(Ok(response)) => return Ok(response.into_inner()),
                     Ok(Err(status)) => status,
-                    Err(silent) if kind != Call::Changes => {
-                        begun |= kind == Call::Repeats;
-                        last = Some(silent);
+                    Err(timed_out) if kind != CallKind::NonIdempotent => {
+                        may_have_applied |= kind == CallKind::Idempotent;
+                        last = Some(timed_out);
                         continue;
                     }
-                    Err(silent) => return Err(silent),
+                    Err(timed_out) => return Err(timed_out),
                 };
-                let error = match self.client.refusal(&address, &status).await {
-                    // Another server may let the client in.
+                let error = match self.client.security_error(&address, &status).await {
+                    // Another server may accept the client.
                     Some(error) if !error.is_retriable() => {
                         wait.because(&error);
                         refused = Some(error);
@@ -98,8 +104,8 @@ impl Admin {
                     }
                     Some(error) => error,
                     None if never_arrived(&status) => {
-                        let said = naming(&address, status.message());
-                        let message = format!("{said}: is it a running broker's gRPC address?");
+                        let cause = with_address(&address, status.message());
+                        let message = format!("{cause}: is it a running broker's gRPC address?");
                         ClientError::new(ErrorCode::NetworkException, message)
                             .with_certainty(Certainty::NotDone)
                     }
@@ -108,116 +114,121 @@ impl Admin {
                 wait.because(&error);
                 match error.code() {
                     ErrorCode::NetworkException
-                        if kind != Call::Changes || error.certainty() == Certainty::NotDone =>
+                        if kind != CallKind::NonIdempotent || error.certainty() == Certainty::NotDone =>
                     {
-                        begun |= kind == Call::Repeats && error.certainty() == Certainty::Unknown;
+                        may_have_applied |=
+                            kind == CallKind::Idempotent && error.certainty() == Certainty::Unknown;
                     }
-                    // Another broker has the group, or will have it soon.
+                    // Another broker coordinates the group, or soon will.
                     ErrorCode::NotCoordinator
                     | ErrorCode::CoordinatorNotAvailable
                     | ErrorCode::CoordinatorLoadInProgress
                     | ErrorCode::LeaderNotAvailable
                     | ErrorCode::NotLeaderOrFollower
-                        if kind != Call::Changes =>
+                        if kind != CallKind::NonIdempotent =>
                     {
-                        // One that knows who coordinates the group has not begun itself, nor has one that still loads it.
-                        begun |= error.code() != ErrorCode::CoordinatorLoadInProgress
+                        // A broker that names the coordinator, or is still loading the group, has not applied
+                        // the request.
+                        may_have_applied |= error.code() != ErrorCode::CoordinatorLoadInProgress
                             && error.detail().is_none_or(|detail| detail.leader_id.is_none());
                         if !std::mem::replace(&mut redirected, true)
-                            && let Some(coordinator) = self.coordinator(&address, &error).await
+                            && let Some(coordinator) = self.coordinator_address(&address, &error).await
                         {
                             servers.retain(|server| *server != coordinator);
                             servers.push_front(coordinator);
                         }
                     }
                     ErrorCode::NotController | ErrorCode::BrokerNotAvailable => {
-                        begun = true;
+                        may_have_applied = true;
                         if !std::mem::replace(&mut redirected, true) {
                             servers.extend(self.active_controller(&address, &error).await);
                         }
                     }
-                    _ if begun => return Err(error.with_certainty(Certainty::Unknown)),
+                    _ if may_have_applied => return Err(error.with_certainty(Certainty::Unknown)),
                     _ => return Err(error),
                 }
                 last = Some(error);
             }
             if let Some(error) = refused {
-                return Err(if begun { error.with_certainty(Certainty::Unknown) } else { error });
+                return Err(if may_have_applied { error.with_certainty(Certainty::Unknown) } else { error });
             }
             let error =
-                last.unwrap_or_else(|| ClientError::new(ErrorCode::NetworkException, "no server answers"));
-            // Nobody to connect to is told soon; a cluster between two controllers is worth waiting for.
-            let patience =
-                if error.code() == ErrorCode::NetworkException { patience.min(SOON) } else { patience };
-            if begun_at.elapsed() >= patience {
-                return Err(if begun { error.with_certainty(Certainty::Unknown) } else { error });
+                last.unwrap_or_else(|| ClientError::new(ErrorCode::NetworkException, "no server responds"));
+            // Report an unreachable cluster early, but wait for a controller election.
+            let retry_timeout = if error.code() == ErrorCode::NetworkException {
+                retry_timeout.min(SHORT_RETRY_TIMEOUT)
+            } else {
+                retry_timeout
+            };
+            if started_at.elapsed() >= retry_timeout {
+                return Err(if may_have_applied { error.with_certainty(Certainty::Unknown) } else { error });
             }
-            tokio::time::sleep(backoff.next().min(patience.saturating_sub(begun_at.elapsed()))).await;
+            tokio::time::sleep(backoff.next().min(retry_timeout.saturating_sub(started_at.elapsed()))).await;
         }
     }
 
-    /// Waits for one answer. While it is late, finds out why.
+    /// Waits for one response. If it is late, finds out why.
     ///
     /// # Errors
-    /// When there is none by `until`, or none will come and others can be asked.
-    async fn answer<T>(
+    /// When there is none by `until`, or the server is unresponsive and the call may go to another one.
+    async fn await_response<T>(
         &self,
-        kind: Call,
+        kind: CallKind,
         wait: &Wait,
         address: &str,
         until: Instant,
-        mut answer: Answer<T>,
+        mut pending: ResponseFuture<T>,
     ) -> Result<Result<Response<T>, Status>, ClientError> {
-        let asked_at = Instant::now();
-        if let Ok(answer) = tokio::time::timeout_at(until.min(asked_at + LATE), &mut answer).await {
-            return Ok(answer);
+        let sent_at = Instant::now();
+        if let Ok(result) = tokio::time::timeout_at(until.min(sent_at + SLOW_RESPONSE), &mut pending).await {
+            return Ok(result);
         }
-        let mut reason = format!("{address} does not answer");
+        let mut reason = format!("{address} does not respond");
         tokio::select! {
-            answer = &mut answer => return Ok(answer),
-            why = self.why_late(address) => {
+            result = &mut pending => return Ok(result),
+            why = self.diagnose_delay(address) => {
                 let is_silent = why.is_none();
                 if let Some(why) = why {
-                    reason = format!("{address} has not done it yet: {why}");
+                    reason = format!("{address} has not responded yet: {why}");
                 }
                 wait.because(&reason);
-                if (!is_silent || kind == Call::Changes)
-                    && let Ok(answer) = tokio::time::timeout_at(until, answer).await
+                if (!is_silent || kind == CallKind::NonIdempotent)
+                    && let Ok(result) = tokio::time::timeout_at(until, pending).await
                 {
-                    return Ok(answer);
+                    return Ok(result);
                 }
             }
             () = tokio::time::sleep_until(until) => {}
         }
-        let message = format!("{reason}; given up after {} s", asked_at.elapsed().as_secs());
+        let message = format!("{reason}; given up after {} s", sent_at.elapsed().as_secs());
         Err(ClientError::new(ErrorCode::RequestTimedOut, message))
     }
 
-    /// Why a server may owe an answer; `None` when it answers nothing at all.
-    async fn why_late(&self, address: &str) -> Option<String> {
+    /// Why a server's response may be late; `None` when the server does not respond at all.
+    async fn diagnose_delay(&self, address: &str) -> Option<String> {
         let request = MetadataRequest { topics: Vec::new(), brokers_only: true };
         let mut log = self.client.secured_log(address).ok()?;
-        Some(match tokio::time::timeout(LATE, log.metadata(request)).await.ok()? {
-            Ok(known) if known.get_ref().controller_id.is_none() => {
+        Some(match tokio::time::timeout(SLOW_RESPONSE, log.metadata(request)).await.ok()? {
+            Ok(metadata) if metadata.get_ref().controller_id.is_none() => {
                 "it has no session with an active controller; `vltava quorum describe` shows them".to_owned()
             }
-            Ok(_) => "it works on it".to_owned(),
+            Ok(_) => "it is still processing the request".to_owned(),
             Err(status) => vltava_proto::status::detail_of(&status).message,
         })
     }
 
-    /// Where the active controller is, when the one at `address` refused and named it.
+    /// The address of the active controller, if the error from `address` names it.
     async fn active_controller(&self, address: &str, refusal: &ClientError) -> Option<String> {
         let leader = refusal.detail()?.leader_id.filter(|_| refusal.code() == ErrorCode::NotController)?;
         let mut controller = AdminClient::new(self.client.secured_channel(address).ok()?);
-        let asking = controller.describe_quorum(DescribeQuorumRequest {});
-        let quorum = tokio::time::timeout(LATE, asking).await.ok()?.ok()?.into_inner();
+        let request = controller.describe_quorum(DescribeQuorumRequest {});
+        let quorum = tokio::time::timeout(SLOW_RESPONSE, request).await.ok()?.ok()?.into_inner();
         let leader = quorum.voters.into_iter().find(|voter| voter.id == leader)?;
         Some(leader.address).filter(|address| !address.is_empty())
     }
 }
 
-/// Whether the call certainly reached nobody: the connection could not be made.
+/// Whether the connection could not be established, so that no server received the call.
 fn never_arrived(status: &Status) -> bool {
     let mut source = std::error::Error::source(status);
     while let Some(error) = source {

@@ -1,7 +1,8 @@
-//! Joins questions for metadata. While one is under way, those that come wait for the next one, which asks for all their topics.
+//! Coalesces metadata requests. While one is in flight, new callers join the next one, which covers all their
+//! topics.
 //!
-//! The metadata of a topic have all of its partitions: if each partition asked by itself when their leader is slow, the work would grow
-//! with the square of their number.
+//! A topic's metadata contain all its partitions: with one request per partition of a slow leader, the work
+//! would be quadratic.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,154 +13,171 @@ use vltava_model::NodeId;
 use vltava_proto::v1::{MetadataRequest, MetadataResponse, TopicMetadata};
 
 use super::Client;
-use super::lookup::ask;
-use crate::doubt::{self, LATE};
+use super::lookup::fetch_metadata;
+use crate::leader_timeout::{self, SLOW_RESPONSE};
 
-/// Topics in one question: an answer must fit into a message.
+/// Topics per request, so that the response fits into one message.
 const TOPICS_MAX: usize = 1_000;
 
-/// Who is asked.
+/// Which brokers a request goes to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Audience {
+pub(super) enum RequestTarget {
     /// All brokers in turn, until one has current metadata.
     AnyBroker,
-    /// So many others than this leader, which owes an answer.
-    Witnesses { leader: NodeId, most: usize },
+    /// Up to `most` brokers other than this slow leader.
+    OtherBrokers { leader: NodeId, most: usize },
 }
 
-/// What a broker says of the topics that were asked for.
+/// A metadata response, indexed by topic name.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct TopicsResponse {
     pub(super) metadata_offset: u64,
     topics: BTreeMap<String, TopicMetadata>,
 }
 
-impl From<MetadataResponse> for Answer {
+impl From<MetadataResponse> for TopicsResponse {
     fn from(response: MetadataResponse) -> Self {
         let topics = response.topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect();
         Self { metadata_offset: response.metadata_offset, topics }
     }
 }
 
-impl Answer {
+impl TopicsResponse {
     pub(super) fn topic(&self, name: &str) -> Option<&TopicMetadata> {
         self.topics.get(name)
     }
 }
 
-/// The newest answer. The sender goes when no other will come.
-type Answers = watch::Sender<Option<Arc<Answer>>>;
+/// Publishes the newest response. Dropped when no more will come.
+type ResponseSender = watch::Sender<Option<Arc<TopicsResponse>>>;
 
-/// One that has not been asked yet.
 #[derive(Default)]
-struct Question {
+struct QueuedRequest {
     topics: BTreeSet<String>,
-    answers: Answers,
+    responses: ResponseSender,
 }
 
-/// Questions that wait for the one that is under way, by who is asked. Without an entry none is.
+/// Queued requests by target. A target has an entry exactly while a task sends its requests.
 #[derive(Default)]
-pub(crate) struct Questions(Mutex<BTreeMap<Audience, VecDeque<Question>>>);
+pub(crate) struct RequestCoalescer(Mutex<BTreeMap<RequestTarget, VecDeque<QueuedRequest>>>);
 
-impl Questions {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Audience, VecDeque<Question>>> {
+impl RequestCoalescer {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<RequestTarget, VecDeque<QueuedRequest>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes part in a question that has not been asked yet. True when nobody asks: the caller has to begin.
-    fn join(&self, audience: Audience, topic: &str) -> (watch::Receiver<Option<Arc<Answer>>>, bool) {
+    /// Adds the topic to a queued request. Returns true if the caller has to start the sending task.
+    fn join(
+        &self,
+        target: RequestTarget,
+        topic: &str,
+    ) -> (watch::Receiver<Option<Arc<TopicsResponse>>>, bool) {
         let mut all = self.lock();
-        let is_first = !all.contains_key(&audience);
-        let waiting = all.entry(audience).or_default();
+        let is_first = !all.contains_key(&target);
+        let waiting = all.entry(target).or_default();
         if waiting.back().is_none_or(|last| last.topics.len() >= TOPICS_MAX && !last.topics.contains(topic)) {
-            waiting.push_back(Question::default());
+            waiting.push_back(QueuedRequest::default());
         }
-        let question = waiting.back_mut().expect("one was there or has been added");
-        if !question.topics.contains(topic) {
-            question.topics.insert(topic.to_owned());
+        let queued = waiting.back_mut().expect("the queue is not empty");
+        if !queued.topics.contains(topic) {
+            queued.topics.insert(topic.to_owned());
         }
-        (question.answers.subscribe(), is_first)
+        (queued.responses.subscribe(), is_first)
     }
 
-    /// The next one; without one, whoever comes has to begin anew.
-    fn next(&self, audience: Audience) -> Option<Question> {
+    /// The next queued request. After `None`, the next caller has to start a new task.
+    fn next(&self, target: RequestTarget) -> Option<QueuedRequest> {
         let mut all = self.lock();
-        let next = all.get_mut(&audience).and_then(VecDeque::pop_front);
+        let next = all.get_mut(&target).and_then(VecDeque::pop_front);
         if next.is_none() {
-            all.remove(&audience);
+            all.remove(&target);
         }
         next
     }
 }
 
-/// Asks one question after the other. When its runtime ends before it does, those who wait are told that no answer will come.
-struct Asking {
+/// Sends the queued requests of one target. If its runtime shuts down first, the waiters' channels close.
+struct RequestTask {
     client: Client,
-    audience: Audience,
-    is_over: bool,
+    target: RequestTarget,
+    is_finished: bool,
 }
 
-impl Drop for Asking {
+impl Drop for RequestTask {
     fn drop(&mut self) {
-        if !self.is_over {
-            self.client.inner.questions.lock().remove(&self.audience);
+        if !self.is_finished {
+            self.client.inner.coalescer.lock().remove(&self.target);
         }
     }
 }
 
-impl Asking {
+impl RequestTask {
     async fn run(mut self) {
-        while let Some(question) = self.client.inner.questions.next(self.audience) {
-            let topics = question.topics.into_iter().collect();
-            match self.audience {
-                Audience::AnyBroker => self.ask_any(topics, &question.answers).await,
-                Audience::Witnesses { leader, most } => {
-                    self.ask_witnesses(topics, leader, most, &question.answers).await;
+        while let Some(queued) = self.client.inner.coalescer.next(self.target) {
+            let topics = queued.topics.into_iter().collect();
+            match self.target {
+                RequestTarget::AnyBroker => self.fetch_from_any(topics, &queued.responses).await,
+                RequestTarget::OtherBrokers { leader, most } => {
+                    self.fetch_from_others(topics, leader, most, &queued.responses).await;
                 }
             }
         }
-        self.is_over = true;
+        self.is_finished = true;
     }
 
-    /// Each time another broker is asked first: one that is cut off from the controllers goes on saying what it knows.
-    async fn ask_any(&self, topics: Vec<String>, answers: &Answers) {
+    /// Rotates the first broker, because one that is cut off from the controllers keeps serving stale
+    /// metadata.
+    async fn fetch_from_any(&self, topics: Vec<String>, responses: &ResponseSender) {
         let addresses = self.client.addresses();
-        let from = doubt::witnesses(&addresses, None, self.client.next_turn(), addresses.len());
-        if let Ok(answer) = self.client.refresh_from(from, &topics).await {
-            answers.send_replace(Some(Arc::new(answer.into())));
+        let from = leader_timeout::other_brokers(&addresses, None, self.client.next_turn(), addresses.len());
+        if let Ok(response) = self.client.refresh_from(from, &topics).await {
+            responses.send_replace(Some(Arc::new(response.into())));
         }
     }
 
-    async fn ask_witnesses(&self, topics: Vec<String>, leader: NodeId, most: usize, answers: &Answers) {
+    async fn fetch_from_others(
+        &self,
+        topics: Vec<String>,
+        leader: NodeId,
+        most: usize,
+        responses: &ResponseSender,
+    ) {
         let client = &self.client;
         let leader = client.broker_address(leader);
         let request = MetadataRequest { topics, brokers_only: false };
-        let mut asked = tokio::task::JoinSet::new();
-        for address in doubt::witnesses(&client.addresses(), leader.as_deref(), client.next_turn(), most) {
-            asked.spawn(ask(client.clone(), address, request.clone()));
+        let mut in_flight = tokio::task::JoinSet::new();
+        for address in
+            leader_timeout::other_brokers(&client.addresses(), leader.as_deref(), client.next_turn(), most)
+        {
+            in_flight.spawn(fetch_metadata(client.clone(), address, request.clone()));
         }
-        let until = Instant::now() + LATE;
-        while let Ok(Some(answer)) = tokio::time::timeout_at(until, asked.join_next()).await {
-            // Who can't say is no witness; older metadata say nothing new.
-            let Ok(Ok(answer)) = answer else { continue };
-            if answer.metadata_offset >= client.known().metadata_offset {
-                client.learn(&answer);
-                answers.send_replace(Some(Arc::new(answer.into())));
+        let until = Instant::now() + SLOW_RESPONSE;
+        while let Ok(Some(response)) = tokio::time::timeout_at(until, in_flight.join_next()).await {
+            // Errors and older metadata say nothing about a new leader.
+            let Ok(Ok(response)) = response else { continue };
+            if response.metadata_offset >= client.cache().metadata_offset {
+                client.update_metadata(&response);
+                responses.send_replace(Some(Arc::new(response.into())));
             }
         }
     }
 }
 
 impl Client {
-    /// Asks for a topic, together with all who ask the same audience now. The receiver has the newest answer, and closes when no other
-    /// will come; what an answer says is learned before it is there. Every one was asked for after this call.
-    pub(super) fn question(&self, audience: Audience, topic: &str) -> watch::Receiver<Option<Arc<Answer>>> {
-        let (answers, is_first) = self.inner.questions.join(audience, topic);
+    /// Requests a topic's metadata, together with all concurrent callers for the same target. The receiver
+    /// has the newest response and closes when no more will come. Each response is in the cache before it is
+    /// published, and was requested after this call.
+    pub(super) fn request_metadata(
+        &self,
+        target: RequestTarget,
+        topic: &str,
+    ) -> watch::Receiver<Option<Arc<TopicsResponse>>> {
+        let (responses, is_first) = self.inner.coalescer.join(target, topic);
         if is_first {
-            let asking = Asking { client: self.clone(), audience, is_over: false };
-            tokio::spawn(asking.run());
+            let task = RequestTask { client: self.clone(), target, is_finished: false };
+            tokio::spawn(task.run());
         }
-        answers
+        responses
     }
 }
 
@@ -168,45 +186,48 @@ mod tests {
     use super::*;
 
     #[test]
-    fn those_who_come_meanwhile_share_the_next_question() {
-        let questions = Questions::default();
-        let slow = Audience::Witnesses { leader: NodeId::new(1), most: 2 };
-        assert!(questions.join(slow, "orders").1, "nobody asks yet");
-        assert!(questions.join(Audience::AnyBroker, "orders").1, "another audience");
-        let first = questions.next(slow).unwrap();
+    fn callers_during_a_request_share_the_next_one() {
+        let coalescer = RequestCoalescer::default();
+        let slow = RequestTarget::OtherBrokers { leader: NodeId::new(1), most: 2 };
+        assert!(coalescer.join(slow, "orders").1, "the first caller starts the task");
+        assert!(coalescer.join(RequestTarget::AnyBroker, "orders").1, "another target");
+        let first = coalescer.next(slow).unwrap();
         for topic in ["orders", "payments", "orders"] {
-            assert!(!questions.join(slow, topic).1);
+            assert!(!coalescer.join(slow, topic).1);
         }
-        assert_eq!(first.topics.len(), 1, "what is under way was asked for before");
-        assert_eq!(questions.next(slow).unwrap().topics, ["orders", "payments"].map(str::to_owned).into());
-        assert!(questions.next(slow).is_none());
-        assert!(questions.join(slow, "orders").1);
+        assert_eq!(first.topics.len(), 1, "later callers don't join the request in flight");
+        assert_eq!(coalescer.next(slow).unwrap().topics, ["orders", "payments"].map(str::to_owned).into());
+        assert!(coalescer.next(slow).is_none());
+        assert!(coalescer.join(slow, "orders").1);
     }
 
     #[test]
-    fn a_question_has_so_many_topics_that_its_answer_fits_into_a_message() {
-        let questions = Questions::default();
+    fn a_request_has_a_limited_number_of_topics() {
+        let coalescer = RequestCoalescer::default();
         for topic in 0..=TOPICS_MAX {
-            questions.join(Audience::AnyBroker, &topic.to_string());
+            coalescer.join(RequestTarget::AnyBroker, &topic.to_string());
         }
-        let topics = |question: Option<Question>| question.map(|question| question.topics.len());
-        assert_eq!(topics(questions.next(Audience::AnyBroker)), Some(TOPICS_MAX));
-        assert_eq!(topics(questions.next(Audience::AnyBroker)), Some(1));
+        let topics = |queued: Option<QueuedRequest>| queued.map(|queued| queued.topics.len());
+        assert_eq!(topics(coalescer.next(RequestTarget::AnyBroker)), Some(TOPICS_MAX));
+        assert_eq!(topics(coalescer.next(RequestTarget::AnyBroker)), Some(1));
     }
 
     #[test]
-    fn who_waits_when_a_runtime_ends_is_told_that_no_answer_comes() {
+    fn waiters_are_released_when_the_runtime_shuts_down() {
         let (first, second) = [(), ()].map(|()| tokio::runtime::Runtime::new().unwrap()).into();
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let server = silent.local_addr().unwrap().to_string();
-        // Its own connections outlast the first runtime.
+        // The client's connections outlive the first runtime.
         let client = second.block_on(async { Client::connect(&server) }).unwrap();
-        let ask = || client.question(Audience::AnyBroker, "orders");
-        let _asked = first.block_on(async { ask() });
-        let mut joined = second.block_on(async { ask() });
+        let fetch_metadata = || client.request_metadata(RequestTarget::AnyBroker, "orders");
+        let _in_flight = first.block_on(async { fetch_metadata() });
+        let mut joined = second.block_on(async { fetch_metadata() });
         drop(first);
         assert!(second.block_on(joined.changed()).is_err());
-        second.block_on(async { ask() });
-        assert!(client.inner.questions.lock().contains_key(&Audience::AnyBroker), "it is asked anew");
+        second.block_on(async { fetch_metadata() });
+        assert!(
+            client.inner.coalescer.lock().contains_key(&RequestTarget::AnyBroker),
+            "a new task has started"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Leaders of partitions: the known one, and whether another was elected while its answer is late.
+//! Partition leaders: the cached one, and checks for a new election while its response is late.
 
 use std::future::Future;
 use std::time::Duration;
@@ -9,39 +9,44 @@ use vltava_model::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex};
 use vltava_proto::v1::log_client::LogClient;
 
 use super::Client;
-use super::questions::Audience;
+use super::coalescer::RequestTarget;
 use crate::channel::SecuredChannel;
-use crate::doubt::{self, LATE, Silence, WITNESSES};
 use crate::error::ClientError;
-use crate::known::partition_of;
-use crate::pin::Pin;
-use crate::streams::StreamPlace;
+use crate::leader_timeout::{self, LEADER_CHECK_BROKERS, LeaderTimeout, SLOW_RESPONSE};
+use crate::metadata_cache::partition_of;
+use crate::streams::StreamSlot;
+use crate::topic_id_guard::TopicIdGuard;
 
-/// The leader of a partition and the way to it.
+/// The leader of a partition, with a connection to it.
 #[derive(Clone)]
 pub struct Leader {
-    /// Who.
+    /// The leader's broker id.
     pub node: NodeId,
-    /// Since which epoch.
+    /// Its leader epoch.
     pub epoch: LeaderEpoch,
-    /// The connection, with the client's login.
+    /// A client of its `Log` service, with this client's credentials.
     pub client: LogClient<SecuredChannel>,
     address: String,
 }
 
 impl Client {
-    /// The leader of a partition of a pinned topic, as far as is known without asking.
+    /// The leader of a partition, from the metadata cache.
     ///
     /// # Errors
-    /// When the partition is not known, or has no leader now; whether the topic is gone is for [`Self::look_after`].
-    pub(crate) fn leader(&self, pin: &Pin, partition: PartitionIndex) -> Result<Leader, ClientError> {
-        let name = pin.name();
+    /// When the partition is unknown or has no leader. [`Self::refresh_guarded`] detects a deleted topic.
+    pub(crate) fn leader(
+        &self,
+        guard: &TopicIdGuard,
+        partition: PartitionIndex,
+    ) -> Result<Leader, ClientError> {
+        let name = guard.name();
         let (node, epoch, address) = {
-            let known = self.known();
-            let topic = known.topics.get(name).filter(|topic| pin.is(&topic.metadata)).ok_or_else(|| {
-                let message = format!("topic '{name}' with id {} is not known", pin.id());
-                ClientError::new(ErrorCode::UnknownTopicId, message)
-            })?;
+            let cache = self.cache();
+            let topic =
+                cache.topics.get(name).filter(|topic| guard.matches(&topic.metadata)).ok_or_else(|| {
+                    let message = format!("topic '{name}' with id {} is not known", guard.id());
+                    ClientError::new(ErrorCode::UnknownTopicId, message)
+                })?;
             let found = partition_of(&topic.metadata, partition.get()).ok_or_else(|| {
                 let message = format!("topic '{name}' has no partition {partition}");
                 ClientError::new(ErrorCode::UnknownTopicOrPartition, message)
@@ -51,84 +56,88 @@ impl Client {
                 ClientError::new(ErrorCode::LeaderNotAvailable, message)
             };
             let node = NodeId::new(found.leader.ok_or_else(no_leader)?);
-            let address = known.brokers.get(&node).cloned().ok_or_else(no_leader)?;
+            let address = cache.brokers.get(&node).cloned().ok_or_else(no_leader)?;
             (node, LeaderEpoch::new(found.leader_epoch), address)
         };
         Ok(Leader { node, epoch, client: self.secured_log(&address)?, address })
     }
 
-    /// The way to a leader for one stream that may last, and the stream's place on its connection.
+    /// A client for one long-lived stream to a leader, and the stream's slot on its connection.
     pub(crate) fn stream_to(
         &self,
         leader: &Leader,
-    ) -> Result<(LogClient<SecuredChannel>, StreamPlace), ClientError> {
+    ) -> Result<(LogClient<SecuredChannel>, StreamSlot), ClientError> {
         self.secured_stream(&leader.address)
     }
 
-    /// Waits for a leader's answer. While it is late others are asked whether that is still the leader.
+    /// Waits for a leader's response. While it is late, checks with other brokers whether the leader has
+    /// changed.
     ///
     /// # Errors
-    /// The call's, or `RequestTimedOut` after `limit`; as [`Self::still_leads`].
-    pub(crate) async fn answered<T>(
+    /// The call's, or `RequestTimedOut` after `limit`; as [`Self::verify_leader`].
+    pub(crate) async fn await_leader<T>(
         &self,
-        pin: &mut Pin,
+        guard: &mut TopicIdGuard,
         partition: PartitionIndex,
-        leads: (NodeId, LeaderEpoch),
+        expected_leader: (NodeId, LeaderEpoch),
         limit: Duration,
-        answer: impl Future<Output = Result<T, Status>>,
+        response: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, ClientError> {
-        let mut silence = Silence::begins(Instant::now(), LATE.min(limit));
-        let mut answer = std::pin::pin!(answer);
+        let mut timer = LeaderTimeout::start(Instant::now(), SLOW_RESPONSE.min(limit));
+        let mut response = std::pin::pin!(response);
         loop {
             tokio::select! {
-                answer = &mut answer => return Ok(answer?),
-                () = tokio::time::sleep_until(silence.ask_at()) => {
-                    if silence.lasts(Instant::now()) >= limit {
-                        let message = "the leader does not answer";
+                response = &mut response => return Ok(response?),
+                () = tokio::time::sleep_until(timer.check_at()) => {
+                    if timer.elapsed(Instant::now()) >= limit {
+                        let message = "the leader does not respond";
                         return Err(ClientError::new(ErrorCode::RequestTimedOut, message));
                     }
-                    self.still_leads(pin, partition, leads, WITNESSES).await?;
-                    silence.asked(Instant::now());
+                    self.verify_leader(guard, partition, expected_leader, LEADER_CHECK_BROKERS).await?;
+                    timer.mark_checked(Instant::now());
                 }
             }
         }
     }
 
-    /// An answer is late: asks a few others than the leader whether it is still the same, once for all partitions that
-    /// wait for it. Without an answer nothing is known to have changed.
+    /// Asks up to `most` other brokers whether a slow leader is still the leader, in one request for all
+    /// partitions that wait for it. If none responds, the leader counts as unchanged.
     ///
     /// # Errors
-    /// When another one was elected, or the topic is gone.
-    pub(crate) async fn still_leads(
+    /// When another leader was elected, or the topic was deleted.
+    pub(crate) async fn verify_leader(
         &self,
-        pin: &mut Pin,
+        guard: &mut TopicIdGuard,
         partition: PartitionIndex,
-        leads: (NodeId, LeaderEpoch),
+        expected_leader: (NodeId, LeaderEpoch),
         most: usize,
     ) -> Result<(), ClientError> {
-        // Somebody else's question may have been answered already.
-        self.not_superseded(pin, partition, leads)?;
-        let mut answers = self.question(Audience::Witnesses { leader: leads.0, most }, pin.name());
-        while answers.changed().await.is_ok() {
-            let answer = answers.borrow_and_update().clone();
-            if let Some(answer) = answer {
-                pin.judge(answer.metadata_offset, answer.topic(pin.name()))?;
+        // Another caller's request may have updated the cache already.
+        self.check_not_superseded(guard, partition, expected_leader)?;
+        let mut responses = self
+            .request_metadata(RequestTarget::OtherBrokers { leader: expected_leader.0, most }, guard.name());
+        while responses.changed().await.is_ok() {
+            let response = responses.borrow_and_update().clone();
+            if let Some(response) = response {
+                guard.check(response.metadata_offset, response.topic(guard.name()))?;
             }
-            self.not_superseded(pin, partition, leads)?;
+            self.check_not_superseded(guard, partition, expected_leader)?;
         }
         Ok(())
     }
 
-    /// Fails when, as far as is known without asking, a leader was elected after this one.
-    fn not_superseded(
+    /// Fails if the cache has a leader with a later epoch.
+    fn check_not_superseded(
         &self,
-        pin: &Pin,
+        guard: &TopicIdGuard,
         partition: PartitionIndex,
-        leads: (NodeId, LeaderEpoch),
+        expected_leader: (NodeId, LeaderEpoch),
     ) -> Result<(), ClientError> {
-        let known = self.known();
-        let topic = known.topics.get(pin.name()).filter(|topic| pin.is(&topic.metadata));
-        match topic.and_then(|topic| doubt::successor(&topic.metadata, partition.get(), leads)) {
+        let cache = self.cache();
+        let topic = cache.topics.get(guard.name()).filter(|topic| guard.matches(&topic.metadata));
+        match topic
+            .and_then(|topic| leader_timeout::successor(&topic.metadata, partition.get(), expected_leader))
+        {
             Some((node, epoch)) => {
                 let message = format!("another leader was elected: {node} in epoch {epoch}");
                 Err(ClientError::new(ErrorCode::NotLeaderOrFollower, message))

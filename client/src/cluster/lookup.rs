@@ -1,4 +1,4 @@
-//! Asks brokers for metadata: which answers, which answers newest, and for how long to go on.
+//! Metadata requests: hedged over several brokers, and retried while none has current metadata.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,82 +8,89 @@ use vltava_model::ErrorCode;
 use vltava_proto::v1::{MetadataRequest, MetadataResponse, TopicMetadata};
 
 use super::Client;
-use super::questions::Audience;
-use crate::answers::Answers;
+use super::coalescer::RequestTarget;
 use crate::backoff::Backoff;
-use crate::channel::naming;
-use crate::doubt::LATE;
+use crate::channel::with_address;
 use crate::error::ClientError;
-use crate::pin::Pin;
+use crate::leader_timeout::SLOW_RESPONSE;
+use crate::metadata_selector::MetadataSelector;
+use crate::topic_id_guard::TopicIdGuard;
 
-/// The next broker is asked the same when one has failed, or is silent for so long.
-const HEDGE: Duration = Duration::from_millis(150);
+/// The request also goes to the next broker after this delay, or at once after a failure.
+const HEDGE_DELAY: Duration = Duration::from_millis(150);
 
-/// How long one broker may take to answer for metadata.
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of a metadata request to one broker.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a lookup by name waits for a broker that can tell whether the topic exists: long enough for the controllers to elect.
-const LOOKUP_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a topic lookup waits for a broker with current metadata: long enough for a controller election.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) async fn ask(
+pub(super) async fn fetch_metadata(
     client: Client,
     address: String,
     request: MetadataRequest,
 ) -> Result<MetadataResponse, ClientError> {
     let mut log = client.secured_log(&address)?;
-    match tokio::time::timeout(ASK_TIMEOUT, log.metadata(request)).await {
+    match tokio::time::timeout(METADATA_TIMEOUT, log.metadata(request)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => {
-            if let Some(refused) = client.refusal(&address, &status).await {
+            if let Some(refused) = client.security_error(&address, &status).await {
                 return Err(refused);
             }
             let detail = vltava_proto::status::detail_of(&status);
             match vltava_proto::status::code_of(&detail) {
                 ErrorCode::BrokerNotAvailable => Err(detail.into()),
-                _ => Err(ClientError::new(ErrorCode::NetworkException, naming(&address, status.message()))),
+                _ => Err(ClientError::new(
+                    ErrorCode::NetworkException,
+                    with_address(&address, status.message()),
+                )),
             }
         }
-        Err(_) => Err(ClientError::new(ErrorCode::RequestTimedOut, format!("{address} does not answer"))),
+        Err(_) => Err(ClientError::new(ErrorCode::RequestTimedOut, format!("{address} does not respond"))),
     }
 }
 
 impl Client {
-    /// The topic that a name means now, from memory or asked for.
+    /// A guard for the topic that has this name now, from the cache or from a broker.
     ///
     /// # Errors
     /// As [`Self::topic`].
-    pub(crate) async fn pin(&self, name: &str) -> Result<Pin, ClientError> {
-        if let Some(pin) = self.known_pin(name) {
-            return Ok(pin);
+    pub(crate) async fn topic_guard(&self, name: &str) -> Result<TopicIdGuard, ClientError> {
+        if let Some(guard) = self.cached_guard(name) {
+            return Ok(guard);
         }
         self.refresh_topic(name).await?;
-        self.known_pin(name).ok_or_else(|| {
-            ClientError::new(ErrorCode::UnknownTopicOrPartition, format!("topic '{name}' comes and goes"))
+        self.cached_guard(name).ok_or_else(|| {
+            ClientError::new(
+                ErrorCode::UnknownTopicOrPartition,
+                format!("topic '{name}' was deleted during the lookup"),
+            )
         })
     }
 
-    /// Asks anew what became of a pinned topic and its leaders. Without an answer the old metadata does. All who ask
-    /// at once share a question.
+    /// Refreshes the metadata of a guarded topic; keeps the cached ones if no broker responds. Concurrent
+    /// callers share one request.
     ///
     /// # Errors
-    /// When it is gone for certain.
-    pub(crate) async fn look_after(&self, pin: &mut Pin) -> Result<(), ClientError> {
-        let mut answers = self.question(Audience::AnyBroker, pin.name());
-        while answers.changed().await.is_ok() {
-            let answer = answers.borrow_and_update().clone();
-            if let Some(answer) = answer {
-                pin.judge(answer.metadata_offset, answer.topic(pin.name()))?;
+    /// When the topic was certainly deleted.
+    pub(crate) async fn refresh_guarded(&self, guard: &mut TopicIdGuard) -> Result<(), ClientError> {
+        let mut responses = self.request_metadata(RequestTarget::AnyBroker, guard.name());
+        while responses.changed().await.is_ok() {
+            let response = responses.borrow_and_update().clone();
+            if let Some(response) = response {
+                guard.check(response.metadata_offset, response.topic(guard.name()))?;
             }
         }
         Ok(())
     }
 
-    /// Fetches metadata of some topics (of all, when none is named) from the first broker that answers. Brokers lag
-    /// behind one another: an answer that is older than one seen before is only taken when no other is to be had. So is a list
-    /// of all topics from a broker without a session with the active controller: it names no `controller_id`, and may be old.
+    /// Fetches the metadata of some topics (of all, when none is named) from the first broker that responds.
+    /// Brokers lag behind one another, so a response older than one seen before is only a fallback. So is a
+    /// list of all topics from a broker without a session with the active controller: it has no
+    /// `controller_id` and may be stale.
     ///
     /// # Errors
-    /// When no broker answers, or none can tell now whether a topic exists.
+    /// When no broker responds, or none has metadata current enough to tell whether a topic exists.
     pub async fn refresh(&self, topics: &[String]) -> Result<MetadataResponse, ClientError> {
         self.refresh_from(self.addresses(), topics).await
     }
@@ -95,55 +102,57 @@ impl Client {
         topics: &[String],
     ) -> Result<MetadataResponse, ClientError> {
         let request = MetadataRequest { topics: topics.to_vec(), brokers_only: false };
-        let mut answers = Answers::new(self.known().metadata_offset, topics);
-        let (mut others, mut next_at) = (addresses.into_iter(), Instant::now());
-        let mut asked = tokio::task::JoinSet::new();
+        let mut selector = MetadataSelector::new(self.cache().metadata_offset, topics);
+        let mut others = addresses.into_iter();
+        let mut next_at = Instant::now();
+        let mut in_flight = tokio::task::JoinSet::new();
         let mut until = None;
         loop {
-            let answer = tokio::select! {
-                Some(answer) = asked.join_next() => answer,
+            let response = tokio::select! {
+                Some(response) = in_flight.join_next() => response,
                 () = tokio::time::sleep_until(next_at), if others.len() > 0 => {
                     if let Some(address) = others.next() {
-                        asked.spawn(ask(self.clone(), address, request.clone()));
+                        in_flight.spawn(fetch_metadata(self.clone(), address, request.clone()));
                     }
-                    next_at = Instant::now() + HEDGE;
+                    next_at = Instant::now() + HEDGE_DELAY;
                     continue;
                 }
-                () = tokio::time::sleep_until(until.unwrap_or(next_at)), if until.is_some() && !asked.is_empty() => break,
+                () = tokio::time::sleep_until(until.unwrap_or(next_at)), if until.is_some() && !in_flight.is_empty() => break,
                 else => break,
             };
-            if let Some(best) = answer.ok().and_then(|answer| answers.take(answer)) {
-                self.learn(&best);
+            if let Some(best) = response.ok().and_then(|response| selector.offer(response)) {
+                self.update_metadata(&best);
                 return Ok(best);
             }
             next_at = Instant::now();
-            if answers.has_some() {
-                // A silent broker is not worth its whole time.
-                until.get_or_insert_with(|| Instant::now() + LATE);
+            if selector.has_fallback() {
+                // With a fallback at hand, don't wait for an unresponsive broker's full timeout.
+                until.get_or_insert_with(|| Instant::now() + SLOW_RESPONSE);
             }
         }
-        let response = answers.end()?;
-        self.learn(&response);
+        let response = selector.finish()?;
+        self.update_metadata(&response);
         Ok(response)
     }
 
-    /// A topic, from memory or asked for.
+    /// A topic's metadata, from the cache or from a broker.
     ///
     /// # Errors
-    /// When no broker answers, none can tell, or the topic does not exist.
+    /// When no broker responds, none has current metadata, or the topic does not exist.
     pub async fn topic(&self, name: &str) -> Result<Arc<TopicMetadata>, ClientError> {
-        if let Some(topic) = self.known().topics.get(name) {
+        if let Some(topic) = self.cache().topics.get(name) {
             return Ok(topic.metadata.clone());
         }
         self.refresh_topic(name).await
     }
 
-    /// A topic, asked for anew. While no broker can tell whether it exists, they are asked again, for some seconds.
+    /// Fetches a topic's metadata, bypassing the cache. Retries for up to 5 s while no broker has current
+    /// metadata.
     ///
     /// # Errors
     /// As [`Self::topic`].
     pub async fn refresh_topic(&self, name: &str) -> Result<Arc<TopicMetadata>, ClientError> {
-        let deadline = Instant::now() + LOOKUP_PATIENCE.min(self.request_timeout());
+        let deadline = Instant::now() + LOOKUP_TIMEOUT.min(self.request_timeout());
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
         let wait = self.wait_for(format!("looking up topic '{name}'"));
         let response = loop {
@@ -152,7 +161,7 @@ impl Client {
                     wait.because(&error);
                     backoff.wait().await;
                 }
-                answer => break answer?,
+                response => break response?,
             }
         };
         let topic = response.topics.into_iter().find(|topic| topic.name == name);

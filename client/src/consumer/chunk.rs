@@ -1,5 +1,5 @@
-//! Records that came together. They are unpacked ahead as long as that takes little memory, and else one batch at a time when
-//! they are asked for: a few bytes may unpack to many. Knows nothing of streams and positions.
+//! The records of one fetch response. They are decompressed in advance while that takes little memory,
+//! otherwise one batch at a time on demand: a few bytes may expand to many.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,38 +9,37 @@ use vltava_model::{Offset, PartitionIndex};
 
 use super::ConsumedRecord;
 
-/// What unpacks to more than so many times its size is unpacked when it is asked for.
-const AHEAD_RATIO: usize = 8;
+/// A batch that expands by more than this factor is decompressed on demand.
+const EAGER_EXPANSION_MAX: usize = 8;
 
-/// Where the records are from.
 #[derive(Debug, Clone)]
-pub(super) struct Source {
+pub(super) struct RecordSource {
     pub(super) topic: Arc<str>,
     pub(super) partition: PartitionIndex,
 }
 
-/// See the module.
 #[derive(Debug)]
-pub(super) struct Chunk {
-    source: Source,
-    /// Records below are not wanted.
+pub(super) struct RecordChunk {
+    source: RecordSource,
+    /// Records below this offset are skipped.
     from: Offset,
     ready: VecDeque<ConsumedRecord>,
     open: Option<Records>,
-    packed: VecDeque<Batch>,
-    fault: Option<BatchError>,
+    undecoded: VecDeque<Batch>,
+    decode_error: Option<BatchError>,
 }
 
-impl Chunk {
-    /// Of whole batches, whose checksums were verified, the records from `from` on.
+impl RecordChunk {
+    /// The records of `batches` from the offset `from` on. The checksums must have been verified.
     ///
     /// # Errors
-    /// When a record is malformed that was unpacked now.
-    pub(super) fn new(source: Source, batches: Vec<Batch>, from: Offset) -> Result<Self, BatchError> {
-        let packed = batches.into_iter().filter(|batch| !batch.header().is_control).collect();
-        let mut chunk = Self { source, from, ready: VecDeque::new(), open: None, packed, fault: None };
-        while let Some(batch) = chunk.packed.front() {
-            let records = match batch.records_within(AHEAD_RATIO * batch.bytes().len()) {
+    /// When a record that is decoded in advance is malformed.
+    pub(super) fn new(source: RecordSource, batches: Vec<Batch>, from: Offset) -> Result<Self, BatchError> {
+        let undecoded = batches.into_iter().filter(|batch| !batch.header().is_control).collect();
+        let mut chunk =
+            Self { source, from, ready: VecDeque::new(), open: None, undecoded, decode_error: None };
+        while let Some(batch) = chunk.undecoded.front() {
+            let records = match batch.records_within(EAGER_EXPANSION_MAX * batch.bytes().len()) {
                 Err(BatchError::DecompressedTooLarge { .. }) => break,
                 records => records?,
             };
@@ -50,33 +49,30 @@ impl Chunk {
                     chunk.ready.push_back(chunk.source.consumed(record));
                 }
             }
-            chunk.packed.pop_front();
+            chunk.undecoded.pop_front();
         }
         Ok(chunk)
     }
 
-    /// Whether there is certainly no record any more.
+    /// Whether there is certainly no further record.
     pub(super) fn is_done(&self) -> bool {
-        self.ready.is_empty() && self.open.is_none() && self.packed.is_empty()
+        self.ready.is_empty() && self.open.is_none() && self.undecoded.is_empty()
     }
 
-    /// The next record.
-    ///
-    /// # Errors
-    /// When it can't be unpacked: nothing behind it can be read then.
+    /// After an error, every further call returns the same error.
     pub(super) fn next(&mut self) -> Result<Option<ConsumedRecord>, BatchError> {
         if let Some(record) = self.ready.pop_front() {
             return Ok(Some(record));
         }
-        if let Some(fault) = &self.fault {
-            return Err(fault.clone());
+        if let Some(decode_error) = &self.decode_error {
+            return Err(decode_error.clone());
         }
-        let unpacked = self.unpack();
-        self.fault = unpacked.as_ref().err().cloned();
-        unpacked
+        let decoded = self.decode_next();
+        self.decode_error = decoded.as_ref().err().cloned();
+        decoded
     }
 
-    fn unpack(&mut self) -> Result<Option<ConsumedRecord>, BatchError> {
+    fn decode_next(&mut self) -> Result<Option<ConsumedRecord>, BatchError> {
         loop {
             for record in self.open.iter_mut().flatten() {
                 let record = record?;
@@ -84,7 +80,7 @@ impl Chunk {
                     return Ok(Some(self.source.consumed(record)));
                 }
             }
-            let Some(batch) = self.packed.pop_front() else {
+            let Some(batch) = self.undecoded.pop_front() else {
                 self.open = None;
                 return Ok(None);
             };
@@ -93,7 +89,7 @@ impl Chunk {
     }
 }
 
-impl Source {
+impl RecordSource {
     fn consumed(&self, record: Record) -> ConsumedRecord {
         ConsumedRecord {
             topic: self.topic.clone(),
@@ -123,11 +119,11 @@ mod tests {
     }
 
     #[test]
-    fn what_unpacks_to_much_waits_until_it_is_asked_for() {
-        let source = Source { topic: "t".into(), partition: PartitionIndex::new(0) };
+    fn a_batch_that_expands_much_is_decompressed_on_demand() {
+        let source = RecordSource { topic: "t".into(), partition: PartitionIndex::new(0) };
         let batches = vec![batch(0, b"small"), batch(3, &[7; 1 << 20]), batch(6, b"small")];
-        let mut chunk = Chunk::new(source, batches, Offset::new(1)).unwrap();
-        assert_eq!((chunk.ready.len(), chunk.packed.len()), (2, 2));
+        let mut chunk = RecordChunk::new(source, batches, Offset::new(1)).unwrap();
+        assert_eq!((chunk.ready.len(), chunk.undecoded.len()), (2, 2));
         let mut offsets = Vec::new();
         while let Some(record) = chunk.next().unwrap() {
             offsets.push(record.offset.get());

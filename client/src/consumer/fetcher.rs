@@ -1,6 +1,7 @@
-//! Reads one partition on and on: a stream to its leader, opened anew wherever the leader moves.
+//! Reads one partition over a stream to its leader, and reconnects when the leader changes.
 //!
-//! It reads one topic by id: when that is gone it ends, since its offsets mean nothing in another topic of that name.
+//! It is bound to a topic id and ends when that topic is deleted: its offsets mean nothing in a recreated
+//! topic.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -13,48 +14,50 @@ use vltava_model::batch::{Batch, BatchError};
 use vltava_model::{ErrorClass, ErrorCode, Offset, PartitionIndex};
 use vltava_proto::v1::{ConsumeRequest, FetchRequest, FetchResponse, RecordFormat};
 
-use super::chunk::{Chunk, Source};
+use super::chunk::{RecordChunk, RecordSource};
 use super::deadline;
 use super::offsets;
 use super::options::{ConsumerOptions, Isolation, OffsetReset, StartAt};
 use crate::backoff::Backoff;
 use crate::cluster::Client;
 use crate::error::ClientError;
-use crate::pin::Pin;
+use crate::topic_id_guard::TopicIdGuard;
 use crate::waits::Wait;
 
-/// After so long without records the fetcher asks whether the leader is still the same: there may be none to be had.
-const QUIET: Duration = Duration::from_secs(2);
+/// After this long without records the fetcher checks whether the leader has changed. The partition may just
+/// be idle.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long opening a stream may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Lets the leader send as many bytes more, when dropped: when the records were handed out.
-struct Receipt {
+/// Grants `bytes` of credit back to the leader when dropped, that is when the records have been returned by a
+/// poll.
+struct CreditGuard {
     grants: mpsc::UnboundedSender<ConsumeRequest>,
     bytes: u64,
 }
 
-impl Drop for Receipt {
+impl Drop for CreditGuard {
     fn drop(&mut self) {
         // The stream may have ended.
         let _ = self.grants.send(ConsumeRequest { start: None, grant_bytes: self.bytes });
     }
 }
 
-/// What came together.
-pub(super) struct Fetched {
-    pub(super) records: Chunk,
+/// A decoded fetch response.
+pub(super) struct FetchResult {
+    pub(super) records: RecordChunk,
     pub(super) next: Offset,
     pub(super) high_watermark: Offset,
-    _receipt: Receipt,
+    _credit: CreditGuard,
 }
 
 /// A fetcher's message to its consumer.
-pub(super) enum Told {
-    /// The first offset to read, where it had to be looked up.
-    Begins(Offset),
-    Records(Box<Fetched>),
+pub(super) enum FetcherEvent {
+    /// The first offset to read, if it had to be looked up.
+    StartOffset(Offset),
+    Records(Box<FetchResult>),
 }
 
 pub(super) struct Fetcher {
@@ -62,78 +65,82 @@ pub(super) struct Fetcher {
     pub(super) options: ConsumerOptions,
     pub(super) isolation: Isolation,
     pub(super) topic: Arc<str>,
-    /// Which topic of that name; none before it was asked for.
-    pub(super) pin: Option<Pin>,
+    /// `None` until the topic's id has been looked up.
+    pub(super) guard: Option<TopicIdGuard>,
     pub(super) partition: PartitionIndex,
-    /// Where to begin, until that is known.
+    /// Only used until the first position is known.
     pub(super) start: StartAt,
     pub(super) position: Offset,
-    /// What it waits for, since it could not read.
-    pub(super) trouble: Option<Wait>,
+    /// Set from a failure until the next stream opens, for progress messages.
+    pub(super) retry_wait: Option<Wait>,
 }
 
-/// What is said of records that can't be read.
-pub(super) fn damaged(topic: &str, partition: PartitionIndex, error: &BatchError) -> ClientError {
+pub(super) fn corrupt_error(topic: &str, partition: PartitionIndex, error: &BatchError) -> ClientError {
     ClientError::new(ErrorCode::CorruptMessage, format!("{topic}-{partition}: {error}"))
 }
 
-/// Why a stream ended.
-enum Ended {
-    /// Nobody listens any more.
-    Unheard,
+fn stream_broken_error() -> ClientError {
+    ClientError::new(ErrorCode::NetworkException, "the stream broke")
+}
+
+enum StreamEnd {
+    /// The consumer has dropped the receiver.
+    ConsumerGone,
     /// It broke, or the server ended it.
     Failed(ClientError),
 }
 
-impl From<ClientError> for Ended {
+impl From<ClientError> for StreamEnd {
     fn from(error: ClientError) -> Self {
         Self::Failed(error)
     }
 }
 
-impl From<tonic::Status> for Ended {
+impl From<tonic::Status> for StreamEnd {
     fn from(status: tonic::Status) -> Self {
         Self::Failed(status.into())
     }
 }
 
 impl Fetcher {
-    /// Runs until `hand_over` says that nobody listens, or the partition can't be read on.
-    pub(super) async fn run<F>(mut self, hand_over: impl Fn(Result<Told, ClientError>) -> F)
+    /// Runs until `hand_over` returns false, or an error is permanent.
+    pub(super) async fn run<F>(mut self, emit: impl Fn(Result<FetcherEvent, ClientError>) -> F)
     where
         F: Future<Output = bool>,
     {
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
-        match self.begin().await {
+        match self.start_offset().await {
             Ok(offset) => {
                 self.position = offset;
-                if !matches!(self.start, StartAt::Offset(_)) && !hand_over(Ok(Told::Begins(offset))).await {
+                if !matches!(self.start, StartAt::Offset(_))
+                    && !emit(Ok(FetcherEvent::StartOffset(offset))).await
+                {
                     return;
                 }
             }
             Err(error) => {
-                hand_over(Err(error)).await;
+                emit(Err(error)).await;
                 return;
             }
         }
-        let mut working = Instant::now();
+        let mut progressed_at = Instant::now();
         loop {
             let before = self.position;
-            let ended = self.stream(&hand_over).await;
+            let ended = self.stream(&emit).await;
             if self.position != before {
                 backoff.reset();
-                working = Instant::now();
+                progressed_at = Instant::now();
             }
             let error = match ended {
                 Ok(never) => match never {},
-                Err(Ended::Unheard) => return,
-                Err(Ended::Failed(error)) => error,
+                Err(StreamEnd::ConsumerGone) => return,
+                Err(StreamEnd::Failed(error)) => error,
             };
-            tracing::debug!(topic = %self.topic, partition = %self.partition, %error, "reading anew");
+            tracing::debug!(topic = %self.topic, partition = %self.partition, %error, "reopening the fetch stream");
             let what = || self.client.wait_for(format!("reading {}-{}", self.topic, self.partition));
-            self.trouble.get_or_insert_with(what).because(&error);
+            self.retry_wait.get_or_insert_with(what).because(&error);
             let error = match self.recover(error) {
-                Ok(()) if working.elapsed() < self.options.give_up_after => None,
+                Ok(()) if progressed_at.elapsed() < self.options.give_up_after => None,
                 Ok(()) => Some(ClientError::new(
                     ErrorCode::LeaderNotAvailable,
                     format!(
@@ -144,48 +151,49 @@ impl Fetcher {
                 Err(error) => Some(error),
             };
             if let Some(error) = error {
-                hand_over(Err(error)).await;
+                emit(Err(error)).await;
                 return;
             }
             backoff.wait().await;
-            let looked = match &mut self.pin {
-                Some(pin) => self.client.look_after(pin).await,
+            let refreshed = match &mut self.guard {
+                Some(guard) => self.client.refresh_guarded(guard).await,
                 None => Ok(()),
             };
-            if let Err(gone) = looked {
-                hand_over(Err(self.ended_by(&gone))).await;
+            if let Err(gone) = refreshed {
+                emit(Err(self.topic_deleted_error(&gone))).await;
                 return;
             }
         }
     }
 
-    /// The offset to begin with.
-    async fn begin(&mut self) -> Result<Offset, ClientError> {
+    async fn start_offset(&mut self) -> Result<Offset, ClientError> {
         let deadline = deadline(self.options.give_up_after);
         if let StartAt::Offset(offset) = self.start {
             return Ok(offset);
         }
-        let mut pin = match self.pin.take() {
-            Some(pin) => pin,
-            None => self.client.pin(&self.topic).await?,
+        let mut guard = match self.guard.take() {
+            Some(guard) => guard,
+            None => self.client.topic_guard(&self.topic).await?,
         };
         let start = (self.start, self.isolation);
-        let found = offsets::find(&self.client, &mut pin, self.partition, start, deadline).await;
-        self.pin = Some(pin);
+        let found = offsets::find(&self.client, &mut guard, self.partition, start, deadline).await;
+        self.guard = Some(guard);
         found
     }
 
-    /// What the reader is told when the topic is gone.
-    fn ended_by(&self, gone: &ClientError) -> ClientError {
-        let (topic, partition, position) = (&self.topic, self.partition, self.position);
+    /// The error for the consumer when the topic was deleted.
+    fn topic_deleted_error(&self, gone: &ClientError) -> ClientError {
+        let topic = &self.topic;
+        let partition = self.partition;
+        let position = self.position;
         let message = format!(
-            "{topic}-{partition} can't be read on from offset {position}: {}; assign it again to read what has this name then",
+            "{topic}-{partition} can't be read any further from offset {position}: {}; assign it again to read the topic that now has this name",
             gone.message()
         );
         ClientError::new(gone.code(), message)
     }
 
-    /// Whether, and from where, to go on after an error.
+    /// Applies `auto.offset.reset`. Returns the error if it is permanent.
     fn recover(&mut self, error: ClientError) -> Result<(), ClientError> {
         if error.code() == ErrorCode::OffsetOutOfRange {
             let detail = error.detail();
@@ -208,21 +216,21 @@ impl Fetcher {
 
     async fn stream<F>(
         &mut self,
-        hand_over: &impl Fn(Result<Told, ClientError>) -> F,
-    ) -> Result<std::convert::Infallible, Ended>
+        emit: &impl Fn(Result<FetcherEvent, ClientError>) -> F,
+    ) -> Result<std::convert::Infallible, StreamEnd>
     where
         F: Future<Output = bool>,
     {
-        let mut pin = match &self.pin {
-            Some(pin) => pin.clone(),
-            None => self.client.pin(&self.topic).await?,
+        let mut guard = match &self.guard {
+            Some(guard) => guard.clone(),
+            None => self.client.topic_guard(&self.topic).await?,
         };
-        self.pin = Some(pin.clone());
-        let leader = self.client.leader(&pin, self.partition)?;
-        // One message for each chunk that is out, and those are bounded by the bytes granted.
+        self.guard = Some(guard.clone());
+        let leader = self.client.leader(&guard, self.partition)?;
+        // One message per outstanding chunk, so the granted bytes bound this channel.
         let (grants, requests) = mpsc::unbounded_channel();
         let start = FetchRequest {
-            topic_id: pin.wire_id(),
+            topic_id: guard.wire_id(),
             topic: self.topic.to_string(),
             partition: self.partition.get(),
             offset: self.position.get(),
@@ -233,43 +241,46 @@ impl Fetcher {
             ..FetchRequest::default()
         };
         let open = ConsumeRequest { start: Some(start), grant_bytes: self.options.read_ahead_bytes };
-        let broken = || ClientError::new(ErrorCode::NetworkException, "the stream broke");
-        grants.send(open).map_err(|_| broken())?;
-        let (mut client, _place) = self.client.stream_to(&leader)?;
+
+        grants.send(open).map_err(|_| stream_broken_error())?;
+        let (mut client, _slot) = self.client.stream_to(&leader)?;
         let opening = client.consume(UnboundedReceiverStream::new(requests));
-        let leads = (leader.node, leader.epoch);
-        let opened = self.client.answered(&mut pin, self.partition, leads, OPEN_TIMEOUT, opening).await?;
+        let expected_leader = (leader.node, leader.epoch);
+        let opened = self
+            .client
+            .await_leader(&mut guard, self.partition, expected_leader, OPEN_TIMEOUT, opening)
+            .await?;
         let mut responses = opened.into_inner();
-        self.trouble = None;
+        self.retry_wait = None;
         loop {
-            let response = match tokio::time::timeout(QUIET, responses.message()).await {
-                Ok(response) => response?.ok_or_else(broken)?,
+            let response = match tokio::time::timeout(IDLE_CHECK_INTERVAL, responses.message()).await {
+                Ok(response) => response?.ok_or_else(stream_broken_error)?,
                 Err(_) => {
-                    // One is enough where nothing need be wrong; another one the next time.
-                    self.client.still_leads(&mut pin, self.partition, leads, 1).await?;
+                    // Idleness is normal, so ask only one broker, a different one each time.
+                    self.client.verify_leader(&mut guard, self.partition, expected_leader, 1).await?;
                     continue;
                 }
             };
             let bytes = response.bytes;
-            let chunk = self.decode(response, Receipt { grants: grants.clone(), bytes })?;
+            let chunk = self.decode(response, CreditGuard { grants: grants.clone(), bytes })?;
             let next = chunk.next;
-            if !hand_over(Ok(Told::Records(Box::new(chunk)))).await {
-                return Err(Ended::Unheard);
+            if !emit(Ok(FetcherEvent::Records(Box::new(chunk)))).await {
+                return Err(StreamEnd::ConsumerGone);
             }
             self.position = next;
         }
     }
 
-    fn decode(&self, response: FetchResponse, receipt: Receipt) -> Result<Fetched, ClientError> {
-        let damaged = |error| damaged(&self.topic, self.partition, &error);
-        let batches = Batch::split(response.batches, usize::MAX).map_err(damaged)?;
-        let source = Source { topic: self.topic.clone(), partition: self.partition };
-        let records = Chunk::new(source, batches, self.position).map_err(damaged)?;
-        Ok(Fetched {
+    fn decode(&self, response: FetchResponse, credit: CreditGuard) -> Result<FetchResult, ClientError> {
+        let corrupt_error = |error| corrupt_error(&self.topic, self.partition, &error);
+        let batches = Batch::split(response.batches, usize::MAX).map_err(corrupt_error)?;
+        let source = RecordSource { topic: self.topic.clone(), partition: self.partition };
+        let records = RecordChunk::new(source, batches, self.position).map_err(corrupt_error)?;
+        Ok(FetchResult {
             records,
             next: Offset::new(response.next_offset),
             high_watermark: Offset::new(response.high_watermark),
-            _receipt: receipt,
+            _credit: credit,
         })
     }
 }

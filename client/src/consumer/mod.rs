@@ -1,13 +1,15 @@
-//! The consumer: assigned partitions, each read over a stream of its own from its leader, wherever that moves.
+//! The consumer: reads each assigned partition over its own stream from the leader, and follows leader
+//! changes.
 //!
-//! What is read ahead is bounded by the bytes granted to each stream. Positions move when [`Consumer::poll`] hands records
-//! out, so a consumer that stops and starts from its position misses and repeats nothing.
+//! The bytes granted to each stream bound the read-ahead. Positions advance when [`Consumer::poll`] returns
+//! records, so a consumer that restarts from its position misses and repeats nothing.
 //!
-//! A partition is read in the topic that its name meant when it was assigned. When that topic is deleted, the next poll says
-//! so, also when another one was created under the same name: its offsets have nothing to do with the old ones, so where to
-//! begin in it is for the caller to say.
+//! A partition is bound to the id that its topic had when it was assigned. When that topic is deleted, the
+//! next poll fails, even if the topic was recreated: the new offsets are unrelated to the old ones, so the
+//! caller has to choose where to start.
 //!
-//! A consumer that joins a group by [`Consumer::subscribe`] gets its partitions from the group, and commits its positions there.
+//! A consumer that joins a group by [`Consumer::subscribe`] gets its partitions from the group, and commits
+//! its positions there.
 
 mod chunk;
 mod fetcher;
@@ -29,9 +31,9 @@ use vltava_proto::v1::TopicMetadata;
 use crate::backoff::Backoff;
 use crate::cluster::Client;
 use crate::error::ClientError;
-use crate::fresh::Interest;
-use crate::pin::Pin;
-use fetcher::{Fetched, Told};
+use crate::metadata_watcher::TopicWatch;
+use crate::topic_id_guard::TopicIdGuard;
+use fetcher::{FetchResult, FetcherEvent};
 use group::Membership;
 pub use group::{CommitOffset, Rebalance, Subscription, TopicPartition};
 pub use options::{ConsumerOptions, Isolation, OffsetReset, StartAt};
@@ -39,175 +41,184 @@ pub use options::{ConsumerOptions, Isolation, OffsetReset, StartAt};
 /// A record that was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumedRecord {
-    /// The topic.
+    /// The topic's name.
     pub topic: std::sync::Arc<str>,
-    /// The partition.
+    /// The partition that it was read from.
     pub partition: PartitionIndex,
-    /// Where it lies.
+    /// Its offset in the partition.
     pub offset: Offset,
-    /// In milliseconds since 1970, if it has one.
+    /// In milliseconds since the Unix epoch, if it has one.
     pub timestamp_ms: Option<i64>,
-    /// `None` is null.
+    /// The key; `None` for a null key.
     pub key: Option<Bytes>,
-    /// `None` is null.
+    /// The value; `None` for a null value, which is a tombstone in a compacted topic.
     pub value: Option<Bytes>,
-    /// In order.
+    /// The headers, in the order in which they were written.
     pub headers: Vec<RecordHeader>,
 }
 
 /// A partition by its topic's name.
-type Key = (String, PartitionIndex);
+type PartitionKey = (String, PartitionIndex);
 
-/// What a fetcher sends: of which generation, and records or an error.
-struct Sent {
-    key: Key,
+/// A fetcher's event or error. `generation` identifies messages of a replaced fetcher.
+struct FetcherMessage {
+    key: PartitionKey,
     generation: u64,
-    outcome: Result<Told, ClientError>,
+    outcome: Result<FetcherEvent, ClientError>,
 }
 
-struct Assigned {
-    /// Which topic of the name, where it is known.
-    pin: Option<Pin>,
-    /// `None` until its leader has told where it begins.
+struct PartitionState {
+    /// `None` until the topic's id is known.
+    guard: Option<TopicIdGuard>,
+    /// `None` until the start offset has been looked up.
     position: Option<Offset>,
-    /// Where to go back to when a transaction is aborted: behind the last committed record, or where reading began.
-    settled: Option<Offset>,
+    /// Where to rewind to when a transaction is aborted: the committed offset, or the start offset.
+    rewind_to: Option<Offset>,
     paused: bool,
     generation: u64,
     task: JoinHandle<()>,
     high_watermark: Option<Offset>,
-    ready: VecDeque<Fetched>,
+    ready: VecDeque<FetchResult>,
 }
 
-impl Drop for Assigned {
+impl Drop for PartitionState {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-/// A topic of which all partitions are read, also those that come.
-struct Followed {
+/// A topic that is read as a whole, including partitions added later.
+struct AssignedTopic {
     id: TopicId,
-    /// Partitions below this number were assigned, and may have been taken away since.
+    /// Partitions below this index were assigned, and may have been unassigned since.
     count: u32,
-    /// Where those begin that come.
+    /// The start of partitions added later.
     start: StartAt,
-    _interest: Interest,
+    _watch: TopicWatch,
 }
 
 /// The number that the next partition of a topic will have.
-fn end_of(topic: &TopicMetadata) -> u32 {
+fn partition_count(topic: &TopicMetadata) -> u32 {
     topic.partitions.iter().map(|found| found.partition + 1).max().unwrap_or(0)
 }
 
-/// When a program's timeout is over. One of `Duration::MAX` means for ever, which no clock can tell.
+/// Capped at a year, since `Duration::MAX` would overflow the clock.
 fn deadline(timeout: Duration) -> Instant {
     Instant::now() + timeout.min(Duration::from_secs(365 * 24 * 60 * 60))
 }
 
-/// Reads records. Not shared: one consumer, one reader.
+/// Reads records from assigned partitions, or as a member of a group. It serves one reader and can't be
+/// cloned.
 pub struct Consumer {
     client: Client,
     options: ConsumerOptions,
     isolation: Isolation,
-    assigned: BTreeMap<Key, Assigned>,
-    /// Those that may have records ready: there may be many thousands that have none.
-    filled: BTreeSet<Key>,
-    topics: BTreeMap<String, Followed>,
+    assigned: BTreeMap<PartitionKey, PartitionState>,
+    /// The partitions that may have buffered records, so that a poll need not scan thousands of idle ones.
+    with_records: BTreeSet<PartitionKey>,
+    topics: BTreeMap<String, AssignedTopic>,
     group: Option<Box<Membership>>,
-    /// What was asked for that a member of a group can't do, for the next poll to say.
-    misuse: Option<ClientError>,
-    news: watch::Receiver<()>,
+    /// The error of a call that a group member may not make. The next poll returns it.
+    deferred_error: Option<ClientError>,
+    metadata_updates: watch::Receiver<()>,
     generation: u64,
-    sender: mpsc::Sender<Sent>,
-    receiver: mpsc::Receiver<Sent>,
+    sender: mpsc::Sender<FetcherMessage>,
+    receiver: mpsc::Receiver<FetcherMessage>,
 }
 
-/// Once the first partition's leader has answered, a topic waits so long for the others before it is read without them.
-const OTHERS: Duration = Duration::from_secs(2);
+/// After the first leader's response, how long `assign_topic` waits for the other start offsets.
+const OTHER_LEADERS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Chunks that may wait between all fetchers and the reader, beside what each stream was granted.
-const CHUNKS: usize = 16;
+/// Capacity of the channel from all fetchers to the consumer, in addition to each stream's credit.
+const CHANNEL_CAPACITY: usize = 16;
 
 impl Consumer {
     /// A consumer without partitions. It must be used within a tokio runtime.
     pub fn new(client: Client, options: ConsumerOptions) -> Self {
-        let (sender, receiver) = mpsc::channel(CHUNKS);
-        let (assigned, topics, news) = (BTreeMap::new(), BTreeMap::new(), client.news());
+        let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
+        let assigned = BTreeMap::new();
+        let topics = BTreeMap::new();
+        let metadata_updates = client.metadata_updates();
         let isolation = Isolation::default();
         Self {
             client,
             options,
             isolation,
             assigned,
-            filled: BTreeSet::new(),
+            with_records: BTreeSet::new(),
             topics,
             group: None,
-            misuse: None,
-            news,
+            deferred_error: None,
+            metadata_updates,
             generation: 0,
             sender,
             receiver,
         }
     }
 
-    /// Chooses which records to read, also where partitions end. To be called before the first one is assigned.
+    /// Sets `isolation.level`, which also decides where partitions end. Call it before the first partition is
+    /// assigned.
     #[must_use]
     pub fn with_isolation(self, isolation: Isolation) -> Self {
         Self { isolation, ..self }
     }
 
-    /// Adds all partitions of a topic; returns how many there are. Those that are added to it later are read, too, from their
-    /// beginning. One without a leader does not keep the others waiting: it begins as soon as it has one.
+    /// Assigns all partitions of a topic and returns their number. Partitions added later are read too, from
+    /// their beginning. A partition without a leader does not delay the others: it starts as soon as it has
+    /// one.
     ///
     /// # Errors
-    /// When the topic does not exist, or no broker answers; when a group assigns the consumer's partitions.
+    /// When the topic does not exist, or no broker responds; when a group assigns the consumer's partitions.
     pub async fn assign_topic(&mut self, topic: &str, start: StartAt) -> Result<usize, ClientError> {
-        self.assigns_by_hand()?;
+        self.check_manual_assignment()?;
         let metadata = self.client.refresh_topic(topic).await?;
-        let pin = self.pin(topic).await?;
+        let guard = self.topic_guard(topic).await?;
         let partitions: Vec<_> =
             metadata.partitions.iter().map(|found| PartitionIndex::new(found.partition)).collect();
-        self.assign_all(&pin, &partitions, start).await?;
-        let followed = Followed {
-            id: pin.id(),
-            count: end_of(&metadata),
-            // What is in a partition that comes was written since.
+        self.assign_all(&guard, &partitions, start).await?;
+        let followed = AssignedTopic {
+            id: guard.id(),
+            count: partition_count(&metadata),
+            // All records of a partition added later are new.
             start: if matches!(start, StartAt::Timestamp(_)) { start } else { StartAt::Earliest },
-            _interest: self.client.tell_of(topic),
+            _watch: self.client.watch_topic(topic),
         };
         self.topics.insert(topic.to_owned(), followed);
         Ok(partitions.len())
     }
 
-    /// Asks all leaders at once where to begin.
+    /// Looks up the start offsets of all partitions concurrently.
     async fn assign_all(
         &mut self,
-        pin: &Pin,
+        guard: &TopicIdGuard,
         partitions: &[PartitionIndex],
         start: StartAt,
     ) -> Result<(), ClientError> {
         let deadline = deadline(self.options.default_api_timeout);
-        let mut asked = JoinSet::new();
+        let mut lookups = JoinSet::new();
         for partition in partitions.iter().copied() {
-            let (client, mut pin, isolation) = (self.client.clone(), pin.clone(), self.isolation);
-            asked.spawn(async move {
-                let found = offsets::find(&client, &mut pin, partition, (start, isolation), deadline).await;
+            let client = self.client.clone();
+            let mut guard = guard.clone();
+            let isolation = self.isolation;
+            lookups.spawn(async move {
+                let found = offsets::find(&client, &mut guard, partition, (start, isolation), deadline).await;
                 (partition, found)
             });
         }
         let mut late: BTreeSet<PartitionIndex> = partitions.iter().copied().collect();
-        let (mut until, mut failed) = (None, None);
-        while let Ok(Some(answer)) =
-            tokio::time::timeout_at(until.unwrap_or(deadline + OTHERS), asked.join_next()).await
+        let mut until = None;
+        let mut failed = None;
+        while let Ok(Some(result)) =
+            tokio::time::timeout_at(until.unwrap_or(deadline + OTHER_LEADERS_TIMEOUT), lookups.join_next())
+                .await
         {
-            match answer {
+            match result {
                 Ok((partition, Ok(offset))) => {
-                    until.get_or_insert_with(|| Instant::now() + OTHERS);
+                    until.get_or_insert_with(|| Instant::now() + OTHER_LEADERS_TIMEOUT);
                     late.remove(&partition);
                     self.start(
-                        (pin.name().to_owned(), partition),
-                        Some(pin.clone()),
+                        (guard.name().to_owned(), partition),
+                        Some(guard.clone()),
                         StartAt::Offset(offset),
                     );
                 }
@@ -220,7 +231,7 @@ impl Consumer {
             return Err(error);
         }
         for partition in late {
-            self.start((pin.name().to_owned(), partition), Some(pin.clone()), start);
+            self.start((guard.name().to_owned(), partition), Some(guard.clone()), start);
         }
         Ok(())
     }
@@ -229,44 +240,46 @@ impl Consumer {
     fn assign_new(&mut self) {
         let mut new = Vec::new();
         for (name, followed) in &mut self.topics {
-            let Some((pin, metadata)) =
-                self.client.known_topic(name).filter(|(pin, _)| pin.id() == followed.id)
+            let Some((guard, metadata)) =
+                self.client.cached_topic(name).filter(|(guard, _)| guard.id() == followed.id)
             else {
                 continue;
             };
             let numbers = metadata.partitions.iter().map(|found| found.partition);
             for number in numbers.filter(|number| *number >= followed.count) {
-                new.push((pin.clone(), PartitionIndex::new(number), followed.start));
+                new.push((guard.clone(), PartitionIndex::new(number), followed.start));
             }
-            followed.count = end_of(&metadata).max(followed.count);
+            followed.count = partition_count(&metadata).max(followed.count);
         }
-        for (pin, partition, start) in new {
-            tracing::info!(topic = pin.name(), %partition, "reading a new partition");
-            self.start((pin.name().to_owned(), partition), Some(pin), start);
+        for (guard, partition, start) in new {
+            tracing::info!(topic = guard.name(), %partition, "reading a new partition");
+            self.start((guard.name().to_owned(), partition), Some(guard), start);
         }
     }
 
-    /// Adds one partition of the topic that has this name now, or moves it when it is there already.
+    /// Assigns one partition of the topic that has this name now. If it is assigned already, moves its
+    /// position.
     ///
     /// # Errors
-    /// When the partition does not exist, or its leader can't be asked for the offset; when a group assigns the consumer's partitions.
+    /// When the partition does not exist, or its leader can't be reached for the offset; when a group assigns
+    /// the consumer's partitions.
     pub async fn assign(&mut self, topic: &str, partition: u32, start: StartAt) -> Result<(), ClientError> {
-        self.assigns_by_hand()?;
+        self.check_manual_assignment()?;
         let key = (topic.to_owned(), PartitionIndex::new(partition));
         if let StartAt::Offset(offset) = start {
-            self.start(key, self.client.known_pin(topic), StartAt::Offset(offset));
+            self.start(key, self.client.cached_guard(topic), StartAt::Offset(offset));
             return Ok(());
         }
-        let mut pin = self.pin(topic).await?;
-        let offset = self.find(&mut pin, key.1, start).await?;
-        self.start(key, Some(pin), StartAt::Offset(offset));
+        let mut guard = self.topic_guard(topic).await?;
+        let offset = self.find(&mut guard, key.1, start).await?;
+        self.start(key, Some(guard), StartAt::Offset(offset));
         Ok(())
     }
 
-    /// As [`Self::assign`], in the topic with this id only: for a caller that has kept an offset of that topic.
+    /// As [`Self::assign`], but only if the topic has this id: for callers that resume from a stored offset.
     ///
     /// # Errors
-    /// `UNKNOWN_TOPIC_ID` when, as far as is known, the name means another topic; else as [`Self::assign`].
+    /// `UNKNOWN_TOPIC_ID` when the topic of this name has another id; otherwise as [`Self::assign`].
     pub async fn assign_in(
         &mut self,
         topic: &str,
@@ -274,53 +287,54 @@ impl Consumer {
         partition: u32,
         start: StartAt,
     ) -> Result<(), ClientError> {
-        self.assigns_by_hand()?;
-        let mut pin = self.pin(topic).await?;
-        if pin.id() != id {
+        self.check_manual_assignment()?;
+        let mut guard = self.topic_guard(topic).await?;
+        if guard.id() != id {
             self.client.refresh_topic(topic).await?;
-            pin = self.pin(topic).await?;
+            guard = self.topic_guard(topic).await?;
         }
-        if pin.id() != id {
-            return Err(pin.is_not(id));
+        if guard.id() != id {
+            return Err(guard.id_mismatch(id));
         }
         let partition = PartitionIndex::new(partition);
-        let offset = self.find(&mut pin, partition, start).await?;
-        self.start((topic.to_owned(), partition), Some(pin), StartAt::Offset(offset));
+        let offset = self.find(&mut guard, partition, start).await?;
+        self.start((topic.to_owned(), partition), Some(guard), StartAt::Offset(offset));
         Ok(())
     }
 
     /// The id of the topic that an assigned partition is read in, once it is known.
     pub fn topic_id(&self, topic: &str, partition: u32) -> Option<TopicId> {
         let assigned = self.assigned.get(&(topic.to_owned(), PartitionIndex::new(partition)))?;
-        Some(assigned.pin.as_ref()?.id())
+        Some(assigned.guard.as_ref()?.id())
     }
 
     async fn find(
         &self,
-        pin: &mut Pin,
+        guard: &mut TopicIdGuard,
         partition: PartitionIndex,
         start: StartAt,
     ) -> Result<Offset, ClientError> {
         let deadline = deadline(self.options.default_api_timeout);
-        offsets::find(&self.client, pin, partition, (start, self.isolation), deadline).await
+        offsets::find(&self.client, guard, partition, (start, self.isolation), deadline).await
     }
 
-    /// Takes a partition away. With the last one of a topic, those are no longer read that are added to it.
+    /// Stops reading a partition. After the last one of a topic, partitions added to that topic are no longer
+    /// read.
     ///
-    /// A member of a group can't give back a single partition: it keeps it, and the next poll returns an error that says what to do instead.
+    /// A member of a group can't unassign a partition: it keeps it, and the next poll returns an error that
+    /// names the alternatives.
     pub fn unassign(&mut self, topic: &str, partition: u32) {
         if self.group.is_some() {
             let message = format!(
                 "{topic}-{partition} can't be unassigned, since a group assigns the consumer's partitions: `pause` it, or leave the group \
                  with `close`"
             );
-            self.misuse = Some(ClientError::new(ErrorCode::InvalidRequest, message));
+            self.deferred_error = Some(ClientError::new(ErrorCode::InvalidRequest, message));
             return;
         }
         self.stop(topic, partition);
     }
 
-    /// Reads a partition no more.
     fn stop(&mut self, topic: &str, partition: u32) {
         let stopped = self.assigned.remove(&(topic.to_owned(), PartitionIndex::new(partition)));
         self.note_uncommitted(stopped.as_ref());
@@ -330,50 +344,57 @@ impl Consumer {
         }
     }
 
-    /// The next poll reads this partition from `offset` on. A member of a group can only seek in partitions that it has; for a start other
-    /// than an offset, see [`Self::seek_to`].
+    /// Sets the offset at which the next poll reads this partition. A member of a group can only seek in its
+    /// own partitions. For a start other than an offset, see [`Self::seek_to`].
     pub fn seek(&mut self, topic: &str, partition: u32, offset: Offset) {
         let key = (topic.to_owned(), PartitionIndex::new(partition));
-        if self.group.is_some() && !self.has(&key) {
+        if self.group.is_some() && !self.is_assigned(&key) {
             tracing::warn!(topic, partition, "the partition is not this member's to read");
             return;
         }
-        let pin = match self.assigned.get(&key) {
-            Some(assigned) => assigned.pin.clone(),
-            None => self.client.known_pin(topic),
+        let guard = match self.assigned.get(&key) {
+            Some(assigned) => assigned.guard.clone(),
+            None => self.client.cached_guard(topic),
         };
-        self.start(key, pin, StartAt::Offset(offset));
+        self.start(key, guard, StartAt::Offset(offset));
     }
 
-    /// The offset of the next record of a partition, if it is assigned and its leader has told where it begins.
+    /// The offset of the next record of a partition, if it is assigned and its start offset has been looked
+    /// up.
     pub fn position(&self, topic: &str, partition: u32) -> Option<Offset> {
         self.assigned.get(&(topic.to_owned(), PartitionIndex::new(partition)))?.position
     }
 
-    /// The high watermark of a partition as last heard of.
+    /// The high watermark of a partition, from the last fetch response.
     pub fn high_watermark(&self, topic: &str, partition: u32) -> Option<Offset> {
         self.assigned.get(&(topic.to_owned(), PartitionIndex::new(partition)))?.high_watermark
     }
 
-    /// Hands out no records of a partition until it is resumed.
+    /// Stops returning records of a partition until it is resumed.
     pub fn pause(&mut self, topic: &str, partition: u32) {
         if let Some(assigned) = self.assigned.get_mut(&(topic.to_owned(), PartitionIndex::new(partition))) {
             assigned.paused = true;
         }
     }
 
-    /// Hands out records of a paused partition again.
+    /// Resumes a paused partition.
     pub fn resume(&mut self, topic: &str, partition: u32) {
         if let Some(assigned) = self.assigned.get_mut(&(topic.to_owned(), PartitionIndex::new(partition))) {
             assigned.paused = false;
         }
     }
 
-    fn start(&mut self, key: Key, pin: Option<Pin>, start: StartAt) {
-        self.start_after(Duration::ZERO, key, pin, start);
+    fn start(&mut self, key: PartitionKey, guard: Option<TopicIdGuard>, start: StartAt) {
+        self.start_after(Duration::ZERO, key, guard, start);
     }
 
-    fn start_after(&mut self, pause: Duration, key: Key, pin: Option<Pin>, start: StartAt) {
+    fn start_after(
+        &mut self,
+        pause: Duration,
+        key: PartitionKey,
+        guard: Option<TopicIdGuard>,
+        start: StartAt,
+    ) {
         self.generation += 1;
         let generation = self.generation;
         let fetcher = fetcher::Fetcher {
@@ -381,19 +402,19 @@ impl Consumer {
             options: self.options.clone(),
             isolation: self.isolation,
             topic: key.0.as_str().into(),
-            pin: pin.clone(),
+            guard: guard.clone(),
             partition: key.1,
             start,
             position: Offset::ZERO,
-            trouble: None,
+            retry_wait: None,
         };
         let out = self.sender.clone();
         let of = key.clone();
         let run = fetcher.run(move |outcome| {
             let out = out.clone();
             let key = of.clone();
-            // Whether the reader still listens is seen by the fetcher: false ends it.
-            async move { out.send(Sent { key, generation, outcome }).await.is_ok() }
+            // Returning false ends the fetcher once the consumer is gone.
+            async move { out.send(FetcherMessage { key, generation, outcome }).await.is_ok() }
         });
         let task = tokio::spawn(async move {
             if !pause.is_zero() {
@@ -403,10 +424,10 @@ impl Consumer {
         });
         let paused = self.assigned.get(&key).is_some_and(|assigned| assigned.paused);
         let position = if let StartAt::Offset(offset) = start { Some(offset) } else { None };
-        let assigned = Assigned {
-            pin,
+        let assigned = PartitionState {
+            guard,
             position,
-            settled: position,
+            rewind_to: position,
             paused,
             generation,
             task,
@@ -416,61 +437,61 @@ impl Consumer {
         self.assigned.insert(key, assigned);
     }
 
-    /// The next records, at most `max.poll.records`, and no more once they have as many bytes as may be read ahead; waits for
-    /// the first up to `timeout`. Empty when none came.
+    /// Returns the next records, waiting up to `timeout` for the first; empty if none arrived. Stops at
+    /// `max.poll.records`, or once the records reach [`ConsumerOptions::read_ahead_bytes`].
     ///
     /// # Errors
-    /// When a partition can't be read on: it is unassigned, and the position that it had is in the error's words. Other
-    /// partitions go on with the next poll. A member of a group keeps the partition, and reads on once it has sought another position.
-    /// When a consumer can't be a member of its group.
+    /// When a partition fails permanently: it is unassigned, and the error message has its position. Other
+    /// partitions continue with the next poll. A member of a group keeps the partition, and continues after a
+    /// seek. Also when the group membership fails.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumedRecord>, ClientError> {
-        let _polling = self.polling();
+        let _polling = self.begin_poll();
         self.poll_until(deadline(timeout)).await
     }
 
     async fn poll_until(&mut self, deadline: Instant) -> Result<Vec<ConsumedRecord>, ClientError> {
-        if let Some(error) = self.misuse.take() {
+        if let Some(error) = self.deferred_error.take() {
             return Err(error);
         }
         loop {
-            self.attend()?;
+            self.handle_pending_events()?;
             let records = self.take_ready()?;
             if !records.is_empty() {
                 return Ok(records);
             }
             tokio::select! {
-                // What is there is handed out, also when there is no time to wait.
+                // Return available records even with a timeout of zero.
                 biased;
-                Some(sent) = self.receiver.recv() => self.take(sent)?,
-                Ok(()) = self.news.changed() => self.assign_new(),
-                news = group::next(&mut self.group) => self.learn(news)?,
+                Some(sent) = self.receiver.recv() => self.handle_message(sent)?,
+                Ok(()) = self.metadata_updates.changed() => self.assign_new(),
+                event = group::next(&mut self.group) => self.handle_group_event(event)?,
                 () = tokio::time::sleep_until(deadline) => return Ok(Vec::new()),
             }
             while let Ok(sent) = self.receiver.try_recv() {
-                self.take(sent)?;
+                self.handle_message(sent)?;
             }
         }
     }
 
-    fn take(&mut self, sent: Sent) -> Result<(), ClientError> {
+    fn handle_message(&mut self, sent: FetcherMessage) -> Result<(), ClientError> {
         let Some(assigned) = self.assigned.get_mut(&sent.key) else { return Ok(()) };
         if assigned.generation != sent.generation {
             return Ok(());
         }
         match sent.outcome {
-            Ok(Told::Begins(offset)) => {
+            Ok(FetcherEvent::StartOffset(offset)) => {
                 assigned.position.get_or_insert(offset);
-                assigned.settled.get_or_insert(offset);
-                self.begun(&sent.key, offset);
+                assigned.rewind_to.get_or_insert(offset);
+                self.commit_start_offset(&sent.key, offset);
                 Ok(())
             }
-            Ok(Told::Records(fetched)) => {
+            Ok(FetcherEvent::Records(fetched)) => {
                 assigned.high_watermark = Some(fetched.high_watermark);
                 assigned.ready.push_back(*fetched);
-                self.filled.insert(sent.key);
+                self.with_records.insert(sent.key);
                 Ok(())
             }
-            Err(error) if self.reads_on(&sent.key, &error) => Ok(()),
+            Err(error) if self.retry_partition(&sent.key, &error) => Ok(()),
             Err(error) => {
                 self.stop(&sent.key.0, sent.key.1.get());
                 Err(error)
@@ -478,11 +499,14 @@ impl Consumer {
         }
     }
 
-    /// Records that are here. One that can't be unpacked is told when there is none before it.
+    /// Takes the buffered records. A corrupt record is reported only after all records before it have been
+    /// returned.
     fn take_ready(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
-        let (mut records, mut bytes, mut fault) = (Vec::new(), 0, None);
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        let mut decode_error = None;
         let mut left = BTreeSet::new();
-        'all: while let Some(key) = self.filled.pop_first() {
+        'all: while let Some(key) = self.with_records.pop_first() {
             let Some(assigned) = self.assigned.get_mut(&key) else { continue };
             if assigned.paused {
                 left.insert(key);
@@ -504,7 +528,7 @@ impl Consumer {
                         }
                         Ok(None) => break,
                         Err(error) => {
-                            fault = Some((key.clone(), error));
+                            decode_error = Some((key.clone(), error));
                             left.insert(key);
                             break 'all;
                         }
@@ -514,22 +538,22 @@ impl Consumer {
                 assigned.ready.pop_front();
             }
         }
-        self.filled.append(&mut left);
-        match fault {
+        self.with_records.append(&mut left);
+        match decode_error {
             Some((key, error)) if records.is_empty() => {
                 self.stop(&key.0, key.1.get());
-                Err(fetcher::damaged(&key.0, key.1, &error))
+                Err(fetcher::corrupt_error(&key.0, key.1, &error))
             }
             _ => Ok(records),
         }
     }
 
-    /// What a name means, asked until the time for it is over.
-    async fn pin(&self, topic: &str) -> Result<Pin, ClientError> {
+    /// Looks up the topic's id, with retries until `default.api.timeout.ms`.
+    async fn topic_guard(&self, topic: &str) -> Result<TopicIdGuard, ClientError> {
         let deadline = deadline(self.options.default_api_timeout);
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
         loop {
-            match self.client.pin(topic).await {
+            match self.client.topic_guard(topic).await {
                 Err(error) if error.is_retriable() && Instant::now() < deadline => {}
                 outcome => return outcome,
             }
@@ -543,7 +567,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_member_of_a_group_is_told_why_it_keeps_a_partition() {
+    async fn unassign_in_a_group_fails_the_next_poll() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let client = Client::connect(&silent.local_addr().unwrap().to_string()).unwrap();
         let mut consumer = Consumer::new(client, ConsumerOptions::default());

@@ -1,4 +1,4 @@
-//! Where to begin: offsets by place or time, asked of leaders.
+//! Looks up a partition's start offset at its leader: the earliest, the latest, or by timestamp.
 
 use std::time::Duration;
 
@@ -10,18 +10,18 @@ use super::options::{Isolation, StartAt};
 use crate::backoff::Backoff;
 use crate::cluster::Client;
 use crate::error::ClientError;
-use crate::pin::Pin;
+use crate::topic_id_guard::TopicIdGuard;
 
-/// How long a leader may take.
-const ANSWER: Duration = Duration::from_secs(5);
+/// Timeout of one request to the leader.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The offset of the first record to read, asked for until `deadline`.
+/// The offset of the first record to read. Retries until `deadline`.
 ///
 /// # Errors
-/// When the topic is gone, or the leader can't be asked in time.
+/// When the topic is gone, or the leader can't be reached in time.
 pub(super) async fn find(
     client: &Client,
-    pin: &mut Pin,
+    guard: &mut TopicIdGuard,
     partition: PartitionIndex,
     (start, isolation): (StartAt, Isolation),
     deadline: Instant,
@@ -32,12 +32,12 @@ pub(super) async fn find(
         StartAt::Latest => offset_query::At::Latest(true),
         StartAt::Timestamp(ms) => offset_query::At::TimestampMs(ms),
     };
-    let wait = client.wait_for(format!("looking up where to begin in {}-{partition}", pin.name()));
+    let wait = client.wait_for(format!("looking up the start offset of {}-{partition}", guard.name()));
     let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
     loop {
-        match ask(client, pin, partition, (at, isolation)).await {
+        match list_offset(client, guard, partition, (at, isolation)).await {
             Ok(Some(offset)) => return Ok(offset),
-            // No record is that late: read what comes from now on.
+            // All records are older than the timestamp: start at the end.
             Ok(None) => {
                 at = offset_query::At::Latest(true);
                 continue;
@@ -46,31 +46,32 @@ pub(super) async fn find(
             Err(error) => return Err(error),
         }
         backoff.wait().await;
-        client.look_after(pin).await?;
+        client.refresh_guarded(guard).await?;
     }
 }
 
-async fn ask(
+async fn list_offset(
     client: &Client,
-    pin: &mut Pin,
+    guard: &mut TopicIdGuard,
     partition: PartitionIndex,
     (at, isolation): (offset_query::At, Isolation),
 ) -> Result<Option<Offset>, ClientError> {
-    let mut leader = client.leader(pin, partition)?;
+    let mut leader = client.leader(guard, partition)?;
     let query = OffsetQuery { partition: partition.get(), at: Some(at) };
     let request = ListOffsetsRequest {
-        topic: pin.name().to_owned(),
+        topic: guard.name().to_owned(),
         partitions: vec![query],
-        topic_id: pin.wire_id(),
+        topic_id: guard.wire_id(),
         isolation_level: isolation.to_proto(),
     };
     let call = leader.client.list_offsets(request);
-    let leads = (leader.node, leader.epoch);
-    let answer = client.answered(pin, partition, leads, ANSWER, call).await?;
-    let answer = answer.into_inner().partitions.into_iter().next();
-    let answer = answer.ok_or_else(|| ClientError::new(ErrorCode::UnknownServerError, "an empty answer"))?;
-    match answer.error {
+    let expected_leader = (leader.node, leader.epoch);
+    let response = client.await_leader(guard, partition, expected_leader, REQUEST_TIMEOUT, call).await?;
+    let response = response.into_inner().partitions.into_iter().next();
+    let response =
+        response.ok_or_else(|| ClientError::new(ErrorCode::UnknownServerError, "the response is empty"))?;
+    match response.error {
         Some(error) => Err(error.into()),
-        None => Ok(answer.offset.map(Offset::new)),
+        None => Ok(response.offset.map(Offset::new)),
     }
 }

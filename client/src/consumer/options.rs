@@ -1,47 +1,46 @@
-//! How a consumer behaves; names and meanings are Kafka's where Kafka has them.
+//! Consumer options. Names and meanings are Kafka's where Kafka has them.
 
 use std::time::Duration;
 
 use vltava_model::Offset;
 use vltava_proto::v1::IsolationLevel;
 
-/// Where to begin.
+/// Where a consumer starts to read a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StartAt {
-    /// With the oldest record.
+    /// At the oldest record.
     Earliest,
-    /// With the next record that is written.
+    /// At the next record that is written.
     Latest,
-    /// With this one.
+    /// At this offset.
     Offset(Offset),
-    /// With the first whose timestamp (milliseconds since 1970) is at or after this.
+    /// At the first record with this timestamp (milliseconds since the Unix epoch) or a later one.
     Timestamp(i64),
 }
 
-/// `auto.offset.reset`: what to do when the records at a position are gone.
+/// `auto.offset.reset`: what to do when a position is out of range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OffsetReset {
-    /// Fail: nothing is skipped in silence.
+    /// Fail, so that no record is skipped silently.
     #[default]
     None,
-    /// Go on with the oldest record.
+    /// Continue with the oldest record.
     Earliest,
-    /// Go on with the next record that is written.
+    /// Continue with the next record that is written.
     Latest,
 }
 
 /// `isolation.level`: which records a consumer gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Isolation {
-    /// All that are replicated, also those of transactions that are still open or were aborted.
+    /// All replicated records, including those of open and aborted transactions.
     #[default]
     ReadUncommitted,
-    /// None of an open or aborted transaction. Reading stops where the first open one begins, until that has ended.
+    /// No records of open or aborted transactions. Reading stops at the first open transaction until it ends.
     ReadCommitted,
 }
 
 impl Isolation {
-    /// As it is sent.
     pub(super) fn to_proto(self) -> i32 {
         match self {
             Self::ReadUncommitted => IsolationLevel::ReadUncommitted.into(),
@@ -50,20 +49,20 @@ impl Isolation {
     }
 }
 
-/// How a consumer behaves.
+/// Settings of a [`Consumer`](super::Consumer).
 #[derive(Debug, Clone)]
 pub struct ConsumerOptions {
-    /// `auto.offset.reset`.
+    /// `auto.offset.reset`: what to do when a position is out of range.
     pub offset_reset: OffsetReset,
-    /// `max.poll.records`.
+    /// `max.poll.records`: the most records that one poll returns.
     pub max_poll_records: usize,
-    /// `max.partition.fetch.bytes`: how many bytes come at once.
+    /// `max.partition.fetch.bytes`: the size limit of one fetch response.
     pub max_partition_fetch_bytes: u32,
     /// How many bytes of each partition may be read ahead.
     pub read_ahead_bytes: u64,
     /// `default.api.timeout.ms`: how long looking up an offset may take.
     pub default_api_timeout: Duration,
-    /// How long a partition without a leader that answers is tried before the consumer fails.
+    /// How long a partition without a responding leader is retried before a poll fails.
     pub give_up_after: Duration,
 }
 

@@ -14,230 +14,225 @@ use super::options::ProducerOptions;
 use super::{Callback, Record, Written};
 use crate::error::ClientError;
 
-/// Who waits for a record's outcome.
-pub(super) enum Waiting {
+/// Where a record's result goes.
+pub(super) enum Completion {
     Delivery(oneshot::Sender<Result<Written, ClientError>>),
     Callback(Callback),
 }
 
-impl Waiting {
-    fn tell(self, outcome: Result<Written, ClientError>) {
+impl Completion {
+    fn complete(self, outcome: Result<Written, ClientError>) {
         match self {
-            Self::Delivery(tell) => {
-                // Whoever sent the record may not care.
-                let _ = tell.send(outcome);
+            Self::Delivery(sender) => {
+                // The caller may have dropped the `Delivery`.
+                let _ = sender.send(outcome);
             }
             Self::Callback(callback) => callback(outcome),
         }
     }
 }
 
-/// A batch that takes no more records.
-pub(super) struct Ready {
+/// A batch's records, with their completions and their share of `buffer.memory`.
+pub(super) struct BufferedBatch {
     pub(super) builder: BatchBuilder,
     pub(super) created: Instant,
-    waiting: Vec<Waiting>,
-    _room: Vec<OwnedSemaphorePermit>,
+    completions: Vec<Completion>,
+    _permits: Vec<OwnedSemaphorePermit>,
 }
 
-impl Ready {
-    /// Takes its first `count` records away, as a batch of their own. The last of them has the room that all take.
+impl BufferedBatch {
+    /// Splits off the completions of the first `count` records. The last part keeps all memory permits.
     pub(super) fn take_front(&mut self, count: usize) -> Self {
-        let others = self.waiting.split_off(count.min(self.waiting.len()));
-        let room = if others.is_empty() { std::mem::take(&mut self._room) } else { Vec::new() };
+        let others = self.completions.split_off(count.min(self.completions.len()));
+        let memory_permit = if others.is_empty() { std::mem::take(&mut self._permits) } else { Vec::new() };
         Self {
             builder: BatchBuilder::new(Compression::None),
             created: self.created,
-            waiting: std::mem::replace(&mut self.waiting, others),
-            _room: room,
+            completions: std::mem::replace(&mut self.completions, others),
+            _permits: memory_permit,
         }
     }
 
-    /// All of its records were written, from `base` on where that is known.
+    /// Completes all records, with offsets from `base` on if that is known.
     pub(super) fn succeed(self, partition: PartitionIndex, base: Option<Offset>) {
-        for (i, waiting) in (0..).zip(self.waiting) {
+        for (i, completion) in (0..).zip(self.completions) {
             let offset = base.and_then(|base| base.checked_add(i));
-            waiting.tell(Ok(Written { partition, offset }));
+            completion.complete(Ok(Written { partition, offset }));
         }
     }
 
-    /// None of its records will be tried again.
     pub(super) fn fail(self, error: &ClientError) {
-        for waiting in self.waiting {
-            waiting.tell(Err(error.clone()));
+        for completion in self.completions {
+            completion.complete(Err(error.clone()));
         }
     }
 }
 
 #[derive(Default)]
-struct Batches {
-    open: Option<Ready>,
-    /// How large the last one became before compression: the next one begins with as much room.
+struct AccumulatorState {
+    open: Option<BufferedBatch>,
+    /// The last batch's uncompressed size: the initial capacity of the next one.
     last_bytes: usize,
-    ready: VecDeque<Ready>,
-    /// Handed out, outcome unknown.
-    out: usize,
-    flushing: bool,
-    closed: bool,
+    ready: VecDeque<BufferedBatch>,
+    /// Batches that the sender has taken and not completed.
+    incomplete: usize,
+    is_flushing: bool,
+    is_closed: bool,
 }
 
-/// See the module.
 pub(super) struct Accumulator {
     options: Arc<ProducerOptions>,
-    /// `batch.size`, or what the topic takes when that is less.
+    /// `batch.size`, or the topic's limit if that is lower.
     batch_size: AtomicUsize,
-    batches: Mutex<Batches>,
-    news: Notify,
+    batches: Mutex<AccumulatorState>,
+    wakeup: Notify,
     drained: Notify,
 }
 
-/// Why a record was not taken.
-pub(super) enum NotTaken {
-    /// No record is taken here any more; these come back, for another accumulator.
-    Closed(Waiting, OwnedSemaphorePermit),
-    /// It can't be part of a batch.
+pub(super) enum AppendError {
+    /// The accumulator is closed. Returns the arguments, for another accumulator.
+    Closed(Completion, OwnedSemaphorePermit),
+    /// The record can't be encoded.
     Refused(ClientError),
 }
 
 /// What the sender should do next.
-pub(super) enum Next {
-    /// Send this.
-    Batch(Box<Ready>),
-    /// Nothing is ready; look again then, or when there is news.
+pub(super) enum NextBatch {
+    Batch(Box<BufferedBatch>),
+    /// No batch is ready: try again at this time, or when notified.
     Wait(Option<Instant>),
-    /// Nothing will come any more.
+    /// Closed and empty.
     Closed,
 }
 
 impl Accumulator {
     pub(super) fn new(options: Arc<ProducerOptions>) -> Self {
         let batch_size = AtomicUsize::new(options.batch_size);
-        Self { options, batch_size, batches: Mutex::default(), news: Notify::new(), drained: Notify::new() }
+        Self { options, batch_size, batches: Mutex::default(), wakeup: Notify::new(), drained: Notify::new() }
     }
 
-    fn batches(&self) -> MutexGuard<'_, Batches> {
+    fn batches(&self) -> MutexGuard<'_, AccumulatorState> {
         self.batches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// No batch is to be larger than this, where it can be helped.
+    /// Lowers the batch size to the topic's limit. A single record may still exceed it.
     pub(super) fn limit(&self, bytes: usize) {
         self.batch_size.store(self.options.batch_size.min(bytes), Ordering::Relaxed);
     }
 
-    /// A batch that was handed out became `more` batches more.
-    pub(super) fn divided(&self, more: usize) {
-        self.batches().out += more;
+    /// Counts the `more` additional batches from a split.
+    pub(super) fn add_split_batches(&self, more: usize) {
+        self.batches().incomplete += more;
     }
 
     /// Adds a record to the open batch.
     pub(super) fn append(
         &self,
         record: &Record,
-        waiting: Waiting,
-        room: OwnedSemaphorePermit,
-    ) -> Result<(), NotTaken> {
+        completion: Completion,
+        memory_permit: OwnedSemaphorePermit,
+    ) -> Result<(), AppendError> {
         let timestamp = record.timestamp_ms.unwrap_or_else(now_ms);
         let batch_size = self.batch_size.load(Ordering::Relaxed);
-        let size = room.num_permits();
+        let size = memory_permit.num_permits();
         let mut batches = self.batches();
-        if batches.closed {
-            return Err(NotTaken::Closed(waiting, room));
+        if batches.is_closed {
+            return Err(AppendError::Closed(completion, memory_permit));
         }
-        let full = batches
+        let is_full = batches
             .open
             .as_ref()
             .is_some_and(|open| open.builder.encoded_len_estimate() + size > batch_size.max(size));
-        if full {
+        if is_full {
             batches.close_open();
         }
-        let began = batches.open.is_none();
-        // A little more: records differ.
+        let is_new = batches.open.is_none();
+        // Some slack, since record sizes vary.
         let expected = batches.last_bytes + batches.last_bytes / 16;
-        let open = batches.open.get_or_insert_with(|| Ready {
+        let open = batches.open.get_or_insert_with(|| BufferedBatch {
             builder: BatchBuilder::with_room(self.options.compression, expected),
             created: Instant::now(),
-            waiting: Vec::new(),
-            _room: Vec::new(),
+            completions: Vec::new(),
+            _permits: Vec::new(),
         });
         open.builder
             .append(timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers)
-            .map_err(|error| NotTaken::Refused(ClientError::new(error.code(), error.to_string())))?;
-        open.waiting.push(waiting);
-        match open._room.last_mut() {
-            Some(held) => held.merge(room),
-            None => open._room.push(room),
+            .map_err(|error| AppendError::Refused(ClientError::new(error.code(), error.to_string())))?;
+        open.completions.push(completion);
+        match open._permits.last_mut() {
+            Some(held) => held.merge(memory_permit),
+            None => open._permits.push(memory_permit),
         }
-        let now_full = open.builder.encoded_len_estimate() >= batch_size;
+        let is_now_full = open.builder.encoded_len_estimate() >= batch_size;
         drop(batches);
-        if began || full || now_full {
-            self.news.notify_one();
+        if is_new || is_full || is_now_full {
+            self.wakeup.notify_one();
         }
         Ok(())
     }
 
-    /// What to send next.
-    pub(super) fn next(&self) -> Next {
+    pub(super) fn next(&self) -> NextBatch {
         let mut batches = self.batches();
         if batches.ready.is_empty() {
             let due = batches.open.as_ref().map(|open| {
-                let full = open.builder.encoded_len_estimate() >= self.batch_size.load(Ordering::Relaxed);
-                if full || batches.flushing || batches.closed {
+                let is_full = open.builder.encoded_len_estimate() >= self.batch_size.load(Ordering::Relaxed);
+                if is_full || batches.is_flushing || batches.is_closed {
                     Instant::now()
                 } else {
-                    // One that lingers must leave time to be sent.
+                    // Lingering must leave time for delivery.
                     open.created + self.options.linger.min(self.options.delivery_timeout / 2)
                 }
             });
             match due {
                 Some(due) if due <= Instant::now() => batches.close_open(),
-                Some(due) => return Next::Wait(Some(due)),
-                None if batches.closed => return Next::Closed,
-                None => return Next::Wait(None),
+                Some(due) => return NextBatch::Wait(Some(due)),
+                None if batches.is_closed => return NextBatch::Closed,
+                None => return NextBatch::Wait(None),
             }
         }
         match batches.ready.pop_front() {
             Some(batch) => {
-                batches.out += 1;
-                Next::Batch(Box::new(batch))
+                batches.incomplete += 1;
+                NextBatch::Batch(Box::new(batch))
             }
-            None => Next::Wait(None),
+            None => NextBatch::Wait(None),
         }
     }
 
-    /// When the oldest batch that was not handed out was begun.
-    pub(super) fn begun_at(&self) -> Option<Instant> {
+    /// When the oldest batch that the sender has not taken was created.
+    pub(super) fn oldest_created_at(&self) -> Option<Instant> {
         let batches = self.batches();
         Some(batches.ready.front().or(batches.open.as_ref())?.created)
     }
 
-    /// Hands out the oldest batch if its time is over, whether it is full or not.
-    pub(super) fn expired(&self, now: Instant) -> Option<Box<Ready>> {
-        let is_expired = |batch: &Ready| self.options.expiry(batch.created) <= now;
+    /// Takes the oldest batch if it has expired, even if it is still open.
+    pub(super) fn expired(&self, now: Instant) -> Option<Box<BufferedBatch>> {
+        let is_expired = |batch: &BufferedBatch| self.options.expiry(batch.created) <= now;
         let mut batches = self.batches();
         if batches.ready.is_empty() && batches.open.as_ref().is_some_and(is_expired) {
             batches.close_open();
         }
         let batch = batches.ready.pop_front_if(|batch| is_expired(batch))?;
-        batches.out += 1;
+        batches.incomplete += 1;
         Some(Box::new(batch))
     }
 
-    /// A batch that was handed out has its outcome.
-    pub(super) fn settled(&self) {
+    /// Called when a batch that the sender took has succeeded or failed.
+    pub(super) fn complete_batch(&self) {
         let mut batches = self.batches();
-        batches.out -= 1;
+        batches.incomplete -= 1;
         if batches.is_empty() {
-            batches.flushing = false;
+            batches.is_flushing = false;
             self.drained.notify_waiters();
         }
     }
 
-    /// Waits for news, at most until then.
+    /// Waits for a notification, at most until `until`.
     pub(super) async fn wait(&self, until: Option<Instant>) {
-        let news = self.news.notified();
+        let wakeup = self.wakeup.notified();
         match until {
-            Some(until) => drop(tokio::time::timeout_at(until, news).await),
-            None => news.await,
+            Some(until) => drop(tokio::time::timeout_at(until, wakeup).await),
+            None => wakeup.await,
         }
     }
 
@@ -245,24 +240,24 @@ impl Accumulator {
     pub(super) fn flush(&self) {
         let mut batches = self.batches();
         if !batches.is_empty() {
-            batches.flushing = true;
+            batches.is_flushing = true;
         }
         drop(batches);
-        self.news.notify_one();
+        self.wakeup.notify_one();
     }
 
-    /// Takes no more records; what waits is still sent.
+    /// Rejects further records. Buffered ones are still sent.
     pub(super) fn close(&self) {
-        self.batches().closed = true;
-        self.news.notify_one();
+        self.batches().is_closed = true;
+        self.wakeup.notify_one();
     }
 
-    /// Whether no record is without outcome.
+    /// Whether all records have completed.
     pub(super) fn is_drained(&self) -> bool {
         self.batches().is_empty()
     }
 
-    /// Waits until no record is without outcome.
+    /// Waits until all records have completed.
     pub(super) async fn drained(&self) {
         loop {
             let drained = self.drained.notified();
@@ -274,7 +269,7 @@ impl Accumulator {
     }
 }
 
-impl Batches {
+impl AccumulatorState {
     fn close_open(&mut self) {
         if let Some(open) = self.open.take() {
             self.last_bytes = open.builder.encoded_len_estimate();
@@ -283,7 +278,7 @@ impl Batches {
     }
 
     fn is_empty(&self) -> bool {
-        self.open.is_none() && self.ready.is_empty() && self.out == 0
+        self.open.is_none() && self.ready.is_empty() && self.incomplete == 0
     }
 }
 

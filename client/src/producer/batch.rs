@@ -1,44 +1,55 @@
-//! A batch on its way, and how large a topic lets it be.
+//! A batch that the sender has taken, and the topic's limit for its size.
 
 use std::collections::VecDeque;
 
 use vltava_model::batch::{self, BatchBuilder, BatchError, Compression, ProducerStamp, record_len_bound};
 
-use super::accumulator::Ready;
+use super::accumulator::BufferedBatch;
 
-/// A batch on its way.
-pub(super) struct Batch {
-    pub(super) ready: Box<Ready>,
-    /// Its bytes, once they are made.
+pub(super) struct PendingBatch {
+    pub(super) ready: Box<BufferedBatch>,
+    /// `None` until the first attempt.
     pub(super) encoded: Option<batch::Batch>,
-    /// Whether its bytes bear the numbers under which it is recognised.
+    /// Whether `encoded` has the current producer id and sequence number.
     pub(super) is_numbered: bool,
-    /// By what the answer to the last attempt names it.
-    pub(super) correlation: u64,
-    /// Whether an attempt may have written it: it was handed to a connection, and no answer said that this did nothing.
-    pub(super) sent: bool,
-    /// Whether that was so before the attempt that is under way.
-    pub(super) again: bool,
+    /// The correlation id of the last attempt.
+    pub(super) correlation_id: u64,
+    /// Whether an attempt may have written it: it was sent, and no response ruled that out.
+    pub(super) may_be_written: bool,
+    /// The same, before the current attempt.
+    pub(super) was_maybe_written: bool,
 }
 
-impl Batch {
-    pub(super) fn new(ready: Box<Ready>) -> Self {
-        Self { ready, encoded: None, is_numbered: false, correlation: 0, sent: false, again: false }
+impl PendingBatch {
+    pub(super) fn new(ready: Box<BufferedBatch>) -> Self {
+        Self {
+            ready,
+            encoded: None,
+            is_numbered: false,
+            correlation_id: 0,
+            may_be_written: false,
+            was_maybe_written: false,
+        }
     }
 
-    /// Its size, if it may go in several parts: they would be other batches to a broker that has it already.
-    pub(super) fn divisible_bytes(&self) -> Option<usize> {
-        let made = self.encoded.as_ref().filter(|made| !self.sent && made.header().record_count > 1)?;
-        Some(made.bytes().len())
+    /// Its size, if it may be split. A broker that already has the batch would not recognise its parts as
+    /// duplicates.
+    pub(super) fn splittable_bytes(&self) -> Option<usize> {
+        let encoded = self
+            .encoded
+            .as_ref()
+            .filter(|encoded| !self.may_be_written && encoded.header().record_count > 1)?;
+        Some(encoded.bytes().len())
     }
 
-    /// Its records in order, in batches of at most `most` bytes before compression, or of one record. Each keeps the number
-    /// that it has, so that batches behind it fit without a gap.
-    pub(super) fn divided(mut self, most: usize, compression: Compression) -> VecDeque<Self> {
+    /// Splits it into batches of at most `most` uncompressed bytes, or of one record. Each record keeps its
+    /// sequence number, so that later batches follow without a gap.
+    pub(super) fn split(mut self, most: usize, compression: Compression) -> VecDeque<Self> {
         let Some(whole) = self.encoded.take() else { return VecDeque::from([self]) };
         let stamp = whole.header().producer();
-        let (mut parts, mut done) = (VecDeque::new(), 0);
-        for part in builders(&whole, most, compression).expect("a batch that was made here can be read") {
+        let mut parts = VecDeque::new();
+        let mut done = 0;
+        for part in builders(&whole, most, compression).expect("a batch that this producer built is valid") {
             let count = part.record_count();
             let part = match stamp {
                 Some(stamp) => {
@@ -65,7 +76,8 @@ fn builders(
     let mut parts: Vec<BatchBuilder> = Vec::new();
     for record in whole.records_within(usize::MAX)? {
         let record = record?;
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         let size = record_len_bound(key, value, &record.headers);
         if parts.last().is_none_or(|part| part.encoded_len_estimate() + size > most) {
             parts.push(BatchBuilder::new(compression));
@@ -77,31 +89,29 @@ fn builders(
     Ok(parts)
 }
 
-/// The largest batch that a topic takes, as far as is known.
+/// The largest batch that a topic accepts, as far as is known.
 #[derive(Debug, Default)]
-pub(super) struct Limit {
-    /// By the topic's metadata. Brokers of 0.1.0 do not tell.
-    told: Option<usize>,
-    /// Half of a batch that was refused since.
+pub(super) struct BatchSizeLimit {
+    /// From the topic's metadata. Brokers of 0.1.0 do not report it.
+    configured: Option<usize>,
+    /// Half the size of the last batch that was rejected as too large.
     refused: Option<usize>,
 }
 
-impl Limit {
-    /// Metadata say this.
-    pub(super) fn learn(&mut self, told: Option<usize>) {
-        if self.told != told {
-            *self = Self { told, refused: None };
+impl BatchSizeLimit {
+    pub(super) fn update(&mut self, configured: Option<usize>) {
+        if self.configured != configured {
+            *self = Self { configured, refused: None };
         }
     }
 
-    /// A batch of so many bytes was too large.
-    pub(super) fn refuse(&mut self, bytes: usize) {
+    /// Records that a batch of this size was too large.
+    pub(super) fn record_rejection(&mut self, bytes: usize) {
         self.refused = Some(bytes / 2);
     }
 
-    /// In bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.told.unwrap_or(usize::MAX).min(self.refused.unwrap_or(usize::MAX))
+        self.configured.unwrap_or(usize::MAX).min(self.refused.unwrap_or(usize::MAX))
     }
 }
 
@@ -110,17 +120,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_s_limit_holds_until_it_changes() {
-        let mut limit = Limit::default();
+    fn a_lowered_limit_holds_until_the_topics_limit_changes() {
+        let mut limit = BatchSizeLimit::default();
         assert_eq!(limit.bytes(), usize::MAX);
-        limit.refuse(1000);
+        limit.record_rejection(1000);
         assert_eq!(limit.bytes(), 500, "a broker that does not tell");
-        limit.learn(None);
+        limit.update(None);
         assert_eq!(limit.bytes(), 500);
-        limit.learn(Some(800));
+        limit.update(Some(800));
         assert_eq!(limit.bytes(), 800);
-        limit.refuse(700);
-        limit.learn(Some(800));
+        limit.record_rejection(700);
+        limit.update(Some(800));
         assert_eq!(limit.bytes(), 350, "it was lowered since");
     }
 }

@@ -1,20 +1,22 @@
 //! The producer.
 //!
-//! A record goes to a partition's open batch; a task for each partition closes the batch when it is full, has lingered, or
-//! the producer is flushed, and sends it over a stream of its own to the leader. Several batches may be under way; when one
-//! fails in a way that may pass, it and all behind it are sent again, in order, under the same sequence numbers, so that
-//! each is written once. Memory is bounded: [`Producer::send`] waits for room.
+//! A record is appended to its partition's open batch. One task per partition closes the batch when it is
+//! full, has lingered, or the producer is flushed, and sends it over its own stream to the leader. Several
+//! batches may be in flight; after a retriable error, the failed batch and all later ones are resent in order
+//! with the same sequence numbers, so that each is written once. Memory is bounded: [`Producer::send`] waits
+//! for buffer space.
 //!
-//! A record is taken for the topic that its name means then, by id. When that topic is deleted, records without outcome fail;
-//! none goes into a topic that is created under the same name later. Records sent once the client knows that one go there.
+//! A record is bound to the id that its topic has when it is sent. When that topic is deleted, its pending
+//! records fail; none goes into a recreated topic of the same name. Records sent after the client has seen
+//! the new topic go there.
 
 mod accumulator;
 mod batch;
 mod options;
-mod outstanding;
-mod part;
 mod partitioner;
+mod send_queue;
 mod sender;
+mod transaction_context;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,29 +28,29 @@ use vltava_model::{ErrorCode, Offset, PartitionIndex, TopicId};
 
 use crate::cluster::Client;
 use crate::error::{Certainty, ClientError};
-use crate::known::partition_of;
-use crate::pin::Pin;
-use accumulator::{Accumulator, NotTaken, Waiting};
+use crate::metadata_cache::partition_of;
+use crate::topic_id_guard::TopicIdGuard;
+use accumulator::{Accumulator, AppendError, Completion};
 pub use options::{Acks, ProducerOptions};
-pub(crate) use part::Part;
 pub use partitioner::{KeyHash, Partitioner, Random, RoundRobin, Sticky, murmur2};
+pub(crate) use transaction_context::TransactionContext;
 
 /// A record to be written.
 #[derive(Debug, Clone, Default)]
 pub struct Record {
-    /// Where.
+    /// The topic's name.
     pub topic: String,
-    /// Only into the topic with this id; `None` takes the one that has the name when the record is sent.
+    /// The id that the topic must have; `None` accepts the topic that has the name when the record is sent.
     pub topic_id: Option<TopicId>,
-    /// To which partition; `None` asks the partitioner.
+    /// The partition; `None` lets the partitioner choose.
     pub partition: Option<PartitionIndex>,
-    /// `None` is null.
+    /// The key; `None` for a null key.
     pub key: Option<Bytes>,
-    /// `None` is null.
+    /// The value; `None` for a null value, which is a tombstone in a compacted topic.
     pub value: Option<Bytes>,
-    /// In order; the same key may come more than once.
+    /// The headers, in order. A key may occur more than once.
     pub headers: Vec<RecordHeader>,
-    /// In milliseconds since 1970; `None` takes the time of the call.
+    /// In milliseconds since the Unix epoch; `None` takes the time of the call.
     pub timestamp_ms: Option<i64>,
 }
 
@@ -58,42 +60,42 @@ impl Record {
         Self { topic: topic.into(), ..Self::default() }
     }
 
-    /// Only into the topic with this id, not into another one that has the name by now.
+    /// Requires the topic to have this id, so that the record never goes into a recreated topic.
     #[must_use]
     pub fn topic_id(mut self, id: TopicId) -> Self {
         self.topic_id = Some(id);
         self
     }
 
-    /// With this key.
+    /// Sets the key.
     #[must_use]
     pub fn key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = Some(key.into());
         self
     }
 
-    /// With this value.
+    /// Sets the value.
     #[must_use]
     pub fn value(mut self, value: impl Into<Bytes>) -> Self {
         self.value = Some(value.into());
         self
     }
 
-    /// With one header more.
+    /// Appends a header.
     #[must_use]
     pub fn header(mut self, key: impl Into<String>, value: impl Into<Bytes>) -> Self {
         self.headers.push(RecordHeader::new(key, Some(value.into())));
         self
     }
 
-    /// To this partition.
+    /// Sets the partition, bypassing the partitioner.
     #[must_use]
     pub fn partition(mut self, partition: u32) -> Self {
         self.partition = Some(PartitionIndex::new(partition));
         self
     }
 
-    /// With this timestamp, in milliseconds since 1970.
+    /// Sets the timestamp, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn timestamp_ms(mut self, timestamp_ms: i64) -> Self {
         self.timestamp_ms = Some(timestamp_ms);
@@ -101,17 +103,20 @@ impl Record {
     }
 }
 
-/// Where a record was written.
+/// The partition and offset of a written record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Written {
-    /// The partition.
+    /// The partition that the record was written to.
     pub partition: PartitionIndex,
-    /// The record's offset. `None` when it was written and its place is not known: with [`Acks::None`] nobody waits for it,
-    /// and of a batch that was sent again a broker may only know that it is there.
+    /// The record's offset. `None` with [`Acks::None`], and for a retried batch that the broker recognised as
+    /// a duplicate but whose offset it no longer knows.
     pub offset: Option<Offset>,
 }
 
-/// The outcome of a record that is on its way: await it. Dropping it does not stop the record. An error's
+/// Another name for [`Written`], as in Kafka's clients.
+pub type RecordMetadata = Written;
+
+/// A future for the result of a sent record. Dropping it does not cancel the record. An error's
 /// [`ClientError::certainty`] says whether the record may have been written.
 pub struct Delivery {
     outcome: oneshot::Receiver<Result<Written, ClientError>>,
@@ -126,11 +131,11 @@ impl std::future::Future for Delivery {
     ) -> std::task::Poll<Self::Output> {
         std::pin::Pin::new(&mut self.outcome)
             .poll(context)
-            .map(|outcome| outcome.unwrap_or_else(|_| Err(closed())))
+            .map(|outcome| outcome.unwrap_or_else(|_| Err(closed_error())))
     }
 }
 
-fn closed() -> ClientError {
+fn closed_error() -> ClientError {
     ClientError::new(
         ErrorCode::NetworkException,
         "the producer was closed before the record was acknowledged",
@@ -140,46 +145,45 @@ fn closed() -> ClientError {
 /// Called with a record's outcome, on a task of the producer: it must not block.
 pub type Callback = Box<dyn FnOnce(Result<Written, ClientError>) + Send>;
 
-/// Writes records. Cloning it shares it.
+/// Writes records to topics. Clones share buffers and connections.
 #[derive(Clone)]
 pub struct Producer {
-    inner: Arc<Inner>,
+    inner: Arc<ProducerInner>,
 }
 
-struct Inner {
+struct ProducerInner {
     client: Client,
     options: Arc<ProducerOptions>,
     memory: Arc<Semaphore>,
-    open: Mutex<Open>,
+    open: Mutex<Accumulators>,
 }
 
-/// All accumulators.
 #[derive(Default)]
-struct Open {
-    topics: BTreeMap<String, OpenTopic>,
-    /// Of topics that are gone, while records are without outcome.
+struct Accumulators {
+    topics: BTreeMap<String, TopicAccumulators>,
+    /// Of deleted topics, until their records have completed.
     retired: Vec<Arc<Accumulator>>,
-    /// The client's count of topic changes when it was last held against what is open.
+    /// [`Client::topic_changes`] at the last check for deleted topics.
     checked_at: u64,
     /// The transaction of all records, if they have one.
-    part: Option<Arc<Part>>,
+    transaction: Option<Arc<TransactionContext>>,
 }
 
 /// A topic's accumulators.
-struct OpenTopic {
+struct TopicAccumulators {
     id: TopicId,
     partitions: BTreeMap<PartitionIndex, Arc<Accumulator>>,
 }
 
-impl Open {
-    /// Closes what belongs to topics that their names no longer mean: their senders find out what to tell.
+impl Accumulators {
+    /// Closes the accumulators of deleted or recreated topics. Their senders fail the pending records.
     fn retire_outdated(&mut self, client: &Client) {
         let changes = client.topic_changes();
         if std::mem::replace(&mut self.checked_at, changes) == changes {
             return;
         }
-        let outdated = |(name, topic): &(&String, &OpenTopic)| {
-            client.known_pin(name).is_none_or(|known| known.id() != topic.id)
+        let outdated = |(name, topic): &(&String, &TopicAccumulators)| {
+            client.cached_guard(name).is_none_or(|known| known.id() != topic.id)
         };
         let names: Vec<String> = self.topics.iter().filter(outdated).map(|(name, _)| name.clone()).collect();
         for name in names {
@@ -189,11 +193,10 @@ impl Open {
 
     fn retire(&mut self, name: &str) {
         let Some(topic) = self.topics.remove(name) else { return };
-        if let Some(part) = &self.part {
-            // Its partitions may be opened again, and would number other records alike.
-            let message =
-                format!("topic '{name}' was deleted or created anew while a transaction wrote to it");
-            part.fail(&ClientError::new(ErrorCode::UnknownTopicId, message));
+        if let Some(transaction) = &self.transaction {
+            // Its partitions could be reopened, and would reuse the same sequence numbers.
+            let message = format!("topic '{name}' was deleted or recreated while a transaction wrote to it");
+            transaction.fail(&ClientError::new(ErrorCode::UnknownTopicId, message));
         }
         self.retired.retain(|accumulator| !accumulator.is_drained());
         for accumulator in topic.partitions.into_values() {
@@ -208,13 +211,13 @@ impl Open {
     }
 }
 
-impl Inner {
-    fn open(&self) -> MutexGuard<'_, Open> {
+impl ProducerInner {
+    fn open(&self) -> MutexGuard<'_, Accumulators> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Inner {
+impl Drop for ProducerInner {
     fn drop(&mut self) {
         for accumulator in self.open().all() {
             accumulator.close();
@@ -229,40 +232,49 @@ impl Producer {
     }
 
     /// A producer whose records are all part of one transaction.
-    pub(crate) fn in_transaction(client: Client, options: Arc<ProducerOptions>, part: Arc<Part>) -> Self {
-        Self::with(client, options, Some(part))
+    pub(crate) fn in_transaction(
+        client: Client,
+        options: Arc<ProducerOptions>,
+        transaction: Arc<TransactionContext>,
+    ) -> Self {
+        Self::with(client, options, Some(transaction))
     }
 
-    fn with(client: Client, options: Arc<ProducerOptions>, part: Option<Arc<Part>>) -> Self {
+    fn with(
+        client: Client,
+        options: Arc<ProducerOptions>,
+        transaction: Option<Arc<TransactionContext>>,
+    ) -> Self {
         let memory = Arc::new(Semaphore::new(options.buffer_memory.min(Semaphore::MAX_PERMITS)));
-        let open = Mutex::new(Open { part, ..Open::default() });
-        Self { inner: Arc::new(Inner { client, options, memory, open }) }
+        let open = Mutex::new(Accumulators { transaction, ..Accumulators::default() });
+        Self { inner: Arc::new(ProducerInner { client, options, memory, open }) }
     }
 
-    /// Hands a record over, waiting for room; the outcome comes with the [`Delivery`].
+    /// Buffers a record, waiting for space if necessary. The [`Delivery`] resolves to its result.
     ///
     /// # Errors
-    /// When the topic or partition does not exist, the record is too large, or no broker answers: it will not be written.
+    /// When the topic or partition does not exist, the record is too large, or no broker responds: it will
+    /// not be written.
     pub async fn send(&self, record: Record) -> Result<Delivery, ClientError> {
-        let (tell, outcome) = oneshot::channel();
-        self.enqueue(record, Waiting::Delivery(tell)).await?;
+        let (sender, outcome) = oneshot::channel();
+        self.enqueue(record, Completion::Delivery(sender)).await?;
         Ok(Delivery { outcome })
     }
 
-    /// Hands a record over, waiting for room; `callback` is called with its outcome.
+    /// As [`Self::send`], but passes the result to `callback`.
     ///
     /// # Errors
     /// As [`Self::send`]; the callback is then not called.
     pub async fn send_with(&self, record: Record, callback: Callback) -> Result<(), ClientError> {
-        self.enqueue(record, Waiting::Callback(callback)).await
+        self.enqueue(record, Completion::Callback(callback)).await
     }
 
-    async fn enqueue(&self, record: Record, waiting: Waiting) -> Result<(), ClientError> {
-        let taken = self.take(record, waiting).await;
+    async fn enqueue(&self, record: Record, completion: Completion) -> Result<(), ClientError> {
+        let taken = self.append(record, completion).await;
         taken.map_err(|error| error.with_certainty(Certainty::NotDone))
     }
 
-    async fn take(&self, record: Record, waiting: Waiting) -> Result<(), ClientError> {
+    async fn append(&self, record: Record, mut completion: Completion) -> Result<(), ClientError> {
         let options = &self.inner.options;
         let size = record_len_bound(record.key.as_deref(), record.value.as_deref(), &record.headers);
         if size > options.max_request_size {
@@ -271,32 +283,36 @@ impl Producer {
             return Err(ClientError::new(ErrorCode::MessageTooLarge, message));
         }
         let mut accumulator = self.accumulator(&record, size).await?;
-        let (mut waiting, mut room) = (waiting, self.room(size).await?);
+        let mut memory_permit = self.reserve_memory(size).await?;
         loop {
-            match accumulator.append(&record, waiting, room) {
+            match accumulator.append(&record, completion, memory_permit) {
                 Ok(()) => return Ok(()),
-                Err(NotTaken::Refused(error)) => return Err(error),
-                // Its topic went meanwhile: what the name means now is asked for.
-                Err(NotTaken::Closed(who, permit)) => (waiting, room) = (who, permit),
+                Err(AppendError::Refused(error)) => return Err(error),
+                // The topic was deleted meanwhile: look up the name again.
+                Err(AppendError::Closed(returned, permit)) => {
+                    (completion, memory_permit) = (returned, permit)
+                }
             }
-            self.forget(&record.topic, &accumulator);
+            self.retire_closed(&record.topic, &accumulator);
             accumulator = self.accumulator(&record, size).await?;
         }
     }
 
-    async fn room(&self, size: usize) -> Result<OwnedSemaphorePermit, ClientError> {
+    async fn reserve_memory(&self, size: usize) -> Result<OwnedSemaphorePermit, ClientError> {
         let options = &self.inner.options;
         let permits = u32::try_from(size.min(options.buffer_memory)).unwrap_or(u32::MAX);
-        let room = self.inner.memory.clone().acquire_many_owned(permits);
-        let room = tokio::time::timeout(options.max_block, room).await.map_err(|_| {
-            let message = "buffer.memory is full and did not drain within max.block.ms: the brokers are too slow or away";
+        let memory_permit = self.inner.memory.clone().acquire_many_owned(permits);
+        let memory_permit = tokio::time::timeout(options.max_block, memory_permit).await.map_err(|_| {
+            let message = "buffer.memory is full and did not drain within max.block.ms: the brokers are too slow or unreachable";
             ClientError::new(ErrorCode::RequestTimedOut, message)
         })?;
-        room.map_err(|_| closed())
+        memory_permit.map_err(|_| closed_error())
     }
 
     async fn accumulator(&self, record: &Record, size: usize) -> Result<Arc<Accumulator>, ClientError> {
-        if let Some(error) = self.inner.open().part.as_ref().and_then(|part| part.failure()) {
+        if let Some(error) =
+            self.inner.open().transaction.as_ref().and_then(|transaction| transaction.failure())
+        {
             return Err(error.clone());
         }
         let partition = match record.partition {
@@ -317,59 +333,61 @@ impl Producer {
             let message = format!("topic '{}' has no partition {partition}", record.topic);
             return Err(ClientError::new(ErrorCode::UnknownTopicOrPartition, message));
         }
-        let mut pin = self.inner.client.pin(&record.topic).await?;
-        if record.topic_id.is_some_and(|id| id != pin.id()) {
+        let mut guard = self.inner.client.topic_guard(&record.topic).await?;
+        if record.topic_id.is_some_and(|id| id != guard.id()) {
             self.inner.client.refresh_topic(&record.topic).await?;
-            pin = self.inner.client.pin(&record.topic).await?;
+            guard = self.inner.client.topic_guard(&record.topic).await?;
         }
-        match record.topic_id.filter(|id| *id != pin.id()) {
-            Some(id) => Err(pin.is_not(id)),
-            None => Ok(self.open(pin, partition)),
+        match record.topic_id.filter(|id| *id != guard.id()) {
+            Some(id) => Err(guard.id_mismatch(id)),
+            None => Ok(self.open(guard, partition)),
         }
     }
 
     fn find(&self, record: &Record, partition: PartitionIndex) -> Option<Arc<Accumulator>> {
         let mut open = self.inner.open();
         open.retire_outdated(&self.inner.client);
-        let meant = |topic: &&OpenTopic| record.topic_id.is_none_or(|id| id == topic.id);
+        let meant = |topic: &&TopicAccumulators| record.topic_id.is_none_or(|id| id == topic.id);
         open.topics.get(&record.topic).filter(meant)?.partitions.get(&partition).cloned()
     }
 
-    /// No longer hands records to one that takes none.
-    fn forget(&self, topic: &str, closed: &Arc<Accumulator>) {
+    /// Retires the topic of a closed accumulator.
+    fn retire_closed(&self, topic: &str, closed: &Arc<Accumulator>) {
         let mut open = self.inner.open();
-        let holds = |topic: &OpenTopic| topic.partitions.values().any(|known| Arc::ptr_eq(known, closed));
+        let holds =
+            |topic: &TopicAccumulators| topic.partitions.values().any(|known| Arc::ptr_eq(known, closed));
         if open.topics.get(topic).is_some_and(holds) {
             open.retire(topic);
         }
     }
 
-    fn open(&self, pin: Pin, partition: PartitionIndex) -> Arc<Accumulator> {
+    fn open(&self, guard: TopicIdGuard, partition: PartitionIndex) -> Arc<Accumulator> {
         let mut open = self.inner.open();
-        if open.topics.get(pin.name()).is_some_and(|topic| topic.id != pin.id()) {
-            open.retire(pin.name());
+        if open.topics.get(guard.name()).is_some_and(|topic| topic.id != guard.id()) {
+            open.retire(guard.name());
         }
-        let part = open.part.clone();
+        let transaction = open.transaction.clone();
         let topic = open
             .topics
-            .entry(pin.name().to_owned())
-            .or_insert_with(|| OpenTopic { id: pin.id(), partitions: BTreeMap::new() });
+            .entry(guard.name().to_owned())
+            .or_insert_with(|| TopicAccumulators { id: guard.id(), partitions: BTreeMap::new() });
         let accumulator = topic.partitions.entry(partition).or_insert_with(|| {
             let accumulator = Arc::new(Accumulator::new(self.inner.options.clone()));
             tokio::spawn(sender::run(
                 self.inner.client.clone(),
                 self.inner.options.clone(),
-                pin,
+                guard,
                 partition,
                 accumulator.clone(),
-                part,
+                transaction,
             ));
             accumulator
         });
         accumulator.clone()
     }
 
-    /// Sends what waits without lingering, and returns when every record handed over before has its outcome.
+    /// Sends all buffered records without lingering, and returns when every record sent before has succeeded
+    /// or failed.
     pub async fn flush(&self) {
         let accumulators = self.inner.open().all();
         for accumulator in &accumulators {

@@ -1,4 +1,4 @@
-//! How a producer behaves; names and meanings are Kafka's.
+//! Producer options. Names and meanings are Kafka's.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use vltava_model::batch::Compression;
 
 use super::partitioner::{Partitioner, Sticky};
 
-/// Longer than anything is waited for.
-pub(super) const A_YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// Stands in for an infinite timeout.
+pub(super) const ONE_YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// When a record counts as written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -23,41 +23,41 @@ pub enum Acks {
     None,
 }
 
-/// How a producer behaves.
+/// Settings of a [`Producer`](super::Producer).
 #[derive(Clone)]
 pub struct ProducerOptions {
-    /// `acks`.
+    /// `acks`: when a record counts as written.
     pub acks: Acks,
-    /// `enable.idempotence`: each record once, in order, whatever is retried.
+    /// `enable.idempotence`: retries neither duplicate nor reorder records.
     pub idempotence: bool,
-    /// `batch.size`: a batch is sent when it has so many bytes.
+    /// `batch.size`: a batch is sent when it reaches this many bytes.
     pub batch_size: usize,
-    /// `linger.ms`: or when its first record has waited so long.
+    /// `linger.ms`: a smaller batch is sent when its first record has waited this long.
     pub linger: Duration,
-    /// `compression.type`.
+    /// `compression.type`: the codec for batches.
     pub compression: Compression,
-    /// `buffer.memory`: how many bytes of records may wait or be under way.
+    /// `buffer.memory`: how many bytes of records may be buffered or in flight.
     pub buffer_memory: usize,
-    /// `max.block.ms`: how long a send waits for room.
+    /// `max.block.ms`: how long a send waits for buffer space.
     pub max_block: Duration,
     /// `max.request.size`: the largest record, in bytes.
     pub max_request_size: usize,
-    /// `max.in.flight.requests.per.connection`: batches of one partition under way.
+    /// `max.in.flight.requests.per.connection`: batches of one partition in flight.
     pub max_in_flight: usize,
     /// `request.timeout.ms`: how long a broker may take for one batch.
     pub request_timeout: Duration,
-    /// `delivery.timeout.ms`: how long a record may take in all, retries among it.
+    /// `delivery.timeout.ms`: the total time for a record, including retries.
     pub delivery_timeout: Duration,
-    /// `retry.backoff.ms`.
+    /// `retry.backoff.ms`: the first delay before a retry; it doubles up to one second.
     pub retry_backoff: Duration,
-    /// `partitioner.class`.
+    /// `partitioner.class`: chooses the partition of records that name none.
     pub partitioner: Arc<dyn Partitioner>,
 }
 
 impl ProducerOptions {
-    /// When a record's time is over that was handed over at `begun_at`.
-    pub(super) fn expiry(&self, begun_at: Instant) -> Instant {
-        begun_at.checked_add(self.delivery_timeout).unwrap_or_else(|| begun_at + A_YEAR)
+    /// The delivery deadline of a record that was buffered at `begun_at`.
+    pub(super) fn expiry(&self, created_at: Instant) -> Instant {
+        created_at.checked_add(self.delivery_timeout).unwrap_or_else(|| created_at + ONE_YEAR)
     }
 }
 

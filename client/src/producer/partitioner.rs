@@ -6,14 +6,14 @@ use std::sync::{Mutex, PoisonError};
 
 use vltava_model::PartitionIndex;
 
-/// Chooses partitions.
+/// Chooses the partition of each record that does not name one.
 pub trait Partitioner: Send + Sync {
     /// The partition for a record of `size` bytes, one of `count` (at least 1).
     fn partition(&self, topic: &str, key: Option<&[u8]>, size: usize, count: u32) -> PartitionIndex;
 }
 
-/// Kafka's default: records with a key go by its hash, others stay with one partition until it has got a batch's worth,
-/// then go to another (KIP-480, KIP-794).
+/// Kafka's default: records with a key are partitioned by its hash; others stick to one partition for a
+/// batch's worth of bytes, then switch to another (KIP-480, KIP-794).
 pub struct Sticky {
     stick_bytes: usize,
     current: Mutex<BTreeMap<String, (PartitionIndex, usize)>>,
@@ -26,7 +26,7 @@ impl Default for Sticky {
 }
 
 impl Sticky {
-    /// Stays with a partition for so many bytes; `batch.size` is a good choice.
+    /// Switches partitions after `stick_bytes`; `batch.size` is a good choice.
     pub fn new(stick_bytes: usize) -> Self {
         Self { stick_bytes, current: Mutex::default() }
     }
@@ -55,7 +55,7 @@ impl Partitioner for Sticky {
     }
 }
 
-/// One partition after the other, whatever the key.
+/// Cycles through the partitions, ignoring the key.
 #[derive(Default)]
 pub struct RoundRobin {
     next: AtomicU32,
@@ -67,7 +67,7 @@ impl Partitioner for RoundRobin {
     }
 }
 
-/// Any partition, whatever the key.
+/// Picks a random partition, ignoring the key.
 pub struct Random;
 
 impl Partitioner for Random {
@@ -76,7 +76,7 @@ impl Partitioner for Random {
     }
 }
 
-/// By the hash of the key, as Kafka's clients do it; records without a key go anywhere.
+/// Partitions by the key's hash, as Kafka's clients do; records without a key go to a random partition.
 pub struct KeyHash;
 
 impl Partitioner for KeyHash {
@@ -92,7 +92,7 @@ fn by_hash(key: &[u8], count: u32) -> PartitionIndex {
     PartitionIndex::new((murmur2(key) & 0x7fff_ffff) % count)
 }
 
-/// The 32-bit hash that Kafka's Java client puts on keys (MurmurHash2 with its seed).
+/// The 32-bit key hash of Kafka's Java client (MurmurHash2 with its seed).
 pub fn murmur2(data: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;
     let length = u32::try_from(data.len()).unwrap_or(u32::MAX);
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn the_hash_is_kafkas() {
-        // Values that Kafka's own UtilsTest holds its hash against.
+        // The test vectors of Kafka's UtilsTest.
         let known: [(&[u8], i32); 6] = [
             (b"21", -973_932_308),
             (b"foobar", -790_332_482),

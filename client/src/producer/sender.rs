@@ -1,8 +1,9 @@
 //! Sends one partition's batches, in order, over a stream of its own to the partition's leader.
 //!
-//! Every record has its outcome when `delivery.timeout.ms` is over, whatever is being waited for then.
+//! Every record completes within `delivery.timeout.ms`, whatever the sender is waiting for.
 //!
-//! It sends to one topic by id. When that topic is gone, everything that waits fails and the sender ends.
+//! The sender is bound to a topic id. When that topic is deleted, all pending records fail and the sender
+//! ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,105 +15,107 @@ use tonic::Streaming;
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex, ProducerId};
 use vltava_proto::v1::{self, InitProducerRequest, ProduceRequest, ProduceResponse, produce_request};
 
-use super::accumulator::{Accumulator, Next};
-use super::batch::Batch;
+use super::accumulator::{Accumulator, NextBatch};
+use super::batch::PendingBatch;
 use super::options::{Acks, ProducerOptions};
-use super::outstanding::{Outstanding, Trouble};
-use super::part::Part;
+use super::send_queue::{SendFailure, SendQueue};
+use super::transaction_context::TransactionContext;
 use crate::backoff::Backoff;
 use crate::cluster::Client;
-use crate::doubt::{LATE, Silence, WITNESSES};
 use crate::error::ClientError;
-use crate::pin::Pin;
-use crate::streams::StreamPlace;
+use crate::leader_timeout::{LEADER_CHECK_BROKERS, LeaderTimeout, SLOW_RESPONSE};
+use crate::streams::StreamSlot;
+use crate::topic_id_guard::TopicIdGuard;
 
 struct Sender {
     client: Client,
     options: Arc<ProducerOptions>,
-    pin: Pin,
+    guard: TopicIdGuard,
     partition: PartitionIndex,
     accumulator: Arc<Accumulator>,
-    batches: Outstanding,
+    batches: SendQueue,
     /// The transaction of all records, if they have one.
-    part: Option<Arc<Part>>,
+    transaction: Option<Arc<TransactionContext>>,
 }
 
 /// A stream to a leader.
 struct Connection {
     out: mpsc::Sender<ProduceRequest>,
-    answers: Streaming<ProduceResponse>,
+    responses: Streaming<ProduceResponse>,
     node: NodeId,
     epoch: LeaderEpoch,
-    _place: StreamPlace,
+    _slot: StreamSlot,
 }
 
 /// Why a stream ended without a failure.
-enum Ended {
-    /// Nothing will come any more.
+enum StreamEnd {
+    /// The accumulator is closed and empty.
     Closed,
-    /// Nothing came for [`IDLE`].
+    /// No record came for [`IDLE_TIMEOUT`].
     Idle,
 }
 
 /// How long a stream without records stays open: brokers keep memory for each.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(
     client: Client,
     options: Arc<ProducerOptions>,
-    pin: Pin,
+    guard: TopicIdGuard,
     partition: PartitionIndex,
     accumulator: Arc<Accumulator>,
-    part: Option<Arc<Part>>,
+    transaction: Option<Arc<TransactionContext>>,
 ) {
     let mut backoff = Backoff::new(options.retry_backoff, Duration::from_secs(1));
-    let batches = Outstanding::new(
+    let batches = SendQueue::new(
         client.clone(),
         options.clone(),
-        pin.name().to_owned(),
+        guard.name().to_owned(),
         partition,
         accumulator.clone(),
     );
-    let batches = batches.in_transaction(part.clone());
-    let mut sender = Sender { client, options, pin, partition, accumulator, batches, part };
+    let batches = batches.in_transaction(transaction.clone());
+    let mut sender = Sender { client, options, guard, partition, accumulator, batches, transaction };
     while sender.batches.wait_for_work().await {
         sender.batches.expire();
-        sender.batches.end_if_failed();
+        sender.batches.close_if_transaction_failed();
         if sender.batches.queue.is_empty() {
             continue;
         }
         let expiry = sender.batches.expiry();
-        let trouble = match tokio::time::timeout_at(expiry, sender.connect()).await {
+        let failure = match tokio::time::timeout_at(expiry, sender.connect()).await {
             Ok(Ok(connection)) => match sender.stream(connection, &mut backoff).await {
-                Ok(Ended::Closed) => return,
-                Ok(Ended::Idle) => continue,
-                Err(trouble) => trouble,
+                Ok(StreamEnd::Closed) => return,
+                Ok(StreamEnd::Idle) => continue,
+                Err(failure) => failure,
             },
             Ok(Err(error)) => error.into(),
-            Err(_) => Trouble::Expired,
+            Err(_) => SendFailure::Expired,
         };
-        let error = trouble.error();
-        tracing::debug!(topic = sender.pin.name(), %partition, ?error, "sending again");
-        sender.batches.bring_back(&trouble);
-        sender.look_around(&mut backoff).await;
+        let error = failure.error();
+        tracing::debug!(topic = sender.guard.name(), %partition, ?error, "sending again");
+        sender.batches.requeue(&failure);
+        sender.refresh_leader(&mut backoff).await;
     }
 }
 
 impl Sender {
-    /// Asks for the leader anew, after a pause. Without an answer the old metadata does; the next attempt asks again.
-    async fn look_around(&mut self, backoff: &mut Backoff) {
-        let (client, mut pin) = (self.client.clone(), self.pin.clone());
-        let looking = async move {
+    /// Refreshes the leader after a backoff, and expires batches meanwhile. Without a response the cached
+    /// leader stays.
+    async fn refresh_leader(&mut self, backoff: &mut Backoff) {
+        let client = self.client.clone();
+        let mut guard = self.guard.clone();
+        let refreshing = async move {
             backoff.wait().await;
-            let looked = client.look_after(&mut pin).await;
-            (looked, pin)
+            let refreshed = client.refresh_guarded(&mut guard).await;
+            (refreshed, guard)
         };
-        let mut looking = std::pin::pin!(looking);
+        let mut refreshing = std::pin::pin!(refreshing);
         loop {
             tokio::select! {
-                (looked, pin) = &mut looking => {
-                    self.pin = pin;
-                    return if let Err(gone) = looked { self.batches.give_up_all(&gone) };
+                (refreshed, guard) = &mut refreshing => {
+                    self.guard = guard;
+                    return if let Err(gone) = refreshed { self.batches.fail_all(&gone) };
                 }
                 () = tokio::time::sleep_until(self.batches.expiry()) => self.batches.expire(),
             }
@@ -120,82 +123,93 @@ impl Sender {
     }
 
     async fn connect(&mut self) -> Result<Connection, ClientError> {
-        let leader = self.client.leader(&self.pin, self.partition)?;
-        self.batches.learn_limit(self.client.batch_limit(&self.pin));
-        let (leads, limit) = ((leader.node, leader.epoch), self.options.request_timeout);
+        let leader = self.client.leader(&self.guard, self.partition)?;
+        self.batches.update_limit(self.client.batch_limit(&self.guard));
+        let expected_leader = (leader.node, leader.epoch);
+        let limit = self.options.request_timeout;
         if self.batches.needs_id() {
             let mut client = leader.client.clone();
-            let asking = client.init_producer(InitProducerRequest {});
-            let answer = self.client.answered(&mut self.pin, self.partition, leads, limit, asking).await?;
-            self.batches.identify(ProducerId::new(answer.into_inner().producer_id));
+            let call = client.init_producer(InitProducerRequest {});
+            let response = self
+                .client
+                .await_leader(&mut self.guard, self.partition, expected_leader, limit, call)
+                .await?;
+            self.batches.set_producer_id(ProducerId::new(response.into_inner().producer_id));
         }
         let (out, requests) = mpsc::channel(self.options.max_in_flight.max(1));
-        let (mut client, _place) = self.client.stream_to(&leader)?;
+        let (mut client, _slot) = self.client.stream_to(&leader)?;
         let opening = client.produce(ReceiverStream::new(requests));
-        let answers = self.client.answered(&mut self.pin, self.partition, leads, limit, opening).await?;
-        let answers = answers.into_inner();
-        Ok(Connection { out, answers, node: leader.node, epoch: leader.epoch, _place })
+        let responses = self
+            .client
+            .await_leader(&mut self.guard, self.partition, expected_leader, limit, opening)
+            .await?;
+        let responses = responses.into_inner();
+        Ok(Connection { out, responses, node: leader.node, epoch: leader.epoch, _slot })
     }
 
-    /// Sends and takes answers until something fails, or there is nothing more to send.
-    async fn stream(&mut self, mut connection: Connection, backoff: &mut Backoff) -> Result<Ended, Trouble> {
-        let mut silence = Silence::begins(Instant::now(), LATE);
+    /// Sends batches and handles responses until something fails, or there is nothing more to send.
+    async fn stream(
+        &mut self,
+        mut connection: Connection,
+        backoff: &mut Backoff,
+    ) -> Result<StreamEnd, SendFailure> {
+        let mut timer = LeaderTimeout::start(Instant::now(), SLOW_RESPONSE);
         loop {
             let mut wake = None;
-            let mut closed = false;
-            while self.batches.under_way.len() < self.options.max_in_flight.max(1) {
+            let mut is_closed = false;
+            while self.batches.in_flight.len() < self.options.max_in_flight.max(1) {
                 if self.batches.queue.is_empty() {
                     match self.accumulator.next() {
-                        Next::Batch(ready) => self.batches.queue.push_back(Batch::new(ready)),
-                        Next::Wait(until) => {
+                        NextBatch::Batch(ready) => self.batches.queue.push_back(PendingBatch::new(ready)),
+                        NextBatch::Wait(until) => {
                             wake = until;
                             break;
                         }
-                        Next::Closed => {
-                            closed = true;
+                        NextBatch::Closed => {
+                            is_closed = true;
                             break;
                         }
                     }
                 }
                 self.send_front(&connection)?;
             }
-            if closed && self.batches.under_way.is_empty() {
-                return Ok(Ended::Closed);
+            if is_closed && self.batches.in_flight.is_empty() {
+                return Ok(StreamEnd::Closed);
             }
-            let room = self.batches.under_way.len() < self.options.max_in_flight.max(1);
-            if self.batches.under_way.is_empty() {
-                silence.broken(Instant::now());
+            let has_room = self.batches.in_flight.len() < self.options.max_in_flight.max(1);
+            if self.batches.in_flight.is_empty() {
+                timer.reset(Instant::now());
             }
             let expiry = self.batches.expiry();
             tokio::select! {
-                answer = connection.answers.message(), if !self.batches.under_way.is_empty() => {
-                    let answer = answer?.ok_or_else(|| ClientError::new(ErrorCode::NetworkException, "the leader closed the stream"))?;
-                    self.batches.take(answer)?;
+                response = connection.responses.message(), if !self.batches.in_flight.is_empty() => {
+                    let response = response?.ok_or_else(|| ClientError::new(ErrorCode::NetworkException, "the leader closed the stream"))?;
+                    self.batches.handle_response(response)?;
                     backoff.reset();
-                    silence.broken(Instant::now());
+                    timer.reset(Instant::now());
                 }
-                () = self.accumulator.wait(wake), if room && !closed => {}
-                () = tokio::time::sleep(IDLE), if wake.is_none() && self.batches.under_way.is_empty() => {
-                    return Ok(Ended::Idle);
+                () = self.accumulator.wait(wake), if has_room && !is_closed => {}
+                () = tokio::time::sleep(IDLE_TIMEOUT), if wake.is_none() && self.batches.in_flight.is_empty() => {
+                    return Ok(StreamEnd::Idle);
                 }
-                () = tokio::time::sleep_until(silence.ask_at().min(expiry)), if !self.batches.under_way.is_empty() => {
+                () = tokio::time::sleep_until(timer.check_at().min(expiry)), if !self.batches.in_flight.is_empty() => {
                     let now = Instant::now();
                     if now >= expiry {
-                        return Err(Trouble::Expired);
+                        return Err(SendFailure::Expired);
                     }
-                    if silence.lasts(now) > self.options.request_timeout {
-                        return Err(ClientError::new(ErrorCode::RequestTimedOut, "the leader does not answer").into());
+                    if timer.elapsed(now) > self.options.request_timeout {
+                        return Err(ClientError::new(ErrorCode::RequestTimedOut, "the leader does not respond").into());
                     }
-                    if !self.batches.is_in_trouble() {
-                        let message = format!("the leader, broker {}, has not answered yet", connection.node);
-                        self.batches.note(&ClientError::new(ErrorCode::RequestTimedOut, message));
+                    if !self.batches.has_error() {
+                        let message = format!("the leader, broker {}, has not responded yet", connection.node);
+                        self.batches.record_error(&ClientError::new(ErrorCode::RequestTimedOut, message));
                     }
-                    let leads = (connection.node, connection.epoch);
-                    let asking = self.client.still_leads(&mut self.pin, self.partition, leads, WITNESSES);
-                    if let Ok(leads) = tokio::time::timeout_at(expiry, asking).await {
-                        leads?;
+                    let expected_leader = (connection.node, connection.epoch);
+                    let call = self.client.verify_leader(&mut self.guard, self.partition, expected_leader, LEADER_CHECK_BROKERS);
+                    if let Ok(verified) = tokio::time::timeout_at(expiry, call).await {
+                        verified?;
                     }
-                    silence.asked(Instant::now());
+                    timer.mark_checked(Instant::now());
                 }
             }
         }
@@ -205,8 +219,8 @@ impl Sender {
         let Some((correlation_id, bytes)) = self.batches.send_front() else { return Ok(()) };
         let request = ProduceRequest {
             correlation_id,
-            topic_id: self.pin.wire_id(),
-            topic: self.pin.name().to_owned(),
+            topic_id: self.guard.wire_id(),
+            topic: self.guard.name().to_owned(),
             partition: self.partition.get(),
             acks: match self.options.acks {
                 Acks::All => v1::Acks::All,
@@ -218,14 +232,13 @@ impl Sender {
             payload: Some(produce_request::Payload::Batch(bytes)),
             leader_epoch: Some(connection.epoch.get()),
             transactional_id: self
-                .part
+                .transaction
                 .as_ref()
-                .map_or_else(String::new, |part| part.transactional_id.clone()),
+                .map_or_else(String::new, |transaction| transaction.transactional_id.clone()),
         };
-        connection
-            .out
-            .try_send(request)
-            .map_err(|_| ClientError::new(ErrorCode::NetworkException, "the connection takes no more"))
+        connection.out.try_send(request).map_err(|_| {
+            ClientError::new(ErrorCode::NetworkException, "the stream to the leader is full or closed")
+        })
     }
 }
 
@@ -234,7 +247,7 @@ mod tests {
     use super::super::Record;
     use super::*;
 
-    /// A client that takes `address` for the leader of partition 3.
+    /// A client whose cache has `address` as the leader of partition 3.
     fn led_by(address: std::net::SocketAddr) -> Client {
         let client = Client::connect(&address.to_string()).unwrap();
         let endpoint = v1::Endpoint {
@@ -244,7 +257,7 @@ mod tests {
         };
         let partition = v1::PartitionMetadata { partition: 3, leader: Some(1), ..Default::default() };
         let topic_id = vltava_model::TopicId::new(1).to_bytes().to_vec().into();
-        client.learn(&v1::MetadataResponse {
+        client.update_metadata(&v1::MetadataResponse {
             brokers: vec![v1::BrokerMetadata { node_id: 1, endpoints: vec![endpoint], ..Default::default() }],
             topics: vec![v1::TopicMetadata {
                 name: "t".into(),
@@ -258,8 +271,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_record_has_its_outcome_in_time_whoever_is_silent() {
-        // Connections are made, and nobody ever answers.
+    async fn every_record_completes_in_time_with_an_unresponsive_leader() {
+        // Accepts connections and never responds.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = silent.local_addr().unwrap();
         let options = ProducerOptions {
@@ -268,14 +281,15 @@ mod tests {
             ..ProducerOptions::default()
         };
         let producer = super::super::Producer::new(led_by(address), options);
-        let (begun_at, mut outcomes) = (Instant::now(), Vec::new());
+        let started_at = Instant::now();
+        let mut outcomes = Vec::new();
         for _ in 0..20 {
             outcomes.push(producer.send(Record::new("t").partition(3).value("v")).await.unwrap());
         }
         for outcome in outcomes {
             assert_eq!(outcome.await.unwrap_err().code(), ErrorCode::RequestTimedOut);
         }
-        let took = begun_at.elapsed();
+        let took = started_at.elapsed();
         assert!(took < Duration::from_secs(1), "{took:?}");
     }
 }

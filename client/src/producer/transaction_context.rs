@@ -1,4 +1,4 @@
-//! What the records of one transaction have in common: their producer, and whether one of them has failed.
+//! The state that all records of a transaction share: their producer, and the first failure.
 
 use std::sync::OnceLock;
 
@@ -8,16 +8,16 @@ use vltava_proto::v1::ProducerIdentity;
 use crate::error::ClientError;
 
 /// A transaction that all records of a [`Producer`](super::Producer) are part of.
-pub(crate) struct Part {
+pub(crate) struct TransactionContext {
     pub(super) transactional_id: String,
     pub(super) id: ProducerId,
     pub(super) epoch: ProducerEpoch,
     failure: OnceLock<ClientError>,
 }
 
-impl Part {
+impl TransactionContext {
     /// # Errors
-    /// When a server has named a producer that can't be one.
+    /// When the server's producer epoch is out of range.
     pub(crate) fn new(identity: &ProducerIdentity) -> Result<Self, ClientError> {
         let epoch = u16::try_from(identity.producer_epoch).map_err(|_| {
             ClientError::new(ErrorCode::UnknownServerError, "a producer's epoch has more than 16 bits")
@@ -30,7 +30,7 @@ impl Part {
         })
     }
 
-    /// A record was lost, so the transaction can't be committed. The first reason is kept.
+    /// Marks the transaction as failed, so that it can't be committed. The first error is kept.
     pub(crate) fn fail(&self, error: &ClientError) {
         let _ = self.failure.set(error.clone());
     }

@@ -1,4 +1,4 @@
-//! What a client logs in with: it goes with each call, as the header `authorization`.
+//! A client's credentials, sent with each call in the `authorization` header.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use tonic::{Request, Status};
 
 use super::SecurityError;
 
-/// The longest token that is read: a file that is longer holds something else.
+/// A longer file is not a token, and is not read.
 const MAX_TOKEN_BYTES: u64 = 64 * 1024;
 
 /// A user and a password, a token, or nothing. Clones share it.
@@ -20,17 +20,16 @@ const MAX_TOKEN_BYTES: u64 = 64 * 1024;
 pub struct Credentials(Option<Arc<Login>>);
 
 struct Login {
-    who: Who,
+    identity: Identity,
     header: RwLock<AsciiMetadataValue>,
-    /// Where the token is, if it can change.
+    /// The token's file, if it is reloaded.
     file: Option<PathBuf>,
 }
 
-/// Who logs in, as far as the client knows.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Who {
+pub(super) enum Identity {
     User(String),
-    /// Whoever the token was issued for.
+    /// The user is whoever the token was issued for.
     Token,
 }
 
@@ -38,7 +37,7 @@ fn unusable(message: impl Into<String>) -> SecurityError {
     SecurityError::Unusable(message.into())
 }
 
-/// A header that neither logs nor HTTP/2's tables of headers keep.
+/// Marked sensitive, so that neither logs nor HTTP/2's header tables keep it.
 fn header(scheme: &str, secret: &str) -> Option<AsciiMetadataValue> {
     let mut header = AsciiMetadataValue::try_from(format!("{scheme} {secret}")).ok()?;
     header.set_sensitive(true);
@@ -48,7 +47,7 @@ fn header(scheme: &str, secret: &str) -> Option<AsciiMetadataValue> {
 fn bearer(token: &str) -> Result<AsciiMetadataValue, SecurityError> {
     let fits = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
     let made = fits.then(|| header("Bearer", token)).flatten();
-    made.ok_or_else(|| unusable("that is no token: one has neither spaces nor line breaks"))
+    made.ok_or_else(|| unusable("invalid token: it must be printable ASCII without spaces or line breaks"))
 }
 
 fn read(file: &Path) -> Result<AsciiMetadataValue, SecurityError> {
@@ -63,8 +62,8 @@ fn read(file: &Path) -> Result<AsciiMetadataValue, SecurityError> {
 }
 
 impl Credentials {
-    fn new(who: Who, header: AsciiMetadataValue, file: Option<PathBuf>) -> Self {
-        Self(Some(Arc::new(Login { who, header: RwLock::new(header), file })))
+    fn new(identity: Identity, header: AsciiMetadataValue, file: Option<PathBuf>) -> Self {
+        Self(Some(Arc::new(Login { identity, header: RwLock::new(header), file })))
     }
 
     pub(super) fn password(user: &str, password: &str) -> Result<Self, SecurityError> {
@@ -78,20 +77,20 @@ impl Credentials {
         }
         let secret = BASE64.encode(format!("{user}:{password}"));
         let header = header("Basic", &secret).ok_or_else(|| unusable("the password can't be sent"))?;
-        Ok(Self::new(Who::User(user.to_owned()), header, None))
+        Ok(Self::new(Identity::User(user.to_owned()), header, None))
     }
 
     pub(super) fn token(token: &str) -> Result<Self, SecurityError> {
-        Ok(Self::new(Who::Token, bearer(token)?, None))
+        Ok(Self::new(Identity::Token, bearer(token)?, None))
     }
 
-    /// A token in a file, which somebody else replaces before it expires.
-    pub(super) fn token_in(file: PathBuf) -> Result<Self, SecurityError> {
-        Ok(Self::new(Who::Token, read(&file)?, Some(file)))
+    /// A token in a file, which another process replaces before it expires.
+    pub(super) fn token_file(file: PathBuf) -> Result<Self, SecurityError> {
+        Ok(Self::new(Identity::Token, read(&file)?, Some(file)))
     }
 
-    pub(super) fn who(&self) -> Option<&Who> {
-        self.0.as_deref().map(|login| &login.who)
+    pub(super) fn identity(&self) -> Option<&Identity> {
+        self.0.as_deref().map(|login| &login.identity)
     }
 
     pub(super) fn has_file(&self) -> bool {
@@ -112,7 +111,7 @@ impl Credentials {
 impl fmt::Debug for Credentials {
     /// Without the secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Credentials").field(&self.who()).finish()
+        f.debug_tuple("Credentials").field(&self.identity()).finish()
     }
 }
 
@@ -144,8 +143,8 @@ mod tests {
         assert_eq!(sent(&alice).unwrap(), format!("Basic {}", BASE64.encode("alice:sécret:x")));
         assert_eq!(format!("{alice:?}"), "Credentials(Some(User(\"alice\")))");
         assert_eq!(sent(&Credentials::token("a.b.c").unwrap()).unwrap(), "Bearer a.b.c");
-        for wrong in ["", "a b", "a\nb"] {
-            assert!(Credentials::token(wrong).is_err(), "{wrong:?}");
+        for invalid in ["", "a b", "a\nb"] {
+            assert!(Credentials::token(invalid).is_err(), "{invalid:?}");
         }
         assert!(Credentials::password("a:b", "c").unwrap_err().to_string().contains("colon"));
     }
@@ -155,7 +154,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("token");
         std::fs::write(&file, "first\n").unwrap();
-        let credentials = Credentials::token_in(file.clone()).unwrap();
+        let credentials = Credentials::token_file(file.clone()).unwrap();
         assert_eq!(sent(&credentials).unwrap(), "Bearer first");
         std::fs::write(&file, "second").unwrap();
         credentials.refresh().unwrap();

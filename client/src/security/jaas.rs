@@ -1,4 +1,4 @@
-//! The property `sasl.jaas.config`: a login module of Java's, and what it is told.
+//! Parses the property `sasl.jaas.config`: a Java login module and its options.
 //!
 //! ```text
 //! org.apache.kafka.common.security.plain.PlainLoginModule required username="alice" password="secret";
@@ -9,16 +9,16 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 /// A module by the last part of its name, and its options.
-pub(super) struct Module {
+pub(super) struct LoginModule {
     pub(super) name: String,
     pub(super) options: BTreeMap<String, String>,
 }
 
-/// How important a module is among several. There is one here, so that all mean the same.
+/// JAAS control flags. With a single module they all mean the same.
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
-/// Reads the property's value. Errors name no part of it, as it has a password.
-pub(super) fn parse(text: &str) -> Result<Module, &'static str> {
+/// Parses the property's value. Errors quote no part of it, since it contains a password.
+pub(super) fn parse(text: &str) -> Result<LoginModule, &'static str> {
     let mut rest = text.chars().peekable();
     let class = word(&mut rest);
     let name = class.rsplit('.').next().unwrap_or_default().to_owned();
@@ -38,7 +38,7 @@ pub(super) fn parse(text: &str) -> Result<Module, &'static str> {
     }
     skip_blanks(&mut rest);
     match rest.next() {
-        None => Ok(Module { name, options }),
+        None => Ok(LoginModule { name, options }),
         Some(_) => {
             Err("something follows the first `;`: it has one login module, and values with a `;` are quoted")
         }
@@ -91,7 +91,8 @@ mod tests {
     fn read(text: &str) -> Result<(String, String, String), &'static str> {
         let mut module = parse(text)?;
         let mut option = |name| module.options.remove(name).unwrap_or_default();
-        let (user, password) = (option("username"), option("password"));
+        let user = option("username");
+        let password = option("password");
         Ok((module.name, user, password))
     }
 
@@ -109,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_without_the_password() {
+    fn errors_do_not_quote_the_password() {
         for (text, why) in [
             ("", "begin with a login module"),
             (r#"username="alice" password="secret";"#, "begin with a login module"),

@@ -1,10 +1,9 @@
-//! Files of properties as `java.util.Properties` reads them: `name=value`, `name: value` or `name value`, comments, lines that go on
-//! after a backslash, and escapes. Knows no property.
+//! Parses property files as `java.util.Properties` does: `name=value`, `name: value` or `name value`,
+//! comments, continuation lines and escapes.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// A property, and where it begins.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Property {
     pub(super) line: usize,
@@ -12,7 +11,7 @@ pub(super) struct Property {
     pub(super) value: String,
 }
 
-/// A line with an escape that stands for nothing.
+/// The number of a line with an invalid escape.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
 #[error("line {0}: `\\u` is followed by four hexadecimal digits; a backslash itself is written as two")]
 pub(super) struct BadEscape(usize);
@@ -22,16 +21,17 @@ fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\x0c')
 }
 
-/// Reads a file's text. A name may come more than once: the last one holds.
+/// A name may occur more than once; the last one counts.
 pub(super) fn parse(text: &str) -> Result<Vec<Property>, BadEscape> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let (mut properties, mut lines) = (Vec::new(), (1..).zip(text.split('\n')));
+    let mut properties = Vec::new();
+    let mut lines = (1..).zip(text.split('\n'));
     while let Some((line, first)) = lines.next() {
         let mut whole = first.trim_start_matches(is_blank).to_owned();
         if whole.is_empty() || whole.starts_with(['#', '!']) {
             continue;
         }
-        while goes_on(&whole) {
+        while is_continued(&whole) {
             whole.pop();
             let Some((_, more)) = lines.next() else { break };
             whole.push_str(more.trim_start_matches(is_blank));
@@ -49,13 +49,13 @@ pub(super) fn parse(text: &str) -> Result<Vec<Property>, BadEscape> {
 }
 
 /// Whether a line ends with a backslash that is not itself escaped.
-fn goes_on(line: &str) -> bool {
+fn is_continued(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 
-/// Takes characters up to the first that ends it and is not escaped; `None` for an escape that stands for nothing.
+/// Reads up to the first unescaped character for which `ends` is true; `None` for an invalid escape.
 fn unescaped(rest: &mut Peekable<Chars<'_>>, ends: impl Fn(char) -> bool) -> Option<String> {
-    // Java escapes the halves of a character beyond 16 bits one by one.
+    // Java escapes each UTF-16 surrogate separately.
     let mut units = Vec::new();
     while let Some(c) = rest.next_if(|c| !ends(*c)) {
         let c = match c {
@@ -113,12 +113,12 @@ mod tests {
     }
 
     #[test]
-    fn comments_and_empty_lines_say_nothing_but_count() {
+    fn comments_and_empty_lines_count_for_line_numbers() {
         let read = parse("# a=b\\\n\n  ! c\n\rd=e\\\n f\ng=h\n").unwrap();
         let found: Vec<_> = read.iter().map(|property| (property.line, property.name.as_str())).collect();
         assert_eq!(found, [(5, "d"), (7, "g")]);
-        for wrong in [r"a=\u12", r"a=\u12g4", r"a=\u+123", r"a=\ud83d"] {
-            assert_eq!(parse(&format!("b=c\n{wrong}")), Err(BadEscape(2)), "{wrong}");
+        for invalid in [r"a=\u12", r"a=\u12g4", r"a=\u+123", r"a=\ud83d"] {
+            assert_eq!(parse(&format!("b=c\n{invalid}")), Err(BadEscape(2)), "{invalid}");
         }
     }
 }

@@ -1,32 +1,30 @@
-//! How a client is secured: whether its connections are encrypted, and what it logs in with.
+//! A client's TLS settings and credentials.
 //!
 //! | module | holds |
 //! |---|---|
-//! | `credentials` | what goes with each call |
-//! | `settings` | the properties of Kafka's clients that say all this |
-//! | `java` | the format of such files |
-//! | `jaas` | the property that has a user and a password |
-//! | `refusal` | which errors of a call come from all this, so that trying again doesn't help |
-//! | `protocol` | whether a server speaks TLS |
-//!
-//! Which servers there are is not known here.
+//! | `credentials` | the `authorization` header of each call |
+//! | `settings` | the security properties of Kafka's clients |
+//! | `java_properties` | the format of property files |
+//! | `jaas` | the property with a user and a password |
+//! | `diagnosis` | recognises security errors, for which a retry doesn't help |
+//! | `tls_probe` | checks whether a server speaks TLS |
 
 mod credentials;
+mod diagnosis;
 mod jaas;
-mod java;
-mod protocol;
-mod refusal;
+mod java_properties;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod tls_probe;
 
 use std::path::Path;
 
 pub use credentials::Credentials;
-pub(crate) use refusal::{of_status, refusal};
+pub(crate) use diagnosis::{diagnose, from_status};
 use vltava_transport::{ClientTls, ClientTlsOptions, Dialer, TlsError};
 
-/// Whether a client's connections are encrypted, and what it logs in with. Clones share it. The default has neither.
+/// A client's TLS settings and credentials. Clones share them. The default has neither.
 ///
 /// ```no_run
 /// use vltava_client::{Client, ClientOptions, ClientTlsOptions, Pem, Security};
@@ -50,46 +48,47 @@ pub struct Security {
     is_network_trusted: bool,
 }
 
-/// Why a client can't be secured like that.
+/// Why security settings are invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum SecurityError {
-    /// A property, a user, a password or a token is of no use; in words, with what to do.
+    /// A property, user, password or token is invalid. The message says how to fix it.
     #[error("{0}")]
     Unusable(String),
-    /// A key or a certificate is.
+    /// A key or certificate is invalid.
     #[error(transparent)]
     Tls(#[from] TlsError),
 }
 
 impl Security {
-    /// Connections that are encrypted. A keystore lets the client log in with its certificate. Reads files, so it blocks.
+    /// Encrypts connections with TLS. With a keystore, the client authenticates by its certificate. Blocks
+    /// while it reads files.
     ///
     /// # Errors
-    /// When a file can't be read, or does not hold what it should.
+    /// When a file can't be read, or its content is invalid.
     pub fn tls(options: ClientTlsOptions) -> Result<Self, SecurityError> {
         let tls = ClientTls::new(options)?;
         Ok(Self { dialer: Dialer::tls(tls.clone()), tls: Some(tls), ..Self::default() })
     }
 
-    /// Connections that are not encrypted, over which passwords and tokens are sent all the same: whoever can listen to the network can
-    /// use them.
+    /// Allows passwords and tokens on unencrypted connections. Anyone who can capture the traffic can use
+    /// them.
     pub fn trusted_network() -> Self {
         Self { is_network_trusted: true, ..Self::default() }
     }
 
-    /// Logs in as a user, also as one whose password is kept for SCRAM.
+    /// Logs in with a user name and password. Also works for SCRAM users.
     ///
     /// # Errors
-    /// When nothing protects the password on its way, or the name or the password can't be sent.
+    /// When neither TLS nor [`Self::trusted_network`] is set, or the name or the password can't be sent.
     pub fn with_password(self, user: &str, password: &str) -> Result<Self, SecurityError> {
         self.with(Credentials::password(user, password)?)
     }
 
-    /// Logs in with an OAuth token. It is sent as long as the client lives: one that lives longer than its token reads it from a file, by
-    /// [`Self::from_properties`].
+    /// Logs in with a fixed OAuth token. A client that outlives its token should read it from a file instead:
+    /// see [`Self::from_properties`].
     ///
     /// # Errors
-    /// When nothing protects the token on its way, or it is none.
+    /// When neither TLS nor [`Self::trusted_network`] is set, or the token is malformed.
     pub fn with_token(self, token: &str) -> Result<Self, SecurityError> {
         self.with(Credentials::token(token)?)
     }
@@ -103,8 +102,8 @@ impl Security {
         Ok(Self { credentials, ..self })
     }
 
-    /// Reads the file that Kafka's tools take by `--command-config`. Relative paths in it are relative to `base`. Reads the files that it
-    /// names, so it blocks.
+    /// Parses the text of a file as Kafka's tools take it with `--command-config`. Relative paths are
+    /// resolved against `base`. Blocks while it reads the files named there.
     ///
     /// | property | meaning |
     /// |---|---|
@@ -119,16 +118,16 @@ impl Security {
     /// Other properties are ignored, except for misspelt ones of these.
     ///
     /// # Errors
-    /// When a property has no value that can be used, or a file that it names is of no use.
+    /// When a property's value or a file that it names is invalid.
     pub fn from_properties(text: &str, base: &Path) -> Result<Self, SecurityError> {
         settings::read(text, base)
     }
 
-    /// Reads keys, certificates and tokens again whose files have changed: new connections and calls use them. Clients do this by
-    /// themselves. It blocks.
+    /// Reloads the keys, certificates and tokens whose files have changed, for new connections and calls.
+    /// Blocks. Clients do this automatically.
     ///
     /// # Errors
-    /// When a file is of no use (any more): what it held before stays in use.
+    /// When a file is unreadable or invalid. Its previous content stays in use.
     pub fn refresh(&self) -> Result<(), SecurityError> {
         if let Some(tls) = &self.tls {
             tls.refresh()?;

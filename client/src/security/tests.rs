@@ -1,4 +1,4 @@
-//! Files of properties, from their text to what a client does.
+//! Tests of security settings read from property files.
 
 use std::path::Path;
 
@@ -24,7 +24,8 @@ fn a_file_says_whether_to_encrypt_and_what_to_log_in_with() {
         let security = read(text).unwrap();
         (security.dialer.is_encrypted(), format!("{:?}", security.credentials))
     };
-    let (nobody, alice) = ("Credentials(None)".to_owned(), "Credentials(Some(User(\"alice\")))".to_owned());
+    let nobody = "Credentials(None)".to_owned();
+    let alice = "Credentials(Some(User(\"alice\")))".to_owned();
     assert_eq!(shown("bootstrap.servers=a:1\n"), (false, nobody.clone()));
     assert_eq!(shown("security.protocol=PLAINTEXT\nssl.protocol=TLSv1.3"), (false, nobody.clone()));
     assert_eq!(shown(&format!("security.protocol=SSL\n{tls}")), (true, nobody.clone()));
@@ -37,7 +38,7 @@ fn a_file_says_whether_to_encrypt_and_what_to_log_in_with() {
 }
 
 #[test]
-fn a_password_is_not_sent_readable_unless_the_file_says_so() {
+fn a_password_is_not_sent_in_plaintext_unless_configured() {
     let login = "sasl.username=alice\nsasl.password=secret\n";
     for protocol in ["", "security.protocol=PLAINTEXT\n"] {
         let error = read(&format!("{protocol}{login}")).unwrap_err();
@@ -49,7 +50,7 @@ fn a_password_is_not_sent_readable_unless_the_file_says_so() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_its_line_and_a_remedy() {
+fn errors_have_a_line_number_and_a_remedy() {
     for (text, line, remedy) in [
         ("security.protocl=SSL", 1, "`security.protocol`"),
         ("\nssl.truststore.loction=a", 2, "`ssl.truststore.location`"),
@@ -79,7 +80,7 @@ fn what_is_wrong_is_said_with_its_line_and_a_remedy() {
     assert!(token.contains("file:///"), "{token}");
 }
 
-/// Each property of Kafka's producers, consumers and administrators whose name comes nearest to one that is read here.
+/// The properties of Kafka's clients whose names are closest to the supported ones.
 #[test]
 fn other_settings_of_kafkas_clients_are_no_spelling_mistakes() {
     for name in [

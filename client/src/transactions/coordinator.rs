@@ -1,4 +1,4 @@
-//! Requests about transactions. Any broker takes them and passes them on, so that whoever answers will do.
+//! Requests to the transaction coordinator. Any broker accepts and forwards them.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -19,40 +19,37 @@ use crate::channel::SecuredChannel;
 use crate::cluster::Client;
 use crate::error::ClientError;
 
-/// How long one broker may take: longer than it waits for another one.
-const ANSWER: Duration = Duration::from_secs(10);
+/// Timeout of one attempt: longer than a broker waits for a forwarded request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// See the module.
 #[derive(Clone)]
 pub(super) struct Coordinator {
     client: Client,
-    /// How long a request is repeated.
-    patience: Duration,
-    /// Counts failures, so that another broker is asked after each.
+    retry_timeout: Duration,
+    /// Counts failures, so that each retry goes to another broker.
     turn: Arc<AtomicUsize>,
 }
 
-/// How a transaction has ended.
-pub(super) struct Ended {
-    /// For the next one.
+pub(super) struct EndResult {
+    /// The identity for the next transaction.
     pub(super) producer: ProducerIdentity,
-    /// Why it was aborted, when it was to be committed.
+    /// The reason, if a commit became an abort.
     pub(super) aborted: Option<ClientError>,
 }
 
-fn nameless() -> ClientError {
-    ClientError::new(ErrorCode::UnknownServerError, "the server's answer names no producer")
+fn missing_producer_error() -> ClientError {
+    ClientError::new(ErrorCode::UnknownServerError, "the server's response has no producer id")
 }
 
 impl Coordinator {
-    pub(super) fn new(client: Client, patience: Duration) -> Self {
-        // No clock goes on for ever.
-        let patience = patience.min(Duration::from_secs(365 * 24 * 60 * 60));
-        Self { client, patience, turn: Arc::new(AtomicUsize::new(rand::random_range(0..1024))) }
+    pub(super) fn new(client: Client, retry_timeout: Duration) -> Self {
+        // Avoids overflowing the clock.
+        let retry_timeout = retry_timeout.min(Duration::from_secs(365 * 24 * 60 * 60));
+        Self { client, retry_timeout, turn: Arc::new(AtomicUsize::new(rand::random_range(0..1024))) }
     }
 
-    /// Sends a request until it is answered with anything but an error that passes.
-    async fn ask<T, F>(
+    /// Retries a request until it succeeds, fails permanently or times out.
+    async fn call_with_retries<T, F>(
         &self,
         what: &str,
         request: impl Fn(TransactionalProducerClient<SecuredChannel>) -> F,
@@ -60,21 +57,22 @@ impl Coordinator {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (until, wait) = (Instant::now() + self.patience, self.client.wait_for(what));
+        let until = Instant::now() + self.retry_timeout;
+        let wait = self.client.wait_for(what);
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
         loop {
             let all = self.client.addresses();
             let address = &all[self.turn.load(Ordering::Relaxed) % all.len()];
             let broker = TransactionalProducerClient::new(self.client.secured_channel(address)?);
-            let error = match tokio::time::timeout(ANSWER, request(broker)).await {
-                Ok(Ok(answer)) => return Ok(answer.into_inner()),
+            let error = match tokio::time::timeout(REQUEST_TIMEOUT, request(broker)).await {
+                Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => {
-                    self.client.refusal(address, &status).await.unwrap_or_else(|| status.into())
+                    self.client.security_error(address, &status).await.unwrap_or_else(|| status.into())
                 }
-                Err(_) => ClientError::new(ErrorCode::RequestTimedOut, format!("{address} does not answer")),
+                Err(_) => ClientError::new(ErrorCode::RequestTimedOut, format!("{address} does not respond")),
             };
-            let is_passing = matches!(action(&error), ErrorAction::Retry | ErrorAction::Refresh);
-            if !is_passing || Instant::now() >= until {
+            let is_retriable = matches!(action(&error), ErrorAction::Retry | ErrorAction::Refresh);
+            if !is_retriable || Instant::now() >= until {
                 return Err(error);
             }
             wait.because(&error);
@@ -83,41 +81,42 @@ impl Coordinator {
         }
     }
 
-    /// Begins as the producer with a transactional id.
+    /// Initialises the producer of a transactional id.
     pub(super) async fn init(&self, id: &str, timeout: Duration) -> Result<ProducerIdentity, ClientError> {
         let request = InitTransactionsRequest {
             transactional_id: id.to_owned(),
             // 0 stands for the default.
             transaction_timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1),
         };
-        let what = format!("beginning as the producer '{id}'");
-        let answer = self.ask(&what, |mut broker| {
+        let what = format!("initialising the producer '{id}'");
+        let response = self.call_with_retries(&what, |mut broker| {
             let request = request.clone();
             async move { broker.init_transactions(request).await }
         });
-        answer.await?.producer.ok_or_else(nameless)
+        response.await?.producer.ok_or_else(missing_producer_error)
     }
 
-    /// Makes offsets a part of the transaction.
+    /// Adds offsets to the transaction.
     pub(super) async fn send_offsets(&self, request: SendOffsetsRequest) -> Result<(), ClientError> {
-        let answer = self.ask("sending offsets of a transaction", |mut broker| {
+        let response = self.call_with_retries("sending offsets of a transaction", |mut broker| {
             let request = request.clone();
             async move { broker.send_offsets(request).await }
         });
-        answer.await.map(drop)
+        response.await.map(drop)
     }
 
-    /// Ends a transaction. One that can't be committed any more, as when it took too long, is aborted: only then its producer can go on.
+    /// Ends a transaction. If it can no longer be committed, for example after its timeout, aborts it so that
+    /// the producer can continue.
     pub(super) async fn finish(
         self,
         producer: ProducerIdentity,
-        commits: bool,
-    ) -> Result<Ended, ClientError> {
-        match self.finish_once(producer.clone(), commits).await {
-            Ok(producer) => Ok(Ended { producer, aborted: None }),
-            Err(error) if commits && action(&error) == ErrorAction::Abort => {
+        is_commit: bool,
+    ) -> Result<EndResult, ClientError> {
+        match self.finish_once(producer.clone(), is_commit).await {
+            Ok(producer) => Ok(EndResult { producer, aborted: None }),
+            Err(error) if is_commit && action(&error) == ErrorAction::Abort => {
                 let producer = self.finish_once(producer, false).await?;
-                Ok(Ended { producer, aborted: Some(error) })
+                Ok(EndResult { producer, aborted: Some(error) })
             }
             Err(error) => Err(error),
         }
@@ -130,10 +129,10 @@ impl Coordinator {
     ) -> Result<ProducerIdentity, ClientError> {
         let request = FinishTransactionRequest { producer: Some(producer), commit };
         let what = if commit { "committing a transaction" } else { "aborting a transaction" };
-        let answer = self.ask(what, |mut broker| {
+        let response = self.call_with_retries(what, |mut broker| {
             let request = request.clone();
             async move { broker.finish_transaction(request).await }
         });
-        answer.await?.producer.ok_or_else(nameless)
+        response.await?.producer.ok_or_else(missing_producer_error)
     }
 }

@@ -1,28 +1,29 @@
-//! What became of a transaction that was not committed.
+//! Errors of transactions.
 
 use vltava_model::ErrorCode;
 use vltava_proto::v1::ErrorAction;
 
 use crate::error::ClientError;
 
-/// Why a transaction was not committed, by what the program does next.
+/// Why a transaction was not committed. The variant says what the application should do next.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionError {
-    /// Nothing of it took effect: do its work again, in the next transaction.
+    /// Nothing took effect: repeat the work in a new transaction.
     #[error("the transaction was aborted: {0}")]
     Aborted(ClientError),
-    /// Nothing of it took effect, and it would be refused again: a record is larger than its topic takes, or the like.
+    /// Nothing took effect, and a retry would fail again: for example, a record exceeds its topic's limit.
     #[error("the transaction was refused: {0}")]
     Refused(ClientError),
-    /// A newer producer has the transactional id and does the work now: this program is to end.
+    /// A newer producer has taken over the transactional id: this instance should exit.
     #[error("another producer has taken over: {0}")]
     Fenced(ClientError),
-    /// It may have been committed: no broker has answered in time. The next transaction begins when that is known.
+    /// It may have been committed: no broker responded in time. The next transaction begins once the outcome
+    /// is known.
     #[error("the transaction may have been committed: {0}")]
     Unknown(ClientError),
 }
 
-/// What a broker says about an error, or what is known without one.
+/// The action that the broker recommends, or the default for a client-side error.
 pub(super) fn action(error: &ClientError) -> ErrorAction {
     match error.detail() {
         Some(detail) => detail.action(),
@@ -32,21 +33,21 @@ pub(super) fn action(error: &ClientError) -> ErrorAction {
 }
 
 impl TransactionError {
-    /// After an error of a record or of offsets.
-    pub(super) fn of_content(error: ClientError) -> Self {
+    /// Classifies an error of a record or of sending offsets.
+    pub(super) fn from_write_error(error: ClientError) -> Self {
         match action(&error) {
             ErrorAction::GiveUp | ErrorAction::Unspecified => Self::Refused(error),
             ErrorAction::Retry | ErrorAction::Refresh | ErrorAction::Abort => Self::Aborted(error),
         }
     }
 
-    /// After the end of a transaction that the coordinator has refused, or not answered.
-    pub(super) fn of_end(error: ClientError, commits: bool) -> Self {
+    /// Classifies an error of a commit or abort.
+    pub(super) fn from_end_error(error: ClientError, is_commit: bool) -> Self {
         match error.code() {
             ErrorCode::ProducerFenced
             | ErrorCode::InvalidProducerEpoch
             | ErrorCode::InvalidProducerIdMapping => Self::Fenced(error),
-            _ if error.is_retriable() && commits => Self::Unknown(error),
+            _ if error.is_retriable() && is_commit => Self::Unknown(error),
             _ if error.is_retriable() => Self::Aborted(error),
             _ => Self::Refused(error),
         }

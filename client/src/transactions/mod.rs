@@ -1,13 +1,13 @@
-//! Transactions: records that take effect together or not at all, and with them how far other records are processed.
+//! Transactions: records and consumer offsets that take effect together or not at all.
 //!
-//! A program that makes records of others processes each of them exactly once, whatever fails. Run it several times: the members of the
-//! group share the work.
+//! A consume-transform-produce loop processes each record exactly once, whatever fails. Run it several times,
+//! and the members of the group share the work.
 //!
 //! ```no_run
 //! use std::time::Duration;
 //! use vltava_client::{
-//!     Client, Consumer, ConsumerOptions, Isolation, Record, Subscription, TransactionError, TransactionalOptions,
-//!     TransactionalProducer,
+//!     Client, Consumer, ConsumerOptions, Isolation, Record, Subscription, TransactionError,
+//!     TransactionalOptions, TransactionalProducer,
 //! };
 //!
 //! async fn write_invoices(
@@ -23,9 +23,10 @@
 //!
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! let client = Client::connect("127.0.0.1:7092")?;
-//! let mut orders = Consumer::new(client.clone(), ConsumerOptions::default()).with_isolation(Isolation::ReadCommitted);
+//! let options = ConsumerOptions::default();
+//! let mut orders = Consumer::new(client.clone(), options).with_isolation(Isolation::ReadCommitted);
 //! orders.subscribe(Subscription::new("invoicing", ["orders"]).manual_commits())?;
-//! // A name that no other running process has, and that this one keeps when it is started again.
+//! // The transactional id: unique among running instances, and stable across restarts.
 //! let mut producer = TransactionalProducer::new(client, TransactionalOptions::new("invoicing-1")).await?;
 //! loop {
 //!     match write_invoices(&mut producer, &mut orders).await {
@@ -37,13 +38,14 @@
 //! # }
 //! ```
 //!
-//! What is read is bound to the transaction: its offsets are committed with it, and a transaction that is aborted or dropped reads again.
+//! The offsets of the records read are committed with the transaction. After an abort or a drop, the records
+//! are read again.
 //!
 //! | module | what |
 //! |---|---|
 //! | `transaction` | one transaction, from its begin to its end |
-//! | `coordinator` | requests to the brokers, repeated until they are answered |
-//! | `error` | what became of a transaction that was not committed |
+//! | `coordinator` | requests to the transaction coordinator, with retries |
+//! | `error` | why a transaction was not committed |
 
 mod coordinator;
 mod error;
@@ -56,7 +58,7 @@ use tokio::task::JoinHandle;
 use vltava_model::ErrorCode;
 use vltava_proto::v1::ProducerIdentity;
 
-use self::coordinator::{Coordinator, Ended};
+use self::coordinator::{Coordinator, EndResult};
 pub use self::error::TransactionError;
 pub use self::transaction::{Processing, Transaction};
 use crate::cluster::Client;
@@ -64,19 +66,20 @@ use crate::consumer::Consumer;
 use crate::error::ClientError;
 use crate::producer::{Acks, ProducerOptions};
 
-/// How a producer with transactions behaves.
+/// Settings of a [`TransactionalProducer`].
 #[derive(Clone)]
 pub struct TransactionalOptions {
-    /// `transactional.id`: a name that the program keeps when it is started again, and that no other running one has.
+    /// `transactional.id`: stable across restarts, and unique among running instances.
     pub transactional_id: String,
-    /// `transaction.timeout.ms`: after this time an open transaction is aborted, so that readers need not wait for a program that is gone.
+    /// `transaction.timeout.ms`: an open transaction is aborted after this time, so that a crashed producer
+    /// does not block readers.
     pub timeout: Duration,
-    /// How its records are sent. Those of transactions always wait for all in-sync replicas, and are written once.
+    /// How records are sent. Transactions always use `acks=all` and idempotence.
     pub producer: ProducerOptions,
 }
 
 impl TransactionalOptions {
-    /// The defaults, for a producer of this name: transactions have a minute.
+    /// The defaults for this transactional id, with a transaction timeout of one minute.
     pub fn new(transactional_id: impl Into<String>) -> Self {
         Self {
             transactional_id: transactional_id.into(),
@@ -93,82 +96,86 @@ pub struct TransactionalProducer {
     coordinator: Coordinator,
     /// For the next transaction.
     identity: ProducerIdentity,
-    /// The end of the last one, until it is answered.
-    ending: Option<Ending>,
+    /// The last transaction's commit or abort, until its result is known.
+    pending_end: Option<PendingEnd>,
 }
 
-/// An end under way: it goes on whatever becomes of the call that has begun it.
-struct Ending {
-    commits: bool,
+/// A commit or abort in flight. It continues even if the call that started it is cancelled.
+struct PendingEnd {
+    is_commit: bool,
     /// `None` until there is a runtime.
-    task: Option<JoinHandle<Result<Ended, ClientError>>>,
+    task: Option<JoinHandle<Result<EndResult, ClientError>>>,
 }
 
 impl TransactionalProducer {
-    /// Begins as the producer of this name. Any other one that has it is fenced, and what it has left open is aborted.
+    /// Initialises the producer of a transactional id. Fences any earlier producer with that id and aborts
+    /// its open transaction.
     ///
     /// # Errors
-    /// When no broker answers within `max.block.ms`; when the timeout is above the cluster's `transaction.max.timeout.ms`.
+    /// When no broker responds within `max.block.ms`; when the timeout is above the cluster's
+    /// `transaction.max.timeout.ms`.
     pub async fn new(client: Client, options: TransactionalOptions) -> Result<Self, ClientError> {
         let producer = ProducerOptions { acks: Acks::All, idempotence: true, ..options.producer };
         let coordinator = Coordinator::new(client.clone(), producer.max_block);
         let identity = coordinator.init(&options.transactional_id, options.timeout).await?;
-        Ok(Self { client, options: Arc::new(producer), coordinator, identity, ending: None })
+        Ok(Self { client, options: Arc::new(producer), coordinator, identity, pending_end: None })
     }
 
-    /// Begins a transaction that writes. There is one at a time; it waits for the end of the last one.
+    /// Begins a write-only transaction, after waiting for the previous one to end.
     ///
     /// # Errors
-    /// [`TransactionError::Fenced`] when another producer has taken over; when the end of the last transaction is still not known.
+    /// [`TransactionError::Fenced`] when another producer has taken over; when the outcome of the previous
+    /// transaction is still unknown.
     pub async fn begin(&mut self) -> Result<Transaction<'_>, TransactionError> {
-        self.settle().await?;
+        self.wait_for_end().await?;
         Transaction::new(self, None)
     }
 
-    /// Begins a transaction that reads from a consumer. It commits how far the consumer has read, together with what it writes.
+    /// Begins a transaction that reads from a consumer, and commits the consumer's offsets together with the
+    /// records written.
     ///
     /// # Errors
-    /// As [`Self::begin`]; when the consumer is no member of a group with
-    /// [`manual_commits`](crate::Subscription::manual_commits), or can't be one any more.
+    /// As [`Self::begin`]; when the consumer is not a member of a group with
+    /// [`manual_commits`](crate::Subscription::manual_commits), or its membership has failed.
     pub async fn begin_with<'a>(
         &'a mut self,
         consumer: &'a mut Consumer,
     ) -> Result<Processing<'a>, TransactionError> {
         consumer.begin_transaction().map_err(TransactionError::Refused)?;
-        self.settle().await?;
+        self.wait_for_end().await?;
         Transaction::new(self, Some(consumer)).map(Processing::new)
     }
 
-    /// Has the transaction ended.
-    fn end(&mut self, commits: bool) {
+    /// Starts the commit or abort in the background.
+    fn start_end(&mut self, is_commit: bool) {
         let runtime = tokio::runtime::Handle::try_current().ok();
-        let finish = self.coordinator.clone().finish(self.identity.clone(), commits);
-        self.ending = Some(Ending { commits, task: runtime.map(|runtime| runtime.spawn(finish)) });
+        let finish = self.coordinator.clone().finish(self.identity.clone(), is_commit);
+        self.pending_end = Some(PendingEnd { is_commit, task: runtime.map(|runtime| runtime.spawn(finish)) });
     }
 
-    /// Waits until the last transaction has ended. Returns why it was aborted, if it was to be committed.
-    async fn settle(&mut self) -> Result<Option<ClientError>, TransactionError> {
-        let Some(Ending { commits, task }) = &mut self.ending else { return Ok(None) };
-        let commits = *commits;
+    /// Waits until the last transaction has ended. Returns the reason if its commit became an abort.
+    async fn wait_for_end(&mut self) -> Result<Option<ClientError>, TransactionError> {
+        let Some(PendingEnd { is_commit, task }) = &mut self.pending_end else { return Ok(None) };
+        let is_commit = *is_commit;
         let task = task.get_or_insert_with(|| {
-            tokio::spawn(self.coordinator.clone().finish(self.identity.clone(), commits))
+            tokio::spawn(self.coordinator.clone().finish(self.identity.clone(), is_commit))
         });
         let ended = task.await.unwrap_or_else(|error| match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             Err(_) => Err(ClientError::new(ErrorCode::NetworkException, "the runtime was shut down")),
         });
-        self.ending = None;
+        self.pending_end = None;
         match ended {
-            Ok(Ended { producer, aborted }) => {
+            Ok(EndResult { producer, aborted }) => {
                 self.identity = producer;
                 Ok(aborted)
             }
             Err(error) => {
                 if error.is_retriable() {
-                    // The next transaction can't begin before that is answered.
-                    self.end(commits);
+                    // Retry: the next transaction can't begin before this one has ended.
+                    self.start_end(is_commit);
                 }
-                Err(TransactionError::of_end(error, commits))
+                Err(TransactionError::from_end_error(error, is_commit))
             }
         }
     }

@@ -1,4 +1,5 @@
-//! One transaction. It borrows its producer, and the consumer that it reads from, so that neither is used for anything else meanwhile.
+//! One transaction. It borrows its producer, and the consumer that it reads from, so that neither is used for
+//! anything else meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,28 +10,27 @@ use vltava_proto::v1::SendOffsetsRequest;
 use super::{TransactionError, TransactionalProducer};
 use crate::consumer::{ConsumedRecord, Consumer};
 use crate::error::ClientError;
-use crate::producer::{Part, Producer, Record};
+use crate::producer::{Producer, Record, TransactionContext};
 
-/// A transaction that writes. One that is dropped is aborted.
+/// A write-only transaction. Dropping it aborts it.
 #[must_use = "a transaction that is dropped is aborted"]
 pub struct Transaction<'a> {
     producer: &'a mut TransactionalProducer,
     consumer: Option<&'a mut Consumer>,
     records: Producer,
-    part: Arc<Part>,
-    stage: Stage,
+    context: Arc<TransactionContext>,
+    stage: TransactionStage,
 }
 
-/// How far a transaction is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum TransactionStage {
     /// No broker knows of it.
     Empty,
     /// It has records or offsets.
     Begun,
-    /// Its commit is under way.
+    /// Its commit is in flight.
     Committing,
-    /// Its end is known, or nobody waits for that.
+    /// It has ended, or is ending in the background.
     Over,
 }
 
@@ -39,53 +39,54 @@ impl<'a> Transaction<'a> {
         producer: &'a mut TransactionalProducer,
         consumer: Option<&'a mut Consumer>,
     ) -> Result<Self, TransactionError> {
-        let part = Arc::new(Part::new(&producer.identity).map_err(TransactionError::Refused)?);
+        let context =
+            Arc::new(TransactionContext::new(&producer.identity).map_err(TransactionError::Refused)?);
         let records =
-            Producer::in_transaction(producer.client.clone(), producer.options.clone(), part.clone());
-        Ok(Self { producer, consumer, records, part, stage: Stage::Empty })
+            Producer::in_transaction(producer.client.clone(), producer.options.clone(), context.clone());
+        Ok(Self { producer, consumer, records, context, stage: TransactionStage::Empty })
     }
 
-    /// Writes a record, and returns when there was room for it. What becomes of it is known when the transaction is committed.
+    /// Buffers a record, waiting for space if necessary. The commit reports whether it was written.
     ///
     /// # Errors
-    /// When the record can't be written, or an earlier one could not: the transaction is to be dropped.
+    /// When this record or an earlier one can't be written. Drop the transaction then.
     pub async fn send(&mut self, record: Record) -> Result<(), TransactionError> {
-        self.stage = Stage::Begun;
+        self.stage = TransactionStage::Begun;
         let sent = self.records.send_with(record, Box::new(|_| ())).await;
-        sent.map_err(TransactionError::of_content)
+        sent.map_err(TransactionError::from_write_error)
     }
 
-    /// Commits all records, and how far the consumer has read. Returns when that is decided for good.
+    /// Commits all records and the consumer's offsets. Returns when the outcome is final.
     ///
     /// # Errors
     /// When it was not committed, or that is not known: see [`TransactionError`].
     pub async fn commit(mut self) -> Result<(), TransactionError> {
         self.records.flush().await;
-        if let Some(error) = self.part.failure().cloned() {
-            return Err(self.give_up(TransactionError::of_content(error)).await);
+        if let Some(error) = self.context.failure().cloned() {
+            return Err(self.abort_with(TransactionError::from_write_error(error)).await);
         }
-        let read = self.consumer.as_ref().map_or(Ok(None), |consumer| consumer.read_in_transaction());
+        let read = self.consumer.as_ref().map_or(Ok(None), |consumer| consumer.transaction_offsets());
         match read {
             Ok(None) => {}
             Ok(Some(offsets)) => {
-                self.stage = Stage::Begun;
+                self.stage = TransactionStage::Begun;
                 let producer = Some(self.producer.identity.clone());
                 let request = SendOffsetsRequest { producer, ..offsets };
                 if let Err(error) = self.producer.coordinator.send_offsets(request).await {
-                    return Err(self.give_up(TransactionError::of_content(error)).await);
+                    return Err(self.abort_with(TransactionError::from_write_error(error)).await);
                 }
             }
-            Err(error) => return Err(self.give_up(TransactionError::Aborted(error)).await),
+            Err(error) => return Err(self.abort_with(TransactionError::Aborted(error)).await),
         }
-        if self.stage == Stage::Empty {
-            self.stage = Stage::Over;
+        if self.stage == TransactionStage::Empty {
+            self.stage = TransactionStage::Over;
             return Ok(());
         }
-        self.stage = Stage::Committing;
-        self.producer.end(true);
-        let settled = self.producer.settle().await;
-        self.stage = Stage::Over;
-        let outcome = match settled {
+        self.stage = TransactionStage::Committing;
+        self.producer.start_end(true);
+        let ended = self.producer.wait_for_end().await;
+        self.stage = TransactionStage::Over;
+        let outcome = match ended {
             Ok(None) => Ok(()),
             Ok(Some(error)) => Err(TransactionError::Aborted(error)),
             Err(error) => Err(error),
@@ -94,71 +95,74 @@ impl<'a> Transaction<'a> {
             match &outcome {
                 Ok(()) => consumer.transaction_committed(),
                 Err(TransactionError::Aborted(_)) => consumer.rewind(),
-                Err(_) => consumer.transaction_unknown(),
+                Err(_) => consumer.fail_after_unknown_commit(),
             }
         }
         outcome
     }
 
-    /// Aborts it: no reader of committed records sees any of it, and the consumer reads again what it has read.
+    /// Aborts the transaction: `read_committed` consumers see none of its records, and its own consumer is
+    /// rewound.
     ///
     /// # Errors
     /// [`TransactionError::Fenced`] when another producer has taken over, which has aborted it, too.
     pub async fn abort(mut self) -> Result<(), TransactionError> {
-        if !self.undo() {
+        if !self.start_abort() {
             return Ok(());
         }
-        match self.producer.settle().await {
-            // Without an answer it goes on in the background, and the next transaction waits for it.
+        match self.producer.wait_for_end().await {
+            // Without a response the abort continues in the background, and the next transaction waits for
+            // it.
             Ok(_) | Err(TransactionError::Aborted(_)) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// Aborts it for this reason. That the producer was fenced is known only then, and is the better one.
-    async fn give_up(&mut self, why: TransactionError) -> TransactionError {
-        if !self.undo() {
+    /// Aborts and returns `why`, unless the abort shows that the producer was fenced, which takes precedence.
+    async fn abort_with(&mut self, why: TransactionError) -> TransactionError {
+        if !self.start_abort() {
             return why;
         }
-        match self.producer.settle().await {
+        match self.producer.wait_for_end().await {
             Err(fenced @ TransactionError::Fenced(_)) => fenced,
             _ => why,
         }
     }
 
-    /// Has it aborted. Whether a broker has to know of that.
-    fn undo(&mut self) -> bool {
-        let stage = std::mem::replace(&mut self.stage, Stage::Over);
+    /// Rewinds the consumer and starts the abort. Returns whether a request to a broker was needed.
+    fn start_abort(&mut self) -> bool {
+        let stage = std::mem::replace(&mut self.stage, TransactionStage::Over);
         if let Some(consumer) = &mut self.consumer {
-            // Nothing can be read without a runtime.
+            // Rewinding starts fetchers, which need a runtime.
             let has_runtime = tokio::runtime::Handle::try_current().is_ok();
-            if has_runtime { consumer.rewind() } else { consumer.transaction_unknown() }
+            if has_runtime { consumer.rewind() } else { consumer.fail_after_unknown_commit() }
         }
-        if stage == Stage::Begun {
-            // What still waits is not sent any more.
-            self.part.fail(&ClientError::new(ErrorCode::TransactionAbortable, "the transaction was aborted"));
-            self.producer.end(false);
+        if stage == TransactionStage::Begun {
+            // Keeps buffered records from being sent.
+            self.context
+                .fail(&ClientError::new(ErrorCode::TransactionAbortable, "the transaction was aborted"));
+            self.producer.start_end(false);
         }
-        stage == Stage::Begun
+        stage == TransactionStage::Begun
     }
 }
 
 impl Drop for Transaction<'_> {
     fn drop(&mut self) {
         match self.stage {
-            Stage::Empty | Stage::Begun => _ = self.undo(),
-            Stage::Committing => {
-                // The call was dropped before its answer came.
+            TransactionStage::Empty | TransactionStage::Begun => _ = self.start_abort(),
+            TransactionStage::Committing => {
+                // The commit was cancelled before its response came.
                 if let Some(consumer) = &mut self.consumer {
-                    consumer.transaction_unknown();
+                    consumer.fail_after_unknown_commit();
                 }
             }
-            Stage::Over => {}
+            TransactionStage::Over => {}
         }
     }
 }
 
-/// A transaction that reads from a consumer and writes what it makes of that. One that is dropped is aborted, and the consumer reads again.
+/// A consume-transform-produce transaction. Dropping it aborts it and rewinds the consumer.
 #[must_use = "a transaction that is dropped is aborted"]
 pub struct Processing<'a>(Transaction<'a>);
 
@@ -167,38 +171,29 @@ impl<'a> Processing<'a> {
         Self(transaction)
     }
 
-    /// The next records, as [`Consumer::poll`] returns them. May be called several times; all of them are processed when the transaction is
-    /// committed.
+    /// Returns the next records, as [`Consumer::poll`] does. May be called several times; the commit marks
+    /// all of them as processed.
     ///
     /// # Errors
     /// As [`Consumer::poll`].
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ConsumedRecord>, TransactionError> {
         match &mut self.0.consumer {
-            Some(consumer) => consumer.poll(timeout).await.map_err(TransactionError::of_content),
+            Some(consumer) => consumer.poll(timeout).await.map_err(TransactionError::from_write_error),
             None => Ok(Vec::new()),
         }
     }
 
-    /// As [`Transaction::send`].
-    ///
-    /// # Errors
-    /// As there.
+    /// Buffers a record: see [`Transaction::send`], also for errors.
     pub async fn send(&mut self, record: Record) -> Result<(), TransactionError> {
         self.0.send(record).await
     }
 
-    /// As [`Transaction::commit`].
-    ///
-    /// # Errors
-    /// As there.
+    /// Commits the records and the consumer's offsets: see [`Transaction::commit`], also for errors.
     pub async fn commit(self) -> Result<(), TransactionError> {
         self.0.commit().await
     }
 
-    /// As [`Transaction::abort`].
-    ///
-    /// # Errors
-    /// As there.
+    /// Aborts and rewinds the consumer: see [`Transaction::abort`], also for errors.
     pub async fn abort(self) -> Result<(), TransactionError> {
         self.0.abort().await
     }

@@ -6,25 +6,25 @@ use tokio::time::Instant;
 use vltava_model::{ErrorCode, Offset, PartitionIndex};
 use vltava_proto::v1::OffsetCommit;
 
-use super::session::Command;
+use super::session::SessionCommand;
 use super::{Membership, Subscription, TopicPartition, named};
 use crate::backoff::Backoff;
 use crate::consumer::{Consumer, StartAt, deadline};
 use crate::error::ClientError;
 
-/// How long leaving may take once everything is committed.
-const GOODBYE: Duration = Duration::from_secs(6);
+/// Timeout for leaving the group after the last commit.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// An offset that a program commits by itself.
+/// An offset for [`Consumer::commit_offsets`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitOffset {
-    /// The topic.
+    /// The topic's name.
     pub topic: String,
-    /// The partition.
+    /// The partition's index.
     pub partition: u32,
     /// The next record to read: one more than the last one processed.
     pub offset: Offset,
-    /// A text of the program's own, stored with the offset.
+    /// Application-defined text, stored with the offset.
     pub metadata: String,
 }
 
@@ -36,9 +36,9 @@ impl From<CommitOffset> for OffsetCommit {
 }
 
 impl Consumer {
-    /// Joins a group: its members share the partitions of the topics that they subscribe to. Partitions come and go while the consumer is
-    /// polled, and what [`Self::poll`] handed out counts as processed when it is called again. If the group refuses the consumer,
-    /// [`Self::poll`] returns the error.
+    /// Joins a group, whose members share the partitions of the topics that they subscribe to. Rebalances
+    /// happen during [`Self::poll`], and the records that one poll returned count as processed at the next
+    /// one. If the group rejects the consumer, [`Self::poll`] returns the error.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -58,7 +58,7 @@ impl Consumer {
     /// ```
     ///
     /// # Errors
-    /// When it is a member already, or was given partitions by hand.
+    /// When it is a member already, or has manually assigned partitions.
     pub fn subscribe(&mut self, subscription: Subscription) -> Result<(), ClientError> {
         if self.group.is_some() || !self.assigned.is_empty() || !self.topics.is_empty() {
             let message = "the consumer has a subscription or partitions already: use another one";
@@ -68,28 +68,29 @@ impl Consumer {
         Ok(())
     }
 
-    /// The partitions that the consumer has as a member of a group.
+    /// The partitions that the group has assigned to this consumer.
     pub fn subscribed(&self) -> Vec<TopicPartition> {
         self.group.iter().flat_map(|group| group.owned.keys().map(named)).collect()
     }
 
-    /// What the group has committed of a partition, as far as this member knows; `None` when it does not have the partition.
+    /// The group's committed offset of a partition, as far as this member knows; `None` when there is none,
+    /// or the partition is not assigned to it.
     pub fn committed(&self, topic: &str, partition: u32) -> Option<Offset> {
         *self.group.as_ref()?.owned.get(&(topic.to_owned(), PartitionIndex::new(partition)))?
     }
 
-    /// Commits the positions of all partitions: whoever reads them next begins behind the records that were handed out. Returns when that is on
-    /// stable storage.
+    /// Commits the positions of all partitions, so that their next reader starts after the records returned
+    /// so far. Returns when the offsets are on stable storage.
     ///
     /// # Errors
-    /// When a partition's position could not be committed, or it is not known: the coordinator did not answer within
-    /// `default.api.timeout.ms`.
+    /// When a position could not be committed, or the outcome is unknown because the coordinator did not
+    /// respond within `default.api.timeout.ms`.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         let offsets = self.uncommitted();
         self.commit_all(offsets).await
     }
 
-    /// Commits these offsets, of partitions that the member has.
+    /// Commits explicit offsets of partitions that are assigned to this member.
     ///
     /// # Errors
     /// As [`Self::commit`]; when a partition is not the member's.
@@ -111,60 +112,60 @@ impl Consumer {
         let until = deadline(self.options.default_api_timeout);
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
         loop {
-            let answer = tokio::time::timeout_at(until, group.commit(offsets.clone()));
-            let Ok(answer) = answer.await else {
-                let message = "the group's coordinator does not answer: it may yet commit";
+            let result = tokio::time::timeout_at(until, group.commit(offsets.clone()));
+            let Ok(result) = result.await else {
+                let message = "the group's coordinator does not respond: the offsets may still be committed";
                 return Err(ClientError::new(ErrorCode::RequestTimedOut, message));
             };
-            match group.note(answer) {
+            match group.record_commit(result) {
                 Err(error) if error.is_retriable() && Instant::now() < until => backoff.wait().await,
                 Err(error) => return Err(error),
                 Ok(()) => break,
             }
         }
         for OffsetCommit { topic, partition, offset, .. } in offsets {
-            self.settle_at(&(topic, PartitionIndex::new(partition)), Offset::new(offset));
+            self.set_rewind_offset(&(topic, PartitionIndex::new(partition)), Offset::new(offset));
         }
         Ok(())
     }
 
-    /// Leaves the group, if the consumer is in one: commits first, unless it commits by hand, and then lets the others have its partitions at
-    /// once. A consumer that is dropped leaves without a commit.
+    /// Leaves the group, if the consumer is in one: commits first, unless commits are manual, then releases
+    /// its partitions to the other members at once. A consumer that is dropped leaves without a commit.
     ///
     /// # Errors
-    /// When the positions could not be committed. The consumer has left all the same.
+    /// When the positions could not be committed. The consumer has still left the group.
     pub async fn close(mut self) -> Result<(), ClientError> {
         let owned = match &self.group {
             Some(group) if group.failed.is_none() => group.owned.keys().cloned().collect(),
             _ => Vec::new(),
         };
-        let offsets = self.give_up(&owned);
+        let offsets = self.revoke(&owned);
         let committed = if offsets.is_empty() { Ok(()) } else { self.commit_all(offsets).await };
         if let Some(mut group) = self.group.take() {
-            let _ = group.commands.send(Command::Leave);
-            if tokio::time::timeout(GOODBYE, &mut group.session).await.is_err() {
+            let _ = group.commands.send(SessionCommand::Leave);
+            if tokio::time::timeout(LEAVE_TIMEOUT, &mut group.session).await.is_err() {
                 group.session.abort();
             }
         }
         committed
     }
 
-    /// Reads a partition from where [`StartAt`] says, such as a time, on.
+    /// Moves a partition's position to the start, the end, an offset or a timestamp.
     ///
     /// # Errors
-    /// When the partition is not assigned, or its leader can't be asked for the offset.
+    /// When the partition is not assigned, or its leader can't be reached for the offset.
     pub async fn seek_to(&mut self, topic: &str, partition: u32, start: StartAt) -> Result<(), ClientError> {
         let key = (topic.to_owned(), PartitionIndex::new(partition));
-        if !self.has(&key) {
+        if !self.is_assigned(&key) {
             let message = format!("{topic}-{partition} is not assigned to this consumer");
             return Err(ClientError::new(ErrorCode::UnknownTopicOrPartition, message));
         }
-        let mut pin = match self.assigned.get(&key).and_then(|assigned| assigned.pin.clone()) {
-            Some(pin) => pin,
-            None => self.pin(topic).await?,
+        let mut guard = match self.assigned.get(&key).and_then(|assigned| assigned.guard.clone()) {
+            Some(guard) => guard,
+            None => self.topic_guard(topic).await?,
         };
-        let offset = self.find(&mut pin, key.1, start).await?;
-        self.start(key, Some(pin), StartAt::Offset(offset));
+        let offset = self.find(&mut guard, key.1, start).await?;
+        self.start(key, Some(guard), StartAt::Offset(offset));
         Ok(())
     }
 }

@@ -1,19 +1,19 @@
-//! A consumer as a member of a group: which partitions it has, and how far it has committed them.
+//! Group membership of a consumer: its partitions and their committed offsets.
 //!
 //! | module | what |
 //! |---|---|
 //! | [`consumer`] | the public methods of a member |
-//! | [`follow`] | follows rebalances |
+//! | [`rebalance`] | handles rebalances |
 //! | [`subscription`] | options of a membership, and the rebalance callback |
 //! | [`transactional`] | offsets that are committed in a producer's transactions |
 //! | [`session`] | the stream to the group's coordinator |
-//! | [`pace`] | how long the consumer has not been polled |
+//! | [`poll_timer`] | the time since the last poll |
 //!
-//! Everything happens while the consumer is polled, since only then it is certain that the records handed out before are processed.
+//! All changes happen during a poll, because only then are the records returned before known to be processed.
 
 mod consumer;
-mod follow;
-mod pace;
+mod poll_timer;
+mod rebalance;
 mod session;
 mod subscription;
 mod transactional;
@@ -29,49 +29,47 @@ use vltava_model::{ErrorCode, Offset, PartitionIndex};
 use vltava_proto::v1::OffsetCommit;
 
 pub use self::consumer::CommitOffset;
-use self::pace::Pace;
-use self::session::{Command, Committed, Event, Session};
-use self::subscription::{AUTO_COMMIT, Callback};
+use self::poll_timer::PollTimer;
+use self::session::{CommitResult, Session, SessionCommand, SessionEvent};
+use self::subscription::{AUTO_COMMIT_INTERVAL, Callback};
 pub use self::subscription::{Rebalance, Subscription, TopicPartition};
-use super::{Consumer, Key, StartAt, deadline};
+use super::{Consumer, PartitionKey, StartAt, deadline};
 use crate::error::ClientError;
 
-/// What a consumer knows of its group.
 pub(super) struct Membership {
     /// `group.id`.
     id: String,
     /// The member's own id and epoch, as of the last assignment.
     member_id: String,
     member_epoch: u32,
-    /// Whether partitions went of which records were handed out and not committed.
-    has_given_away: bool,
+    /// Whether a partition was revoked with records that were returned but not committed.
+    has_lost_uncommitted: bool,
     auto_commit: Option<Duration>,
     start: StartAt,
     callback: Option<Callback>,
-    commands: mpsc::UnboundedSender<Command>,
-    events: mpsc::UnboundedReceiver<Event>,
-    pace: Arc<Pace>,
+    commands: mpsc::UnboundedSender<SessionCommand>,
+    events: mpsc::UnboundedReceiver<SessionEvent>,
+    poll_timer: Arc<PollTimer>,
     session: JoinHandle<()>,
-    /// The partitions that the member has, and what the group has committed of them.
-    owned: BTreeMap<Key, Option<Offset>>,
-    /// How many partitions topics had when they were first read here: later ones are new.
-    counts: BTreeMap<String, u32>,
-    /// When [`News::Tick`] comes next.
+    /// The assigned partitions with their committed offsets.
+    owned: BTreeMap<PartitionKey, Option<Offset>>,
+    /// Each topic's partition count when it was first read here. Partitions above it were added later.
+    partition_counts: BTreeMap<String, u32>,
+    /// When [`GroupEvent::Tick`] comes next.
     tick_at: Instant,
-    /// An automatic commit without an answer.
-    under_way: Option<oneshot::Receiver<Committed>>,
+    /// The automatic commit in flight.
+    pending_commit: Option<oneshot::Receiver<CommitResult>>,
     failed: Option<ClientError>,
 }
 
-/// Something that happens to a member.
-pub(super) enum News {
-    Event(Option<Event>),
-    /// Time to count the partitions of new topics, and to commit, unless the program does that.
+pub(super) enum GroupEvent {
+    Event(Option<SessionEvent>),
+    /// Time to record the partition counts of new topics, and for an automatic commit.
     Tick,
 }
 
-/// What happens to a consumer's group next; nothing ever, without one.
-pub(super) async fn next(group: &mut Option<Box<Membership>>) -> News {
+/// The group's next event. Never completes without a group.
+pub(super) async fn next(group: &mut Option<Box<Membership>>) -> GroupEvent {
     match group {
         Some(group) => group.next().await,
         None => std::future::pending().await,
@@ -81,50 +79,50 @@ pub(super) async fn next(group: &mut Option<Box<Membership>>) -> News {
 impl Membership {
     fn join(consumer: &Consumer, subscription: Subscription) -> Self {
         let Subscription { join, auto_commit, start, callback } = subscription;
-        let (commands, said) = mpsc::unbounded_channel();
-        let (told, events) = mpsc::unbounded_channel();
-        let pace = Arc::new(Pace::new());
+        let (commands, command_receiver) = mpsc::unbounded_channel();
+        let (event_sender, events) = mpsc::unbounded_channel();
+        let poll_timer = Arc::new(PollTimer::new());
         let id = join.group_id.clone();
-        let session = Session::new(consumer.client.clone(), join, said, told, pace.clone());
+        let session =
+            Session::new(consumer.client.clone(), join, command_receiver, event_sender, poll_timer.clone());
         Self {
             id,
             member_id: String::new(),
             member_epoch: 0,
-            has_given_away: false,
+            has_lost_uncommitted: false,
             auto_commit,
             start,
             callback,
             commands,
             events,
-            pace,
+            poll_timer,
             session: tokio::spawn(session.run()),
             owned: BTreeMap::new(),
-            counts: BTreeMap::new(),
-            tick_at: deadline(auto_commit.unwrap_or(AUTO_COMMIT)),
-            under_way: None,
+            partition_counts: BTreeMap::new(),
+            tick_at: deadline(auto_commit.unwrap_or(AUTO_COMMIT_INTERVAL)),
+            pending_commit: None,
             failed: None,
         }
     }
 
-    async fn next(&mut self) -> News {
+    async fn next(&mut self) -> GroupEvent {
         if self.failed.is_some() {
             return std::future::pending().await;
         }
         tokio::select! {
-            event = self.events.recv() => News::Event(event),
-            () = tokio::time::sleep_until(self.tick_at) => News::Tick,
+            event = self.events.recv() => GroupEvent::Event(event),
+            () = tokio::time::sleep_until(self.tick_at) => GroupEvent::Tick,
         }
     }
 
-    /// What has happened already.
-    fn try_next(&mut self) -> Option<News> {
+    fn try_next(&mut self) -> Option<GroupEvent> {
         if self.failed.is_some() {
             return None;
         }
         if self.tick_at <= Instant::now() {
-            return Some(News::Tick);
+            return Some(GroupEvent::Tick);
         }
-        self.events.try_recv().ok().map(|event| News::Event(Some(event)))
+        self.events.try_recv().ok().map(|event| GroupEvent::Event(Some(event)))
     }
 
     fn notify(&mut self, rebalance: Rebalance<'_>) {
@@ -134,19 +132,24 @@ impl Membership {
         }
     }
 
-    /// Sends a commit. A session that has ended drops the way for the answer, which says so.
-    fn commit(&self, offsets: Vec<OffsetCommit>) -> oneshot::Receiver<Committed> {
-        let (reply, answer) = oneshot::channel();
-        let _ = self.commands.send(Command::Commit(offsets, reply));
-        answer
+    /// Sends a commit. If the session has ended, the receiver fails.
+    fn commit(&self, offsets: Vec<OffsetCommit>) -> oneshot::Receiver<CommitResult> {
+        let (reply, result) = oneshot::channel();
+        let _ = self.commands.send(SessionCommand::Commit(offsets, reply));
+        result
     }
 
-    /// Takes note of what was committed; returns the first error.
-    fn note(&mut self, answer: Result<Committed, oneshot::error::RecvError>) -> Result<(), ClientError> {
-        let ended = || ClientError::new(ErrorCode::UnknownMemberId, "the consumer is no member of the group");
-        let answer = answer.map_err(|_| self.failed.clone().unwrap_or_else(ended))??;
+    /// Records the committed offsets; returns the first error.
+    fn record_commit(
+        &mut self,
+        result: Result<CommitResult, oneshot::error::RecvError>,
+    ) -> Result<(), ClientError> {
+        fn ended() -> ClientError {
+            ClientError::new(ErrorCode::UnknownMemberId, "the consumer is not a member of the group")
+        }
+        let result = result.map_err(|_| self.failed.clone().unwrap_or_else(ended))??;
         let mut failed = None;
-        for partition in answer {
+        for partition in result {
             let key = (partition.topic, PartitionIndex::new(partition.partition));
             match partition.error {
                 None => {
@@ -160,33 +163,34 @@ impl Membership {
         failed.map_or(Ok(()), Err)
     }
 
-    /// Takes note of the last automatic commit; whether it is still under way.
-    fn settle(&mut self) -> bool {
-        let Some(answer) = &mut self.under_way else { return false };
-        let answer = match answer.try_recv() {
+    /// Records the result of the last automatic commit. Returns whether it is still in flight.
+    fn poll_pending_commit(&mut self) -> bool {
+        let Some(result) = &mut self.pending_commit else { return false };
+        let result = match result.try_recv() {
             Err(oneshot::error::TryRecvError::Empty) => return true,
             Err(oneshot::error::TryRecvError::Closed) => None,
-            Ok(answer) => Some(answer),
+            Ok(result) => Some(result),
         };
-        self.under_way = None;
-        if let Some(Err(error)) = answer.map(|answer| self.note(Ok(answer))) {
-            tracing::warn!(%error, "positions could not be committed, and are tried again");
+        self.pending_commit = None;
+        if let Some(Err(error)) = result.map(|result| self.record_commit(Ok(result))) {
+            tracing::warn!(%error, "the automatic commit failed and will be retried");
         }
         false
     }
 
-    /// Where to begin in a partition of which nothing is committed. What is in one that was added later was written since.
+    /// The start of a partition without a committed offset. A partition added later is read from its
+    /// beginning, since all its records are new.
     fn start_of(&self, topic: &str, partition: u32) -> StartAt {
-        let is_new = self.counts.get(topic).is_some_and(|count| partition >= *count);
+        let is_new = self.partition_counts.get(topic).is_some_and(|count| partition >= *count);
         if is_new && self.start == StartAt::Latest { StartAt::Earliest } else { self.start }
     }
 }
 
-fn named((topic, partition): &Key) -> TopicPartition {
+fn named((topic, partition): &PartitionKey) -> TopicPartition {
     TopicPartition { topic: topic.clone(), partition: partition.get() }
 }
 
-fn commit_of((topic, partition): &Key, offset: Offset) -> OffsetCommit {
+fn commit_of((topic, partition): &PartitionKey, offset: Offset) -> OffsetCommit {
     OffsetCommit {
         topic: topic.clone(),
         partition: partition.get(),

@@ -6,39 +6,38 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Since when a program has been busy with the result of its last poll. Its consumer and the session share it.
-pub(super) struct Pace {
-    begun: Instant,
-    /// In milliseconds since then; 0 while it polls.
+/// Shared by the consumer and its session.
+pub(super) struct PollTimer {
+    created_at: Instant,
+    /// When the last poll ended, in milliseconds since `created_at`; 0 during a poll.
     busy_ms: AtomicU64,
 }
 
-impl Pace {
-    /// Of a program that is about to poll.
+impl PollTimer {
     pub(super) fn new() -> Self {
-        Self { begun: Instant::now(), busy_ms: AtomicU64::new(1) }
+        Self { created_at: Instant::now(), busy_ms: AtomicU64::new(1) }
     }
 
-    /// `None` while it polls.
+    /// When the last poll ended; `None` during a poll.
     pub(super) fn busy_since(&self) -> Option<Instant> {
         let busy_ms = self.busy_ms.load(Ordering::Relaxed);
-        (busy_ms > 0).then(|| self.begun + Duration::from_millis(busy_ms))
+        (busy_ms > 0).then(|| self.created_at + Duration::from_millis(busy_ms))
     }
 }
 
-/// A poll. It ends when this is dropped, so also when the poll is cancelled.
-pub(in crate::consumer) struct Polling(Arc<Pace>);
+/// Ends the poll when dropped, so also when the poll is cancelled.
+pub(in crate::consumer) struct PollGuard(Arc<PollTimer>);
 
-impl Polling {
-    pub(super) fn begin(pace: Arc<Pace>) -> Self {
-        pace.busy_ms.store(0, Ordering::Relaxed);
-        Self(pace)
+impl PollGuard {
+    pub(super) fn begin(poll_timer: Arc<PollTimer>) -> Self {
+        poll_timer.busy_ms.store(0, Ordering::Relaxed);
+        Self(poll_timer)
     }
 }
 
-impl Drop for Polling {
+impl Drop for PollGuard {
     fn drop(&mut self) {
-        let now = u64::try_from(self.0.begun.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let now = u64::try_from(self.0.created_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.0.busy_ms.store(now.max(1), Ordering::Relaxed);
     }
 }
@@ -49,13 +48,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_program_that_cancels_a_poll_is_busy() {
-        let pace = Arc::new(Pace::new());
+        let poll_timer = Arc::new(PollTimer::new());
         let poll = async {
-            let _polling = Polling::begin(pace.clone());
-            assert_eq!(pace.busy_since(), None);
+            let _polling = PollGuard::begin(poll_timer.clone());
+            assert_eq!(poll_timer.busy_since(), None);
             std::future::pending::<()>().await;
         };
         assert!(tokio::time::timeout(Duration::from_millis(1), poll).await.is_err());
-        assert!(pace.busy_since().is_some());
+        assert!(poll_timer.busy_since().is_some());
     }
 }

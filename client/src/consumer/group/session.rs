@@ -1,6 +1,7 @@
-//! A member's stream to the coordinator of its group, opened anew wherever that moves.
+//! A member's stream to its group's coordinator, reopened when the coordinator changes.
 //!
-//! It knows which partitions the member has, to come back with them, and repeats commits that were not answered. Positions are not its business.
+//! It tracks the member's partitions to rejoin with them, and resends commits without a response. It knows no
+//! positions.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,55 +13,53 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use vltava_model::{ErrorCode, NodeId, PartitionIndex};
 use vltava_proto::v1::consumer_group_client::ConsumerGroupClient;
 use vltava_proto::v1::subscribe_request::Action;
-use vltava_proto::v1::subscribe_response::Event as Told;
+use vltava_proto::v1::subscribe_response::Event as ServerEvent;
 use vltava_proto::v1::{
     AssignedPartition, CommitOffsets, ErrorAction, JoinGroup, JoinedGroup, LeaveGroup, NamedPartition,
     OffsetCommit, OffsetCommitted, ReleasePartitions, SubscribeRequest, SubscribeResponse,
 };
 
-use super::pace::Pace;
+use super::poll_timer::PollTimer;
 use crate::backoff::Backoff;
 use crate::channel::{MAX_MESSAGE_BYTES, SecuredChannel};
 use crate::cluster::Client;
-use crate::consumer::Key;
+use crate::consumer::PartitionKey;
 use crate::error::ClientError;
 use crate::waits::Wait;
 
-/// How long a broker may take to make the member one.
-const JOIN: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a commit may stay without an answer before another broker is asked who coordinates the group.
-const ANSWER: Duration = Duration::from_secs(15);
+/// After this long without a response to a commit, the session looks for the coordinator again.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a goodbye may take.
-const GOODBYE: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// `max.poll.interval.ms`, unless the program says otherwise.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// The default of `max.poll.interval.ms`.
+const DEFAULT_MAX_POLL_INTERVAL: Duration = Duration::from_secs(300);
 
-/// Whose metadata name all brokers and say who coordinates what.
+/// Its metadata list all brokers and the coordinators.
 const GROUPS_TOPIC: &str = "__consumer_offsets";
 
-/// What becomes of a commit: one answer for each partition.
-pub(super) type Committed = Result<Vec<OffsetCommitted>, ClientError>;
+/// One result per partition.
+pub(super) type CommitResult = Result<Vec<OffsetCommitted>, ClientError>;
 
-/// What the consumer says.
-pub(super) enum Command {
-    Commit(Vec<OffsetCommit>, oneshot::Sender<Committed>),
-    Release(Vec<Key>),
-    /// The answer to [`Event::Lost`]: it polls, and may get partitions again.
+/// From the consumer to the session.
+pub(super) enum SessionCommand {
+    Commit(Vec<OffsetCommit>, oneshot::Sender<CommitResult>),
+    Release(Vec<PartitionKey>),
+    /// Acknowledges [`SessionEvent::Lost`]: the consumer is polled again and may get partitions.
     Rejoin,
     Leave,
 }
 
-/// What the consumer is told. There are no more of them than partitions: the coordinator speaks of each one once, and then waits until the
-/// consumer has released it.
-pub(in crate::consumer) enum Event {
+/// From the session to the consumer. Bounded by the number of partitions: the coordinator names each one
+/// once, then waits until the consumer has released it.
+pub(in crate::consumer) enum SessionEvent {
     Assigned(Assignment),
-    Revoked(Vec<Key>),
-    /// Others may have these by now.
-    Lost(Vec<Key>),
-    /// The member can't be one. It is the last event.
+    Revoked(Vec<PartitionKey>),
+    /// Other members may own these already.
+    Lost(Vec<PartitionKey>),
+    /// The membership has failed permanently. This is the last event.
     Failed(ClientError),
 }
 
@@ -71,61 +70,63 @@ pub(in crate::consumer) struct Assignment {
     pub(super) member_epoch: u32,
 }
 
-/// Sent, or to be sent, and not answered.
-struct Commit {
+/// A commit without a response, sent or not.
+struct PendingCommit {
     id: u64,
     offsets: Vec<OffsetCommit>,
-    reply: oneshot::Sender<Committed>,
+    reply: oneshot::Sender<CommitResult>,
 }
 
-/// See the module.
 pub(super) struct Session {
     client: Client,
     join: JoinGroup,
-    commands: mpsc::UnboundedReceiver<Command>,
-    events: mpsc::UnboundedSender<Event>,
-    pace: Arc<Pace>,
+    commands: mpsc::UnboundedReceiver<SessionCommand>,
+    events: mpsc::UnboundedSender<SessionEvent>,
+    poll_timer: Arc<PollTimer>,
     /// `max.poll.interval.ms`.
-    patience: Duration,
-    owned: BTreeSet<Key>,
-    /// Released, which the coordinator may not know: there is no answer to that.
-    releasing: BTreeSet<Key>,
-    /// How many [`Event::Lost`] the consumer has not answered.
-    unanswered: usize,
-    commits: VecDeque<Commit>,
-    /// The id of the last commit.
-    last: u64,
+    max_poll_interval: Duration,
+    owned: BTreeSet<PartitionKey>,
+    /// Released partitions that the coordinator may not know of, since a release has no response.
+    releasing: BTreeSet<PartitionKey>,
+    /// How many [`SessionEvent::Lost`] the consumer has not acknowledged.
+    unacknowledged_losses: usize,
+    commits: VecDeque<PendingCommit>,
+    last_commit_id: u64,
     is_leaving: bool,
-    /// Who coordinates the group, if somebody has said so since the last attempt.
+    /// The coordinator named by the last error, if any.
     coordinator: Option<NodeId>,
-    /// Counts attempts without such a hint, so that another broker is asked each time.
+    /// Rotates through the brokers while no coordinator is known.
     turn: usize,
-    /// How many brokers in a row do not know the call.
-    unaware: usize,
+    /// How many brokers in a row returned `UNSUPPORTED_VERSION`.
+    unsupported_count: usize,
     backoff: Backoff,
-    trouble: Option<Wait>,
+    retry_wait: Option<Wait>,
 }
 
-fn named((topic, partition): &Key) -> NamedPartition {
+fn named((topic, partition): &PartitionKey) -> NamedPartition {
     NamedPartition { topic: topic.clone(), partition: partition.get() }
 }
 
-fn key(partition: NamedPartition) -> Key {
+fn key(partition: NamedPartition) -> PartitionKey {
     (partition.topic, PartitionIndex::new(partition.partition))
 }
 
-/// What becomes of commits of partitions that were lost: whoever reads on may have committed more since.
-fn lost() -> ClientError {
-    let message = "the group had given the member's partitions away before this could be committed";
+/// The error for commits of lost partitions: the new owner may have committed later offsets.
+fn lost_error() -> ClientError {
+    let message = "the group reassigned the member's partitions before this could be committed";
     ClientError::new(ErrorCode::UnknownMemberId, message)
 }
 
-fn broken() -> ClientError {
+fn timeout_error() -> ClientError {
+    ClientError::new(ErrorCode::RequestTimedOut, "the coordinator does not respond")
+}
+
+fn stream_ended_error() -> ClientError {
     ClientError::new(ErrorCode::NetworkException, "the coordinator's stream ended")
 }
 
-/// The server says what to do about its errors, also about those that this release does not know.
-fn is_final(error: &ClientError) -> bool {
+/// Follows the server's `action`, which also covers error codes that this release does not know.
+fn is_permanent(error: &ClientError) -> bool {
     match error.detail() {
         Some(detail) => detail.action() == ErrorAction::GiveUp,
         None => !error.is_retriable(),
@@ -136,12 +137,12 @@ impl Session {
     pub(super) fn new(
         client: Client,
         join: JoinGroup,
-        commands: mpsc::UnboundedReceiver<Command>,
-        events: mpsc::UnboundedSender<Event>,
-        pace: Arc<Pace>,
+        commands: mpsc::UnboundedReceiver<SessionCommand>,
+        events: mpsc::UnboundedSender<SessionEvent>,
+        poll_timer: Arc<PollTimer>,
     ) -> Self {
-        let patience = match join.rebalance_timeout_ms {
-            0 => PATIENCE,
+        let max_poll_interval = match join.rebalance_timeout_ms {
+            0 => DEFAULT_MAX_POLL_INTERVAL,
             ms => Duration::from_millis(ms.into()),
         };
         Self {
@@ -149,77 +150,79 @@ impl Session {
             join,
             commands,
             events,
-            pace,
-            patience,
+            poll_timer,
+            max_poll_interval,
             owned: BTreeSet::new(),
             releasing: BTreeSet::new(),
-            unanswered: 0,
+            unacknowledged_losses: 0,
             commits: VecDeque::new(),
-            last: 0,
+            last_commit_id: 0,
             is_leaving: false,
             coordinator: None,
             turn: rand::random_range(0..1024),
-            unaware: 0,
+            unsupported_count: 0,
             backoff: Backoff::new(Duration::from_millis(20), Duration::from_millis(500)),
-            trouble: None,
+            retry_wait: None,
         }
     }
 
-    /// Is a member until the consumer leaves, or can't be one.
+    /// Runs until the consumer leaves or the membership fails permanently.
     pub(super) async fn run(mut self) {
-        // Whoever names the coordinator is believed at once, but not over and over.
-        let mut was_named = false;
+        // Follow a redirect to the coordinator without backoff, but not twice in a row.
+        let mut was_redirected = false;
         loop {
             let Err(error) = self.stream().await else { return };
             if self.is_leaving {
                 return;
             }
-            let is_out = matches!(error.code(), ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch);
-            if is_out && !self.owned.is_empty() {
-                // A program that is too slow is not to get partitions again before it has time for them.
-                self.lose();
-                if !self.is_polled().await {
+            let is_evicted =
+                matches!(error.code(), ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch);
+            if is_evicted && !self.owned.is_empty() {
+                // A slow application must not get partitions again before it polls.
+                self.lose_partitions();
+                if !self.wait_for_poll().await {
                     return;
                 }
             }
-            tracing::debug!(group = %self.join.group_id, %error, "joining anew");
+            tracing::debug!(group = %self.join.group_id, %error, "rejoining the group");
             let what = || self.client.wait_for(format!("joining group '{}'", self.join.group_id));
-            self.trouble.get_or_insert_with(what).because(&error);
+            self.retry_wait.get_or_insert_with(what).because(&error);
             self.coordinator = error.detail().and_then(|detail| detail.leader_id).map(NodeId::new);
-            self.unaware = if error.code() == ErrorCode::UnsupportedVersion { self.unaware + 1 } else { 0 };
-            let is_asked_elsewhere = (1..self.client.addresses().len()).contains(&self.unaware);
-            if is_final(&error) && !is_out && !is_asked_elsewhere {
+            self.unsupported_count =
+                if error.code() == ErrorCode::UnsupportedVersion { self.unsupported_count + 1 } else { 0 };
+            let has_untried_broker = (1..self.client.addresses().len()).contains(&self.unsupported_count);
+            if is_permanent(&error) && !is_evicted && !has_untried_broker {
                 // The consumer may be gone.
-                let _ = self.events.send(Event::Failed(error));
+                let _ = self.events.send(SessionEvent::Failed(error));
                 return;
             }
             if let Some(node) = self.coordinator
                 && self.client.broker_address(node).is_none()
             {
-                // What matters are the brokers in the answer. Without one, others are asked.
+                // Only the broker list matters. If this fails, other brokers are tried.
                 let _ = self.client.refresh(&[GROUPS_TOPIC.to_owned()]).await;
             }
-            was_named = self.coordinator.is_some() && !was_named;
-            if !was_named && !self.pause().await {
+            was_redirected = self.coordinator.is_some() && !was_redirected;
+            if !was_redirected && !self.back_off().await {
                 return;
             }
         }
     }
 
-    /// Waits until the consumer has heard of its loss; whether it stays.
-    async fn is_polled(&mut self) -> bool {
-        while self.unanswered > 0 && !self.is_leaving {
+    /// Waits until the consumer has acknowledged all lost partitions. Returns false if it leaves.
+    async fn wait_for_poll(&mut self) -> bool {
+        while self.unacknowledged_losses > 0 && !self.is_leaving {
             let command = self.commands.recv().await;
-            self.take(command);
+            self.handle_command(command);
         }
         !self.is_leaving
     }
 
-    /// Waits before the next attempt; whether there is to be one.
-    async fn pause(&mut self) -> bool {
+    /// Waits before the next attempt. Returns false if the consumer leaves.
+    async fn back_off(&mut self) -> bool {
         let until = Instant::now() + self.backoff.next();
         while let Ok(command) = tokio::time::timeout_at(until, self.commands.recv()).await {
-            self.take(command);
+            self.handle_command(command);
             if self.is_leaving {
                 return false;
             }
@@ -227,7 +230,7 @@ impl Session {
         true
     }
 
-    /// The way to the coordinator, or to a broker that may know it.
+    /// A client of the coordinator, or of a broker that may know it.
     fn broker(&mut self) -> Result<ConsumerGroupClient<SecuredChannel>, ClientError> {
         let named = self.coordinator.and_then(|node| self.client.broker_address(node));
         let address = named.unwrap_or_else(|| {
@@ -241,56 +244,58 @@ impl Session {
             .max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    /// Joins, and is a member until the stream ends. Returns when the member has said goodbye.
+    /// Joins and serves one stream. Returns `Ok` when the member has left.
     async fn stream(&mut self) -> Result<(), ClientError> {
         let mut broker = self.broker()?;
-        // Bounded by what the consumer waits for an answer to.
+        // Bounded by the consumer's requests that await a response.
         let (requests, sent) = mpsc::unbounded_channel();
-        let say = |action| requests.send(SubscribeRequest { action: Some(action) }).map_err(|_| broken());
-        say(Action::Join(self.joining()))?;
+        let send_action = |action| {
+            requests.send(SubscribeRequest { action: Some(action) }).map_err(|_| stream_ended_error())
+        };
+        send_action(Action::Join(self.join_request()))?;
         let opening = async {
             let mut responses = broker.subscribe(UnboundedReceiverStream::new(sent)).await?.into_inner();
             let first = responses.message().await?.and_then(|first| first.event);
             Ok::<_, ClientError>((responses, first))
         };
-        let late = |what: &str| ClientError::new(ErrorCode::RequestTimedOut, what);
-        let opened = tokio::time::timeout(JOIN, opening).await;
-        let (mut responses, first) = opened.map_err(|_| late("the coordinator does not answer"))??;
-        let Some(Told::Joined(joined)) = first else { return Err(broken()) };
-        self.joined(joined);
-        for action in self.repeated() {
-            say(action)?;
+        let opened = tokio::time::timeout(JOIN_TIMEOUT, opening).await;
+        let (mut responses, first) = opened.map_err(|_| timeout_error())??;
+        let Some(ServerEvent::Joined(joined)) = first else { return Err(stream_ended_error()) };
+        self.on_joined(joined);
+        for action in self.messages_to_resend() {
+            send_action(action)?;
         }
-        let mut until = Instant::now() + ANSWER;
+        let mut until = Instant::now() + COMMIT_TIMEOUT;
         loop {
-            let owes = self.is_leaving || !self.commits.is_empty();
-            let too_slow_at = self.pace.busy_since().unwrap_or_else(Instant::now) + self.patience;
+            let is_response_pending = self.is_leaving || !self.commits.is_empty();
+            let too_slow_at =
+                self.poll_timer.busy_since().unwrap_or_else(Instant::now) + self.max_poll_interval;
             tokio::select! {
-                told = responses.message() => match told? {
-                    Some(told) => {
-                        self.hear(told);
-                        until = Instant::now() + ANSWER;
+                response = responses.message() => match response? {
+                    Some(response) => {
+                        self.handle_response(response);
+                        until = Instant::now() + COMMIT_TIMEOUT;
                     }
                     None if self.is_leaving => return Ok(()),
-                    None => return Err(broken()),
+                    None => return Err(stream_ended_error()),
                 },
                 command = self.commands.recv(), if !self.is_leaving => {
-                    if !owes {
-                        until = Instant::now() + ANSWER;
+                    if !is_response_pending {
+                        until = Instant::now() + COMMIT_TIMEOUT;
                     }
-                    if let Some(action) = self.take(command) {
-                        say(action)?;
+                    if let Some(action) = self.handle_command(command) {
+                        send_action(action)?;
                     }
                     if self.is_leaving {
-                        until = Instant::now() + GOODBYE;
+                        until = Instant::now() + LEAVE_TIMEOUT;
                     }
                 }
-                () = tokio::time::sleep_until(until), if owes => {
-                    return Err(late("the coordinator does not answer"));
+                () = tokio::time::sleep_until(until), if is_response_pending => {
+                    return Err(timeout_error());
                 }
                 () = tokio::time::sleep_until(too_slow_at), if !self.owned.is_empty() => {
-                    if self.pace.busy_since().is_some_and(|since| since.elapsed() >= self.patience) {
-                        // With the stream ends the membership.
+                    if self.poll_timer.busy_since().is_some_and(|since| since.elapsed() >= self.max_poll_interval) {
+                        // Closing the stream ends the membership.
                         let message = "the program took longer than max.poll.interval.ms from one poll to the next";
                         return Err(ClientError::new(ErrorCode::UnknownMemberId, message));
                     }
@@ -299,34 +304,35 @@ impl Session {
         }
     }
 
-    /// Takes note of what the consumer says; returns it as it is sent.
-    fn take(&mut self, command: Option<Command>) -> Option<Action> {
+    /// Records a command and returns the message to send for it.
+    fn handle_command(&mut self, command: Option<SessionCommand>) -> Option<Action> {
         Some(match command {
-            // Until it has heard of a loss it speaks of the lost partitions, which the group may have given back by now.
-            Some(Command::Commit(_, reply)) if self.unanswered > 0 => {
-                let _ = reply.send(Err(lost()));
+            // Until the consumer acknowledges a loss, its commands refer to the lost partitions, which the
+            // group may have assigned to it again.
+            Some(SessionCommand::Commit(_, reply)) if self.unacknowledged_losses > 0 => {
+                let _ = reply.send(Err(lost_error()));
                 return None;
             }
-            Some(Command::Release(_)) if self.unanswered > 0 => return None,
-            Some(Command::Rejoin) => {
-                self.unanswered -= 1;
+            Some(SessionCommand::Release(_)) if self.unacknowledged_losses > 0 => return None,
+            Some(SessionCommand::Rejoin) => {
+                self.unacknowledged_losses -= 1;
                 return None;
             }
-            Some(Command::Commit(offsets, reply)) => {
-                self.last += 1;
-                let commit = Commit { id: self.last, offsets, reply };
+            Some(SessionCommand::Commit(offsets, reply)) => {
+                self.last_commit_id += 1;
+                let commit = PendingCommit { id: self.last_commit_id, offsets, reply };
                 let message = commit.message();
                 self.commits.push_back(commit);
                 Action::Commit(message)
             }
-            Some(Command::Release(keys)) => {
+            Some(SessionCommand::Release(keys)) => {
                 keys.iter().for_each(|key| _ = self.owned.remove(key));
                 let partitions = keys.iter().map(named).collect();
                 self.releasing.extend(keys);
                 Action::Release(ReleasePartitions { partitions })
             }
             // A consumer that was dropped leaves, too.
-            Some(Command::Leave) | None => {
+            Some(SessionCommand::Leave) | None => {
                 self.is_leaving = true;
                 Action::Leave(LeaveGroup {})
             }
@@ -334,13 +340,14 @@ impl Session {
     }
 
     /// The first message of a stream.
-    fn joining(&self) -> JoinGroup {
-        let all = |keys: &BTreeSet<Key>| keys.iter().map(named).collect();
-        JoinGroup { owned: all(&self.owned), releasing: all(&self.releasing), ..self.join.clone() }
+    fn join_request(&self) -> JoinGroup {
+        let owned = self.owned.iter().map(named).collect();
+        let releasing = self.releasing.iter().map(named).collect();
+        JoinGroup { owned, releasing, ..self.join.clone() }
     }
 
-    /// What the stream before may not have brought to the coordinator, in the order in which it was said.
-    fn repeated(&self) -> Vec<Action> {
+    /// The messages that the previous stream may have lost, in their original order.
+    fn messages_to_resend(&self) -> Vec<Action> {
         let mut actions: Vec<_> =
             self.commits.iter().map(|commit| Action::Commit(commit.message())).collect();
         if !self.releasing.is_empty() {
@@ -350,45 +357,47 @@ impl Session {
         actions
     }
 
-    fn joined(&mut self, joined: JoinedGroup) {
+    fn on_joined(&mut self, joined: JoinedGroup) {
         self.backoff.reset();
-        self.trouble = None;
-        self.unaware = 0;
+        self.retry_wait = None;
+        self.unsupported_count = 0;
         self.join.member_id = joined.member_id;
         if !joined.resumed {
-            self.lose();
+            self.lose_partitions();
         }
     }
 
-    /// Others have the member's partitions by now, or will soon.
-    fn lose(&mut self) {
+    /// Reports all partitions as lost and fails the pending commits.
+    fn lose_partitions(&mut self) {
         self.releasing.clear();
-        let keys: Vec<Key> = std::mem::take(&mut self.owned).into_iter().collect();
+        let keys: Vec<PartitionKey> = std::mem::take(&mut self.owned).into_iter().collect();
         if !keys.is_empty() {
-            let _ = self.events.send(Event::Lost(keys));
-            self.unanswered += 1;
+            let _ = self.events.send(SessionEvent::Lost(keys));
+            self.unacknowledged_losses += 1;
         }
         for commit in self.commits.drain(..) {
-            let _ = commit.reply.send(Err(lost()));
+            let _ = commit.reply.send(Err(lost_error()));
         }
     }
 
-    fn hear(&mut self, told: SubscribeResponse) {
-        let event = match told.event {
-            Some(Told::Assigned(assigned)) => {
+    fn handle_response(&mut self, response: SubscribeResponse) {
+        let event = match response.event {
+            Some(ServerEvent::Assigned(assigned)) => {
                 let keys = assigned.partitions.iter();
                 for key in keys.map(|given| (given.topic.clone(), PartitionIndex::new(given.partition))) {
                     self.releasing.remove(&key);
                     self.owned.insert(key);
                 }
-                Event::Assigned(Assignment {
+                SessionEvent::Assigned(Assignment {
                     partitions: assigned.partitions,
                     member_id: self.join.member_id.clone(),
                     member_epoch: assigned.member_epoch,
                 })
             }
-            Some(Told::Revoked(revoked)) => Event::Revoked(revoked.partitions.into_iter().map(key).collect()),
-            Some(Told::Committed(committed)) => {
+            Some(ServerEvent::Revoked(revoked)) => {
+                SessionEvent::Revoked(revoked.partitions.into_iter().map(key).collect())
+            }
+            Some(ServerEvent::Committed(committed)) => {
                 if let Some(commit) =
                     self.commits.pop_front_if(|commit| commit.id == committed.correlation_id)
                 {
@@ -396,14 +405,14 @@ impl Session {
                 }
                 return;
             }
-            // Comes once, before all others; or is news of a later release.
-            Some(Told::Joined(_)) | None => return,
+            // `Joined` comes only first; `None` is an event of a later release.
+            Some(ServerEvent::Joined(_)) | None => return,
         };
         let _ = self.events.send(event);
     }
 }
 
-impl Commit {
+impl PendingCommit {
     fn message(&self) -> CommitOffsets {
         CommitOffsets { correlation_id: self.id, partitions: self.offsets.clone() }
     }
@@ -415,43 +424,57 @@ mod tests {
 
     #[tokio::test]
     async fn partitions_that_came_back_are_not_released_for_an_earlier_revocation() {
-        let ((_commands, said), (told, _events)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let (_commands, command_receiver) = mpsc::unbounded_channel();
+        let (event_sender, _events) = mpsc::unbounded_channel();
         let client = Client::connect("127.0.0.1:1").unwrap();
-        let mut session = Session::new(client, JoinGroup::default(), said, told, Arc::new(Pace::new()));
-        let key: Key = ("t".to_owned(), PartitionIndex::new(0));
-        let release = || Some(Command::Release(vec![key.clone()]));
+        let mut session = Session::new(
+            client,
+            JoinGroup::default(),
+            command_receiver,
+            event_sender,
+            Arc::new(PollTimer::new()),
+        );
+        let key: PartitionKey = ("t".to_owned(), PartitionIndex::new(0));
+        let release = || Some(SessionCommand::Release(vec![key.clone()]));
         session.owned.insert(key.clone());
-        session.lose();
+        session.lose_partitions();
         session.owned.insert(key.clone());
 
-        assert!(session.take(release()).is_none() && session.owned.contains(&key));
-        let (reply, answer) = oneshot::channel();
-        assert!(session.take(Some(Command::Commit(Vec::new(), reply))).is_none());
-        assert_eq!(answer.await.unwrap().unwrap_err().code(), ErrorCode::UnknownMemberId);
+        assert!(session.handle_command(release()).is_none() && session.owned.contains(&key));
+        let (reply, result) = oneshot::channel();
+        assert!(session.handle_command(Some(SessionCommand::Commit(Vec::new(), reply))).is_none());
+        assert_eq!(result.await.unwrap().unwrap_err().code(), ErrorCode::UnknownMemberId);
 
-        assert!(session.take(Some(Command::Rejoin)).is_none());
-        assert!(session.take(release()).is_some() && session.owned.is_empty());
+        assert!(session.handle_command(Some(SessionCommand::Rejoin)).is_none());
+        assert!(session.handle_command(release()).is_some() && session.owned.is_empty());
     }
 
     #[tokio::test]
-    async fn after_a_break_the_last_commit_comes_before_the_release() {
-        let ((_commands, said), (told, _events)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+    async fn after_a_reconnect_the_last_commit_comes_before_the_release() {
+        let (_commands, command_receiver) = mpsc::unbounded_channel();
+        let (event_sender, _events) = mpsc::unbounded_channel();
         let client = Client::connect("127.0.0.1:1").unwrap();
-        let mut session = Session::new(client, JoinGroup::default(), said, told, Arc::new(Pace::new()));
-        let key: Key = ("t".to_owned(), PartitionIndex::new(0));
+        let mut session = Session::new(
+            client,
+            JoinGroup::default(),
+            command_receiver,
+            event_sender,
+            Arc::new(PollTimer::new()),
+        );
+        let key: PartitionKey = ("t".to_owned(), PartitionIndex::new(0));
         session.owned.insert(key.clone());
-        let (reply, _answer) = oneshot::channel();
-        session.take(Some(Command::Commit(Vec::new(), reply)));
-        session.take(Some(Command::Release(vec![key.clone()])));
+        let (reply, _result) = oneshot::channel();
+        session.handle_command(Some(SessionCommand::Commit(Vec::new(), reply)));
+        session.handle_command(Some(SessionCommand::Release(vec![key.clone()])));
 
-        let JoinGroup { owned, releasing, .. } = session.joining();
+        let JoinGroup { owned, releasing, .. } = session.join_request();
         assert_eq!((owned, releasing), (Vec::new(), vec![named(&key)]));
-        assert!(matches!(session.repeated()[..], [Action::Commit(_), Action::Release(_)]));
+        assert!(matches!(session.messages_to_resend()[..], [Action::Commit(_), Action::Release(_)]));
 
         let given = AssignedPartition { topic: "t".into(), ..AssignedPartition::default() };
         let assigned = vltava_proto::v1::PartitionsAssigned { partitions: vec![given], member_epoch: 1 };
-        session.hear(SubscribeResponse { event: Some(Told::Assigned(assigned)) });
-        let JoinGroup { owned, releasing, .. } = session.joining();
+        session.handle_response(SubscribeResponse { event: Some(ServerEvent::Assigned(assigned)) });
+        let JoinGroup { owned, releasing, .. } = session.join_request();
         assert_eq!((owned, releasing), (vec![named(&key)], Vec::new()));
     }
 }

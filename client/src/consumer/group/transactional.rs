@@ -1,25 +1,31 @@
-//! A member whose offsets are committed in a producer's transactions: what one has read, and what becomes of that when it ends.
+//! Offsets that are committed in a producer's transactions: what a transaction has read, and what its commit
+//! or abort does to the positions.
 
 use vltava_model::{ErrorCode, Offset};
 use vltava_proto::v1::SendOffsetsRequest;
 
 use super::commit_of;
-use crate::consumer::{Assigned, Consumer, Key, StartAt};
+use crate::consumer::{Consumer, PartitionKey, PartitionState, StartAt};
 use crate::error::ClientError;
 
 impl Consumer {
-    /// Begins a transaction. Records that were handed out outside of one are handed out again: nobody has committed that they are processed.
+    /// Begins a transaction. Records that were returned outside of one are returned again, since their
+    /// offsets were not committed.
     ///
     /// # Errors
-    /// When the consumer is no member of a group, or commits by itself.
+    /// When the consumer is not in a group, or commits automatically.
     pub(crate) fn begin_transaction(&mut self) -> Result<(), ClientError> {
-        let invalid = |why: &str| Err(ClientError::new(ErrorCode::InvalidRequest, why));
+        fn invalid(why: &str) -> Result<(), ClientError> {
+            Err(ClientError::new(ErrorCode::InvalidRequest, why))
+        }
         match &self.group {
             None => {
                 return invalid("only a member of a group has offsets for a transaction: see `subscribe`");
             }
             Some(group) if group.auto_commit.is_some() => {
-                return invalid("a member with transactions does not commit by itself: see `manual_commits`");
+                return invalid(
+                    "a member with transactions must not commit automatically: see `manual_commits`",
+                );
             }
             Some(group) => group.failed.clone().map_or(Ok(()), Err)?,
         }
@@ -27,17 +33,17 @@ impl Consumer {
         Ok(())
     }
 
-    /// What the transaction has read, for the group's coordinator; `None` when that is nothing. The producer is for the caller to add.
+    /// The offsets to commit with the transaction; `None` if it read nothing. The caller adds the producer.
     ///
     /// # Errors
-    /// When some of it will be read again, since the partition is no longer the member's.
-    pub(crate) fn read_in_transaction(&self) -> Result<Option<SendOffsetsRequest>, ClientError> {
+    /// When a partition that it read from was revoked, so that its records will be read again.
+    pub(crate) fn transaction_offsets(&self) -> Result<Option<SendOffsetsRequest>, ClientError> {
         let Some(group) = &self.group else { return Ok(None) };
-        if group.has_given_away {
+        if group.has_lost_uncommitted {
             let message = "a partition is no longer the member's, after the transaction has read from it";
             return Err(ClientError::new(ErrorCode::IllegalGeneration, message));
         }
-        let partitions: Vec<_> = self.moved().map(|(key, _, to)| commit_of(key, to)).collect();
+        let partitions: Vec<_> = self.uncommitted_ranges().map(|(key, _, to)| commit_of(key, to)).collect();
         let request = SendOffsetsRequest {
             producer: None,
             group_id: group.id.clone(),
@@ -48,53 +54,55 @@ impl Consumer {
         Ok((!request.partitions.is_empty()).then_some(request))
     }
 
-    /// The transaction was committed.
     pub(crate) fn transaction_committed(&mut self) {
-        let moved: Vec<_> = self.moved().map(|(key, _, to)| (key.clone(), to)).collect();
+        let moved: Vec<_> = self.uncommitted_ranges().map(|(key, _, to)| (key.clone(), to)).collect();
         for (key, offset) in moved {
-            self.settle_at(&key, offset);
+            self.set_rewind_offset(&key, offset);
             if let Some(committed) = self.group.as_mut().and_then(|group| group.owned.get_mut(&key)) {
                 *committed = Some(offset);
             }
         }
     }
 
-    /// The transaction was aborted: what it has read is handed out again.
+    /// Rewinds to the committed offsets after an abort.
     pub(crate) fn rewind(&mut self) {
         if let Some(group) = &mut self.group {
-            group.has_given_away = false;
+            group.has_lost_uncommitted = false;
         }
-        let moved: Vec<_> = self.moved().map(|(key, from, _)| (key.clone(), from)).collect();
+        let moved: Vec<_> = self.uncommitted_ranges().map(|(key, from, _)| (key.clone(), from)).collect();
         for (key, from) in moved {
-            let pin = self.assigned.get(&key).and_then(|assigned| assigned.pin.clone());
-            self.start(key, pin, StartAt::Offset(from));
+            let guard = self.assigned.get(&key).and_then(|assigned| assigned.guard.clone());
+            self.start(key, guard, StartAt::Offset(from));
         }
     }
 
-    /// Nobody knows whether the transaction was committed, so nobody knows where to read on: only a new member is told.
-    pub(crate) fn transaction_unknown(&mut self) {
-        let message = "whether the last transaction was committed is not known: go on with a new consumer, which begins where the group is";
+    /// Fails the member after a commit with an unknown outcome: only a new member learns the committed
+    /// offsets.
+    pub(crate) fn fail_after_unknown_commit(&mut self) {
+        let message = "whether the last transaction was committed is not known: continue with a new consumer, which starts at the committed offsets";
         self.fail(ClientError::new(ErrorCode::UnknownMemberId, message));
     }
 
-    /// A partition is read no more. If the transaction has records of it, it can't commit how far they are processed.
-    pub(in crate::consumer) fn note_uncommitted(&mut self, stopped: Option<&Assigned>) {
+    /// Notes a stopped partition. If the transaction has read from it, it can no longer commit.
+    pub(in crate::consumer) fn note_uncommitted(&mut self, stopped: Option<&PartitionState>) {
         if let Some(group) = &mut self.group {
-            group.has_given_away |= stopped.is_some_and(|stopped| stopped.position != stopped.settled);
+            group.has_lost_uncommitted |=
+                stopped.is_some_and(|stopped| stopped.position != stopped.rewind_to);
         }
     }
 
     /// Everything before this offset is committed.
-    pub(super) fn settle_at(&mut self, key: &Key, offset: Offset) {
+    pub(super) fn set_rewind_offset(&mut self, key: &PartitionKey, offset: Offset) {
         if let Some(assigned) = self.assigned.get_mut(key) {
-            assigned.settled = Some(offset);
+            assigned.rewind_to = Some(offset);
         }
     }
 
-    /// Partitions of which records were handed out that are not committed: from which offset on, and how far.
-    fn moved(&self) -> impl Iterator<Item = (&Key, Offset, Offset)> {
+    /// The partitions with returned but uncommitted records, with the range of their offsets.
+    fn uncommitted_ranges(&self) -> impl Iterator<Item = (&PartitionKey, Offset, Offset)> {
         self.assigned.iter().filter_map(|(key, assigned)| {
-            let (from, to) = (assigned.settled?, assigned.position?);
+            let from = assigned.rewind_to?;
+            let to = assigned.position?;
             (from != to).then_some((key, from, to))
         })
     }
@@ -119,7 +127,7 @@ mod tests {
 
         let mut consumer = new();
         consumer.subscribe(Subscription::new("g", ["t"]).manual_commits()).unwrap();
-        let key: Key = ("t".to_owned(), PartitionIndex::new(0));
+        let key: PartitionKey = ("t".to_owned(), PartitionIndex::new(0));
         consumer.group.as_mut().unwrap().owned.insert(key.clone(), None);
         consumer.start(key.clone(), None, StartAt::Offset(Offset::new(5)));
         let read = |consumer: &mut Consumer, to| {
@@ -127,7 +135,7 @@ mod tests {
         };
         let sent = |consumer: &Consumer| {
             consumer
-                .read_in_transaction()
+                .transaction_offsets()
                 .map(|sent| sent.map(|sent| (sent.group_id, sent.partitions[0].offset)))
         };
         assert_eq!(consumer.begin_transaction(), Ok(()));
@@ -145,11 +153,11 @@ mod tests {
 
         // The partition goes to others.
         read(&mut consumer, 8);
-        consumer.give_up(std::slice::from_ref(&key));
+        consumer.revoke(std::slice::from_ref(&key));
         assert_eq!(sent(&consumer).map_err(|error| error.code()), Err(ErrorCode::IllegalGeneration));
         assert_eq!(consumer.begin_transaction(), Ok(()));
         assert_eq!(sent(&consumer), Ok(None));
-        consumer.transaction_unknown();
+        consumer.fail_after_unknown_commit();
         assert!(consumer.begin_transaction().is_err(), "only a new member knows where to go on");
     }
 }

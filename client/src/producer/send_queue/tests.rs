@@ -1,135 +1,138 @@
-//! Outcomes, numbers and retries of batches, without a connection.
+//! Results, sequence numbers and retries of batches, without a connection.
 
 use std::time::Duration;
 
 use vltava_proto::v1::ProducerIdentity;
 
-use super::super::accumulator::Waiting;
+use super::super::accumulator::Completion;
 use super::super::{Delivery, Record};
 use super::*;
 
 #[test]
 fn a_refusal_after_an_earlier_attempt_leaves_the_outcome_open() {
     let refusal = ClientError::new(ErrorCode::InvalidTimestamp, "too far ahead");
-    assert_eq!(told(&refusal, false).code(), ErrorCode::InvalidTimestamp);
-    let open = told(&refusal, true);
+    assert_eq!(final_error(&refusal, false).code(), ErrorCode::InvalidTimestamp);
+    let open = final_error(&refusal, true);
     assert_eq!(open.code(), ErrorCode::RequestTimedOut);
     assert!(open.to_string().contains("too far ahead"), "{open}");
 }
 
-fn outstanding() -> Outstanding {
-    let (client, options) = (Client::connect("127.0.0.1:1").unwrap(), Arc::new(ProducerOptions::default()));
+fn send_queue() -> SendQueue {
+    let client = Client::connect("127.0.0.1:1").unwrap();
+    let options = Arc::new(ProducerOptions::default());
     let accumulator = Arc::new(Accumulator::new(options.clone()));
-    let mut made = Outstanding::new(client, options, "t".into(), PartitionIndex::new(3), accumulator);
-    made.identify(ProducerId::new(5));
-    made
+    let mut queue = SendQueue::new(client, options, "t".into(), PartitionIndex::new(3), accumulator);
+    queue.set_producer_id(ProducerId::new(5));
+    queue
 }
 
-/// A record that was handed over, alone in a batch that is under way, and its outcome.
-fn under_way(all: &mut Outstanding, again: bool) -> Delivery {
+/// Puts a batch of one record in flight and returns its delivery.
+fn in_flight(all: &mut SendQueue, was_maybe_written: bool) -> Delivery {
     let (tell, outcome) = tokio::sync::oneshot::channel();
     let room = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
     let record = Record::new("t").value("v");
-    assert!(all.accumulator.append(&record, Waiting::Delivery(tell), room).is_ok());
+    assert!(all.accumulator.append(&record, Completion::Delivery(tell), room).is_ok());
     all.accumulator.flush();
-    let Next::Batch(ready) = all.accumulator.next() else { panic!("a batch is ready") };
-    let mut batch = Batch { sent: true, again, ..Batch::new(ready) };
+    let NextBatch::Batch(ready) = all.accumulator.next() else { panic!("a batch is ready") };
+    let mut batch = PendingBatch { may_be_written: true, was_maybe_written, ..PendingBatch::new(ready) };
     all.encode(&mut batch);
-    all.under_way.push_back(batch);
+    all.in_flight.push_back(batch);
     Delivery { outcome }
 }
 
 #[tokio::test]
-async fn a_duplicate_whose_place_is_forgotten_is_written_at_no_known_offset() {
-    let mut all = outstanding();
-    let outcome = under_way(&mut all, true);
+async fn an_old_duplicate_succeeds_without_an_offset() {
+    let mut all = send_queue();
+    let outcome = in_flight(&mut all, true);
     let duplicate = ClientError::new(ErrorCode::DuplicateSequenceNumber, "older than what is remembered");
-    all.bring_back(&Trouble::Refused(duplicate));
+    all.requeue(&SendFailure::Refused(duplicate));
     let written = outcome.await.unwrap();
     assert_eq!((written.partition, written.offset), (PartitionIndex::new(3), None));
     assert!(all.queue.is_empty());
 }
 
 #[tokio::test]
-async fn an_answer_out_of_turn_renumbers_nothing() {
-    let mut all = outstanding();
-    let _outcome = under_way(&mut all, false);
+async fn a_response_out_of_order_renumbers_nothing() {
+    let mut all = send_queue();
+    let _outcome = in_flight(&mut all, false);
     let error = vltava_proto::status::detail(ErrorCode::OutOfOrderSequenceNumber, "it leaves a gap");
     for correlation_id in [1, 0] {
-        let answer = ProduceResponse { correlation_id, error: Some(error.clone()), ..Default::default() };
-        let trouble = all.take(answer).unwrap_err();
+        let response = ProduceResponse { correlation_id, error: Some(error.clone()), ..Default::default() };
+        let failure = all.handle_response(response).unwrap_err();
         let is_own = correlation_id == 0;
-        assert_eq!(matches!(trouble, Trouble::Refused(_)), is_own);
-        all.bring_back(&trouble);
+        assert_eq!(matches!(failure, SendFailure::Refused(_)), is_own);
+        all.requeue(&failure);
         let batch = all.queue.pop_front().unwrap();
-        assert_eq!(batch.is_numbered && batch.sent, !is_own);
-        all.under_way.push_back(batch);
+        assert_eq!(batch.is_numbered && batch.may_be_written, !is_own);
+        all.in_flight.push_back(batch);
     }
 }
 
-fn transaction() -> Arc<Part> {
+fn transaction() -> Arc<TransactionContext> {
     let identity = ProducerIdentity { producer_id: 5, producer_epoch: 7, ..ProducerIdentity::default() };
-    Arc::new(Part::new(&identity).unwrap())
+    Arc::new(TransactionContext::new(&identity).unwrap())
 }
 
 #[tokio::test]
-async fn a_transaction_is_lost_with_its_first_record() {
+async fn a_transaction_fails_with_its_first_failed_record() {
     let part = transaction();
-    let mut all = outstanding().in_transaction(Some(part.clone()));
-    let outcomes = [under_way(&mut all, false), under_way(&mut all, false)];
-    for (batch, sequence) in all.under_way.iter().zip([0, 1]) {
+    let mut all = send_queue().in_transaction(Some(part.clone()));
+    let outcomes = [in_flight(&mut all, false), in_flight(&mut all, false)];
+    for (batch, sequence) in all.in_flight.iter().zip([0, 1]) {
         let header = batch.encoded.as_ref().unwrap().header();
         let stamp = header.producer().unwrap();
         assert!(header.is_transactional);
         assert_eq!((stamp.epoch, stamp.base_sequence), (ProducerEpoch::new(7), Sequence::new(sequence)));
     }
-    // Without a transaction, the second one would go on under a new id.
-    all.bring_back(&Trouble::Refused(ClientError::new(ErrorCode::OutOfOrderSequenceNumber, "a gap")));
-    all.end_if_failed();
+    // Without a transaction, the second batch would be resent under a new producer id.
+    all.requeue(&SendFailure::Refused(ClientError::new(ErrorCode::OutOfOrderSequenceNumber, "a gap")));
+    all.close_if_transaction_failed();
     for outcome in outcomes {
         assert!(outcome.await.is_err());
     }
-    assert!(part.failure().is_some() && matches!(all.accumulator.next(), Next::Closed));
+    assert!(part.failure().is_some() && matches!(all.accumulator.next(), NextBatch::Closed));
 }
 
 #[tokio::test]
-async fn a_batch_that_is_too_large_goes_in_parts_under_the_same_numbers() {
+async fn an_oversized_batch_is_split_and_keeps_its_sequence_numbers() {
     for transaction in [None, Some(transaction())] {
         divide(transaction).await;
     }
 }
 
-async fn divide(transaction: Option<Arc<Part>>) {
-    let mut all = outstanding().in_transaction(transaction.clone());
-    let (memory, mut outcomes) = (Arc::new(tokio::sync::Semaphore::new(500)), Vec::new());
+async fn divide(transaction: Option<Arc<TransactionContext>>) {
+    let mut all = send_queue().in_transaction(transaction.clone());
+    let memory = Arc::new(tokio::sync::Semaphore::new(500));
+    let mut outcomes = Vec::new();
     for n in 0..5_u8 {
         let (tell, outcome) = tokio::sync::oneshot::channel();
         let room = memory.clone().try_acquire_many_owned(100).unwrap();
         let record = Record::new("t").value(vec![n; 50]);
-        assert!(all.accumulator.append(&record, Waiting::Delivery(tell), room).is_ok());
+        assert!(all.accumulator.append(&record, Completion::Delivery(tell), room).is_ok());
         outcomes.push(Delivery { outcome });
     }
     all.accumulator.flush();
-    let Next::Batch(ready) = all.accumulator.next() else { panic!("a batch is ready") };
-    let mut whole = Batch { sent: true, ..Batch::new(ready) };
+    let NextBatch::Batch(ready) = all.accumulator.next() else { panic!("a batch is ready") };
+    let mut whole = PendingBatch { may_be_written: true, ..PendingBatch::new(ready) };
     let bytes = all.encode(&mut whole).len();
-    all.under_way.push_back(whole);
-    all.bring_back(&Trouble::Refused(ClientError::new(ErrorCode::MessageTooLarge, "too large")));
+    all.in_flight.push_back(whole);
+    all.requeue(&SendFailure::Refused(ClientError::new(ErrorCode::MessageTooLarge, "too large")));
     let whole = all.queue.pop_front().expect("it is not given up");
-    assert!(whole.divisible_bytes() == Some(bytes) && all.limit.bytes() < bytes);
-    let mut parts = whole.divided(all.limit.bytes(), all.options.compression);
-    all.accumulator.divided(parts.len() - 1);
+    assert!(whole.splittable_bytes() == Some(bytes) && all.limit.bytes() < bytes);
+    let mut parts = whole.split(all.limit.bytes(), all.options.compression);
+    all.accumulator.add_split_batches(parts.len() - 1);
     assert!(parts.len() > 1);
-    let (mut next, mut offset) = (Sequence::ZERO, 0);
+    let mut next = Sequence::ZERO;
+    let mut offset = 0;
     while let Some(part) = parts.pop_front() {
-        let made = part.encoded.as_ref().unwrap();
-        assert!(made.bytes().len() <= all.limit.bytes());
-        assert_eq!(made.header().is_transactional, transaction.is_some());
-        assert_eq!(made.header().producer().unwrap().base_sequence, next);
-        next = next.advance(made.header().record_count);
-        let count = u64::from(made.header().record_count);
+        let encoded = part.encoded.as_ref().unwrap();
+        assert!(encoded.bytes().len() <= all.limit.bytes());
+        assert_eq!(encoded.header().is_transactional, transaction.is_some());
+        assert_eq!(encoded.header().producer().unwrap().base_sequence, next);
+        next = next.advance(encoded.header().record_count);
+        let count = u64::from(encoded.header().record_count);
         part.ready.succeed(all.partition, Some(Offset::new(offset)));
-        all.accumulator.settled();
+        all.accumulator.complete_batch();
         offset += count;
     }
     for (offset, outcome) in (0..).zip(outcomes) {
@@ -140,28 +143,28 @@ async fn divide(transaction: Option<Arc<Part>>) {
 }
 
 #[tokio::test]
-async fn only_what_was_never_written_gets_new_numbers() {
+async fn only_unwritten_batches_get_new_sequence_numbers() {
     for code in [ErrorCode::OutOfOrderSequenceNumber, ErrorCode::UnknownProducerId] {
-        let refused = Trouble::Refused(ClientError::new(code, "no"));
-        let mut first = outstanding();
-        let _outcome = under_way(&mut first, false);
-        first.bring_back(&refused);
+        let refused = SendFailure::Refused(ClientError::new(code, "no"));
+        let mut first = send_queue();
+        let _outcome = in_flight(&mut first, false);
+        first.requeue(&refused);
         assert!(first.queue.front().is_some_and(|batch| !batch.is_numbered), "{code}");
         // The broker can't tell a batch that it has forgotten from one that leaves a gap.
-        let mut again = outstanding();
-        let outcome = under_way(&mut again, true);
-        again.bring_back(&refused);
-        assert!(again.queue.is_empty(), "{code}");
+        let mut was_maybe_written = send_queue();
+        let outcome = in_flight(&mut was_maybe_written, true);
+        was_maybe_written.requeue(&refused);
+        assert!(was_maybe_written.queue.is_empty(), "{code}");
         assert_eq!(outcome.await.unwrap_err().code(), ErrorCode::RequestTimedOut, "{code}");
     }
 }
 
 #[tokio::test]
 async fn the_last_error_is_part_of_the_time_out_and_shown_before() {
-    let reason = Trouble::Refused(ClientError::new(ErrorCode::NotEnoughReplicas, "2 are missing"));
-    let mut all = outstanding();
-    let outcome = under_way(&mut all, false);
-    all.bring_back(&reason);
+    let reason = SendFailure::Refused(ClientError::new(ErrorCode::NotEnoughReplicas, "2 are missing"));
+    let mut all = send_queue();
+    let outcome = in_flight(&mut all, false);
+    all.requeue(&reason);
     let shown = all.client.waiting().map(|waiting| waiting.to_string());
     assert_eq!(shown.as_deref(), Some("writing to t-3: NOT_ENOUGH_REPLICAS: 2 are missing"));
     all.options =
@@ -175,18 +178,18 @@ async fn the_last_error_is_part_of_the_time_out_and_shown_before() {
     assert!(all.client.waiting().is_none());
 }
 
-/// What a record is told after some trouble, when its time is over.
-async fn certainty(trouble: &[Trouble]) -> Certainty {
+/// The certainty of a record's error when it expires after these failures.
+async fn certainty(failure: &[SendFailure]) -> Certainty {
     let options = ProducerOptions { delivery_timeout: Duration::ZERO, ..ProducerOptions::default() };
-    let mut all = outstanding();
-    let outcome = under_way(&mut all, false);
-    for trouble in trouble {
+    let mut all = send_queue();
+    let outcome = in_flight(&mut all, false);
+    for failure in failure {
         if let Some(mut batch) = all.queue.pop_front() {
-            batch.again = batch.sent;
-            batch.sent = true;
-            all.under_way.push_back(batch);
+            batch.was_maybe_written = batch.may_be_written;
+            batch.may_be_written = true;
+            all.in_flight.push_back(batch);
         }
-        all.bring_back(trouble);
+        all.requeue(failure);
     }
     all.options = Arc::new(options);
     all.expire();
@@ -194,9 +197,9 @@ async fn certainty(trouble: &[Trouble]) -> Certainty {
 }
 
 #[tokio::test]
-async fn a_record_is_said_to_have_failed_for_certain_when_every_attempt_did_nothing() {
-    let refused = |code| Trouble::Refused(ClientError::new(code, "no"));
-    let broken = |code| Trouble::Broken(ClientError::new(code, "broken"));
+async fn a_failure_is_certain_only_if_every_attempt_was_rejected() {
+    let refused = |code| SendFailure::Refused(ClientError::new(code, "no"));
+    let broken = |code| SendFailure::Broken(ClientError::new(code, "broken"));
     let nothing = ErrorCode::NotEnoughReplicas;
     assert_eq!(certainty(&[refused(nothing)]).await, Certainty::NotDone);
     assert_eq!(certainty(&[refused(nothing), refused(nothing)]).await, Certainty::NotDone);
@@ -207,7 +210,7 @@ async fn a_record_is_said_to_have_failed_for_certain_when_every_attempt_did_noth
         Certainty::Unknown
     );
     assert_eq!(certainty(&[broken(ErrorCode::NetworkException)]).await, Certainty::Unknown);
-    // A connection's error is no answer, whatever its code: the topic was found to be gone, say.
+    // A connection error is not a response, whatever its code: for example, the topic was found deleted.
     assert_eq!(certainty(&[broken(ErrorCode::UnknownTopicId)]).await, Certainty::Unknown);
     assert_eq!(certainty(&[broken(ErrorCode::InvalidRequest)]).await, Certainty::Unknown);
 }
