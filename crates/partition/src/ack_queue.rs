@@ -9,24 +9,23 @@ use vltava_model::Offset;
 use crate::Time;
 use crate::event::Token;
 
-/// A request that waits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Waiting {
-    /// Named by the answer.
+pub(crate) struct PendingAck {
+    /// Identifies the request in the response.
     pub(crate) token: Token,
-    /// Part of the answer.
+    /// Returned in the response.
     pub(crate) base_offset: Offset,
-    /// Until when to wait.
+    /// When the request times out.
     pub(crate) deadline: Time,
 }
 
-/// By end offset, then by arrival, so that answers come in the order of the log.
-type Place = (Offset, u64);
+/// By end offset, then by arrival, so that responses go out in log order.
+type QueueKey = (Offset, u64);
 
 #[derive(Debug, Default)]
 pub(crate) struct AckQueue {
-    by_end: BTreeMap<Place, Waiting>,
-    by_deadline: BTreeSet<(Time, Place)>,
+    by_end: BTreeMap<QueueKey, PendingAck>,
+    by_deadline: BTreeSet<(Time, QueueKey)>,
     arrivals: u64,
 }
 
@@ -35,16 +34,15 @@ impl AckQueue {
         self.by_end.len()
     }
 
-    /// Waits for `end`.
-    pub(crate) fn push(&mut self, end: Offset, waiting: Waiting) {
-        let place = (end, self.arrivals);
+    pub(crate) fn push(&mut self, end: Offset, pending: PendingAck) {
+        let key = (end, self.arrivals);
         self.arrivals += 1;
-        self.by_end.insert(place, waiting);
-        self.by_deadline.insert((waiting.deadline, place));
+        self.by_end.insert(key, pending);
+        self.by_deadline.insert((pending.deadline, key));
     }
 
-    /// The next request whose end has been reached.
-    pub(crate) fn pop_reached(&mut self, reached: Offset) -> Option<Waiting> {
+    /// The next request whose end offset is at or below `reached`.
+    pub(crate) fn pop_reached(&mut self, reached: Offset) -> Option<PendingAck> {
         let ((end, _), _) = self.by_end.first_key_value()?;
         if *end > reached {
             return None;
@@ -52,24 +50,24 @@ impl AckQueue {
         self.pop_first()
     }
 
-    /// The next request whose time is over.
-    pub(crate) fn pop_expired(&mut self, now: Time) -> Option<Waiting> {
-        let &(deadline, place) = self.by_deadline.first()?;
+    /// The next request that has timed out.
+    pub(crate) fn pop_expired(&mut self, now: Time) -> Option<PendingAck> {
+        let &(deadline, key) = self.by_deadline.first()?;
         if deadline > now {
             return None;
         }
         self.by_deadline.pop_first();
-        self.by_end.remove(&place)
+        self.by_end.remove(&key)
     }
 
-    /// The next request, whatever it waits for.
-    pub(crate) fn pop_first(&mut self) -> Option<Waiting> {
-        let (place, waiting) = self.by_end.pop_first()?;
-        self.by_deadline.remove(&(waiting.deadline, place));
-        Some(waiting)
+    /// The first request in log order, whether or not its offset was reached.
+    pub(crate) fn pop_first(&mut self) -> Option<PendingAck> {
+        let (key, pending) = self.by_end.pop_first()?;
+        self.by_deadline.remove(&(pending.deadline, key));
+        Some(pending)
     }
 
-    /// When the first request's time is over.
+    /// The earliest deadline.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
@@ -86,13 +84,14 @@ mod tests {
     }
 
     fn push(queue: &mut AckQueue, token: u64, end: u64, deadline: u64) {
-        let waiting = Waiting { token: Token::new(token), base_offset: Offset::ZERO, deadline: at(deadline) };
-        queue.push(Offset::new(end), waiting);
+        let pending =
+            PendingAck { token: Token::new(token), base_offset: Offset::ZERO, deadline: at(deadline) };
+        queue.push(Offset::new(end), pending);
     }
 
     fn reached(queue: &mut AckQueue, end: u64) -> Vec<u64> {
         std::iter::from_fn(|| queue.pop_reached(Offset::new(end)))
-            .map(|waiting| waiting.token.get())
+            .map(|pending| pending.token.get())
             .collect()
     }
 
@@ -116,7 +115,7 @@ mod tests {
         push(&mut queue, 2, 20, 3);
         assert_eq!(queue.next_deadline(), Some(at(3)));
         assert_eq!(queue.pop_expired(at(2)), None);
-        assert_eq!(queue.pop_expired(at(3)).map(|waiting| waiting.token), Some(Token::new(2)));
+        assert_eq!(queue.pop_expired(at(3)).map(|pending| pending.token), Some(Token::new(2)));
         assert_eq!(queue.pop_expired(at(3)), None);
         assert_eq!(reached(&mut queue, 99), [1]);
         assert_eq!(queue.next_deadline(), None);

@@ -1,4 +1,5 @@
-//! The state that a role may read and change in one step: the log, the settings, the time, and the list of effects.
+//! The state that a role may read and change in one step: the log, the settings, the time, and the list of
+//! effects.
 
 use vltava_model::{BrokerEpoch, ErrorCode, NodeId, Offset};
 
@@ -13,7 +14,7 @@ pub(crate) struct Context<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) assignment: &'a Assignment,
     pub(crate) log: &'a mut LogState,
-    pub(crate) ability: Ability,
+    pub(crate) append_status: Ability,
     pub(crate) proposals: &'a mut u64,
     pub(crate) now: Time,
     pub(crate) effects: &'a mut Vec<Effect>,
@@ -28,16 +29,17 @@ impl Context<'_> {
         self.settings.durability
     }
 
-    /// The registration under which a replica may be in the ISR now.
+    /// The broker epoch with which a replica may be in the ISR; `None` if it is fenced or shutting down.
     pub(crate) fn eligible(&self, node: NodeId) -> Option<BrokerEpoch> {
         self.assignment.eligible.iter().find(|(other, _)| *other == node).map(|(_, epoch)| *epoch)
     }
 
-    /// `min.insync.replicas`, which more than all replicas cannot be, without those that are still being added.
+    /// `min.insync.replicas`, capped at the number of replicas, not counting those that are still being
+    /// added.
     pub(crate) fn min_insync(&self) -> usize {
-        let wanted = usize::try_from(self.settings.min_insync).unwrap_or(usize::MAX);
+        let configured = usize::try_from(self.settings.min_insync).unwrap_or(usize::MAX);
         let state = &self.assignment.state;
-        wanted.min(state.replicas.len().saturating_sub(state.adding)).max(1)
+        configured.min(state.replicas.len().saturating_sub(state.adding)).max(1)
     }
 
     pub(crate) fn next_proposal(&mut self) -> ProposalId {

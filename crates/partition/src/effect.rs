@@ -4,225 +4,175 @@ use vltava_model::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, Partitio
 
 use crate::event::{ProposalId, Token};
 
-/// An answer to a client.
+/// The successful response to a client's request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Acked {
-    /// The offset of the first record; of deleted records, the first that is left.
+    /// The offset of the first record; after deleting records, the new log start.
     pub base_offset: Offset,
-    /// The log start.
     pub log_start: Offset,
 }
 
-/// An answer to a follower.
+/// The leader's response to a follower's subscription.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SubscribeReply {
-    /// The logs agree below `from`: send data from there, and watermarks as they move.
+    /// The logs match below `from`: send batches from there, and watermarks as they move.
     Accepted {
         /// The follower's log end.
         from: Offset,
-        /// The high watermark now.
         high_watermark: Offset,
-        /// The log start now.
         log_start: Offset,
     },
-    /// The logs diverge. Nothing was counted.
+    /// The logs diverge. The follower's offsets were not counted as progress.
     Diverging {
-        /// The largest epoch here that is not above the follower's last.
+        /// The leader's largest epoch that is not above the follower's last.
         epoch: LeaderEpoch,
-        /// Where it ends here.
+        /// The end offset of that epoch in the leader's log.
         end: Offset,
     },
-    /// Nothing that the follower has is here: drop all, and begin at this log start.
+    /// The logs share nothing: the follower deletes its log and restarts at this offset.
     StartAt(Offset),
-    /// No. The follower tries again after a pause.
+    /// The follower retries after a backoff.
     Refused(ErrorCode),
 }
 
-/// What this replica is.
+/// The role of a replica, as published to the rest of the broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standing {
-    /// Nothing is known yet, the partition has no leader, or this broker holds no replica.
+    /// No metadata has arrived yet, the partition has no leader, or this broker holds no replica.
     Idle,
-    /// It leads.
     Leading {
-        /// The leadership.
         epoch: LeaderEpoch,
-        /// Where the log ended when it began. Until the high watermark reaches this, everything below may be committed
-        /// without being known to be: the end that clients may see is not known (KIP-207).
+        /// The log end at the start of the epoch. Until the high watermark reaches it, records below it may
+        /// be committed without this leader knowing, so the end offset visible to clients is unknown
+        /// (KIP-207).
         epoch_start: Offset,
     },
-    /// It follows.
     Following {
-        /// Whom.
         leader: NodeId,
-        /// In which epoch.
         epoch: LeaderEpoch,
     },
     /// Its storage failed.
     Failed,
 }
 
-/// What became of records that were committed once.
+/// What a follower does with committed records that its leader lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// They are kept; the replica stops following until there is another leader.
+    /// They are kept; the replica stops following until the leader changes.
     Kept,
-    /// They are given up, because of an unclean election or relaxed durability.
+    /// They are truncated, because of an unclean election or relaxed durability.
     GivenUp,
 }
 
-/// Something that a human must hear of.
+/// A broken replication invariant that an operator must know about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Alarm {
     /// The leader lacks records that this replica knows to be committed.
     CommittedRecordsDiverge {
-        /// The leader.
         leader: NodeId,
-        /// Its epoch.
         leader_epoch: LeaderEpoch,
-        /// From here on the logs diverge.
+        /// The offset at which the logs diverge.
         to: Offset,
-        /// Up to here the records were committed.
+        /// Records below this offset were committed.
         high_watermark: Offset,
-        /// What was done.
         verdict: Verdict,
     },
-    /// The leader sent batches that cannot follow this log. The replica stops following until there is another leader.
+    /// The leader sent batches that cannot continue this log. The replica stops following until the leader
+    /// changes.
     LeaderContradictsItself {
-        /// The leader.
         leader: NodeId,
-        /// Its epoch.
         leader_epoch: LeaderEpoch,
-        /// Where the batches were to begin.
+        /// The base offset of the batches.
         at: Offset,
     },
-    /// The metadata name an older leader epoch than the log holds. They are not acted upon.
+    /// The metadata has an older leader epoch than the log, and is ignored.
     MetadataOlderThanLog {
-        /// Of the metadata.
+        /// The epoch in the metadata.
         assigned: LeaderEpoch,
-        /// Of the log.
+        /// The latest epoch in the log.
         logged: LeaderEpoch,
     },
 }
 
-/// What the caller does.
+/// An action that the caller must carry out.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
     /// Write the batch of the produce request at this offset, with this epoch.
-    Append {
-        /// Whose batch.
-        token: Token,
-        /// Where.
-        base_offset: Offset,
-        /// Under which epoch.
-        leader_epoch: LeaderEpoch,
-    },
+    Append { token: Token, base_offset: Offset, leader_epoch: LeaderEpoch },
     /// Write the batches of the event, all of them.
     AppendReplicated {
-        /// Where they begin: the log end.
+        /// Equals the log end.
         base_offset: Offset,
-        /// Where they end.
         end_offset: Offset,
     },
-    /// Cut the log, and drop all leader epochs that begin at `to` or behind, also when the log ends there already.
+    /// Truncate the log, and drop all leader epochs that begin at or after `to`, even if the log already ends
+    /// there.
     Truncate {
         /// The new log end.
         to: Offset,
     },
-    /// Drop the whole log with its leader epochs, and begin anew.
+    /// Delete the whole log with its leader epochs, and restart it empty.
     StartAt {
         /// The new log start and log end.
         offset: Offset,
     },
-    /// Note that an epoch begins in the log, also when nothing is ever written in it.
+    /// Record the start of an epoch in the log, even if nothing is ever written in it.
     AssignEpoch {
-        /// The epoch.
         epoch: LeaderEpoch,
         /// The log end.
         start: Offset,
     },
-    /// Delete what lies below.
+    /// Delete the records below `to`.
     AdvanceLogStart {
         /// The new log start.
         to: Offset,
     },
-    /// Answer a client. Every token of a produce, await or delete gets exactly one.
-    Ack {
-        /// Whom.
-        token: Token,
-        /// What.
-        result: Result<Acked, ErrorCode>,
-    },
-    /// Answer a follower.
+    /// Respond to a client. Each produce, await or delete token gets exactly one response.
+    Ack { token: Token, result: Result<Acked, ErrorCode> },
+    /// Respond to a follower's subscription.
     SubscribeReply {
-        /// Whom; when accepted, the name of the subscription.
+        /// Identifies the request and, if it is accepted, the subscription.
         token: Token,
-        /// What.
         reply: SubscribeReply,
     },
-    /// End what is sent to a follower.
-    DropFollower {
-        /// Whom.
-        follower: NodeId,
-        /// The subscription.
-        subscription: Token,
-    },
-    /// Ask the controller to record another ISR.
+    /// Stop sending to a follower.
+    DropFollower { follower: NodeId, subscription: Token },
+    /// Ask the controller to change the ISR.
     ProposeIsr {
-        /// Named by the answer.
+        /// Repeated in the response.
         proposal: ProposalId,
-        /// The leadership.
         leader_epoch: LeaderEpoch,
-        /// The state on which the proposal is based.
+        /// The version on which the proposal is based, for compare-and-set.
         partition_epoch: PartitionEpoch,
-        /// The members, with the registrations that the leader saw.
+        /// The members, with the broker epochs that the leader saw.
         isr: Vec<(NodeId, BrokerEpoch)>,
     },
-    /// Subscribe at the leader, in place of any earlier subscription.
+    /// Subscribe at the leader, replacing any earlier subscription. The offsets are those of this replica's
+    /// log.
     Subscribe {
-        /// Whom to ask.
         leader: NodeId,
-        /// In which epoch.
         leader_epoch: LeaderEpoch,
-        /// The first offset here.
         log_start: Offset,
-        /// The log end here.
         log_end: Offset,
-        /// Up to where this log is on stable storage.
+        /// Everything below is on stable storage.
         durable_end: Offset,
-        /// The newest leader epoch that this log knows.
+        /// The latest leader epoch in this log.
         last_epoch: Option<LeaderEpoch>,
     },
-    /// Follow no more.
-    Unsubscribe {
-        /// Whom.
-        leader: NodeId,
-    },
-    /// Follow no more for now, and tell the leader that it need not wait for this replica.
-    Suspend {
-        /// Whom to tell.
-        leader: NodeId,
-        /// In which epoch.
-        leader_epoch: LeaderEpoch,
-    },
-    /// Tell the leader how far this log has come. A later report replaces an earlier one.
+    /// Stop following.
+    Unsubscribe { leader: NodeId },
+    /// Stop following for now, and tell the leader not to wait for this replica.
+    Suspend { leader: NodeId, leader_epoch: LeaderEpoch },
+    /// Report this log's progress to the leader. A later report supersedes an earlier one.
     ReportProgress {
-        /// Whom to tell.
         leader: NodeId,
-        /// In which epoch.
         leader_epoch: LeaderEpoch,
-        /// The log end.
         log_end: Offset,
-        /// Up to where it is on stable storage.
+        /// Everything below is on stable storage.
         durable_end: Offset,
     },
-    /// What others may read moved: publish it, and as the leader push it to the followers.
-    WatermarkMoved {
-        /// The high watermark.
-        high_watermark: Offset,
-        /// The log start.
-        log_start: Offset,
-    },
+    /// The readable range changed: publish it and, on the leader, push it to the followers.
+    WatermarkMoved { high_watermark: Offset, log_start: Offset },
     /// This replica's role changed: publish it.
     StandingChanged(Standing),
     /// Log this at the highest level, and count it.

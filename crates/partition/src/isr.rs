@@ -1,7 +1,7 @@
 //! The leader's view of the ISR: the committed one, and at most one pending change.
 //!
-//! Who should be a member is decided elsewhere. [`Isr::may_contain`] includes every replica that a pending change may
-//! already have made a member: the high watermark must wait for all of them.
+//! Who should be a member is decided elsewhere. [`Isr::may_contain`] includes every replica that a pending
+//! change may already have made a member: the high watermark must wait for all of them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,55 +12,55 @@ use vltava_model::{BrokerEpoch, ErrorCode, NodeId, PartitionEpoch};
 use crate::Time;
 use crate::event::{PartitionState, ProposalId};
 
-/// The first pause before a refused or lost proposal is made again; it doubles each time.
+/// The first backoff before a rejected or lost proposal is retried; it doubles each time.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 
-/// The longest pause.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// A new ISR with the registrations that the leader saw.
+/// The members of a proposed ISR, with the broker epochs that the leader saw.
 pub(crate) type Members = Vec<(NodeId, BrokerEpoch)>;
 
-/// What is known of the ISR.
+/// Whether a change of the ISR is pending.
 #[derive(Debug)]
 pub(crate) enum IsrState {
-    /// The committed ISR is the ISR.
+    /// No change is pending.
     Stable,
     /// The change would add members. They count already.
-    Expanding(Change),
+    Expanding(PendingChange),
     /// The change would remove members. They still count.
-    Shrinking(Change),
+    Shrinking(PendingChange),
 }
 
-/// A change that is or may be under way.
+/// A change that the controller may or may not have applied.
 #[derive(Debug)]
-pub(crate) struct Change {
-    wanted: Members,
+pub(crate) struct PendingChange {
+    members: Members,
     attempt: Attempt,
-    /// When the last attempt was sent that was never answered: it may be executed yet.
-    unanswered: Option<Time>,
+    /// When the last attempt with an unknown outcome was sent: it may still be executed.
+    unresolved_since: Option<Time>,
 }
 
 #[derive(Debug)]
 enum Attempt {
     Sent { proposal: ProposalId, at: Time },
-    Paused { until: Time },
+    Backoff { until: Time },
 }
 
-/// What to do with a change that failed.
+/// How to treat the error of a failed attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Failure {
-    /// This attempt was not and will not be executed, and another makes no sense.
+enum FailureClass {
+    /// This attempt was not and will not be executed, and a retry is pointless.
     Refused,
-    /// This broker knows too little: committed metadata will tell. Proposing again does no harm and may be answered better.
+    /// This broker's metadata is stale; newer metadata will settle the change. A retry is harmless and may
+    /// succeed.
     Outdated,
-    /// Perhaps executed, perhaps not.
+    /// It may or may not have been executed.
     Unknown,
 }
 
-fn class(code: ErrorCode) -> Failure {
+fn classify(code: ErrorCode) -> FailureClass {
     match code {
-        ErrorCode::IneligibleReplica => Failure::Refused,
+        ErrorCode::IneligibleReplica => FailureClass::Refused,
         ErrorCode::InvalidUpdateVersion
         | ErrorCode::FencedLeaderEpoch
         | ErrorCode::NewLeaderElected
@@ -68,12 +68,11 @@ fn class(code: ErrorCode) -> Failure {
         | ErrorCode::InvalidRequest
         | ErrorCode::StaleBrokerEpoch
         | ErrorCode::UnknownTopicId
-        | ErrorCode::UnknownTopicOrPartition => Failure::Outdated,
-        _ => Failure::Unknown,
+        | ErrorCode::UnknownTopicOrPartition => FailureClass::Outdated,
+        _ => FailureClass::Unknown,
     }
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Isr {
     epoch: PartitionEpoch,
@@ -81,7 +80,7 @@ pub(crate) struct Isr {
     elr: BTreeSet<NodeId>,
     state: IsrState,
     failures: u32,
-    quiet_until: Time,
+    backoff_until: Time,
 }
 
 impl Isr {
@@ -92,11 +91,11 @@ impl Isr {
             elr: state.elr.iter().copied().collect(),
             state: IsrState::Stable,
             failures: 0,
-            quiet_until: now,
+            backoff_until: now,
         }
     }
 
-    /// The state of the partition on which everything here is based.
+    /// The partition epoch of the committed ISR.
     pub(crate) fn epoch(&self) -> PartitionEpoch {
         self.epoch
     }
@@ -105,22 +104,24 @@ impl Isr {
         &self.committed
     }
 
-    /// Whether replicas outside the ISR may be elected, because nothing is committed without them.
-    pub(crate) fn others_are_eligible(&self) -> bool {
+    /// Whether replicas outside the ISR may be elected, which requires that nothing is committed without
+    /// them.
+    pub(crate) fn has_eligible_outside_isr(&self) -> bool {
         !self.elr.is_empty()
     }
 
-    /// Whether a replica belongs to the maximal ISR: a member as committed, or by the change under way.
+    /// Whether a replica is in the maximal ISR: the committed one, plus those that the pending change adds.
     pub(crate) fn may_contain(&self, node: NodeId) -> bool {
-        let joins = match &self.state {
+        let is_joining = match &self.state {
             IsrState::Expanding(_) if seeded(SeededBug::ForgetsJoiningMembers) => false,
-            IsrState::Expanding(change) => change.wanted.iter().any(|(joining, _)| *joining == node),
+            IsrState::Expanding(change) => change.members.iter().any(|(joining, _)| *joining == node),
             IsrState::Stable | IsrState::Shrinking(_) => false,
         };
-        joins || self.committed.contains(&node)
+        is_joining || self.committed.contains(&node)
     }
 
-    /// Committed metadata. A newer partition epoch ends every change that was based on an older one, whatever became of it.
+    /// Applies committed metadata. A newer partition epoch ends any change based on an older one, whatever
+    /// its outcome.
     pub(crate) fn commit(&mut self, state: &PartitionState, now: Time) {
         if state.partition_epoch > self.epoch {
             *self = Self::new(state, now);
@@ -129,34 +130,34 @@ impl Isr {
 
     /// Whether a new change may be proposed.
     pub(crate) fn is_ready(&self, now: Time) -> bool {
-        matches!(self.state, IsrState::Stable) && now >= self.quiet_until
+        matches!(self.state, IsrState::Stable) && now >= self.backoff_until
     }
 
-    /// Begins a change.
-    pub(crate) fn begin(&mut self, wanted: Members, proposal: ProposalId, now: Time) {
+    pub(crate) fn begin(&mut self, members: Members, proposal: ProposalId, now: Time) {
         assert!(matches!(self.state, IsrState::Stable), "one change of the ISR at a time");
-        let grows = wanted.iter().any(|(node, _)| !self.committed.contains(node));
-        let change = Change { wanted, attempt: Attempt::Sent { proposal, at: now }, unanswered: None };
-        self.state = if grows { IsrState::Expanding(change) } else { IsrState::Shrinking(change) };
+        let is_expansion = members.iter().any(|(node, _)| !self.committed.contains(node));
+        let change =
+            PendingChange { members, attempt: Attempt::Sent { proposal, at: now }, unresolved_since: None };
+        self.state = if is_expansion { IsrState::Expanding(change) } else { IsrState::Shrinking(change) };
     }
 
-    fn change(&mut self) -> Option<&mut Change> {
+    fn change(&mut self) -> Option<&mut PendingChange> {
         match &mut self.state {
             IsrState::Stable => None,
             IsrState::Expanding(change) | IsrState::Shrinking(change) => Some(change),
         }
     }
 
-    /// Whether a change waits to be proposed again; then [`Self::retry`] says how. Takes note of an answer that does not
-    /// come.
+    /// Whether the pending change must be proposed again, by [`Self::retry`]. Records a timeout if there was
+    /// no response.
     pub(crate) fn retry_is_due(&mut self, now: Time, timeout: Duration) -> bool {
         let Some(change) = self.change() else { return false };
         match change.attempt {
-            Attempt::Paused { until } => now >= until,
+            Attempt::Backoff { until } => now >= until,
             Attempt::Sent { .. } if seeded(SeededBug::NeverProposesAgain) => false,
             Attempt::Sent { at, .. } if now.since(at) >= timeout => {
-                change.unanswered = Some(at);
-                change.attempt = Attempt::Paused { until: now };
+                change.unresolved_since = Some(at);
+                change.attempt = Attempt::Backoff { until: now };
                 true
             }
             Attempt::Sent { .. } => false,
@@ -167,53 +168,59 @@ impl Isr {
     pub(crate) fn retry(&mut self, proposal: ProposalId, now: Time) -> Option<Members> {
         let change = self.change()?;
         change.attempt = Attempt::Sent { proposal, at: now };
-        Some(change.wanted.clone())
+        Some(change.members.clone())
     }
 
-    /// A proposal was answered, but not by a newer state.
+    /// Handles a response that carries no newer partition state.
     ///
-    /// A change is given up only when no attempt of it can be executed any more: one that was never answered may still sit
-    /// in a controller's queue for `timeout`.
-    pub(crate) fn failed(&mut self, answered: ProposalId, code: ErrorCode, now: Time, timeout: Duration) {
-        let pause = backoff(self.failures);
+    /// A change is abandoned only when none of its attempts can still be executed: one without a response may
+    /// stay in a controller's queue for `timeout`.
+    pub(crate) fn on_failure(
+        &mut self,
+        responded: ProposalId,
+        code: ErrorCode,
+        now: Time,
+        timeout: Duration,
+    ) {
+        let delay = backoff(self.failures);
         let Some(change) = self.change() else { return };
         let Attempt::Sent { proposal, at } = change.attempt else { return };
-        if proposal != answered {
+        if proposal != responded {
             return;
         }
-        match class(code) {
-            Failure::Refused
+        match classify(code) {
+            FailureClass::Refused
                 if seeded(SeededBug::ForgetsUnansweredChange)
-                    || change.unanswered.is_none_or(|sent| now.since(sent) >= timeout) =>
+                    || change.unresolved_since.is_none_or(|sent| now.since(sent) >= timeout) =>
             {
                 self.state = IsrState::Stable;
-                self.quiet_until = now.after(pause);
+                self.backoff_until = now.after(delay);
             }
-            Failure::Refused | Failure::Outdated => {
-                change.attempt = Attempt::Paused { until: now.after(pause) };
+            FailureClass::Refused | FailureClass::Outdated => {
+                change.attempt = Attempt::Backoff { until: now.after(delay) };
             }
-            Failure::Unknown => {
-                change.unanswered = Some(at);
-                change.attempt = Attempt::Paused { until: now.after(pause) };
+            FailureClass::Unknown => {
+                change.unresolved_since = Some(at);
+                change.attempt = Attempt::Backoff { until: now.after(delay) };
             }
         }
         self.failures = self.failures.saturating_add(1);
     }
 
-    /// When something is to be done even if nothing happens.
+    /// The next timer.
     pub(crate) fn next_tick(&self, timeout: Duration) -> Option<Time> {
         match &self.state {
             IsrState::Stable => None,
             IsrState::Expanding(change) | IsrState::Shrinking(change) => Some(match change.attempt {
-                Attempt::Paused { until } => until,
+                Attempt::Backoff { until } => until,
                 Attempt::Sent { at, .. } => at.after(timeout),
             }),
         }
     }
 
-    /// Until when no new change is proposed.
-    pub(crate) fn quiet_until(&self) -> Time {
-        self.quiet_until
+    /// No new change is proposed before this time.
+    pub(crate) fn backoff_until(&self) -> Time {
+        self.backoff_until
     }
 }
 

@@ -1,4 +1,5 @@
-//! The leader: accepts batches, serves followers, advances the high watermark, maintains the ISR, completes requests.
+//! The leader: accepts batches, serves followers, advances the high watermark, maintains the ISR, completes
+//! requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,9 +8,9 @@ use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use crate::Time;
-use crate::ack_queue::{AckQueue, Waiting};
-use crate::agreement::compare_logs;
+use crate::ack_queue::{AckQueue, PendingAck};
 use crate::context::Context;
+use crate::divergence::compare_logs;
 use crate::effect::{Effect, SubscribeReply};
 use crate::event::{
     Acks, AwaitCommitted, Durability, FollowerProgress, FollowerSubscribe, FollowerSuspended, IsrOutcome,
@@ -17,34 +18,34 @@ use crate::event::{
 };
 use crate::isr::Isr;
 use crate::offsets::Offsets;
-use crate::pace::Pace;
 use crate::remote::{Progress, RemoteReplica};
+use crate::stall_detector::StallDetector;
 
-/// A follower that trails by no more than this is waited for until it is in the ISR.
+/// The high watermark waits for a follower that lags by no more than this, so that it can join the ISR.
 const JOIN_WINDOW: Duration = Duration::from_millis(500);
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Leader {
     epoch: LeaderEpoch,
     epoch_start: Offset,
     pub(crate) isr: Isr,
     pub(crate) remotes: BTreeMap<NodeId, RemoteReplica>,
-    /// Of this broker's own disk.
-    pub(crate) pace: Pace,
-    /// When it last looked at all that depends on time: what was due by then has been seen to, or waits for something else.
+    /// Detects a stall of this broker's own disk.
+    pub(crate) stall: StallDetector,
+    /// When `review` last ran: timers up to then have been handled, or wait for another event.
     reviewed_at: Time,
-    /// Wait for the high watermark.
+    /// Requests waiting for the high watermark.
     uncommitted: AckQueue,
-    /// Wait for this broker's own disk.
+    /// Requests waiting for this broker's own sync.
     unsynced: AckQueue,
 }
 
 impl Leader {
-    /// Begins to lead in the assignment's epoch, at the log end.
+    /// Becomes leader in the assignment's epoch, which starts at the log end.
     pub(crate) fn begin(ctx: &mut Context) -> Self {
         let state = &ctx.assignment.state;
-        let (epoch, start) = (state.leader_epoch, ctx.log.offsets().log_end);
+        let epoch = state.leader_epoch;
+        let start = ctx.log.offsets().log_end;
         let isr = Isr::new(state, ctx.now);
         if !seeded(SeededBug::BeginsWithoutEpoch) {
             ctx.log.begin_epoch(epoch);
@@ -55,7 +56,7 @@ impl Leader {
             epoch_start: start,
             isr,
             remotes: BTreeMap::new(),
-            pace: Pace::new(ctx.now),
+            stall: StallDetector::new(ctx.now),
             reviewed_at: ctx.now,
             uncommitted: AckQueue::default(),
             unsynced: AckQueue::default(),
@@ -64,26 +65,27 @@ impl Leader {
         leader
     }
 
-    /// Stops leading: nobody who waits can be told that all is well.
+    /// Stops leading, and fails all pending requests with `code`.
     pub(crate) fn end(mut self, ctx: &mut Context, code: ErrorCode) {
-        self.refuse_waiting(ctx, code);
+        self.fail_pending(ctx, code);
         for (node, remote) in &mut self.remotes {
             drop_follower(ctx, *node, remote);
         }
     }
 
-    /// The log lost what was appended last. No follower saw any of it; the ISR, and what may become of it, is as it was.
-    pub(crate) fn reopened(&mut self, ctx: &mut Context) {
-        self.refuse_waiting(ctx, ErrorCode::KafkaStorageError);
+    /// The log lost its latest appends. No follower saw them; the ISR and any pending change of it are
+    /// unaffected.
+    pub(crate) fn on_reopened(&mut self, ctx: &mut Context) {
+        self.fail_pending(ctx, ErrorCode::KafkaStorageError);
         ctx.log.begin_epoch(self.epoch);
         ctx.emit(Effect::AssignEpoch { epoch: self.epoch, start: ctx.log.offsets().log_end });
         self.review(ctx);
     }
 
-    fn refuse_waiting(&mut self, ctx: &mut Context, code: ErrorCode) {
+    fn fail_pending(&mut self, ctx: &mut Context, code: ErrorCode) {
         for queue in [&mut self.uncommitted, &mut self.unsynced] {
-            while let Some(waiting) = queue.pop_first() {
-                ctx.refuse(waiting.token, code);
+            while let Some(pending) = queue.pop_first() {
+                ctx.refuse(pending.token, code);
             }
         }
     }
@@ -118,14 +120,14 @@ impl Leader {
             }
         }
         for node in others {
-            let in_sync = self.isr.committed().contains(&node);
-            let new = || RemoteReplica::new(in_sync.then_some(ctx.now), ctx.now);
+            let is_in_sync = self.isr.committed().contains(&node);
+            let new = || RemoteReplica::new(is_in_sync.then_some(ctx.now), ctx.now);
             let remote = self.remotes.entry(node).or_insert_with(new);
             let known = remote.identity().map(|identity| identity.broker_epoch);
-            let is_new = |known| ctx.eligible(node).is_some_and(|registered| registered > known);
+            let is_new = |known| ctx.eligible(node).is_some_and(|current| current > known);
             if known.is_some_and(is_new) && !seeded(SeededBug::JoinsUnderUnseenRegistration) {
                 drop_follower(ctx, node, remote);
-                remote.forget(ctx.now);
+                remote.reset(ctx.now);
             }
         }
         self.review(ctx);
@@ -141,15 +143,15 @@ impl Leader {
             .checked_add(produce.records.into())
             .expect("2^63 records take longer than any cluster lives");
         if ctx.log.offsets().replicated(ctx.durability()) == base {
-            self.pace = Pace::new(ctx.now);
+            self.stall = StallDetector::new(ctx.now);
         }
         ctx.log.extend(end);
         for remote in self.remotes.values_mut() {
-            remote.leader_appends(base, end, ctx.settings.durability, ctx.now);
+            remote.on_leader_append(base, end, ctx.settings.durability, ctx.now);
         }
         ctx.emit(Effect::Append { token: produce.token, base_offset: base, leader_epoch: self.epoch });
-        let waiting = Waiting { token: produce.token, base_offset: base, deadline: produce.deadline };
-        self.answer_when_due(ctx, produce.acks, end, waiting);
+        let pending = PendingAck { token: produce.token, base_offset: base, deadline: produce.deadline };
+        self.acknowledge_when_due(ctx, produce.acks, end, pending);
         if ctx.durability() == Durability::Relaxed {
             self.advance_watermark(ctx);
         }
@@ -164,68 +166,74 @@ impl Leader {
         if produce.records == 0 {
             return Err(ErrorCode::InvalidRecord);
         }
-        if produce.acks == Acks::All && self.may_not_commit(ctx) {
+        if produce.acks == Acks::All && self.is_commit_blocked(ctx) {
             return Err(ErrorCode::NotEnoughReplicas);
         }
-        self.check_room(ctx, produce.acks)
+        self.check_capacity(ctx, produce.acks)
     }
 
-    fn check_room(&self, ctx: &Context, acks: Acks) -> Result<(), ErrorCode> {
-        let waiting = self.uncommitted.len() + self.unsynced.len();
-        if acks != Acks::None && waiting >= ctx.settings.max_waiting_acks {
+    fn check_capacity(&self, ctx: &Context, acks: Acks) -> Result<(), ErrorCode> {
+        let pending = self.uncommitted.len() + self.unsynced.len();
+        if acks != Acks::None && pending >= ctx.settings.max_waiting_acks {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
         Ok(())
     }
 
-    /// A batch of an idempotent producer that is in the log already.
-    pub(crate) fn await_committed(&mut self, ctx: &mut Context, again: &AwaitCommitted) {
-        assert!(again.end_offset <= ctx.log.offsets().log_end, "no such batch is in the log: {again:?}");
-        if let Err(code) = self.check_room(ctx, again.acks) {
-            ctx.refuse(again.token, code);
+    /// Handles a duplicate batch of an idempotent producer that is already in the log.
+    pub(crate) fn await_committed(&mut self, ctx: &mut Context, duplicate: &AwaitCommitted) {
+        assert!(
+            duplicate.end_offset <= ctx.log.offsets().log_end,
+            "no such batch is in the log: {duplicate:?}"
+        );
+        if let Err(code) = self.check_capacity(ctx, duplicate.acks) {
+            ctx.refuse(duplicate.token, code);
             return;
         }
-        let waiting =
-            Waiting { token: again.token, base_offset: again.base_offset, deadline: again.deadline };
-        self.answer_when_due(ctx, again.acks, again.end_offset, waiting);
+        let pending = PendingAck {
+            token: duplicate.token,
+            base_offset: duplicate.base_offset,
+            deadline: duplicate.deadline,
+        };
+        self.acknowledge_when_due(ctx, duplicate.acks, duplicate.end_offset, pending);
         self.complete(ctx);
     }
 
-    fn answer_when_due(&mut self, ctx: &mut Context, acks: Acks, end: Offset, waiting: Waiting) {
+    fn acknowledge_when_due(&mut self, ctx: &mut Context, acks: Acks, end: Offset, pending: PendingAck) {
         match (acks, ctx.durability()) {
             (Acks::None, _) | (Acks::Leader, Durability::Relaxed) => {
-                ctx.acknowledge(waiting.token, waiting.base_offset);
+                ctx.acknowledge(pending.token, pending.base_offset);
             }
-            (Acks::Leader, Durability::Synced) => self.unsynced.push(end, waiting),
-            (Acks::All, _) => self.uncommitted.push(end, waiting),
+            (Acks::Leader, Durability::Synced) => self.unsynced.push(end, pending),
+            (Acks::All, _) => self.uncommitted.push(end, pending),
         }
     }
 
-    /// The log is on stable storage further than before.
-    pub(crate) fn durable(&mut self, ctx: &mut Context) {
-        self.pace = Pace::new(ctx.now);
+    /// The durable end advanced.
+    pub(crate) fn on_durable(&mut self, ctx: &mut Context) {
+        self.stall = StallDetector::new(ctx.now);
         self.advance_watermark(ctx);
         self.complete(ctx);
     }
 
-    pub(crate) fn subscribe(&mut self, ctx: &mut Context, request: &FollowerSubscribe) {
+    pub(crate) fn on_subscribe(&mut self, ctx: &mut Context, request: &FollowerSubscribe) {
         let reply = match self.admit_follower(ctx, request) {
             Err(code) => SubscribeReply::Refused(code),
             Ok(()) => compare_logs(ctx, request),
         };
-        let agreed = matches!(reply, SubscribeReply::Accepted { .. })
+        let is_accepted = matches!(reply, SubscribeReply::Accepted { .. })
             || (seeded(SeededBug::CountsDivergingFollowers)
                 && matches!(reply, SubscribeReply::Diverging { .. }));
-        if agreed && let Some(remote) = self.remotes.get_mut(&request.follower.node) {
+        if is_accepted && let Some(remote) = self.remotes.get_mut(&request.follower.node) {
             drop_follower(ctx, request.follower.node, remote);
             let subscription = (request.stream, request.token);
             remote.subscribe(request.follower, subscription, ctx.log.offsets().log_end, ctx.now);
         }
         ctx.emit(Effect::SubscribeReply { token: request.token, reply });
-        if !agreed {
+        if !is_accepted {
             return;
         }
-        self.progress(
+        self.on_progress(
             ctx,
             &FollowerProgress {
                 follower: request.follower,
@@ -249,14 +257,14 @@ impl Leader {
         if known.is_some_and(|known| request.follower.broker_epoch < known) {
             return Err(ErrorCode::StaleBrokerEpoch);
         }
-        // Were it let in, the later subscription would end with the stream that has ended already.
-        if remote.has_left(request.follower, request.stream) {
+        // Accepting it would replace the later subscription by one whose stream has already ended.
+        if remote.has_later_stream(request.follower, request.stream) {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
         Ok(())
     }
 
-    pub(crate) fn progress(&mut self, ctx: &mut Context, report: &FollowerProgress) {
+    pub(crate) fn on_progress(&mut self, ctx: &mut Context, report: &FollowerProgress) {
         if report.leader_epoch != self.epoch && !seeded(SeededBug::CountsFollowersOfOldEpochs) {
             return;
         }
@@ -268,98 +276,109 @@ impl Leader {
         }
     }
 
-    pub(crate) fn gone(&mut self, ctx: &mut Context, follower: NodeId, subscription: Token) {
+    pub(crate) fn on_follower_gone(&mut self, ctx: &mut Context, follower: NodeId, subscription: Token) {
         if let Some(remote) = self.remotes.get_mut(&follower) {
-            remote.gone(subscription, ctx.settings.durability, ctx.log.offsets().log_end, ctx.now);
+            remote.end_subscription(
+                subscription,
+                ctx.settings.durability,
+                ctx.log.offsets().log_end,
+                ctx.now,
+            );
             self.review(ctx);
         }
     }
 
-    /// A follower says that it cannot follow.
-    pub(crate) fn suspended(&mut self, ctx: &mut Context, word: &FollowerSuspended) {
-        let node = word.follower.node;
-        let registered = ctx.eligible(node).is_none_or(|epoch| word.follower.broker_epoch >= epoch);
-        if word.leader_epoch != self.epoch || !registered {
+    pub(crate) fn on_suspended(&mut self, ctx: &mut Context, notice: &FollowerSuspended) {
+        let node = notice.follower.node;
+        let is_current = ctx.eligible(node).is_none_or(|epoch| notice.follower.broker_epoch >= epoch);
+        if notice.leader_epoch != self.epoch || !is_current {
             return;
         }
         if let Some(remote) = self.remotes.get_mut(&node) {
-            remote.suspended();
+            remote.suspend();
             self.review(ctx);
         }
     }
 
-    /// The controller answered, but not by a newer state.
-    pub(crate) fn isr_failed(&mut self, ctx: &mut Context, proposal: ProposalId, outcome: &IsrOutcome) {
+    /// Handles a response of the controller that carries no newer partition state.
+    pub(crate) fn on_isr_failed(&mut self, ctx: &mut Context, proposal: ProposalId, outcome: &IsrOutcome) {
         let code = match outcome {
             IsrOutcome::Failed(code) => *code,
-            // The state is as it was: the controller found nothing to change.
+            // The state is unchanged: the controller found nothing to change.
             IsrOutcome::Applied(_) => ErrorCode::IneligibleReplica,
         };
-        self.isr.failed(proposal, code, ctx.now, ctx.settings.proposal_timeout);
+        self.isr.on_failure(proposal, code, ctx.now, ctx.settings.proposal_timeout);
         self.review(ctx);
     }
 
     pub(crate) fn tick(&mut self, ctx: &mut Context) {
         for queue in [&mut self.uncommitted, &mut self.unsynced] {
-            while let Some(waiting) = queue.pop_expired(ctx.now) {
-                ctx.refuse(waiting.token, ErrorCode::RequestTimedOut);
+            while let Some(pending) = queue.pop_expired(ctx.now) {
+                ctx.refuse(pending.token, ErrorCode::RequestTimedOut);
             }
         }
         self.review(ctx);
     }
 
-    /// When something is to be done even if nothing happens.
+    /// The next timer.
     pub(crate) fn next_tick(&self, settings: &Settings, offsets: &Offsets) -> Option<Time> {
-        let is_unseen = |at: &Time| *at > self.reviewed_at;
+        let is_unhandled = |at: &Time| *at > self.reviewed_at;
         let log_end = offsets.log_end;
         let acks = [self.uncommitted.next_deadline(), self.unsynced.next_deadline()];
-        let (lag, stall) = (settings.lag_time_max, settings.stall_time_max);
+        let lag = settings.lag_time_max;
+        let stall = settings.stall_time_max;
         let lagging = (self.remotes.values())
             .filter(|remote| {
                 remote.replicated(settings.durability).is_none_or(|replicated| replicated < log_end)
             })
             .flat_map(|remote| {
-                [remote.lags_at(JOIN_WINDOW), remote.lags_at(lag), Some(remote.pace.next_look(stall))]
+                [
+                    remote.lag_deadline(JOIN_WINDOW),
+                    remote.lag_deadline(lag),
+                    Some(remote.stall.next_check(stall)),
+                ]
             })
             .flatten()
-            .chain(Some(self.pace.next_look(stall)).filter(|_| offsets.high_watermark < log_end))
-            .filter(is_unseen);
-        let quiet = Some(self.isr.quiet_until()).filter(is_unseen);
+            .chain(Some(self.stall.next_check(stall)).filter(|_| offsets.high_watermark < log_end))
+            .filter(is_unhandled);
+        let backoff = Some(self.isr.backoff_until()).filter(is_unhandled);
         let change = self.isr.next_tick(settings.proposal_timeout);
-        acks.into_iter().flatten().chain(lagging).chain(quiet).chain(change).min()
+        acks.into_iter().flatten().chain(lagging).chain(backoff).chain(change).min()
     }
 
-    /// Looks again at all that depends on followers, metadata or time.
+    /// Re-evaluates everything that depends on followers, metadata or time.
     pub(crate) fn review(&mut self, ctx: &mut Context) {
         self.reviewed_at = ctx.now;
         self.advance_watermark(ctx);
-        self.look_at_paces(ctx);
-        self.tend_isr(ctx);
+        self.detect_stalls(ctx);
+        self.update_isr(ctx);
     }
 
-    /// Looks who stands still while records wait.
-    fn look_at_paces(&mut self, ctx: &Context) {
-        let (offsets, durability, stall) =
-            (*ctx.log.offsets(), ctx.durability(), ctx.settings.stall_time_max);
-        let waits = offsets.high_watermark < offsets.log_end;
-        self.pace.look(waits && offsets.replicated(durability) < offsets.log_end, stall, ctx.now);
+    /// Checks which replicas make no progress while records wait for them.
+    fn detect_stalls(&mut self, ctx: &Context) {
+        let offsets = *ctx.log.offsets();
+        let durability = ctx.durability();
+        let stall = ctx.settings.stall_time_max;
+        let has_uncommitted = offsets.high_watermark < offsets.log_end;
+        self.stall.check(has_uncommitted && offsets.replicated(durability) < offsets.log_end, stall, ctx.now);
         for remote in self.remotes.values_mut() {
-            let lacks = remote.replicated(durability).is_none_or(|replicated| replicated < offsets.log_end);
-            remote.pace.look(waits && lacks, stall, ctx.now);
+            let is_behind =
+                remote.replicated(durability).is_none_or(|replicated| replicated < offsets.log_end);
+            remote.stall.check(has_uncommitted && is_behind, stall, ctx.now);
         }
     }
 
-    /// Whether nothing may be committed now: too few are in sync, as far as this broker knows the configuration, or the
-    /// controller, whose configuration may be newer, counts on others for it.
-    fn may_not_commit(&self, ctx: &Context) -> bool {
-        self.isr.others_are_eligible() || self.isr.committed().len() < ctx.min_insync()
+    /// Whether nothing may be committed now: the ISR is below `min.insync.replicas` as this broker knows it,
+    /// or the controller, whose config may be newer, has eligible leader replicas outside the ISR.
+    fn is_commit_blocked(&self, ctx: &Context) -> bool {
+        self.isr.has_eligible_outside_isr() || self.isr.committed().len() < ctx.min_insync()
     }
 
-    /// Advances the high watermark to the lowest replicated offset of all current and pending ISR members, then completes
-    /// the requests waiting for it.
+    /// Advances the high watermark to the lowest replicated offset of all current and pending ISR members,
+    /// then completes the requests waiting for it.
     ///
-    /// It does not move while the committed ISR is smaller than `min.insync.replicas`: eligible leader replicas outside the
-    /// ISR rely on nothing being committed without them (KIP-966).
+    /// It does not move while the committed ISR is smaller than `min.insync.replicas`: eligible leader
+    /// replicas outside the ISR rely on nothing being committed without them (KIP-966).
     fn advance_watermark(&mut self, ctx: &mut Context) {
         if let Some(end) = self.replicated_by_all(ctx) {
             ctx.log.raise_watermark(end);
@@ -368,23 +387,24 @@ impl Leader {
     }
 
     fn replicated_by_all(&self, ctx: &Context) -> Option<Offset> {
-        if self.may_not_commit(ctx) && !seeded(SeededBug::CommitsBelowMinIsr) {
+        if self.is_commit_blocked(ctx) && !seeded(SeededBug::CommitsBelowMinIsr) {
             return None;
         }
-        let mut least = ctx.log.offsets().replicated(ctx.durability());
+        let mut lowest = ctx.log.offsets().replicated(ctx.durability());
         for (node, remote) in &self.remotes {
             if self.isr.may_contain(*node) {
-                least = least.min(remote.replicated(ctx.durability())?);
-            } else if self.awaits(ctx, *node, remote) {
-                least = least.min(remote.replicated(ctx.durability()).unwrap_or(least));
+                lowest = lowest.min(remote.replicated(ctx.durability())?);
+            } else if self.waits_for(ctx, *node, remote) {
+                lowest = lowest.min(remote.replicated(ctx.durability()).unwrap_or(lowest));
             }
         }
-        Some(least)
+        Some(lowest)
     }
 
-    /// A follower outside the ISR that keeps up is waited for, or under steady load it would trail the watermark by a
-    /// round trip for ever and never get in. Nobody waits for one that could not join, for example while it shuts down.
-    fn awaits(&self, ctx: &Context, node: NodeId, remote: &RemoteReplica) -> bool {
+    /// Whether the high watermark waits for a follower outside the ISR. It does for one that keeps up, which
+    /// under steady load would otherwise always trail the watermark by a round trip and never join. It does
+    /// not for one that could not join anyway, for example because it is shutting down.
+    fn waits_for(&self, ctx: &Context, node: NodeId, remote: &RemoteReplica) -> bool {
         let end = ctx.log.offsets().log_end;
         self.may_join(ctx, node, remote) && remote.is_caught_up(ctx.durability(), end, ctx.now, JOIN_WINDOW)
     }
@@ -395,18 +415,18 @@ impl Leader {
             true => offsets.durable_end,
             false => offsets.high_watermark,
         };
-        while let Some(waiting) = self.uncommitted.pop_reached(committed) {
-            ctx.acknowledge(waiting.token, waiting.base_offset);
+        while let Some(pending) = self.uncommitted.pop_reached(committed) {
+            ctx.acknowledge(pending.token, pending.base_offset);
         }
-        while let Some(waiting) = self.unsynced.pop_reached(offsets.durable_end) {
-            ctx.acknowledge(waiting.token, waiting.base_offset);
+        while let Some(pending) = self.unsynced.pop_reached(offsets.durable_end) {
+            ctx.acknowledge(pending.token, pending.base_offset);
         }
     }
 }
 
 fn drop_follower(ctx: &mut Context, node: NodeId, remote: &mut RemoteReplica) {
     if let Some(subscription) = remote.subscription() {
-        remote.gone(subscription, ctx.settings.durability, ctx.log.offsets().log_end, ctx.now);
+        remote.end_subscription(subscription, ctx.settings.durability, ctx.log.offsets().log_end, ctx.now);
         ctx.emit(Effect::DropFollower { follower: node, subscription });
     }
 }

@@ -1,39 +1,43 @@
-//! Replication of one partition as a pure machine.
+//! Replication of one partition as a pure state machine.
 //!
-//! [`Partition::step`] takes an [`Event`] and the time, and returns [`Effect`]s, which its caller must run. It does no I/O, reads
-//! no clock and draws no random number, so the same events give the same effects.
+//! [`Partition::step`] takes an [`Event`] and the time, and returns [`Effect`]s, which its caller must run.
+//! It does no I/O, reads no clock and draws no random number, so the same events give the same effects.
 //!
 //! | module | contents |
 //! |---|---|
-//! | `machine` | [`Partition`]: takes each event to the role that it concerns; metadata, storage failure |
+//! | `machine` | [`Partition`]: dispatches each event to the current role; metadata, storage failure |
 //! | `view` | queries |
 //! | `leader` | batches, followers, the high watermark, acknowledgements |
-//! | `agreement` | the offset at which a follower's log diverges from the leader's |
+//! | `divergence` | the offset at which a follower's log diverges from the leader's |
 //! | `remote` | a follower as its leader sees it |
-//! | `pace` | detection of stalled replicas |
+//! | `stall_detector` | detection of stalled replicas |
 //! | `membership` | which replicas should be in the ISR |
-//! | `isr` | the committed ISR and the one change that may be under way |
+//! | `isr` | the committed ISR and the one change that may be pending |
 //! | `follower` | truncation to the point of divergence, then appends from the leader |
 //! | `offsets` | the offsets of one log and their order |
 //! | `ack_queue` | requests that wait for an offset |
-//! | `tombstones` | which tombstones no replica needs any more; apart from the machine |
+//! | `tombstones` | which tombstones no replica needs any more; separate from the state machine |
 //! | `event`, `effect` | input and output |
 //!
-//! # What the caller owes
+//! # Duties of the caller
 //! - One owner steps a partition. It runs all effects of a step in order before the next step.
-//! - An append, truncation or log start that fails is followed by [`Event::StorageFailed`], or by [`Event::LogReopened`]
-//!   when the disk is merely full, and by nothing that is left of the step: acknowledgements in it become
-//!   KAFKA_STORAGE_ERROR. A new machine in place of that would forget which ISR may have been recorded.
-//! - When a group of appends, truncations and log starts is handed to the disk it takes [`Partition::log_position`] along,
-//!   and gives it back in [`Event::Durable`] when the group is on stable storage. Groups become durable in order.
-//! - Metadata come in the order of the metadata log, and never older than what this broker ever acted upon.
-//! - Messages of one stream come in order. Streams may break, and then [`Event::StreamLost`] and [`Event::FollowerGone`]
-//!   follow, however late. What one stream carried may still come while the next one is open.
-//! - [`Event::Tick`] comes when [`Partition::next_tick`] says, or a little later.
+//! - An append, truncation or log start that fails is followed by [`Event::StorageFailed`], or by
+//!   [`Event::LogReopened`] if the disk is merely full. The step's remaining effects are skipped, and its
+//!   acknowledgements become KAFKA_STORAGE_ERROR. Replacing the state machine instead would lose the pending
+//!   ISR change.
+//! - When a group of appends, truncations and log starts is submitted to the disk, the caller takes
+//!   [`Partition::log_position`] and passes it back in [`Event::Durable`] once the group is on stable
+//!   storage. Groups become durable in order.
+//! - Metadata arrives in the order of the metadata log, and is never older than any that this broker has
+//!   acted on.
+//! - Messages of one stream arrive in order. Streams may break; [`Event::StreamLost`] and
+//!   [`Event::FollowerGone`] then follow, however late. Messages of one stream may still arrive while the
+//!   next one is open.
+//! - [`Event::Tick`] arrives at [`Partition::next_tick`], or a little later.
 
 mod ack_queue;
-mod agreement;
 mod context;
+mod divergence;
 mod effect;
 mod event;
 mod follower;
@@ -42,8 +46,8 @@ mod leader;
 mod machine;
 mod membership;
 mod offsets;
-mod pace;
 mod remote;
+mod stall_detector;
 mod tombstones;
 mod view;
 

@@ -1,4 +1,4 @@
-//! One replica of one partition: passes each event to the role that it concerns.
+//! One replica of one partition: dispatches each event to the current role.
 
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{BrokerEpoch, ErrorCode, NodeId, Offset};
@@ -14,14 +14,14 @@ use crate::follower::{Follower, NOT_LEADER};
 use crate::leader::Leader;
 use crate::offsets::{LogState, Offsets};
 
-/// One replica of one partition. See the crate's documentation for what its caller owes it.
+/// One replica of one partition. See the crate's documentation for the duties of the caller.
 #[derive(Debug)]
 pub struct Partition {
     pub(crate) local: ReplicaIdentity,
     pub(crate) settings: Settings,
     pub(crate) log: LogState,
     pub(crate) assignment: Option<Assignment>,
-    ability: Ability,
+    append_status: Ability,
     proposals: u64,
     pub(crate) role: Role,
 }
@@ -44,22 +44,23 @@ impl Partition {
             settings,
             log,
             assignment: None,
-            ability: Ability::Able,
+            append_status: Ability::Able,
             proposals: 0,
             role: Role::Idle,
         }
     }
 
-    /// Takes one event, and appends what the caller must do, in order, to `effects`. `now` never goes back.
+    /// Handles one event, and appends what the caller must do, in order, to `effects`. `now` never goes back.
     ///
     /// # Panics
-    /// When an invariant is broken: a bug here, or a caller that broke its word.
+    /// If an invariant is broken: a bug here, or a caller that violates its duties.
     pub fn step(&mut self, event: Event, now: Time, effects: &mut Vec<Effect>) {
-        let (offsets, standing) = (*self.log.offsets(), self.standing());
+        let offsets = *self.log.offsets();
+        let role = self.standing();
         self.dispatch(event, now, effects);
         let after = *self.log.offsets();
         after.check();
-        if self.standing() != standing {
+        if self.standing() != role {
             effects.push(Effect::StandingChanged(self.standing()));
         }
         if (after.high_watermark, after.log_start) != (offsets.high_watermark, offsets.log_start) {
@@ -74,7 +75,7 @@ impl Partition {
             return;
         }
         match event {
-            Event::Assigned(assignment) => self.assigned(assignment, now, effects),
+            Event::Assigned(assignment) => self.on_assigned(assignment, now, effects),
             Event::Configured(settings) => {
                 self.settings = settings;
                 self.refresh(now, effects);
@@ -82,29 +83,29 @@ impl Partition {
             Event::LogReopened(log) => {
                 self.log.reopen(log);
                 self.with_role(now, effects, |ctx, role| match role {
-                    Role::Leader(leader) => leader.reopened(ctx),
-                    Role::Follower(follower) => follower.reopened(ctx),
+                    Role::Leader(leader) => leader.on_reopened(ctx),
+                    Role::Follower(follower) => follower.on_reopened(ctx),
                     Role::Idle | Role::Failed => {}
                 });
             }
             Event::StorageFailed if seeded(SeededBug::GoesOnAfterFailure) => {}
-            Event::StorageFailed => self.storage_failed(now, effects),
-            Event::Ability(ability) => {
-                self.ability = ability;
+            Event::StorageFailed => self.on_storage_failed(now, effects),
+            Event::Ability(append_status) => {
+                self.append_status = append_status;
                 self.with_role(now, effects, |ctx, role| match role {
                     Role::Leader(leader) => leader.review(ctx),
-                    Role::Follower(follower) => follower.ability_changed(ctx),
+                    Role::Follower(follower) => follower.on_append_status_changed(ctx),
                     Role::Idle | Role::Failed => {}
                 });
             }
-            Event::IsrAnswered { proposal, outcome } => self.isr_answered(proposal, outcome, now, effects),
+            Event::IsrAnswered { proposal, outcome } => self.on_isr_response(proposal, outcome, now, effects),
             Event::LogStartMoved { log_start } => self.log.advance_start(log_start),
             Event::DeleteRecords { token, before } => self.delete_records(token, before, now, effects),
             Event::Durable(up_to) => {
-                if self.log.durable(up_to) {
+                if self.log.mark_durable(up_to) {
                     self.with_role(now, effects, |ctx, role| match role {
-                        Role::Leader(leader) => leader.durable(ctx),
-                        Role::Follower(follower) => follower.durable(ctx),
+                        Role::Leader(leader) => leader.on_durable(ctx),
+                        Role::Follower(follower) => follower.on_durable(ctx),
                         Role::Idle | Role::Failed => {}
                     });
                 }
@@ -114,14 +115,14 @@ impl Partition {
                 Role::Follower(follower) => follower.tick(ctx),
                 Role::Idle | Role::Failed => {}
             }),
-            other if other.is_for_leader() => self.for_leader(other, now, effects),
-            other => self.for_follower(&other, now, effects),
+            other if other.is_for_leader() => self.dispatch_to_leader(other, now, effects),
+            other => self.dispatch_to_follower(&other, now, effects),
         }
     }
 
-    fn for_leader(&mut self, event: Event, now: Time, effects: &mut Vec<Effect>) {
-        let leads = matches!(self.role, Role::Leader(_));
-        if !leads {
+    fn dispatch_to_leader(&mut self, event: Event, now: Time, effects: &mut Vec<Effect>) {
+        let is_leader = matches!(self.role, Role::Leader(_));
+        if !is_leader {
             refuse(event, NOT_LEADER, effects);
             return;
         }
@@ -129,37 +130,39 @@ impl Partition {
             let Role::Leader(leader) = role else { return };
             match &event {
                 Event::Produce(produce) => leader.produce(ctx, produce),
-                Event::AwaitCommitted(again) => leader.await_committed(ctx, again),
-                Event::FollowerSubscribe(request) => leader.subscribe(ctx, request),
-                Event::FollowerProgress(report) => leader.progress(ctx, report),
-                Event::FollowerSuspended(word) => leader.suspended(ctx, word),
-                Event::FollowerGone { follower, subscription } => leader.gone(ctx, *follower, *subscription),
+                Event::AwaitCommitted(duplicate) => leader.await_committed(ctx, duplicate),
+                Event::FollowerSubscribe(request) => leader.on_subscribe(ctx, request),
+                Event::FollowerProgress(report) => leader.on_progress(ctx, report),
+                Event::FollowerSuspended(notice) => leader.on_suspended(ctx, notice),
+                Event::FollowerGone { follower, subscription } => {
+                    leader.on_follower_gone(ctx, *follower, *subscription)
+                }
                 _ => {}
             }
         });
     }
 
-    fn for_follower(&mut self, event: &Event, now: Time, effects: &mut Vec<Effect>) {
+    fn dispatch_to_follower(&mut self, event: &Event, now: Time, effects: &mut Vec<Effect>) {
         self.with_role(now, effects, |ctx, role| {
             let Role::Follower(follower) = role else { return };
             match *event {
-                Event::LeaderData(ref data) => follower.data(ctx, data),
+                Event::LeaderData(ref data) => follower.on_data(ctx, data),
                 Event::LeaderWatermark { leader_epoch, high_watermark, log_start } => {
-                    follower.watermark(ctx, leader_epoch, high_watermark, log_start);
+                    follower.on_watermark(ctx, leader_epoch, high_watermark, log_start);
                 }
                 Event::LeaderDiverging { leader_epoch, epoch, end } => {
-                    follower.diverging(ctx, leader_epoch, epoch, end);
+                    follower.on_diverging(ctx, leader_epoch, epoch, end);
                 }
                 Event::LeaderStartAt { leader_epoch, log_start } => {
-                    follower.start_at(ctx, leader_epoch, log_start);
+                    follower.on_start_at(ctx, leader_epoch, log_start);
                 }
-                Event::StreamLost { leader_epoch } => follower.stream_lost(ctx, leader_epoch),
+                Event::StreamLost { leader_epoch } => follower.on_stream_lost(ctx, leader_epoch),
                 _ => {}
             }
         });
     }
 
-    /// Runs `act` on the role; nothing before the first assignment, when there is none.
+    /// Runs `act` on the role; does nothing before the first assignment.
     fn with_role(&mut self, now: Time, effects: &mut Vec<Effect>, act: impl FnOnce(&mut Context, &mut Role)) {
         let Some(assignment) = &self.assignment else { return };
         let mut ctx = Context {
@@ -167,7 +170,7 @@ impl Partition {
             settings: &self.settings,
             assignment,
             log: &mut self.log,
-            ability: self.ability,
+            append_status: self.append_status,
             proposals: &mut self.proposals,
             now,
             effects,
@@ -183,22 +186,22 @@ impl Partition {
         });
     }
 
-    /// The metadata feed: its word on eligibility is the newest always, its word on the partition only if no answer of the
-    /// controller was newer.
-    fn assigned(&mut self, new: Assignment, now: Time, effects: &mut Vec<Effect>) {
+    /// Applies metadata from the feed. Its eligible replicas are always the newest; its partition state is
+    /// ignored if a response of the controller was newer.
+    fn on_assigned(&mut self, new: Assignment, now: Time, effects: &mut Vec<Effect>) {
         match &mut self.assignment {
             Some(known) if new.state.partition_epoch <= known.state.partition_epoch => {
                 known.eligible = new.eligible;
                 self.refresh(now, effects);
             }
             _ => {
-                self.adopt(new.state, Some(new.eligible), now, effects);
+                self.apply_state(new.state, Some(new.eligible), now, effects);
             }
         }
     }
 
-    /// Takes a newer state; `false` when it cannot be true.
-    fn adopt(
+    /// Applies a newer state; returns `false` if its leader epoch is older than a known one.
+    fn apply_state(
         &mut self,
         state: PartitionState,
         eligible: Option<Vec<(NodeId, BrokerEpoch)>>,
@@ -216,40 +219,40 @@ impl Partition {
         }
         let before = self.assignment.take();
         let eligible = eligible.or(before.as_ref().map(|before| before.eligible.clone())).unwrap_or_default();
-        let wanted = self.calling(&state);
-        let stays = known_epoch == Some(state.leader_epoch) && self.current_calling() == wanted;
-        if !stays {
-            // What the old role still says, it says under the old assignment.
+        let target = self.target_role(&state);
+        let keeps_role = known_epoch == Some(state.leader_epoch) && self.current_role() == target;
+        if !keeps_role {
+            // The old role emits its last effects under the old assignment.
             self.assignment = before;
-            self.leave(NOT_LEADER, now, effects);
+            self.leave_role(NOT_LEADER, now, effects);
         }
         self.assignment = Some(Assignment { state, eligible });
-        if stays {
+        if keeps_role {
             self.refresh(now, effects);
         } else {
-            self.take_up(wanted, now, effects);
+            self.enter_role(target, now, effects);
         }
         true
     }
 
-    fn calling(&self, state: &PartitionState) -> Calling {
+    fn target_role(&self, state: &PartitionState) -> TargetRole {
         match state.leader {
-            _ if !state.replicas.contains(&self.local.node) => Calling::Nothing,
-            None => Calling::Nothing,
-            Some(leader) if leader == self.local.node => Calling::Lead,
-            Some(leader) => Calling::Follow(leader),
+            _ if !state.replicas.contains(&self.local.node) => TargetRole::Idle,
+            None => TargetRole::Idle,
+            Some(leader) if leader == self.local.node => TargetRole::Leader,
+            Some(leader) => TargetRole::Follower(leader),
         }
     }
 
-    fn current_calling(&self) -> Calling {
+    fn current_role(&self) -> TargetRole {
         match &self.role {
-            Role::Idle | Role::Failed => Calling::Nothing,
-            Role::Leader(_) => Calling::Lead,
-            Role::Follower(follower) => Calling::Follow(follower.leader()),
+            Role::Idle | Role::Failed => TargetRole::Idle,
+            Role::Leader(_) => TargetRole::Leader,
+            Role::Follower(follower) => TargetRole::Follower(follower.leader()),
         }
     }
 
-    fn leave(&mut self, code: ErrorCode, now: Time, effects: &mut Vec<Effect>) {
+    fn leave_role(&mut self, code: ErrorCode, now: Time, effects: &mut Vec<Effect>) {
         self.with_role(now, effects, |ctx, role| match std::mem::replace(role, Role::Idle) {
             Role::Leader(leader) => leader.end(ctx, code),
             Role::Follower(follower) => follower.end(ctx),
@@ -257,22 +260,22 @@ impl Partition {
         });
     }
 
-    fn take_up(&mut self, calling: Calling, now: Time, effects: &mut Vec<Effect>) {
+    fn enter_role(&mut self, target_role: TargetRole, now: Time, effects: &mut Vec<Effect>) {
         self.with_role(now, effects, |ctx, role| {
-            *role = match calling {
-                Calling::Nothing => Role::Idle,
-                Calling::Lead => Role::Leader(Box::new(Leader::begin(ctx))),
-                Calling::Follow(leader) => Role::Follower(Follower::begin(ctx, leader)),
+            *role = match target_role {
+                TargetRole::Idle => Role::Idle,
+                TargetRole::Leader => Role::Leader(Box::new(Leader::begin(ctx))),
+                TargetRole::Follower(leader) => Role::Follower(Follower::begin(ctx, leader)),
             };
         });
     }
 
-    fn storage_failed(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        self.leave(ErrorCode::KafkaStorageError, now, effects);
+    fn on_storage_failed(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        self.leave_role(ErrorCode::KafkaStorageError, now, effects);
         self.role = Role::Failed;
     }
 
-    fn isr_answered(
+    fn on_isr_response(
         &mut self,
         proposal: ProposalId,
         outcome: IsrOutcome,
@@ -282,13 +285,13 @@ impl Partition {
         if let IsrOutcome::Applied(state) = &outcome {
             let known = self.assignment.as_ref().map(|known| known.state.partition_epoch);
             if known.is_none_or(|known| state.partition_epoch > known) {
-                self.adopt(state.clone(), None, now, effects);
+                self.apply_state(state.clone(), None, now, effects);
                 return;
             }
         }
         self.with_role(now, effects, |ctx, role| {
             if let Role::Leader(leader) = role {
-                leader.isr_failed(ctx, proposal, &outcome);
+                leader.on_isr_failed(ctx, proposal, &outcome);
             }
         });
     }
@@ -319,15 +322,15 @@ impl Partition {
     }
 }
 
-/// What metadata want of this replica.
+/// The role that the metadata assigns to this replica.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Calling {
-    Nothing,
-    Lead,
-    Follow(NodeId),
+enum TargetRole {
+    Idle,
+    Leader,
+    Follower(NodeId),
 }
 
-/// A replica whose storage failed says so to everybody.
+/// A replica whose storage failed rejects every request.
 fn refuse_all(event: Event, effects: &mut Vec<Effect>) {
     refuse(event, ErrorCode::KafkaStorageError, effects);
 }
@@ -335,7 +338,7 @@ fn refuse_all(event: Event, effects: &mut Vec<Effect>) {
 fn refuse(event: Event, code: ErrorCode, effects: &mut Vec<Effect>) {
     let effect = match event {
         Event::Produce(produce) => Effect::Ack { token: produce.token, result: Err(code) },
-        Event::AwaitCommitted(again) => Effect::Ack { token: again.token, result: Err(code) },
+        Event::AwaitCommitted(duplicate) => Effect::Ack { token: duplicate.token, result: Err(code) },
         Event::DeleteRecords { token, .. } => Effect::Ack { token, result: Err(code) },
         Event::FollowerSubscribe(request) => {
             let reply = SubscribeReply::Refused(code);

@@ -16,7 +16,7 @@ use crate::event::{Durability, LocalLog};
 ///                   durable_end ───────────┘  (below, at or above the watermark)
 ///
 ///   [log_start, high_watermark)   committed: what consumers may read
-///   [high_watermark, log_end)     appended, may yet be cut off
+///   [high_watermark, log_end)     appended, may still be truncated
 ///   [.., durable_end)             on stable storage
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,7 +33,8 @@ pub struct Offsets {
 
 impl Offsets {
     /// # Panics
-    /// When the chain is broken: a bug of this crate, or of a caller that moved the log start above the watermark.
+    /// If the offsets are out of order: a bug in this crate, or a caller that moved the log start above the
+    /// watermark.
     pub(crate) fn check(&self) {
         assert!(
             self.log_start <= self.high_watermark
@@ -43,7 +44,7 @@ impl Offsets {
         );
     }
 
-    /// Up to where this log counts as replicated.
+    /// The offset below which this log counts as replicated.
     pub(crate) fn replicated(&self, durability: Durability) -> Offset {
         match durability {
             Durability::Synced if !seeded(SeededBug::AcksBeforeSync) => self.durable_end,
@@ -52,8 +53,8 @@ impl Offsets {
     }
 }
 
-/// A log end, and after how many truncations it was one: so that "durable up to" cannot be taken for other records that
-/// were written at the same offsets since.
+/// A log end together with the number of truncations before it, so that a late sync completion is not
+/// mistaken for one of other records written at the same offsets since.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogPosition {
     pub(crate) generation: u64,
@@ -61,7 +62,6 @@ pub struct LogPosition {
 }
 
 impl LogPosition {
-    /// The log end.
     pub const fn end(self) -> Offset {
         self.end
     }
@@ -87,7 +87,7 @@ impl LogState {
         Self { offsets, epochs: log.epochs, generation: 0 }
     }
 
-    /// The log turned out to be another than was thought.
+    /// Replaces the offsets and epochs after a failed write was undone; keeps the high watermark.
     pub(crate) fn reopen(&mut self, log: LocalLog) {
         let log = LocalLog { high_watermark: self.offsets.high_watermark, ..log };
         *self = Self { generation: self.generation + 1, ..Self::open(log) };
@@ -105,13 +105,14 @@ impl LogState {
         LogPosition { generation: self.generation, end: self.offsets.log_end }
     }
 
-    /// A leadership begins at the log end.
+    /// Starts a leader epoch at the log end.
     pub(crate) fn begin_epoch(&mut self, epoch: LeaderEpoch) {
         let begun = self.epochs.assign(epoch, self.offsets.log_end);
         assert!(begun.is_ok(), "the log holds a newer epoch than {epoch}: {:?}", self.epochs);
     }
 
-    /// Batches follow that begin at these offsets with these epochs; `false` (and nothing changed) when an epoch goes back.
+    /// Appends batches with these epochs and base offsets. Returns `false`, and changes nothing, if an epoch
+    /// goes back.
     pub(crate) fn append(&mut self, epochs: &[(LeaderEpoch, Offset)], end: Offset) -> bool {
         assert!(end > self.offsets.log_end, "an append must move the log end");
         let known = self.epochs.latest().into_iter();
@@ -126,7 +127,7 @@ impl LogState {
         true
     }
 
-    /// The leader's own records follow, in the epoch that began last.
+    /// Appends the leader's own records, in the latest epoch.
     pub(crate) fn extend(&mut self, end: Offset) {
         assert!(end > self.offsets.log_end, "an append must move the log end");
         self.offsets.log_end = end;
@@ -134,7 +135,7 @@ impl LogState {
 
     pub(crate) fn truncate(&mut self, to: Offset) {
         let offsets = &mut self.offsets;
-        assert!(offsets.log_start <= to && to <= offsets.log_end, "cannot cut at {to}: {offsets:?}");
+        assert!(offsets.log_start <= to && to <= offsets.log_end, "cannot truncate to {to}: {offsets:?}");
         offsets.log_end = to;
         offsets.high_watermark = offsets.high_watermark.min(to);
         offsets.durable_end = offsets.durable_end.min(to);
@@ -142,7 +143,8 @@ impl LogState {
         self.generation += 1;
     }
 
-    /// Everything is dropped. The new beginning is not on stable storage yet: until it is, a crash brings the old log back.
+    /// Deletes the whole log. The new start is not on stable storage yet: until it is, a crash brings the old
+    /// log back.
     pub(crate) fn start_at(&mut self, offset: Offset) {
         let durable_end = self.offsets.durable_end.min(offset);
         self.offsets = Offsets { log_start: offset, high_watermark: offset, log_end: offset, durable_end };
@@ -150,11 +152,11 @@ impl LogState {
         self.generation += 1;
     }
 
-    /// `false` when nothing new was said: what was synced was cut off since.
-    pub(crate) fn durable(&mut self, up_to: LogPosition) -> bool {
-        let is_of_this_log =
-            up_to.generation == self.generation || seeded(SeededBug::TrustsSyncsOfCutRecords);
-        if !is_of_this_log || up_to.end <= self.offsets.durable_end {
+    /// Returns `false` if the durable end does not advance, for example because the synced records were
+    /// truncated since.
+    pub(crate) fn mark_durable(&mut self, up_to: LogPosition) -> bool {
+        let is_current = up_to.generation == self.generation || seeded(SeededBug::TrustsSyncsOfCutRecords);
+        if !is_current || up_to.end <= self.offsets.durable_end {
             return false;
         }
         assert!(up_to.end <= self.offsets.log_end, "more was synced than appended: {up_to:?}");
@@ -162,7 +164,7 @@ impl LogState {
         true
     }
 
-    /// Raises the watermark, never above the log end; lower values say nothing.
+    /// Raises the high watermark, never above the log end; lower values are ignored.
     pub(crate) fn raise_watermark(&mut self, to: Offset) {
         let to = to.min(self.offsets.log_end);
         self.offsets.high_watermark = self.offsets.high_watermark.max(to);

@@ -1,7 +1,7 @@
 //! The leader's view of a follower: its identity, its progress, and when it was last caught up.
 //!
-//! It holds only progress that was reported in the leader's own epoch, after the logs were found to agree: an end
-//! offset from another epoch, or of a diverging log, says nothing about the leader's records.
+//! It holds only progress that was reported in the leader's own epoch, after the logs were found to agree: an
+//! end offset from another epoch, or of a diverging log, says nothing about the leader's records.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use vltava_model::seeded::{SeededBug, seeded};
 
 use crate::Time;
 use crate::event::{Ability, Durability, ReplicaIdentity, StreamNumber, Token};
-use crate::pace::Pace;
+use crate::stall_detector::StallDetector;
 
-/// How far a follower's log agrees with the leader's.
+/// How far a follower's log matches the leader's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Progress {
     pub(crate) log_end: Offset,
@@ -28,65 +28,65 @@ impl Progress {
     }
 }
 
-/// A log end that the leader had, for the follower to reach.
+/// The leader's log end at some time: a follower that reaches it was caught up at that time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Mark {
+struct CatchUpTarget {
     end: Offset,
     at: Time,
 }
 
 /// A follower that subscribed in this epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Known {
+struct Subscriber {
     identity: ReplicaIdentity,
     progress: Progress,
-    mark: Mark,
+    target: CatchUpTarget,
     subscription: Option<Token>,
     /// The newest stream on which it subscribed.
     stream: StreamNumber,
 }
 
-/// See the module.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct RemoteReplica {
-    known: Option<Known>,
-    /// When it last had all that the leader had. A member of the ISR at the election had all then.
+    subscriber: Option<Subscriber>,
+    /// When it last had the leader's whole log. For a member of the ISR, initially the time of the election.
     caught_up_at: Option<Time>,
-    /// Whether it comes nearer. One without a subscription does not.
-    pub(crate) pace: Pace,
-    /// What it said last of itself.
-    ability: Ability,
+    /// A follower without a subscription makes no progress.
+    pub(crate) stall: StallDetector,
+    /// As last reported by the follower.
+    append_status: Ability,
 }
 
 impl RemoteReplica {
     pub(crate) fn new(caught_up_at: Option<Time>, now: Time) -> Self {
-        Self { known: None, caught_up_at, pace: Pace::new(now), ability: Ability::Able }
+        Self { subscriber: None, caught_up_at, stall: StallDetector::new(now), append_status: Ability::Able }
     }
 
     pub(crate) fn identity(&self) -> Option<ReplicaIdentity> {
-        self.known.map(|known| known.identity)
+        self.subscriber.map(|subscriber| subscriber.identity)
     }
 
     pub(crate) fn progress(&self) -> Option<Progress> {
-        self.known.map(|known| known.progress)
+        self.subscriber.map(|subscriber| subscriber.progress)
     }
 
-    /// Whether it has subscribed on a later stream than this one.
-    pub(crate) fn has_left(&self, identity: ReplicaIdentity, stream: StreamNumber) -> bool {
-        self.known.is_some_and(|known| known.identity == identity && stream < known.stream)
+    /// Whether it has subscribed on a later stream than `stream`.
+    pub(crate) fn has_later_stream(&self, identity: ReplicaIdentity, stream: StreamNumber) -> bool {
+        self.subscriber
+            .is_some_and(|subscriber| subscriber.identity == identity && stream < subscriber.stream)
     }
 
-    /// The subscription that is alive.
+    /// The active subscription.
     pub(crate) fn subscription(&self) -> Option<Token> {
-        self.known.and_then(|known| known.subscription)
+        self.subscriber.and_then(|subscriber| subscriber.subscription)
     }
 
-    /// Up to where it counts; `None` when that is not known in this epoch.
+    /// The offset below which it counts as replicated; `None` if unknown in this epoch.
     pub(crate) fn replicated(&self, durability: Durability) -> Option<Offset> {
-        self.known.map(|known| known.progress.replicated(durability))
+        self.subscriber.map(|subscriber| subscriber.progress.replicated(durability))
     }
 
-    /// The logs agree. Another identity begins from nothing.
+    /// Records a subscription whose log matches. A new identity starts without progress.
     pub(crate) fn subscribe(
         &mut self,
         identity: ReplicaIdentity,
@@ -94,39 +94,39 @@ impl RemoteReplica {
         leader_end: Offset,
         now: Time,
     ) {
-        self.ability = Ability::Able;
-        if let Some(known) = &mut self.known
-            && known.identity == identity
+        self.append_status = Ability::Able;
+        if let Some(subscriber) = &mut self.subscriber
+            && subscriber.identity == identity
         {
-            (known.stream, known.subscription) = (stream, Some(subscription));
+            (subscriber.stream, subscriber.subscription) = (stream, Some(subscription));
             return;
         }
-        if self.known.is_some() {
+        if self.subscriber.is_some() {
             self.caught_up_at = None;
         }
-        self.known = Some(Known {
+        self.subscriber = Some(Subscriber {
             identity,
             progress: Progress { log_end: Offset::ZERO, durable_end: Offset::ZERO },
-            mark: Mark { end: leader_end, at: now },
+            target: CatchUpTarget { end: leader_end, at: now },
             subscription: Some(subscription),
             stream,
         });
-        self.pace = Pace::new(now);
+        self.stall = StallDetector::new(now);
     }
 
-    /// It says that it cannot follow. That holds until it subscribes: what a stream carries that broke may come later than
-    /// what the next one does.
-    pub(crate) fn suspended(&mut self) {
-        self.ability = Ability::Hindered;
+    /// Records a suspension notice. It holds until the next subscription; a notice from a broken stream may
+    /// arrive after a subscription on the next one.
+    pub(crate) fn suspend(&mut self) {
+        self.append_status = Ability::Hindered;
     }
 
-    /// Whether it said that it cannot follow, and has not come back since.
+    /// Whether it sent a suspension notice and has no subscription.
     pub(crate) fn is_suspended(&self) -> bool {
-        self.ability == Ability::Hindered && self.subscription().is_none()
+        self.append_status == Ability::Hindered && self.subscription().is_none()
     }
 
-    /// A report; `false` when it is of an identity that did not subscribe. Within one identity and epoch a log only grows,
-    /// so an older report that comes late says nothing.
+    /// Records a progress report; returns `false` if it is from an identity that did not subscribe. Within
+    /// one identity and epoch a log only grows, so a late, older report is ignored.
     pub(crate) fn report(
         &mut self,
         identity: ReplicaIdentity,
@@ -135,70 +135,71 @@ impl RemoteReplica {
         leader_end: Offset,
         now: Time,
     ) -> bool {
-        let Some(known) = self.known.as_mut().filter(|known| known.identity == identity) else {
+        let Some(subscriber) = self.subscriber.as_mut().filter(|subscriber| subscriber.identity == identity)
+        else {
             return false;
         };
-        let progress = &mut known.progress;
+        let progress = &mut subscriber.progress;
         let before = progress.replicated(durability);
         progress.log_end = progress.log_end.max(reported.log_end.min(leader_end));
         progress.durable_end = progress.durable_end.max(reported.durable_end.min(progress.log_end));
         let replicated = progress.replicated(durability);
         if replicated > before {
-            self.pace = Pace::new(now);
+            self.stall = StallDetector::new(now);
         }
         if replicated >= leader_end {
             self.caught_up_at = Some(now);
-            known.mark = Mark { end: leader_end, at: now };
-        } else if replicated >= known.mark.end {
-            self.caught_up_at = self.caught_up_at.max(Some(known.mark.at));
-            known.mark = Mark { end: leader_end, at: now };
+            subscriber.target = CatchUpTarget { end: leader_end, at: now };
+        } else if replicated >= subscriber.target.end {
+            self.caught_up_at = self.caught_up_at.max(Some(subscriber.target.at));
+            subscriber.target = CatchUpTarget { end: leader_end, at: now };
         }
         true
     }
 
-    /// The leader's log grows now: who had all of it had all until now.
-    pub(crate) fn leader_appends(
+    /// The leader's log grows: a follower that had all of it was caught up until now.
+    pub(crate) fn on_leader_append(
         &mut self,
         before: Offset,
         after: Offset,
         durability: Durability,
         now: Time,
     ) {
-        if let Some(known) = &mut self.known
-            && known.progress.replicated(durability) >= before
+        if let Some(subscriber) = &mut self.subscriber
+            && subscriber.progress.replicated(durability) >= before
         {
             self.caught_up_at = Some(now);
-            known.mark = Mark { end: after, at: now };
-            if known.subscription.is_some() {
-                self.pace = Pace::new(now);
+            subscriber.target = CatchUpTarget { end: after, at: now };
+            if subscriber.subscription.is_some() {
+                self.stall = StallDetector::new(now);
             }
         }
     }
 
-    /// Its subscription ended; what it has, it has.
-    pub(crate) fn gone(
+    /// The progress reported so far stays valid.
+    pub(crate) fn end_subscription(
         &mut self,
         subscription: Token,
         durability: Durability,
         leader_end: Offset,
         now: Time,
     ) {
-        if let Some(known) = &mut self.known
-            && known.subscription == Some(subscription)
+        if let Some(subscriber) = &mut self.subscriber
+            && subscriber.subscription == Some(subscription)
         {
-            known.subscription = None;
-            if known.progress.replicated(durability) >= leader_end {
-                self.pace = Pace::new(now);
+            subscriber.subscription = None;
+            if subscriber.progress.replicated(durability) >= leader_end {
+                self.stall = StallDetector::new(now);
             }
         }
     }
 
-    /// Its process ended, and its records may be gone.
-    pub(crate) fn forget(&mut self, now: Time) {
+    /// Its process ended, and its records may be lost.
+    pub(crate) fn reset(&mut self, now: Time) {
         *self = Self::new(None, now);
     }
 
-    /// Whether it has all, or had all not long ago.
+    /// Whether it has the whole log, or had it within `lag_time_max`.
     pub(crate) fn is_caught_up(
         &self,
         durability: Durability,
@@ -210,9 +211,9 @@ impl RemoteReplica {
             || self.caught_up_at.is_some_and(|at| now.since(at) <= lag_time_max)
     }
 
-    /// When it will have lagged for too long, if it reports nothing more.
-    pub(crate) fn lags_at(&self, lag_time_max: Duration) -> Option<Time> {
-        // One step later than the last moment at which it is still in time.
+    /// When it exceeds `lag_time_max`, unless it reports progress.
+    pub(crate) fn lag_deadline(&self, lag_time_max: Duration) -> Option<Time> {
+        // The first instant after the timeout.
         self.caught_up_at.map(|at| at.after(lag_time_max).after(Duration::from_nanos(1)))
     }
 }

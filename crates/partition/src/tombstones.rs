@@ -1,35 +1,35 @@
-//! Up to which offset compaction may remove tombstones: a replica that still has what one of them deletes would keep it for ever, and
-//! so would whoever copies that replica.
+//! Finds the offset below which compaction may remove tombstones. If one were removed too early, a replica
+//! that still has the deleted value would keep it for ever, and so would any replica that copies from it.
 //!
-//! Once every replica is compacted to behind a tombstone, nobody has the deleted value any more, and it can't come back: replicas copy
-//! from each other only. They can't all be asked at one moment, and one that has answered may lose its disk and copy the value from one
-//! that has yet to be compacted. So an end counts when two surveys in a row have found it, of the same processes: it held for all of them
-//! in between.
+//! Once every replica is compacted past a tombstone, none has the deleted value, and it can't come back:
+//! replicas only copy from each other. But they can't all be queried at the same moment, and one that has
+//! responded may lose its disk and copy the value from one that is not compacted yet. So an offset counts
+//! only when two consecutive surveys got it from the same processes: it held for all of them in between.
 
 use std::collections::BTreeMap;
 
 use vltava_model::{IncarnationId, NodeId, Offset};
 
-/// What a replica says of itself.
+/// A replica's response to a survey.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CompactedReplica {
-    /// The broker's process: another one may have begun with an empty disk.
+    /// The broker's process: a new one may have started with an empty disk.
     pub process: IncarnationId,
-    /// Up to where the log is compacted: below this, each key has its last record alone.
+    /// The log is compacted below this offset: each key has only its latest record there.
     pub end: Offset,
 }
 
-/// What the last survey of a partition's replicas found.
+/// The result of the last survey of a partition's replicas.
 #[derive(Clone, Debug, Default)]
 pub struct TombstoneSurvey {
     last: BTreeMap<NodeId, CompactedReplica>,
 }
 
 impl TombstoneSurvey {
-    /// Takes what all replicas have said, each asked after the last survey was over; nothing when one did not answer. Tombstones
-    /// below the returned offset may go, now or later.
-    pub fn take(&mut self, found: BTreeMap<NodeId, CompactedReplica>) -> Offset {
-        let last = std::mem::replace(&mut self.last, found);
+    /// Records the responses of all replicas, each queried after the last survey ended; pass an empty map if
+    /// one did not respond. Tombstones below the returned offset may be removed, now or later.
+    pub fn take(&mut self, responses: BTreeMap<NodeId, CompactedReplica>) -> Offset {
+        let last = std::mem::replace(&mut self.last, responses);
         let confirmed = self.last.iter().map(|(node, now)| match last.get(node) {
             Some(before) if before.process == now.process => before.end.min(now.end),
             _ => Offset::ZERO,

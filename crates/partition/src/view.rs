@@ -1,4 +1,4 @@
-//! Queries about a replica, which change nothing.
+//! Read-only queries about a replica.
 
 use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{LeaderEpoch, NodeId, Offset};
@@ -10,24 +10,21 @@ use crate::machine::{Partition, Role};
 use crate::offsets::{LogPosition, Offsets};
 use crate::remote::RemoteReplica;
 
-/// How far a follower has come, for people and metrics.
+/// A follower's progress, for operators and metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FollowerView {
-    /// The follower.
     pub node: NodeId,
     /// Its log end, when known in this epoch.
     pub log_end: Option<Offset>,
-    /// Up to where it is on stable storage, when known in this epoch.
+    /// Its durable end, when known in this epoch.
     pub durable_end: Option<Offset>,
 }
 
 impl Partition {
-    /// Who this replica is.
     pub fn identity(&self) -> ReplicaIdentity {
         self.local
     }
 
-    /// Its role.
     pub fn standing(&self) -> Standing {
         match &self.role {
             Role::Idle => Standing::Idle,
@@ -41,40 +38,38 @@ impl Partition {
         }
     }
 
-    /// The leader epoch of the metadata that it acts upon.
+    /// The leader epoch of the current assignment.
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         self.assignment.as_ref().map(|known| known.state.leader_epoch)
     }
 
-    /// The newest committed metadata that it knows.
+    /// The newest committed metadata that this replica has.
     pub fn assignment(&self) -> Option<&Assignment> {
         self.assignment.as_ref()
     }
 
-    /// Its offsets.
     pub fn offsets(&self) -> Offsets {
         *self.log.offsets()
     }
 
-    /// The high watermark as far as it may be remembered over a crash: a power cut may undo a truncation that is not on
-    /// stable storage yet, and what is brought back then must not pass for committed.
+    /// The high watermark that is safe to checkpoint: a power loss may undo a truncation that is not synced
+    /// yet, and the records that come back must not count as committed.
     pub fn watermark_to_checkpoint(&self) -> Offset {
         let offsets = self.log.offsets();
         offsets.high_watermark.min(offsets.durable_end)
     }
 
-    /// Where the log ends after all effects so far: to be taken along when they are handed to the disk, and given back in
-    /// [`crate::Event::Durable`] when they are on stable storage.
+    /// The log end after all effects so far. Take it when they are submitted to the disk, and pass it back in
+    /// [`crate::Event::Durable`] once they are on stable storage.
     pub fn log_position(&self) -> LogPosition {
         self.log.position()
     }
 
-    /// The leader epochs of its log.
     pub fn epochs(&self) -> &LeaderEpochs {
         self.log.epochs()
     }
 
-    /// The committed ISR as a leader knows it; empty when it does not lead.
+    /// The committed ISR; empty unless this replica leads.
     pub fn isr(&self) -> Vec<NodeId> {
         match &self.role {
             Role::Leader(leader) => leader.isr().committed().iter().copied().collect(),
@@ -82,7 +77,7 @@ impl Partition {
         }
     }
 
-    /// Whether a replica is, or may be by a change under way, in the ISR of this leader.
+    /// Whether a replica is in this leader's ISR, or may be through a pending change.
     pub fn may_be_in_sync(&self, node: NodeId) -> bool {
         match &self.role {
             Role::Leader(leader) => leader.isr().may_contain(node),
@@ -90,7 +85,7 @@ impl Partition {
         }
     }
 
-    /// How far the followers of this leader have come; empty when it does not lead.
+    /// Empty unless this replica leads.
     pub fn followers(&self) -> Vec<FollowerView> {
         let Role::Leader(leader) = &self.role else { return Vec::new() };
         let view = |(node, remote): (&NodeId, &RemoteReplica)| FollowerView {
@@ -101,8 +96,8 @@ impl Partition {
         leader.remotes().iter().map(view).collect()
     }
 
-    /// When [`crate::Event::Tick`] is due at the latest, which may be long ago; `None` while nothing waits for time. Ticks in
-    /// between do no harm.
+    /// The latest time for the next [`crate::Event::Tick`], possibly long past; `None` if no timer is
+    /// pending. Extra ticks are harmless.
     pub fn next_tick(&self) -> Option<Time> {
         match &self.role {
             Role::Idle | Role::Failed => None,

@@ -1,12 +1,12 @@
-//! Agreement with a leader's log, appends, and what must never be truncated.
+//! Divergence from the leader's log, appends, and what must never be truncated.
 
 use super::*;
 
 /// Node 1 follows node 2 in epoch 9, with records of epoch 2 at 0, of 4 at 10 and of 7 at 30, up to 44.
-fn follower() -> Bench {
-    let mut bench = Bench::new(44, &[(2, 0), (4, 10), (7, 30)], 1);
-    bench.step(assigned(state(Some(2), 9, 1, &[2])));
-    bench
+fn follower() -> Harness {
+    let mut harness = Harness::new(44, &[(2, 0), (4, 10), (7, 30)], 1);
+    harness.step(assigned(state(Some(2), 9, 1, &[2])));
+    harness
 }
 
 fn accepted(high_watermark: u64) -> Event {
@@ -28,7 +28,7 @@ fn data(base: u64, end: u64, epochs: &[(u32, u64)]) -> Event {
     })
 }
 
-/// Where it subscribes among these effects, and with which last epoch.
+/// The log end and last epoch of the subscription among these effects.
 fn subscribed(effects: &[Effect]) -> Option<(u64, Option<u32>)> {
     effects.iter().find_map(|effect| match effect {
         Effect::Subscribe { log_end, last_epoch, .. } => {
@@ -43,67 +43,67 @@ fn appends(effects: &[Effect]) -> bool {
 }
 
 #[test]
-fn it_subscribes_with_its_end_and_last_epoch() {
-    let mut bench = Bench::new(44, &[(2, 0), (7, 30)], 1);
-    let effects = bench.step(assigned(state(Some(2), 9, 1, &[2])));
+fn a_follower_subscribes_with_its_log_end_and_last_epoch() {
+    let mut harness = Harness::new(44, &[(2, 0), (7, 30)], 1);
+    let effects = harness.step(assigned(state(Some(2), 9, 1, &[2])));
     assert_eq!(subscribed(&effects), Some((44, Some(7))));
-    let standing = Standing::Following { leader: node(2), epoch: epoch(9) };
-    assert!(effects.contains(&Effect::StandingChanged(standing)));
+    let role = Standing::Following { leader: node(2), epoch: epoch(9) };
+    assert!(effects.contains(&Effect::StandingChanged(role)));
 }
 
 #[test]
-fn it_cuts_where_epochs_part() {
-    let cut = |event| {
-        let mut bench = follower();
-        let effects = bench.step(event);
+fn a_follower_truncates_where_epochs_diverge() {
+    let truncation = |event| {
+        let mut harness = follower();
+        let effects = harness.step(event);
         let Some(Effect::Truncate { to }) = effects.first() else { panic!("{effects:?}") };
         let again = subscribed(&effects).unwrap();
         assert_eq!(again.0, to.get());
         (to.get(), again.1)
     };
-    // Both have the epoch, the leader less of it, or more.
-    assert_eq!(cut(diverging(7, 35)), (35, Some(7)));
-    assert_eq!(cut(diverging(4, 25)), (25, Some(4)));
-    assert_eq!(cut(diverging(4, 35)), (30, Some(4)));
-    // The leader's epoch is unknown here: what is left is compared again (KIP-279).
-    assert_eq!(cut(diverging(5, 20)), (30, Some(4)));
-    assert_eq!(cut(diverging(1, 0)), (0, None));
+    // Both have the epoch; the leader has less of it, or more.
+    assert_eq!(truncation(diverging(7, 35)), (35, Some(7)));
+    assert_eq!(truncation(diverging(4, 25)), (25, Some(4)));
+    assert_eq!(truncation(diverging(4, 35)), (30, Some(4)));
+    // The follower lacks the leader's epoch: the remaining log is compared again (KIP-279).
+    assert_eq!(truncation(diverging(5, 20)), (30, Some(4)));
+    assert_eq!(truncation(diverging(1, 0)), (0, None));
 }
 
 #[test]
-fn a_watermark_is_believed_only_in_agreement() {
-    let mut bench = follower();
-    bench.step(diverging(7, 35));
+fn a_watermark_is_accepted_only_after_the_logs_match() {
+    let mut harness = follower();
+    harness.step(diverging(7, 35));
     let other = Event::LeaderWatermark { leader_epoch: epoch(8), high_watermark: at(40), log_start: at(0) };
-    bench.step(other);
-    assert_eq!(bench.high_watermark(), 0);
-    bench.step(accepted(40));
-    assert_eq!(bench.high_watermark(), 35);
+    harness.step(other);
+    assert_eq!(harness.high_watermark(), 0);
+    harness.step(accepted(40));
+    assert_eq!(harness.high_watermark(), 35);
 }
 
 #[test]
-fn it_appends_in_order_and_reports_what_is_synced() {
-    let mut bench = follower();
-    assert!(!appends(&bench.step(data(44, 50, &[(9, 44)]))), "before the leader agreed");
-    bench.step(accepted(30));
-    assert!(appends(&bench.step(data(44, 50, &[(7, 44), (9, 46)]))));
-    assert_eq!(bench.machine.epochs().entries().last(), Some(&(epoch(9), at(46))));
-    assert_eq!(bench.high_watermark(), 40);
+fn a_follower_appends_in_order_and_reports_its_durable_end() {
+    let mut harness = follower();
+    assert!(!appends(&harness.step(data(44, 50, &[(9, 44)]))), "before the leader agreed");
+    harness.step(accepted(30));
+    assert!(appends(&harness.step(data(44, 50, &[(7, 44), (9, 46)]))));
+    assert_eq!(harness.machine.epochs().entries().last(), Some(&(epoch(9), at(46))));
+    assert_eq!(harness.high_watermark(), 40);
     let report = Effect::ReportProgress {
         leader: node(2),
         leader_epoch: epoch(9),
         log_end: at(50),
         durable_end: at(50),
     };
-    assert_eq!(bench.sync(), [report]);
-    // Again: nothing. With a gap: from where it stands.
-    assert_eq!(bench.step(data(44, 50, &[(7, 44), (9, 46)])), []);
-    assert_eq!(subscribed(&bench.step(data(51, 52, &[(9, 51)]))), Some((50, Some(9))));
+    assert_eq!(harness.sync(), [report]);
+    // A duplicate is ignored; after a gap it subscribes again from its log end.
+    assert_eq!(harness.step(data(44, 50, &[(7, 44), (9, 46)])), []);
+    assert_eq!(subscribed(&harness.step(data(51, 52, &[(9, 51)]))), Some((50, Some(9))));
 }
 
 #[test]
-fn nonsense_from_the_leader_stops_it() {
-    for nonsense in [
+fn inconsistent_batches_from_the_leader_halt_the_follower() {
+    for invalid in [
         data(44, 50, &[]),
         data(44, 50, &[(9, 45)]),
         data(44, 50, &[(6, 44)]),
@@ -111,99 +111,99 @@ fn nonsense_from_the_leader_stops_it() {
         data(44, 50, &[(9, 44), (7, 46)]),
         data(44, 50, &[(7, 44), (9, 50)]),
     ] {
-        let mut bench = follower();
-        bench.step(accepted(30));
-        let effects = bench.step(nonsense.clone());
+        let mut harness = follower();
+        harness.step(accepted(30));
+        let effects = harness.step(invalid.clone());
         assert!(
             matches!(effects[0], Effect::Alarm(Alarm::LeaderContradictsItself { .. })),
-            "{nonsense:?}: {effects:?}"
+            "{invalid:?}: {effects:?}"
         );
-        assert_eq!(bench.step(data(44, 50, &[(9, 44)])), []);
-        assert!(bench.step(assigned(state(Some(2), 10, 2, &[2]))).len() > 1);
+        assert_eq!(harness.step(data(44, 50, &[(9, 44)])), []);
+        assert!(harness.step(assigned(state(Some(2), 10, 2, &[2]))).len() > 1);
     }
 }
 
 #[test]
-fn late_answers_of_an_earlier_stream_cut_nothing() {
-    let mut bench = follower();
-    bench.step(accepted(0));
-    bench.step(data(44, 50, &[(9, 44)]));
-    bench.step(Event::StreamLost { leader_epoch: epoch(9) });
-    assert_eq!(bench.step(diverging(4, 30)), []);
-    assert_eq!(bench.step(Event::LeaderStartAt { leader_epoch: epoch(9), log_start: at(3) }), []);
-    assert_eq!(bench.machine.offsets().log_end, at(50));
-    // But what the leader deleted meanwhile is gone.
-    let effects = bench.step(Event::LeaderStartAt { leader_epoch: epoch(9), log_start: at(60) });
+fn late_responses_of_an_earlier_stream_truncate_nothing() {
+    let mut harness = follower();
+    harness.step(accepted(0));
+    harness.step(data(44, 50, &[(9, 44)]));
+    harness.step(Event::StreamLost { leader_epoch: epoch(9) });
+    assert_eq!(harness.step(diverging(4, 30)), []);
+    assert_eq!(harness.step(Event::LeaderStartAt { leader_epoch: epoch(9), log_start: at(3) }), []);
+    assert_eq!(harness.machine.offsets().log_end, at(50));
+    // But a log start beyond the follower's end is accepted.
+    let effects = harness.step(Event::LeaderStartAt { leader_epoch: epoch(9), log_start: at(60) });
     assert_eq!(effects[0], Effect::StartAt { offset: at(60) });
     assert_eq!(subscribed(&effects), Some((60, None)));
     // Until that is synced a crash would bring the old log back.
-    assert_eq!(bench.machine.offsets().durable_end, at(44));
-    bench.sync();
-    assert_eq!(bench.machine.offsets().durable_end, at(60));
+    assert_eq!(harness.machine.offsets().durable_end, at(44));
+    harness.sync();
+    assert_eq!(harness.machine.offsets().durable_end, at(60));
 }
 
 #[test]
-fn committed_records_are_not_given_up() {
-    let mut bench = follower();
-    bench.step(accepted(40));
-    bench.step(assigned(state(Some(3), 10, 2, &[3])));
-    let asked = |to| Event::LeaderDiverging { leader_epoch: epoch(10), epoch: epoch(7), end: at(to) };
-    let effects = bench.step(asked(39));
+fn committed_records_are_not_truncated() {
+    let mut harness = follower();
+    harness.step(accepted(40));
+    harness.step(assigned(state(Some(3), 10, 2, &[3])));
+    let diverging_at = |to| Event::LeaderDiverging { leader_epoch: epoch(10), epoch: epoch(7), end: at(to) };
+    let effects = harness.step(diverging_at(39));
     assert!(matches!(
         effects[0],
         Effect::Alarm(Alarm::CommittedRecordsDiverge { verdict: Verdict::Kept, .. })
     ));
-    assert_eq!(bench.machine.offsets().log_end, at(44));
-    // It stays out of this until another leads.
-    assert_eq!(bench.step(Event::StreamLost { leader_epoch: epoch(10) }), []);
+    assert_eq!(harness.machine.offsets().log_end, at(44));
+    // It stays suspended until the leader changes.
+    assert_eq!(harness.step(Event::StreamLost { leader_epoch: epoch(10) }), []);
     let suspend = Effect::Suspend { leader: node(3), leader_epoch: epoch(10) };
-    assert_eq!(bench.wait(Duration::from_secs(60)), [suspend]);
+    assert_eq!(harness.wait(Duration::from_secs(60)), [suspend]);
     let recovering = PartitionState { recovery: LeaderRecovery::Recovering, ..state(Some(3), 11, 3, &[3]) };
-    bench.step(assigned(recovering));
+    harness.step(assigned(recovering));
     let effects =
-        bench.step(Event::LeaderDiverging { leader_epoch: epoch(11), epoch: epoch(7), end: at(39) });
+        harness.step(Event::LeaderDiverging { leader_epoch: epoch(11), epoch: epoch(7), end: at(39) });
     assert!(effects.contains(&Effect::Truncate { to: at(39) }));
-    assert_eq!(bench.high_watermark(), 39);
+    assert_eq!(harness.high_watermark(), 39);
 }
 
 #[test]
-fn what_was_synced_before_a_cut_says_nothing_about_what_comes_after() {
-    let mut bench = Bench::new(0, &[], 1);
-    bench.step(assigned(state(Some(1), 3, 1, &[1])));
-    bench.produce(10, Acks::None);
-    let before = bench.machine.log_position();
-    bench.step(assigned(state(Some(2), 9, 2, &[2])));
-    bench.step(diverging(3, 4));
-    bench.step(accepted(0));
-    bench.step(data(4, 8, &[(9, 4)]));
-    assert_eq!(bench.step(Event::Durable(before)), []);
-    assert_eq!(bench.machine.offsets().durable_end, at(0));
-    assert_eq!(bench.machine.watermark_to_checkpoint(), at(0));
-    bench.sync();
-    assert_eq!(bench.machine.offsets().durable_end, at(8));
+fn a_sync_from_before_a_truncation_is_ignored() {
+    let mut harness = Harness::new(0, &[], 1);
+    harness.step(assigned(state(Some(1), 3, 1, &[1])));
+    harness.produce(10, Acks::None);
+    let before = harness.machine.log_position();
+    harness.step(assigned(state(Some(2), 9, 2, &[2])));
+    harness.step(diverging(3, 4));
+    harness.step(accepted(0));
+    harness.step(data(4, 8, &[(9, 4)]));
+    assert_eq!(harness.step(Event::Durable(before)), []);
+    assert_eq!(harness.machine.offsets().durable_end, at(0));
+    assert_eq!(harness.machine.watermark_to_checkpoint(), at(0));
+    harness.sync();
+    assert_eq!(harness.machine.offsets().durable_end, at(8));
 }
 
 #[test]
-fn a_silent_leader_is_asked_again() {
-    let mut bench = follower();
-    assert_eq!(bench.wait(Duration::from_secs(4)), []);
-    assert_eq!(subscribed(&bench.wait(Duration::from_secs(1))), Some((44, Some(7))));
+fn a_subscription_without_a_response_is_retried() {
+    let mut harness = follower();
+    assert_eq!(harness.wait(Duration::from_secs(4)), []);
+    assert_eq!(subscribed(&harness.wait(Duration::from_secs(1))), Some((44, Some(7))));
 }
 
 #[test]
-fn metadata_older_than_the_log_are_not_obeyed() {
-    let mut bench = Bench::new(44, &[(2, 0), (7, 30)], 1);
-    let effects = bench.step(assigned(state(Some(2), 6, 1, &[2])));
+fn metadata_older_than_the_log_is_ignored() {
+    let mut harness = Harness::new(44, &[(2, 0), (7, 30)], 1);
+    let effects = harness.step(assigned(state(Some(2), 6, 1, &[2])));
     let alarm = Alarm::MetadataOlderThanLog { assigned: epoch(6), logged: epoch(7) };
     assert_eq!(effects, [Effect::Alarm(alarm)]);
-    assert_eq!(bench.machine.standing(), Standing::Idle);
+    assert_eq!(harness.machine.standing(), Standing::Idle);
 }
 
 #[test]
-fn the_same_leader_in_another_epoch_is_another_leader() {
-    let mut bench = follower();
-    bench.step(accepted(0));
-    let effects = bench.step(assigned(state(Some(2), 11, 5, &[2])));
+fn a_new_epoch_of_the_same_leader_compares_the_logs_again() {
+    let mut harness = follower();
+    harness.step(accepted(0));
+    let effects = harness.step(assigned(state(Some(2), 11, 5, &[2])));
     assert_eq!(subscribed(&effects), Some((44, Some(7))), "the logs are not compared again");
 }
 
@@ -216,13 +216,21 @@ fn an_empty_log_moves_back_to_where_the_leaders_first_batch_begins() {
         high_watermark: at(12),
         epochs: epochs(&[]),
     };
-    let mut bench = Bench::on(log, Settings::new(1, LAG, Durability::Synced));
-    bench.step(assigned(state(Some(2), 9, 1, &[2])));
-    let effects = bench.step(Event::LeaderStartAt { leader_epoch: epoch(9), log_start: at(10) });
+    let mut harness = Harness::on(log, Settings::new(1, LAG, Durability::Synced));
+    harness.step(assigned(state(Some(2), 9, 1, &[2])));
+    let effects = harness.step(Event::LeaderStartAt { leader_epoch: epoch(9), log_start: at(10) });
     assert_eq!(effects[0], Effect::StartAt { offset: at(10) });
     assert_eq!(subscribed(&effects), Some((10, None)));
-    bench.step(Event::LeaderWatermark { leader_epoch: epoch(9), high_watermark: at(40), log_start: at(12) });
-    assert!(appends(&bench.step(data(10, 15, &[(7, 10)]))));
-    bench.step(Event::LeaderWatermark { leader_epoch: epoch(9), high_watermark: at(40), log_start: at(12) });
-    assert_eq!(bench.machine.offsets().log_start, at(12));
+    harness.step(Event::LeaderWatermark {
+        leader_epoch: epoch(9),
+        high_watermark: at(40),
+        log_start: at(12),
+    });
+    assert!(appends(&harness.step(data(10, 15, &[(7, 10)]))));
+    harness.step(Event::LeaderWatermark {
+        leader_epoch: epoch(9),
+        high_watermark: at(40),
+        log_start: at(12),
+    });
+    assert_eq!(harness.machine.offsets().log_start, at(12));
 }

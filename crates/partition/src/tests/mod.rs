@@ -55,18 +55,18 @@ fn assigned(state: PartitionState) -> Event {
     Event::Assigned(Assignment { state, eligible })
 }
 
-/// A machine with a clock.
-struct Bench {
+/// A state machine with a clock.
+struct Harness {
     machine: Partition,
     now: Duration,
     tokens: u64,
     /// Where the log's first batch begins, if not at its start.
     first_batch: Option<Offset>,
-    /// On which followers subscribe.
+    /// The stream on which followers subscribe.
     stream: StreamNumber,
 }
 
-impl Bench {
+impl Harness {
     /// An empty replica, or one with a synced log.
     fn new(log_end: u64, known: &[(u32, u64)], min_insync: u32) -> Self {
         Self::with(log_end, known, Settings::new(min_insync, LAG, Durability::Synced))
@@ -117,7 +117,7 @@ impl Bench {
         (token, self.step(Event::Produce(produce)))
     }
 
-    /// All that was written so far is synced.
+    /// Syncs everything written so far.
     fn sync(&mut self) -> Vec<Effect> {
         let position = self.machine.log_position();
         self.step(Event::Durable(position))
@@ -143,10 +143,10 @@ impl Bench {
             first_batch: self.first_batch.unwrap_or(self.machine.offsets().log_start),
         };
         let mut effects = self.step(Event::FollowerSubscribe(request));
-        let place = effects.iter().position(|effect| matches!(effect, Effect::SubscribeReply { .. }));
-        match effects.remove(place.expect("every subscription is answered")) {
-            Effect::SubscribeReply { token: answered, reply } if answered == token => (reply, effects),
-            other => panic!("{other:?} answers another"),
+        let index = effects.iter().position(|effect| matches!(effect, Effect::SubscribeReply { .. }));
+        match effects.remove(index.expect("every subscription gets a reply")) {
+            Effect::SubscribeReply { token: replied, reply } if replied == token => (reply, effects),
+            other => panic!("{other:?} replies to another token"),
         }
     }
 
@@ -175,8 +175,8 @@ fn proposed(effects: &[Effect]) -> Option<(ProposalId, Vec<u32>)> {
     })
 }
 
-/// How a client is answered among these effects, if it is.
-fn answer(effects: &[Effect], to: Token) -> Option<Result<u64, vltava_model::ErrorCode>> {
+/// The response to a client among these effects, if any.
+fn response(effects: &[Effect], to: Token) -> Option<Result<u64, vltava_model::ErrorCode>> {
     effects.iter().find_map(|effect| match effect {
         Effect::Ack { token, result } if *token == to => Some(result.map(|acked| acked.base_offset.get())),
         _ => None,

@@ -1,6 +1,8 @@
-//! Replicas of a compacted log that are away, lose their disks, lead in turn and compact by themselves: no deleted key comes back.
+//! Replicas of a compacted log go down, lose their disks, lead in turn and compact independently: no deleted
+//! key comes back.
 //!
-//! A model: logs of keys and values without bytes, copied record by record, and surveys whose answers come while all of this goes on.
+//! A model: logs of keys and values without bytes, copied record by record, and surveys whose responses
+//! arrive concurrently.
 //!
 //! `VLTAVA_SIM_SEED=n` runs one seed.
 
@@ -27,10 +29,10 @@ struct Replica {
     end: u64,
     compacted_to: u64,
     survey: TombstoneSurvey,
-    /// Who has not been asked yet in the survey that is under way, and what the others said.
-    asking: Vec<usize>,
-    found: BTreeMap<NodeId, CompactedReplica>,
-    tombstones_may_go_below: u64,
+    /// The replicas not yet queried in the current survey, and the responses of the others.
+    unqueried: Vec<usize>,
+    responses: BTreeMap<NodeId, CompactedReplica>,
+    removable_below: u64,
 }
 
 impl Replica {
@@ -39,20 +41,20 @@ impl Replica {
         last.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
     }
 
-    /// Compacts everything below `to`; says how many tombstones went that nothing had superseded. They wait no longer than for the next
-    /// pass, as with `delete.retention.ms=0`.
+    /// Compacts everything below `to`; returns how many tombstones were removed that no later record
+    /// superseded. Tombstones are kept only until the next pass, as with `delete.retention.ms=0`.
     fn compact(&mut self, to: u64) -> u64 {
         let last: BTreeMap<u8, u64> = self.log.range(..to).map(|(at, (key, _))| (*key, *at)).collect();
-        let may_go = self.tombstones_may_go_below.min(self.compacted_to);
-        let mut gone = 0;
+        let removable = self.removable_below.min(self.compacted_to);
+        let mut removed = 0;
         self.log.retain(|at, (key, value)| {
             let is_superseded = *at < to && last[key] != *at;
-            let goes = value.is_none() && *at < may_go;
-            gone += u64::from(goes && !is_superseded);
-            !goes && !is_superseded
+            let is_removable = value.is_none() && *at < removable;
+            removed += u64::from(is_removable && !is_superseded);
+            !is_removable && !is_superseded
         });
         self.compacted_to = self.compacted_to.max(to);
-        gone
+        removed
     }
 }
 
@@ -63,10 +65,10 @@ struct World {
     rng: StdRng,
     replicas: Vec<Replica>,
     leader: usize,
-    /// What each key has.
-    truth: BTreeMap<u8, u64>,
+    /// The expected value of each key.
+    expected: BTreeMap<u8, u64>,
     removed_tombstones: u64,
-    /// What happens, each as often as the seed says.
+    /// The actions with their weights, drawn from the seed.
     actions: Vec<(Action, u32)>,
 }
 
@@ -76,20 +78,26 @@ impl World {
         let count = rng.random_range(2..=4);
         let replica = |process| Replica { process, is_up: true, ..Replica::default() };
         let replicas = (0..count).map(replica).collect();
-        let mut often = |weights: [u32; 3]| *weights.choose(&mut rng).expect("three");
+        let mut weight_of = |weights: [u32; 3]| *weights.choose(&mut rng).expect("three");
         let actions: [(Action, u32); 6] = [
-            (|world, _| world.produce(), often([2, 8, 32])),
-            (Self::stop, often([1, 4, 16])),
-            (|world, at| world.replicas[at].is_up = true, often([4, 16, 64])),
-            (Self::copy, often([4, 16, 64])),
-            (Self::compact, often([2, 8, 32])),
-            (Self::ask, often([16, 64, 128])),
+            (|world, _| world.produce(), weight_of([2, 8, 32])),
+            (Self::stop, weight_of([1, 4, 16])),
+            (|world, at| world.replicas[at].is_up = true, weight_of([4, 16, 64])),
+            (Self::copy, weight_of([4, 16, 64])),
+            (Self::compact, weight_of([2, 8, 32])),
+            (Self::query, weight_of([16, 64, 128])),
         ];
-        let (truth, removed_tombstones) = (BTreeMap::new(), 0);
-        Self { rng, replicas, leader: 0, truth, removed_tombstones, actions: actions.into() }
+        Self {
+            rng,
+            replicas,
+            leader: 0,
+            expected: BTreeMap::new(),
+            removed_tombstones: 0,
+            actions: actions.into(),
+        }
     }
 
-    /// Who has everything.
+    /// The replicas that are up and have the whole log.
     fn in_sync(&self) -> Vec<usize> {
         let end = self.replicas[self.leader].end;
         (0..self.replicas.len())
@@ -98,11 +106,12 @@ impl World {
     }
 
     fn produce(&mut self) {
-        let (key, value) = (self.rng.random_range(0..12), self.rng.random());
+        let key = self.rng.random_range(0..12);
+        let value = self.rng.random();
         let value = self.rng.random_bool(0.5).then_some(value);
         match value {
-            Some(value) => self.truth.insert(key, value),
-            None => self.truth.remove(&key),
+            Some(value) => self.expected.insert(key, value),
+            None => self.expected.remove(&key),
         };
         for at in self.in_sync() {
             let replica = &mut self.replicas[at];
@@ -111,12 +120,14 @@ impl World {
         }
     }
 
-    /// A replica stops, and perhaps loses its disk. Somebody else is in sync.
+    /// Stops a replica, which may lose its disk, provided that another one is in sync.
     fn stop(&mut self, at: usize) {
-        let heirs: Vec<usize> = self.in_sync().into_iter().filter(|other| *other != at).collect();
-        let Some(heir) = heirs.choose(&mut self.rng).filter(|_| self.replicas[at].is_up) else { return };
+        let successors: Vec<usize> = self.in_sync().into_iter().filter(|other| *other != at).collect();
+        let Some(successor) = successors.choose(&mut self.rng).filter(|_| self.replicas[at].is_up) else {
+            return;
+        };
         if self.leader == at {
-            self.leader = *heir;
+            self.leader = *successor;
         }
         let loses_disk = self.rng.random_bool(0.4);
         let replica = &mut self.replicas[at];
@@ -148,33 +159,33 @@ impl World {
         }
     }
 
-    /// The next replica answers in the survey of `at`, or does not.
-    fn ask(&mut self, at: usize) {
+    /// Queries the next replica in the survey of `at`; one that is down does not respond.
+    fn query(&mut self, at: usize) {
         if !self.replicas[at].is_up {
             return;
         }
-        let everybody = (0..self.replicas.len()).collect();
-        let asker = &mut self.replicas[at];
-        if asker.asking.is_empty() {
-            (asker.asking, asker.found) = (everybody, BTreeMap::new());
+        let all = (0..self.replicas.len()).collect();
+        let surveyor = &mut self.replicas[at];
+        if surveyor.unqueried.is_empty() {
+            (surveyor.unqueried, surveyor.responses) = (all, BTreeMap::new());
         }
-        let next = self.rng.random_range(0..asker.asking.len());
-        let next = asker.asking.swap_remove(next);
-        let asked = &self.replicas[next];
-        let end = Offset::new(asked.compacted_to);
-        let answer = CompactedReplica { process: IncarnationId::new(asked.process), end };
-        let has_answered = asked.is_up;
-        let asker = &mut self.replicas[at];
-        if !has_answered {
-            asker.asking.clear();
-            asker.survey.take(BTreeMap::new());
+        let next = self.rng.random_range(0..surveyor.unqueried.len());
+        let next = surveyor.unqueried.swap_remove(next);
+        let queried = &self.replicas[next];
+        let end = Offset::new(queried.compacted_to);
+        let response = CompactedReplica { process: IncarnationId::new(queried.process), end };
+        let has_responded = queried.is_up;
+        let surveyor = &mut self.replicas[at];
+        if !has_responded {
+            surveyor.unqueried.clear();
+            surveyor.survey.take(BTreeMap::new());
             return;
         }
-        asker.found.insert(NodeId::new(next as u32), answer);
-        if asker.asking.is_empty() {
-            let below = asker.survey.take(std::mem::take(&mut asker.found)).get();
-            // What may go once may always go.
-            asker.tombstones_may_go_below = asker.tombstones_may_go_below.max(below);
+        surveyor.responses.insert(NodeId::new(next as u32), response);
+        if surveyor.unqueried.is_empty() {
+            let below = surveyor.survey.take(std::mem::take(&mut surveyor.responses)).get();
+            // Once removable, a tombstone stays removable.
+            surveyor.removable_below = surveyor.removable_below.max(below);
         }
     }
 
@@ -194,23 +205,24 @@ fn a_deleted_key_never_comes_back() {
         let mut world = World::new(seed);
         for step in 0..STEPS {
             world.step();
-            // What has come back stays for a while.
+            // A resurrected key stays for a while, so every eighth step is enough.
             for at in world.in_sync().into_iter().filter(|_| step % 8 == 0) {
                 let values = world.replicas[at].values();
-                assert_eq!(values, world.truth, "seed {seed}, step {step}: replica {at}");
+                assert_eq!(values, world.expected, "seed {seed}, step {step}: replica {at}");
             }
         }
         removed += world.removed_tombstones;
     }
-    // A rule that lets none of them go proves nothing.
+    // The test proves nothing if no tombstone is ever removed.
     println!("{removed} tombstones were removed");
     assert!(removed > 1_000, "{removed}");
 }
 
-/// One may have lost its disk after it answered, and copied what the other had not compacted yet.
+/// A replica may have lost its disk after it responded, and copied values that the other had not compacted
+/// yet.
 #[test]
-fn what_two_surveys_in_a_row_find_of_the_same_processes_counts() {
-    let found = |processes: [u128; 2], ends: [u64; 2]| {
+fn an_offset_counts_after_two_consecutive_surveys_of_the_same_processes() {
+    let responses = |processes: [u128; 2], ends: [u64; 2]| {
         let replica = |at: usize| CompactedReplica {
             process: IncarnationId::new(processes[at]),
             end: Offset::new(ends[at]),
@@ -218,12 +230,12 @@ fn what_two_surveys_in_a_row_find_of_the_same_processes_counts() {
         (0..2).map(|at| (NodeId::new(at as u32), replica(at))).collect::<BTreeMap<_, _>>()
     };
     let mut survey = TombstoneSurvey::default();
-    let mut take = |found| survey.take(found).get();
-    assert_eq!(take(found([1, 2], [50, 70])), 0);
-    assert_eq!(take(found([1, 2], [60, 40])), 40);
-    assert_eq!(take(found([1, 2], [80, 90])), 40);
-    assert_eq!(take(found([3, 2], [80, 90])), 0, "another process");
-    assert_eq!(take(BTreeMap::new()), 0, "one did not answer");
-    assert_eq!(take(found([3, 2], [80, 90])), 0);
-    assert_eq!(take(found([3, 2], [80, 90])), 80);
+    let mut take = |responses| survey.take(responses).get();
+    assert_eq!(take(responses([1, 2], [50, 70])), 0);
+    assert_eq!(take(responses([1, 2], [60, 40])), 40);
+    assert_eq!(take(responses([1, 2], [80, 90])), 40);
+    assert_eq!(take(responses([3, 2], [80, 90])), 0, "another process");
+    assert_eq!(take(BTreeMap::new()), 0, "one did not respond");
+    assert_eq!(take(responses([3, 2], [80, 90])), 0);
+    assert_eq!(take(responses([3, 2], [80, 90])), 80);
 }

@@ -1,5 +1,5 @@
-//! A model of the controller: compare-and-set on the partition epoch, elections from the ISR, then from the ELR
-//! (KIP-966), fencing, and a broker epoch for each process.
+//! A model of the controller: compare-and-set on the partition epoch, elections from the ISR, then from the
+//! ELR (KIP-966), fencing, and a broker epoch for each process.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,12 +17,12 @@ pub struct Broker {
 
 /// The metadata after some prefix of the metadata log.
 #[derive(Clone, Debug)]
-pub struct Meta {
+pub struct Metadata {
     pub state: PartitionState,
     pub brokers: BTreeMap<NodeId, Broker>,
 }
 
-impl Meta {
+impl Metadata {
     pub fn assignment(&self) -> Assignment {
         let active = self.brokers.iter().filter(|(_, broker)| !broker.fenced);
         Assignment {
@@ -36,7 +36,7 @@ impl Meta {
     }
 }
 
-/// A request for another ISR.
+/// A request to change the ISR.
 #[derive(Clone, Debug)]
 pub struct AlterIsr {
     pub node: NodeId,
@@ -46,9 +46,8 @@ pub struct AlterIsr {
     pub isr: Vec<(NodeId, BrokerEpoch)>,
 }
 
-/// See the module.
 pub struct Controller {
-    versions: Vec<Rc<Meta>>,
+    versions: Vec<Rc<Metadata>>,
     min_insync: usize,
 }
 
@@ -61,15 +60,16 @@ impl Controller {
             replicas: replicas.to_vec(),
             adding: 0,
             isr: Vec::new(),
-            // A partition is created with all of its replicas in the ISR; here they are eligible until they register.
+            // A partition is created with all of its replicas in the ISR; here they are eligible until they
+            // register.
             elr: replicas.to_vec(),
             recovery: LeaderRecovery::Recovered,
         };
-        let meta = Meta { state, brokers: BTreeMap::new() };
-        Self { versions: vec![Rc::new(meta)], min_insync }
+        let metadata = Metadata { state, brokers: BTreeMap::new() };
+        Self { versions: vec![Rc::new(metadata)], min_insync }
     }
 
-    pub fn now(&self) -> &Rc<Meta> {
+    pub fn now(&self) -> &Rc<Metadata> {
         self.versions.last().expect("there is a first version")
     }
 
@@ -77,91 +77,96 @@ impl Controller {
         self.versions.len() - 1
     }
 
-    pub fn at(&self, version: usize) -> &Rc<Meta> {
+    pub fn at(&self, version: usize) -> &Rc<Metadata> {
         &self.versions[version]
     }
 
-    fn commit(&mut self, meta: Meta) {
-        self.versions.push(Rc::new(meta));
+    fn commit(&mut self, metadata: Metadata) {
+        self.versions.push(Rc::new(metadata));
     }
 
-    /// A process registers. It is fenced until it has caught up; its predecessor is in no ISR any more.
+    /// Registers a process. It is fenced until it has caught up; its predecessor leaves the ISR.
     pub fn register(&mut self, node: NodeId, directory: DirectoryId) -> BrokerEpoch {
-        let mut meta = Meta::clone(self.now());
-        let wiped = meta.brokers.get(&node).is_some_and(|known| known.directory != directory);
+        let mut metadata = Metadata::clone(self.now());
+        let wiped = metadata.brokers.get(&node).is_some_and(|known| known.directory != directory);
         let epoch = BrokerEpoch::new(self.versions.len() as u64);
-        meta.brokers.insert(node, Broker { epoch, directory, fenced: true });
-        let stay: Vec<_> = meta.state.isr.iter().copied().filter(|member| *member != node).collect();
-        self.change(&mut meta, stay, wiped.then_some(node));
-        self.commit(meta);
+        metadata.brokers.insert(node, Broker { epoch, directory, fenced: true });
+        let remaining: Vec<_> = metadata.state.isr.iter().copied().filter(|member| *member != node).collect();
+        self.change(&mut metadata, remaining, wiped.then_some(node));
+        self.commit(metadata);
         epoch
     }
 
     pub fn unfence(&mut self, node: NodeId, epoch: BrokerEpoch) {
-        let mut meta = Meta::clone(self.now());
+        let mut metadata = Metadata::clone(self.now());
         let Some(broker) =
-            meta.brokers.get_mut(&node).filter(|broker| broker.epoch == epoch && broker.fenced)
+            metadata.brokers.get_mut(&node).filter(|broker| broker.epoch == epoch && broker.fenced)
         else {
             return;
         };
         broker.fenced = false;
-        let isr = meta.state.isr.clone();
-        self.change(&mut meta, isr, None);
-        self.commit(meta);
+        let isr = metadata.state.isr.clone();
+        self.change(&mut metadata, isr, None);
+        self.commit(metadata);
     }
 
-    /// A session is lost; `false` when there is nothing to do.
+    /// Fences a broker whose session is lost; returns `false` if there is nothing to do.
     pub fn fence(&mut self, node: NodeId) -> bool {
-        let mut meta = Meta::clone(self.now());
-        let Some(broker) = meta.brokers.get_mut(&node).filter(|broker| !broker.fenced) else { return false };
+        let mut metadata = Metadata::clone(self.now());
+        let Some(broker) = metadata.brokers.get_mut(&node).filter(|broker| !broker.fenced) else {
+            return false;
+        };
         broker.fenced = true;
-        let stay = meta.state.isr.iter().copied().filter(|member| *member != node).collect();
-        self.change(&mut meta, stay, None);
-        self.commit(meta);
+        let remaining = metadata.state.isr.iter().copied().filter(|member| *member != node).collect();
+        self.change(&mut metadata, remaining, None);
+        self.commit(metadata);
         true
     }
 
     /// Moves the leadership to another member of the ISR.
     pub fn prefer(&mut self, node: NodeId) {
-        let mut meta = Meta::clone(self.now());
-        if meta.state.isr.contains(&node) && meta.may_lead(node) && meta.state.leader != Some(node) {
-            meta.state.leader = Some(node);
-            meta.state.leader_epoch = meta.state.leader_epoch.next();
-            meta.state.partition_epoch = meta.state.partition_epoch.next();
-            self.commit(meta);
+        let mut metadata = Metadata::clone(self.now());
+        if metadata.state.isr.contains(&node)
+            && metadata.may_lead(node)
+            && metadata.state.leader != Some(node)
+        {
+            metadata.state.leader = Some(node);
+            metadata.state.leader_epoch = metadata.state.leader_epoch.next();
+            metadata.state.partition_epoch = metadata.state.partition_epoch.next();
+            self.commit(metadata);
         }
     }
 
-    /// Answers from an older version: a controller that was deposed and does not know.
+    /// Responds from an older version, like a controller that does not know that it was deposed.
     pub fn alter_isr_stale(&self, request: &AlterIsr, version: usize) -> IsrOutcome {
-        match judge(self.at(version), request, self.min_insync) {
-            Ok(Verdict::Change) => IsrOutcome::Failed(ErrorCode::NotController),
-            Ok(Verdict::DoneBefore) => IsrOutcome::Applied(self.at(version).state.clone()),
+        match validate(self.at(version), request, self.min_insync) {
+            Ok(Decision::Change) => IsrOutcome::Failed(ErrorCode::NotController),
+            Ok(Decision::AlreadyApplied) => IsrOutcome::Applied(self.at(version).state.clone()),
             Err(code) => IsrOutcome::Failed(code),
         }
     }
 
     pub fn alter_isr(&mut self, request: &AlterIsr) -> IsrOutcome {
-        match judge(self.now(), request, self.min_insync) {
+        match validate(self.now(), request, self.min_insync) {
             Err(code) => return IsrOutcome::Failed(code),
-            Ok(Verdict::DoneBefore) => return IsrOutcome::Applied(self.now().state.clone()),
-            Ok(Verdict::Change) => {}
+            Ok(Decision::AlreadyApplied) => return IsrOutcome::Applied(self.now().state.clone()),
+            Ok(Decision::Change) => {}
         }
-        let mut meta = Meta::clone(self.now());
-        self.change(&mut meta, request.isr.iter().map(|(node, _)| *node).collect(), None);
-        let outcome = match meta.state.leader == Some(request.node) {
-            true => IsrOutcome::Applied(meta.state.clone()),
+        let mut metadata = Metadata::clone(self.now());
+        self.change(&mut metadata, request.isr.iter().map(|(node, _)| *node).collect(), None);
+        let outcome = match metadata.state.leader == Some(request.node) {
+            true => IsrOutcome::Applied(metadata.state.clone()),
             false => IsrOutcome::Failed(ErrorCode::NewLeaderElected),
         };
-        self.commit(meta);
+        self.commit(metadata);
         outcome
     }
 
     /// The next state with this ISR.
-    fn change(&self, meta: &mut Meta, isr: Vec<NodeId>, emptied: Option<NodeId>) {
-        let before = meta.state.clone();
-        let was_eligible = |node: &NodeId| before.isr.contains(node) || meta.state.elr.contains(node);
-        let enough = self.min_insync.min(before.replicas.len());
+    fn change(&self, metadata: &mut Metadata, isr: Vec<NodeId>, emptied: Option<NodeId>) {
+        let before = metadata.state.clone();
+        let was_eligible = |node: &NodeId| before.isr.contains(node) || metadata.state.elr.contains(node);
+        let required = self.min_insync.min(before.replicas.len());
         let mut elr: Vec<_> = (before.replicas.iter().copied())
             .filter(|node| was_eligible(node) && !isr.contains(node) && emptied != Some(*node))
             .collect();
@@ -169,7 +174,7 @@ impl Controller {
         let leader = before.leader.filter(|leader| isr.contains(leader));
         let leader = leader.or_else(|| {
             let from = if isr.is_empty() { &elr } else { &isr };
-            before.replicas.iter().copied().find(|node| from.contains(node) && meta.may_lead(*node))
+            before.replicas.iter().copied().find(|node| from.contains(node) && metadata.may_lead(*node))
         });
         if let Some(leader) = leader
             && !isr.contains(&leader)
@@ -177,30 +182,30 @@ impl Controller {
             isr = vec![leader];
             elr.retain(|node| *node != leader);
         }
-        if isr.len() >= enough {
+        if isr.len() >= required {
             elr.clear();
         }
-        let changed = (&before.isr, before.leader, &meta.state.elr) != (&isr, leader, &elr);
-        meta.state.elr = elr;
-        meta.state.isr = isr;
-        meta.state.leader = leader;
+        let changed = (&before.isr, before.leader, &metadata.state.elr) != (&isr, leader, &elr);
+        metadata.state.elr = elr;
+        metadata.state.isr = isr;
+        metadata.state.leader = leader;
         if before.leader != leader {
-            meta.state.leader_epoch = before.leader_epoch.next();
+            metadata.state.leader_epoch = before.leader_epoch.next();
         }
         if changed {
-            meta.state.partition_epoch = before.partition_epoch.next();
+            metadata.state.partition_epoch = before.partition_epoch.next();
         }
     }
 }
 
-enum Verdict {
+enum Decision {
     Change,
-    DoneBefore,
+    AlreadyApplied,
 }
 
-fn judge(meta: &Meta, request: &AlterIsr, min_insync: usize) -> Result<Verdict, ErrorCode> {
-    let state = &meta.state;
-    if meta.brokers.get(&request.node).is_none_or(|broker| broker.epoch != request.broker_epoch) {
+fn validate(metadata: &Metadata, request: &AlterIsr, min_insync: usize) -> Result<Decision, ErrorCode> {
+    let state = &metadata.state;
+    if metadata.brokers.get(&request.node).is_none_or(|broker| broker.epoch != request.broker_epoch) {
         return Err(ErrorCode::StaleBrokerEpoch);
     }
     if request.leader_epoch > state.leader_epoch || request.partition_epoch > state.partition_epoch {
@@ -213,22 +218,22 @@ fn judge(meta: &Meta, request: &AlterIsr, min_insync: usize) -> Result<Verdict, 
     if state.leader != Some(request.node) {
         return Err(ErrorCode::InvalidRequest);
     }
-    // A leader that steps down leaves enough behind that have all.
+    // A leader may step down only if enough in-sync replicas remain.
     let steps_down = !members.contains(&request.node);
     if steps_down && request.partition_epoch == state.partition_epoch {
-        let enough = min_insync.min(state.replicas.len());
-        if members.len() < enough || !members.iter().all(|node| state.isr.contains(node)) {
+        let required = min_insync.min(state.replicas.len());
+        if members.len() < required || !members.iter().all(|node| state.isr.contains(node)) {
             return Err(ErrorCode::IneligibleReplica);
         }
     }
     if request.partition_epoch < state.partition_epoch {
         let same = members.len() == state.isr.len() && members.iter().all(|node| state.isr.contains(node));
-        return if same { Ok(Verdict::DoneBefore) } else { Err(ErrorCode::InvalidUpdateVersion) };
+        return if same { Ok(Decision::AlreadyApplied) } else { Err(ErrorCode::InvalidUpdateVersion) };
     }
     for (node, epoch) in &request.isr {
-        if meta.brokers.get(node).is_none_or(|broker| broker.fenced || broker.epoch != *epoch) {
+        if metadata.brokers.get(node).is_none_or(|broker| broker.fenced || broker.epoch != *epoch) {
             return Err(ErrorCode::IneligibleReplica);
         }
     }
-    Ok(Verdict::Change)
+    Ok(Decision::Change)
 }

@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{DirectoryId, LeaderEpoch, Offset};
 
-/// One record: which value it is, and under which leadership it was written.
+/// One record: its value and the leader epoch in which it was written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Record {
     pub epoch: LeaderEpoch,
@@ -67,7 +67,7 @@ impl LogImage {
             Op::Truncate(to) => {
                 assert!(
                     *to >= self.start && *to <= self.end(),
-                    "cut at {to} of {}..{}",
+                    "truncation to {to} of {}..{}",
                     self.start,
                     self.end()
                 );
@@ -87,7 +87,7 @@ impl LogImage {
         }
     }
 
-    /// What a scan of the records finds.
+    /// The leader epochs that a scan of the records yields.
     fn scanned_epochs(&self) -> LeaderEpochs {
         let mut epochs = LeaderEpochs::new();
         for (index, record) in self.records.iter().enumerate() {
@@ -101,9 +101,9 @@ impl LogImage {
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Crash {
-    /// `kill -9`: what was written stays written.
+    /// `kill -9`: all writes survive.
     Kill,
-    /// The power goes: what was not synced may be gone.
+    /// Unsynced writes may be lost.
     PowerCut,
 }
 
@@ -134,7 +134,7 @@ impl Disk {
         self.unsynced.push_back(op);
     }
 
-    /// How much there is to sync.
+    /// The number of unsynced changes.
     pub fn unsynced(&self) -> usize {
         self.unsynced.len()
     }
@@ -146,7 +146,7 @@ impl Disk {
         }
     }
 
-    /// The process ends and what it left is recovered.
+    /// Ends the process, and recovers what it left on disk.
     pub fn crash(&mut self, how: Crash, rng: &mut StdRng) {
         let kept = match how {
             Crash::Kill => self.unsynced.len(),

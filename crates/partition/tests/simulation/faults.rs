@@ -8,26 +8,26 @@ use vltava_partition::{Ability, Acks, AwaitCommitted, Event, Produce, Standing, 
 
 use crate::disk::{Crash, Disk};
 use crate::node::Request;
-use crate::oracle::Checked;
-use crate::world::{Happening, MS, Micros, Process, World};
+use crate::oracle::CheckResult;
+use crate::world::{MS, Micros, Process, SimEvent, World};
 
-/// How bad the world is.
+/// The fault rates and the active faults of a run.
 #[derive(Debug)]
 pub struct Faults {
-    pub are_on: bool,
-    /// How often something breaks.
+    pub is_enabled: bool,
+    /// The typical time between faults.
     every: Micros,
-    /// How often clients send.
+    /// The typical time between client requests.
     clients_every: Micros,
     pub loss: f64,
     pub duplication: f64,
-    /// How often a message of a broken stream arrives all the same: it sat in a queue.
+    /// The probability that a queued message of a broken stream still arrives.
     pub lateness: f64,
-    /// How often a controller answers that was deposed and does not know.
+    /// The probability that a deposed controller responds.
     pub stale_controller: f64,
-    /// How often a proposal is refused, and executed late all the same.
-    pub detours: f64,
-    /// Whose requests do not reach the controller.
+    /// The probability that a proposal is rejected and yet executed later.
+    pub late_execution: f64,
+    /// Nodes whose requests do not reach the controller.
     pub cut_off: Vec<NodeId>,
     pub slow_disk: Option<NodeId>,
 }
@@ -35,14 +35,14 @@ pub struct Faults {
 impl Faults {
     pub fn draw(rng: &mut StdRng) -> Self {
         Self {
-            are_on: true,
-            every: *[30 * MS, 100 * MS, 300 * MS].choose(rng).expect("three"),
-            clients_every: *[4 * MS, 15 * MS, 50 * MS].choose(rng).expect("three"),
-            loss: *[0.0, 0.05, 0.3].choose(rng).expect("three"),
-            duplication: *[0.0, 0.02, 0.1].choose(rng).expect("three"),
-            lateness: *[0.0, 0.2, 0.9].choose(rng).expect("three"),
-            stale_controller: *[0.0, 0.05, 0.4].choose(rng).expect("three"),
-            detours: *[0.0, 0.0, 0.2].choose(rng).expect("three"),
+            is_enabled: true,
+            every: *[30 * MS, 100 * MS, 300 * MS].choose(rng).expect("the list is not empty"),
+            clients_every: *[4 * MS, 15 * MS, 50 * MS].choose(rng).expect("the list is not empty"),
+            loss: *[0.0, 0.05, 0.3].choose(rng).expect("the list is not empty"),
+            duplication: *[0.0, 0.02, 0.1].choose(rng).expect("the list is not empty"),
+            lateness: *[0.0, 0.2, 0.9].choose(rng).expect("the list is not empty"),
+            stale_controller: *[0.0, 0.05, 0.4].choose(rng).expect("the list is not empty"),
+            late_execution: *[0.0, 0.0, 0.2].choose(rng).expect("the list is not empty"),
             cut_off: Vec::new(),
             slow_disk: None,
         }
@@ -54,13 +54,13 @@ impl World {
         *self.setup.replicas.choose(&mut self.rng).expect("there are nodes")
     }
 
-    /// Breaks something, and says when the next thing breaks.
-    pub fn fault(&mut self) -> Checked {
-        if !self.faults.are_on {
+    /// Injects a fault, and schedules the next one.
+    pub fn fault(&mut self) -> CheckResult {
+        if !self.faults.is_enabled {
             return Ok(());
         }
         let every = self.faults.every;
-        self.later(2 * every, Happening::Fault);
+        self.later(2 * every, SimEvent::Fault);
         let node = self.any_node();
         let leader = self.controller.now().state.leader;
         match self.rng.random_range(0..100) {
@@ -80,16 +80,16 @@ impl World {
             }
             50..60 => self.block(node),
             60..66 => self.network.blocked.clear(),
-            66..74 => self.later(1, Happening::Fence(node)),
+            66..74 => self.later(1, SimEvent::Fence(node)),
             74..80 => {
                 self.controller.prefer(node);
                 self.metadata_changed()?;
-                // There and back again, so that what was sent in an epoch is heard by the same leader in another.
+                // Move it back, so that the same leader receives messages of an earlier epoch.
                 if let Some(before) = leader.filter(|_| self.rng.random_bool(0.5)) {
-                    self.later(100 * MS, Happening::Prefer(before));
+                    self.later(100 * MS, SimEvent::Prefer(before));
                 }
             }
-            80..84 => self.tug_of_war(node),
+            80..84 => self.bounce_leadership(node),
             84..88 => self.faults.slow_disk = Some(node).filter(|_| self.rng.random_bool(0.5)),
             88..92 => {
                 self.faults.cut_off.clear();
@@ -113,39 +113,40 @@ impl World {
             Crash::Kill
         };
         self.crash(node, how);
-        let away = *[10 * MS, 200 * MS, 1_500 * MS].choose(&mut self.rng).expect("three");
-        self.later(away, Happening::Start(node));
+        let downtime = *[10 * MS, 200 * MS, 1_500 * MS].choose(&mut self.rng).expect("the list is not empty");
+        self.later(downtime, SimEvent::Start(node));
     }
 
-    /// A write or sync fails; the process lives on for a while and may do nothing with that disk any more.
-    fn fail_disk(&mut self, node: NodeId) -> Checked {
+    /// Fails a write or sync; the process runs on for a while and must not use the disk any more.
+    fn fail_disk(&mut self, node: NodeId) -> CheckResult {
         let Some(process) = self.nodes[&node].process() else { return Ok(()) };
-        self.nodes.get_mut(&node).expect("known").disk_failed = true;
+        self.nodes.get_mut(&node).expect("all nodes are known").disk_failed = true;
         self.step(node, Event::StorageFailed, Vec::new())?;
-        self.later(50 * MS, Happening::Fence(node));
-        self.later(400 * MS, Happening::End(process));
+        self.later(50 * MS, SimEvent::Fence(node));
+        self.later(400 * MS, SimEvent::End(process));
         Ok(())
     }
 
-    /// There is no room on a disk, and there is again.
+    /// Fills a disk for a while.
     fn fill_disk(&mut self, node: NodeId) {
         let Some(process) = self.nodes[&node].process() else { return };
-        self.later(1, Happening::Room { process, ability: Ability::Hindered });
-        let full = *[20 * MS, 300 * MS, 1_000 * MS].choose(&mut self.rng).expect("three");
-        self.at(self.now + full, Happening::Room { process, ability: Ability::Able });
+        self.later(1, SimEvent::DiskSpace { process, append_status: Ability::Hindered });
+        let full = *[20 * MS, 300 * MS, 1_000 * MS].choose(&mut self.rng).expect("the list is not empty");
+        self.at(self.now + full, SimEvent::DiskSpace { process, append_status: Ability::Able });
     }
 
-    /// The process notices that it cannot go on, and is started anew.
+    /// Ends a process that cannot go on, and schedules its restart.
     pub fn end(&mut self, process: Process) {
         self.crash(process.node, Crash::Kill);
-        self.later(200 * MS, Happening::Start(process.node));
+        self.later(200 * MS, SimEvent::Start(process.node));
     }
 
     fn loses_nothing_in_a_power_cut(&self) -> bool {
         self.setup.settings.durability == vltava_partition::Durability::Synced
     }
 
-    /// A disk is lost, where the promise covers that: somebody else is in sync, and no other disk was just lost.
+    /// Wipes a disk if the guarantees cover that: another replica is in sync, and no other disk was just
+    /// lost.
     fn wipe(&mut self, id: NodeId) {
         let meta = self.controller.now();
         let matters = meta.state.isr.contains(&id) || meta.state.elr.contains(&id);
@@ -159,14 +160,14 @@ impl World {
         }
         self.crash(id, Crash::Kill);
         let directory = self.directory();
-        let node = self.nodes.get_mut(&id).expect("known");
+        let node = self.nodes.get_mut(&id).expect("all nodes are known");
         if node.machine.is_some() {
             return;
         }
         let lost = std::mem::replace(&mut node.disk, Disk::new(directory));
-        self.oracle.ghosts.push(lost.stable);
+        self.oracle.wiped_logs.push(lost.stable);
         self.oracle.wiped.insert(id);
-        self.later(100 * MS, Happening::Start(id));
+        self.later(100 * MS, SimEvent::Start(id));
     }
 
     fn block(&mut self, node: NodeId) {
@@ -177,34 +178,36 @@ impl World {
         }
     }
 
-    /// The leadership goes to a replica that lacks what another has, and back to who led before. The other cuts its log in
-    /// between; what it said of it when it was longer arrives only now, while its disk is slow to take the same again.
-    fn tug_of_war(&mut self, next: NodeId) {
+    /// Moves the leadership to a replica that lags behind a third one, and back. The third replica truncates
+    /// in between; its reports from before the truncation arrive only afterwards, while its disk is slow to
+    /// copy the records again.
+    fn bounce_leadership(&mut self, next: NodeId) {
         let Some(leader) = self.controller.now().state.leader else { return };
-        let there = self.now + self.rng.random_range(10 * MS..200 * MS);
-        let back = there + self.rng.random_range(30 * MS..200 * MS);
-        let most = self.rng.random_range(50 * MS..400 * MS);
-        self.network.slow.insert((leader, next), most);
+        let moved_at = self.now + self.rng.random_range(10 * MS..200 * MS);
+        let returned_at = moved_at + self.rng.random_range(30 * MS..200 * MS);
+        let max_delay = self.rng.random_range(50 * MS..400 * MS);
+        self.network.slow.insert((leader, next), max_delay);
         let others: Vec<_> =
             self.setup.replicas.iter().copied().filter(|node| ![leader, next].contains(node)).collect();
         if let Some(other) = others.choose(&mut self.rng).copied() {
-            let until = back + self.rng.random_range(20 * MS..200 * MS);
+            let until = returned_at + self.rng.random_range(20 * MS..200 * MS);
             self.hold(other, leader, until);
             if self.rng.random_bool(0.7) {
-                self.at(back, Happening::Slow(other));
+                self.at(returned_at, SimEvent::Slow(other));
             }
         }
-        self.at(there, Happening::Prefer(next));
-        self.at(back, Happening::Prefer(leader));
-        self.at(back + 300 * MS, Happening::Hasten);
+        self.at(moved_at, SimEvent::Prefer(next));
+        self.at(returned_at, SimEvent::Prefer(leader));
+        self.at(returned_at + 300 * MS, SimEvent::EndSlowness);
     }
 
-    fn delete_records(&mut self, node: NodeId) -> Checked {
+    fn delete_records(&mut self, node: NodeId) -> CheckResult {
         let token = self.request(node, Vec::new(), Acks::None);
         let Some(token) = token else { return Ok(()) };
-        let offsets = self.nodes[&node].machine.as_ref().expect("it runs").offsets();
-        let (from, mut to) = (offsets.log_start.get(), offsets.high_watermark.get());
-        // Also what is not committed, which must be refused.
+        let offsets = self.nodes[&node].machine.as_ref().expect("the node is running").offsets();
+        let from = offsets.log_start.get();
+        let mut to = offsets.high_watermark.get();
+        // Include uncommitted records, which must be rejected.
         if self.rng.random_bool(0.2) {
             to = offsets.log_end.get();
         }
@@ -221,21 +224,21 @@ impl World {
         let token = Token::new(self.number());
         let deadline = self.now + self.rng.random_range(50 * MS..2_000 * MS);
         let request = Request { values, acks, deadline };
-        self.nodes.get_mut(&node).expect("known").requests.insert(token, request);
+        self.nodes.get_mut(&node).expect("all nodes are known").requests.insert(token, request);
         Some(token)
     }
 
-    /// A client sends a batch to whom it takes for the leader, or one again that it has sent before.
-    pub fn client(&mut self) -> Checked {
-        if !self.clients_send {
+    /// Sends a new batch or a duplicate, usually to the leader.
+    pub fn client(&mut self) -> CheckResult {
+        if !self.are_clients_sending {
             return Ok(());
         }
         let every = self.faults.clients_every;
-        self.later(2 * every, Happening::Client);
+        self.later(2 * every, SimEvent::Client);
         let any = self.any_node();
         let leader = self.controller.now().state.leader.filter(|_| self.rng.random_bool(0.9)).unwrap_or(any);
         if self.rng.random_bool(0.1) {
-            return self.send_again(leader);
+            return self.send_duplicate(leader);
         }
         let values = (0..self.rng.random_range(1..=3)).map(|_| self.number()).collect();
         let acks = match self.rng.random_range(0..10) {
@@ -248,8 +251,8 @@ impl World {
 
     pub fn produce(&mut self, node: NodeId, values: Vec<u64>, acks: Acks) -> Result<Option<Token>, String> {
         let records = values.len() as u32;
-        if self.nodes[&node].ability == Ability::Hindered {
-            // Refused before its machine hears of it.
+        if self.nodes[&node].append_status == Ability::Hindered {
+            // Rejected before it reaches the state machine.
             return Ok(None);
         }
         let Some(token) = self.request(node, values, acks) else { return Ok(None) };
@@ -262,11 +265,11 @@ impl World {
         Ok(Some(token))
     }
 
-    fn send_again(&mut self, node: NodeId) -> Checked {
+    fn send_duplicate(&mut self, node: NodeId) -> CheckResult {
         let Some(machine) = &self.nodes[&node].machine else { return Ok(()) };
         let offsets = machine.offsets();
-        let leads = matches!(machine.standing(), Standing::Leading { .. });
-        if !leads || offsets.log_start == offsets.log_end {
+        let is_leader = matches!(machine.standing(), Standing::Leading { .. });
+        if !is_leader || offsets.log_start == offsets.log_end {
             return Ok(());
         }
         let at = Offset::new(self.rng.random_range(offsets.log_start.get()..offsets.log_end.get()));
@@ -274,25 +277,25 @@ impl World {
         let Some(token) = self.request(node, vec![value], Acks::All) else { return Ok(()) };
         let deadline = self.nodes[&node].requests[&token].deadline;
         let deadline = vltava_partition::Time::new(std::time::Duration::from_micros(deadline));
-        let again =
+        let duplicate =
             AwaitCommitted { token, base_offset: at, end_offset: at.next(), acks: Acks::All, deadline };
-        self.step(node, Event::AwaitCommitted(again), Vec::new())
+        self.step(node, Event::AwaitCommitted(duplicate), Vec::new())
     }
 
-    /// Nothing breaks any more, and what was broken is mended.
+    /// Stops injecting faults and repairs the active ones.
     pub fn heal(&mut self) {
-        self.faults.are_on = false;
+        self.faults.is_enabled = false;
         self.faults.slow_disk = None;
         self.faults.cut_off.clear();
         self.network.blocked.clear();
         self.network.slow.clear();
         for node in self.setup.replicas.clone() {
-            self.later(100 * MS, Happening::Start(node));
-            self.later(500 * MS, Happening::Start(node));
+            self.later(100 * MS, SimEvent::Start(node));
+            self.later(500 * MS, SimEvent::Start(node));
         }
         for process in self.nodes.values().filter_map(|node| node.process()).collect::<Vec<_>>() {
-            self.later(300 * MS, Happening::Unfence(process));
-            self.later(100 * MS, Happening::Room { process, ability: Ability::Able });
+            self.later(300 * MS, SimEvent::Unfence(process));
+            self.later(100 * MS, SimEvent::DiskSpace { process, append_status: Ability::Able });
         }
     }
 }

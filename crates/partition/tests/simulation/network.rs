@@ -1,5 +1,5 @@
-//! Streams between followers and leaders: in order within one, in any order across them, and cut at any time, with some
-//! messages in flight arriving late.
+//! Streams between followers and leaders: in order within one, in any order across them, and cut at any time,
+//! with some messages in flight arriving late.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,12 @@ use vltava_partition::{
 };
 
 use crate::disk::Record;
-use crate::oracle::Checked;
-use crate::world::{Happening, MS, Micros, Process, World};
+use crate::oracle::CheckResult;
+use crate::world::{MS, Micros, Process, SimEvent, World};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct StreamId(u64);
 
-/// What goes over a stream.
 #[derive(Clone, Debug)]
 pub enum Message {
     Subscribe(FollowerSubscribe),
@@ -44,26 +43,26 @@ struct Stream {
     /// When the last message of each direction arrives.
     to_leader: Micros,
     to_follower: Micros,
-    /// What would arrive later does not, or should not.
+    /// Messages that would arrive after this time are normally dropped.
     cut: Option<Micros>,
-    /// One of its ends let go of it in order: all that the follower said arrives, as long as it lives.
+    /// One end closed it gracefully: all messages of the follower arrive, as long as it lives.
     is_closed: bool,
-    /// What the follower says arrives no sooner.
+    /// The follower's messages arrive no earlier than this.
     stuck_until: Micros,
 }
 
-/// All streams there ever were, and who cannot reach whom.
+/// All streams ever opened, and the blocked and slow links.
 #[derive(Debug, Default)]
 pub struct Network {
     streams: BTreeMap<StreamId, Stream>,
     /// (from, to).
     pub blocked: Vec<(NodeId, NodeId)>,
-    /// How long what goes from one to the other may take, where that is long.
+    /// The maximum delay of each slow link.
     pub slow: BTreeMap<(NodeId, NodeId), Micros>,
 }
 
 impl World {
-    /// A follower's new stream takes the place of its last one.
+    /// Opens a stream, which replaces the follower's previous one.
     pub fn open_stream(
         &mut self,
         follower: Process,
@@ -88,7 +87,7 @@ impl World {
             stuck_until: 0,
         };
         self.network.streams.insert(id, stream);
-        self.nodes.get_mut(&follower.node).expect("known").stream = Some(id);
+        self.nodes.get_mut(&follower.node).expect("all nodes are known").stream = Some(id);
         self.send(id, first);
     }
 
@@ -99,49 +98,51 @@ impl World {
             true => (stream.follower.node, stream.leader),
             false => (stream.leader, stream.follower.node),
         };
-        let dead =
+        let is_dead =
             stream.leader_process.is_none() || stream.leader_process != self.nodes[&stream.leader].process();
         let blocked = self.network.blocked.contains(&(from, to));
-        let lost = self.faults.are_on && self.rng.random_bool(self.faults.loss / 20.0);
-        if dead || blocked || lost {
+        let is_lost = self.faults.is_enabled && self.rng.random_bool(self.faults.loss / 20.0);
+        if is_dead || blocked || is_lost {
             self.cut(id, true);
             return;
         }
-        let slow = self.faults.are_on && self.rng.random_bool(0.02);
-        let most = if slow { 150 * MS } else { 4 * MS };
-        let at = self.now + self.delay(most.max(self.network.slow.get(&(from, to)).copied().unwrap_or(0)));
+        let slow = self.faults.is_enabled && self.rng.random_bool(0.02);
+        let max_delay = if slow { 150 * MS } else { 4 * MS };
+        let at =
+            self.now + self.delay(max_delay.max(self.network.slow.get(&(from, to)).copied().unwrap_or(0)));
         let stream = self.network.streams.get_mut(&id).expect("streams are never forgotten");
         let last = if message.is_from_follower() { &mut stream.to_leader } else { &mut stream.to_follower };
         *last = at.max(*last).max(if message.is_from_follower() { stream.stuck_until } else { 0 });
         let at = *last;
-        if self.faults.are_on && self.rng.random_bool(self.faults.duplication) {
-            self.later(300 * MS, Happening::Message { stream: id, message: message.clone() });
+        if self.faults.is_enabled && self.rng.random_bool(self.faults.duplication) {
+            self.later(300 * MS, SimEvent::Message { stream: id, message: message.clone() });
         }
-        self.at(at, Happening::Message { stream: id, message });
+        self.at(at, SimEvent::Message { stream: id, message });
     }
 
-    /// Breaks a stream; both ends hear of it some time, unless the follower did it itself.
-    pub fn cut(&mut self, id: StreamId, tell_follower: bool) {
+    /// Breaks a stream. Both ends are notified later; the follower only if `notify_follower` is set.
+    pub fn cut(&mut self, id: StreamId, notify_follower: bool) {
         let cut_at = self.now + self.delay(30 * MS);
         let stream = self.network.streams.get_mut(&id).expect("streams are never forgotten");
         if stream.cut.is_some() {
             return;
         }
         stream.cut = Some(cut_at);
-        stream.is_closed = !tell_follower;
-        let (follower, leader_epoch) = (stream.follower, stream.leader_epoch);
+        stream.is_closed = !notify_follower;
+        let follower = stream.follower;
+        let leader_epoch = stream.leader_epoch;
         let gone = stream.leader_process.zip(stream.subscription);
-        if tell_follower {
+        if notify_follower {
             let event = Event::StreamLost { leader_epoch };
-            self.later(100 * MS, Happening::StreamLost { process: follower, event });
+            self.later(100 * MS, SimEvent::StreamLost { process: follower, event });
         }
         if let Some((process, subscription)) = gone {
             let follower = follower.node;
-            self.later(200 * MS, Happening::FollowerGone { process, follower, subscription });
+            self.later(200 * MS, SimEvent::FollowerGone { process, follower, subscription });
         }
     }
 
-    /// What the follower says over a stream takes until then, whatever becomes of the stream.
+    /// Delays the follower's messages until `until`, even if the stream breaks.
     pub fn hold(&mut self, follower: NodeId, leader: NodeId, until: Micros) {
         let streams = self.network.streams.values_mut().filter(|stream| stream.cut.is_none());
         for stream in streams.filter(|stream| (stream.follower.node, stream.leader) == (follower, leader)) {
@@ -149,8 +150,8 @@ impl World {
         }
     }
 
-    /// The leader lets go of a follower: what that says may have been on the way.
-    pub fn let_go(&mut self, id: StreamId) {
+    /// Closes a stream at the leader; the follower's messages in flight still arrive.
+    pub fn close_at_leader(&mut self, id: StreamId) {
         self.cut(id, true);
         self.network.streams.get_mut(&id).expect("streams are never forgotten").is_closed = true;
     }
@@ -166,27 +167,27 @@ impl World {
         (stream.follower.node, stream.leader)
     }
 
-    /// The leader took this stream's subscription under a name.
+    /// Records the token under which the leader accepted this stream's subscription.
     pub fn subscribed(&mut self, id: StreamId, subscription: Token) {
         let stream = self.network.streams.get_mut(&id).expect("streams are never forgotten");
         stream.subscription = Some(subscription);
-        // A stream that broke before could not tell by this name.
+        // A stream that broke earlier could not report the loss under this token.
         if let (Some(_), Some(process)) = (stream.cut, stream.leader_process) {
             let follower = stream.follower.node;
-            self.later(200 * MS, Happening::FollowerGone { process, follower, subscription });
+            self.later(200 * MS, SimEvent::FollowerGone { process, follower, subscription });
         }
     }
 
-    pub fn message(&mut self, id: StreamId, message: Message) -> Checked {
+    pub fn message(&mut self, id: StreamId, message: Message) -> CheckResult {
         let stream = &self.network.streams[&id];
         let receiver = if message.is_from_follower() { stream.leader_process } else { Some(stream.follower) };
-        let Some(receiver) = receiver.filter(|receiver| self.lives(*receiver)) else {
+        let Some(receiver) = receiver.filter(|receiver| self.is_alive(*receiver)) else {
             self.cut(id, true);
             return Ok(());
         };
-        let was_said = stream.is_closed && message.is_from_follower() && self.lives(stream.follower);
-        let is_late = stream.cut.is_some_and(|cut| cut < self.now) && !was_said;
-        if is_late && !(self.faults.are_on && self.rng.random_bool(self.faults.lateness)) {
+        let is_flushed = stream.is_closed && message.is_from_follower() && self.is_alive(stream.follower);
+        let is_late = stream.cut.is_some_and(|cut| cut < self.now) && !is_flushed;
+        if is_late && !(self.faults.is_enabled && self.rng.random_bool(self.faults.lateness)) {
             return Ok(());
         }
         let stream = &self.network.streams[&id];
@@ -196,10 +197,16 @@ impl World {
             Message::Subscribe(mut request) => {
                 request.token = Token::new(self.number());
                 request.stream = StreamNumber::new(id.0);
-                self.nodes.get_mut(&receiver.node).expect("known").asked.insert(request.token, id);
+                self.nodes
+                    .get_mut(&receiver.node)
+                    .expect("all nodes are known")
+                    .pending_subscribes
+                    .insert(request.token, id);
                 self.step(receiver.node, Event::FollowerSubscribe(request), Vec::new())
             }
-            Message::Suspended(word) => self.step(receiver.node, Event::FollowerSuspended(word), Vec::new()),
+            Message::Suspended(notice) => {
+                self.step(receiver.node, Event::FollowerSuspended(notice), Vec::new())
+            }
             Message::Progress(report) => {
                 self.step(receiver.node, Event::FollowerProgress(report), Vec::new())
             }
@@ -222,7 +229,7 @@ impl World {
                 SubscribeReply::Refused(_) => {
                     let event = Event::StreamLost { leader_epoch };
                     let at = self.now + 20 * MS;
-                    self.at(at, Happening::StreamLost { process: follower, event });
+                    self.at(at, SimEvent::StreamLost { process: follower, event });
                     Ok(())
                 }
             },

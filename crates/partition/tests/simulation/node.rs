@@ -13,46 +13,45 @@ use vltava_partition::{
 use crate::controller::AlterIsr;
 use crate::disk::{Crash, Disk, Op, Record};
 use crate::network::{Message, StreamId};
-use crate::oracle::Checked;
-use crate::world::{Happening, MS, Micros, PROPOSAL_LIFETIME, Process, World};
+use crate::oracle::CheckResult;
+use crate::world::{MS, Micros, PROPOSAL_LIFETIME, Process, SimEvent, World};
 
-/// What a client asked for.
+/// A client's pending request.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub values: Vec<u64>,
     pub acks: Acks,
-    /// When it gets an answer at the latest.
+    /// When it times out.
     pub deadline: Micros,
 }
 
-/// What a leader sends to one follower.
+/// The leader's send position for one follower.
 #[derive(Clone, Copy, Debug)]
 pub struct Subscriber {
     pub stream: StreamId,
     pub next: Offset,
 }
 
-/// See the module.
 pub struct Node {
     pub id: NodeId,
     pub disk: Disk,
-    life: u64,
+    incarnation: u64,
     pub machine: Option<Partition>,
     broker_epoch: BrokerEpoch,
-    /// How far it has heard of the metadata; it acts on nothing before it has caught up with its own registration.
+    /// The metadata version that it has; it acts on none before the one with its own registration.
     metadata: usize,
     caught_up_at: usize,
     pub tick_at: Option<Micros>,
-    syncing: bool,
+    is_syncing: bool,
     sync_up_to: Option<LogPosition>,
     pub stream: Option<StreamId>,
-    pub asked: BTreeMap<Token, StreamId>,
+    pub pending_subscribes: BTreeMap<Token, StreamId>,
     pub subscribers: BTreeMap<Token, Subscriber>,
     pub requests: BTreeMap<Token, Request>,
-    /// A write or sync of this process failed: nothing that is written from then on counts.
+    /// A write or sync of this process failed: later writes do not count.
     pub disk_failed: bool,
-    /// Whether its disk has room.
-    pub ability: Ability,
+    /// Whether its disk has free space.
+    pub append_status: Ability,
 }
 
 impl Node {
@@ -60,38 +59,38 @@ impl Node {
         Self {
             id,
             disk: Disk::new(DirectoryId::new(u128::from(id.get()) << 64)),
-            life: 0,
+            incarnation: 0,
             machine: None,
             broker_epoch: BrokerEpoch::ZERO,
             metadata: 0,
             caught_up_at: 0,
             tick_at: None,
-            syncing: false,
+            is_syncing: false,
             sync_up_to: None,
             stream: None,
-            asked: BTreeMap::new(),
+            pending_subscribes: BTreeMap::new(),
             subscribers: BTreeMap::new(),
             requests: BTreeMap::new(),
             disk_failed: false,
-            ability: Ability::Able,
+            append_status: Ability::Able,
         }
     }
 
     pub fn process(&self) -> Option<Process> {
-        self.machine.as_ref().map(|_| Process { node: self.id, life: self.life })
+        self.machine.as_ref().map(|_| Process { node: self.id, incarnation: self.incarnation })
     }
 
     fn clear(&mut self) {
         self.machine = None;
-        self.life += 1;
+        self.incarnation += 1;
         self.tick_at = None;
-        (self.syncing, self.sync_up_to) = (false, None);
+        (self.is_syncing, self.sync_up_to) = (false, None);
         self.stream = None;
-        self.asked.clear();
+        self.pending_subscribes.clear();
         self.subscribers.clear();
         self.requests.clear();
         self.disk_failed = false;
-        self.ability = Ability::Able;
+        self.append_status = Ability::Able;
     }
 }
 
@@ -100,8 +99,8 @@ impl World {
         self.nodes.get_mut(&node).expect("all nodes are known")
     }
 
-    /// A process starts: registers, and opens its log.
-    pub fn start(&mut self, id: NodeId) -> Checked {
+    /// Starts a process, which registers and opens its log.
+    pub fn start(&mut self, id: NodeId) -> CheckResult {
         if self.nodes[&id].machine.is_some() {
             return Ok(());
         }
@@ -121,14 +120,14 @@ impl World {
         let identity = ReplicaIdentity { node: id, broker_epoch, directory };
         node.machine = Some(Partition::new(identity, log, settings));
         (node.broker_epoch, node.caught_up_at) = (broker_epoch, caught_up_at);
-        let process = node.process().expect("it runs");
-        self.later(50 * MS, Happening::Unfence(process));
+        let process = node.process().expect("the node is running");
+        self.later(50 * MS, SimEvent::Unfence(process));
         self.metadata_changed()
     }
 
-    /// A process ends.
     pub fn crash(&mut self, id: NodeId, how: Crash) {
-        let (now, power) = (self.now, how == Crash::PowerCut);
+        let now = self.now;
+        let is_power_cut = how == Crash::PowerCut;
         let rng = &mut self.rng;
         let node = self.nodes.get_mut(&id).expect("all nodes are known");
         if node.machine.is_none() {
@@ -143,12 +142,12 @@ impl World {
                 self.cut(stream, leader == id);
             }
         }
-        let session = if power { 300 * MS } else { 50 * MS };
-        self.at(now + session, Happening::Fence(id));
+        let session = if is_power_cut { 300 * MS } else { 50 * MS };
+        self.at(now + session, SimEvent::Fence(id));
     }
 
-    /// The process hears of newer metadata, not always of all.
-    pub fn metadata(&mut self, process: Process) -> Checked {
+    /// Delivers newer metadata to a process, not always the newest.
+    pub fn metadata(&mut self, process: Process) -> CheckResult {
         let newest = self.controller.version();
         let node = &self.nodes[&process.node];
         let next = (node.metadata + 1).max(node.caught_up_at);
@@ -158,17 +157,18 @@ impl World {
         let version = if self.rng.random_bool(0.7) { newest } else { self.rng.random_range(next..=newest) };
         self.node(process.node).metadata = version;
         if version < newest {
-            self.later(10 * MS, Happening::Metadata(process));
+            self.later(10 * MS, SimEvent::Metadata(process));
         }
         let assignment = self.controller.at(version).assignment();
         self.step(process.node, Event::Assigned(assignment), Vec::new())
     }
 
-    pub fn unfence(&mut self, process: Process) -> Checked {
-        let (node, caught_up_at) = (&self.nodes[&process.node], self.nodes[&process.node].caught_up_at);
+    pub fn unfence(&mut self, process: Process) -> CheckResult {
+        let node = &self.nodes[&process.node];
+        let caught_up_at = node.caught_up_at;
         if node.metadata < caught_up_at {
-            self.later(50 * MS, Happening::Metadata(process));
-            self.later(100 * MS, Happening::Unfence(process));
+            self.later(50 * MS, SimEvent::Metadata(process));
+            self.later(100 * MS, SimEvent::Unfence(process));
             return Ok(());
         }
         let epoch = node.broker_epoch;
@@ -176,21 +176,22 @@ impl World {
         self.metadata_changed()
     }
 
-    /// Feeds a machine, does what it says, and checks all that must hold.
-    pub fn step(&mut self, id: NodeId, event: Event, payload: Vec<Record>) -> Checked {
+    /// Steps a state machine, runs its effects, and checks the invariants.
+    pub fn step(&mut self, id: NodeId, event: Event, payload: Vec<Record>) -> CheckResult {
         let now = self.time();
         let Some(machine) = self.node(id).machine.as_mut() else { return Ok(()) };
-        let (before, committed) = (machine.offsets(), self.oracle.committed_end());
+        let before = machine.offsets();
+        let committed = self.oracle.committed_end();
         let machine = self.node(id).machine.as_mut().expect("just seen");
         let mut effects = Vec::new();
         machine.step(event, now, &mut effects);
-        if self.prints {
+        if self.is_tracing {
             for effect in &effects {
                 eprintln!("          {id}: {effect:?}");
             }
         }
         let mut payload = Some(payload);
-        let was_cut =
+        let was_truncated =
             effects.iter().any(|effect| matches!(effect, Effect::Truncate { .. } | Effect::StartAt { .. }));
         let mut acked = Vec::new();
         for effect in effects {
@@ -207,20 +208,20 @@ impl World {
         for (token, result) in acked {
             self.acknowledged(id, token, result)?;
         }
-        self.pump(id);
+        self.send_to_followers(id);
         self.sync(id);
-        self.wake(id);
-        if self.happened.is_multiple_of(64) {
-            self.look_closely(id)?;
+        self.schedule_tick(id);
+        if self.event_count.is_multiple_of(64) {
+            self.check_logs(id)?;
         }
-        // Who is in sync must have what is committed: looked at when more is committed, or a log was cut.
-        if was_cut || self.oracle.committed_end() != committed {
+        // ISR members must have all committed records: checked when more is committed or a log was truncated.
+        if was_truncated || self.oracle.committed_end() != committed {
             self.check_members()?;
         }
         Ok(())
     }
 
-    fn look_closely(&self, id: NodeId) -> Checked {
+    fn check_logs(&self, id: NodeId) -> CheckResult {
         let node = &self.nodes[&id];
         if let Some(machine) = &node.machine {
             self.oracle.whole_log(id, machine.offsets().high_watermark, &node.disk, machine.epochs())?;
@@ -231,8 +232,8 @@ impl World {
         Ok(())
     }
 
-    fn run_effect(&mut self, id: NodeId, effect: Effect, payload: &mut Option<Vec<Record>>) -> Checked {
-        let identity = self.nodes[&id].machine.as_ref().expect("it runs").identity();
+    fn run_effect(&mut self, id: NodeId, effect: Effect, payload: &mut Option<Vec<Record>>) -> CheckResult {
+        let identity = self.nodes[&id].machine.as_ref().expect("the node is running").identity();
         match effect {
             Effect::Append { token, base_offset, leader_epoch } => {
                 let values = self.nodes[&id].requests[&token].values.clone();
@@ -251,7 +252,7 @@ impl World {
             Effect::SubscribeReply { token, reply } => self.reply(id, token, reply),
             Effect::DropFollower { subscription, .. } => {
                 if let Some(subscriber) = self.node(id).subscribers.remove(&subscription) {
-                    self.let_go(subscriber.stream);
+                    self.close_at_leader(subscriber.stream);
                 }
             }
             Effect::ProposeIsr { proposal, leader_epoch, partition_epoch, isr } => {
@@ -261,26 +262,27 @@ impl World {
             }
             Effect::Subscribe { leader, leader_epoch, log_start, log_end, durable_end, last_epoch } => {
                 let token = Token::new(0);
-                let (follower, process) = (identity, self.nodes[&id].process().expect("it runs"));
+                let follower = identity;
+                let process = self.nodes[&id].process().expect("the node is running");
                 let request = FollowerSubscribe {
                     token,
                     follower,
-                    // Named when it is sent.
+                    // Set on delivery.
                     stream: StreamNumber::default(),
                     leader_epoch,
                     log_start,
                     log_end,
                     durable_end,
                     last_epoch,
-                    // Nothing is ever deleted here up to the midst of a batch.
+                    // This simulation never deletes up to the middle of a batch.
                     first_batch: Offset::MAX,
                 };
                 self.open_stream(process, leader, leader_epoch, Message::Subscribe(request));
             }
             Effect::Suspend { leader, leader_epoch } => {
-                let word = FollowerSuspended { follower: identity, leader_epoch };
-                let process = self.nodes[&id].process().expect("it runs");
-                self.open_stream(process, leader, leader_epoch, Message::Suspended(word));
+                let notice = FollowerSuspended { follower: identity, leader_epoch };
+                let process = self.nodes[&id].process().expect("the node is running");
+                self.open_stream(process, leader, leader_epoch, Message::Suspended(notice));
             }
             Effect::Unsubscribe { .. } => {
                 if let Some(stream) = self.node(id).stream.take() {
@@ -303,50 +305,51 @@ impl World {
             Effect::StandingChanged(Standing::Leading { epoch, .. }) => return self.oracle.leads(id, epoch),
             Effect::StandingChanged(_) => {}
             Effect::Alarm(alarm) => return Err(format!("{id} met a contradiction between logs: {alarm:?}")),
-            Effect::Ack { .. } => unreachable!("answered apart"),
+            Effect::Ack { .. } => unreachable!("acks are handled separately"),
         }
         Ok(())
     }
 
     fn propose(&mut self, id: NodeId, proposal: ProposalId, request: AlterIsr) {
-        let process = self.nodes[&id].process().expect("it runs");
-        let lost = self.faults.are_on && self.rng.random_bool(self.faults.loss);
+        let process = self.nodes[&id].process().expect("the node is running");
+        let lost = self.faults.is_enabled && self.rng.random_bool(self.faults.loss);
         if !lost && !self.faults.cut_off.contains(&id) {
-            let slow = self.faults.are_on && self.rng.random_bool(0.1);
+            let slow = self.faults.is_enabled && self.rng.random_bool(0.1);
             let within = if slow { PROPOSAL_LIFETIME } else { 60 * MS };
             let sent = self.now;
-            if self.faults.are_on && self.rng.random_bool(self.faults.detours) {
-                self.detour(process, proposal, &request);
+            if self.faults.is_enabled && self.rng.random_bool(self.faults.late_execution) {
+                self.reject_and_execute_late(process, proposal, &request);
             } else {
-                self.later(within, Happening::AlterIsr { process, proposal, request, sent });
+                self.later(within, SimEvent::AlterIsr { process, proposal, request, sent });
             }
         }
     }
 
-    /// A proposal goes to a controller that was deposed: it says so at once, and yet the proposal is executed, as late as
-    /// can be. Meanwhile its members lose their sessions for a moment, and some cannot be reached.
-    fn detour(&mut self, process: Process, proposal: ProposalId, request: &AlterIsr) {
+    /// Sends a proposal to a deposed controller, which rejects it at once, and yet executes it as late as
+    /// allowed. Meanwhile the joining members briefly lose their sessions, and some become unreachable.
+    fn reject_and_execute_late(&mut self, process: Process, proposal: ProposalId, request: &AlterIsr) {
         let outcome = IsrOutcome::Failed(ErrorCode::NotController);
-        self.later(10 * MS, Happening::IsrAnswered { process, proposal, outcome });
+        self.later(10 * MS, SimEvent::IsrAnswered { process, proposal, outcome });
         let at = self.now + self.rng.random_range(PROPOSAL_LIFETIME / 2..PROPOSAL_LIFETIME);
-        let (sent, request) = (self.now, request.clone());
+        let sent = self.now;
+        let request = request.clone();
         let isr = self.controller.now().state.isr.clone();
         for (member, _) in request.isr.iter().filter(|(member, _)| !isr.contains(member)) {
-            self.later(10 * MS, Happening::Fence(*member));
+            self.later(10 * MS, SimEvent::Fence(*member));
             if self.rng.random_bool(0.7) {
                 self.network.blocked.push((process.node, *member));
             }
         }
-        self.at(at, Happening::AlterIsr { process, proposal, request, sent });
+        self.at(at, SimEvent::AlterIsr { process, proposal, request, sent });
     }
 
     fn streams_of(&self, id: NodeId) -> Vec<StreamId> {
         self.nodes[&id].subscribers.values().map(|subscriber| subscriber.stream).collect()
     }
 
-    fn append(&mut self, id: NodeId, base: Offset, records: Vec<Record>) -> Checked {
-        if self.nodes[&id].ability == Ability::Hindered {
-            return Err(format!("{id} appends at {base} though it has no room"));
+    fn append(&mut self, id: NodeId, base: Offset, records: Vec<Record>) -> CheckResult {
+        if self.nodes[&id].append_status == Ability::Hindered {
+            return Err(format!("{id} appends at {base} though its disk is full"));
         }
         if self.nodes[&id].disk_failed {
             return Err(format!("{id} appends at {base} though its storage failed"));
@@ -360,7 +363,7 @@ impl World {
     }
 
     fn reply(&mut self, id: NodeId, token: Token, reply: SubscribeReply) {
-        let Some(stream) = self.node(id).asked.remove(&token) else { return };
+        let Some(stream) = self.node(id).pending_subscribes.remove(&token) else { return };
         self.send(stream, Message::Reply(reply));
         if let SubscribeReply::Accepted { from, .. } = reply {
             self.node(id).subscribers.insert(token, Subscriber { stream, next: from });
@@ -368,8 +371,8 @@ impl World {
         }
     }
 
-    /// A leader sends what its followers lack, in pieces.
-    fn pump(&mut self, id: NodeId) {
+    /// Sends followers the records that they lack, in chunks.
+    fn send_to_followers(&mut self, id: NodeId) {
         let Some(machine) = &self.nodes[&id].machine else { return };
         let Standing::Leading { epoch, .. } = machine.standing() else { return };
         let offsets = machine.offsets();
@@ -382,8 +385,8 @@ impl World {
                     self.cut(stream, true);
                     break;
                 }
-                let most = self.rng.random_range(1..=8);
-                let end = offsets.log_end.min(Offset::new(next.get() + most));
+                let max_records = self.rng.random_range(1..=8);
+                let end = offsets.log_end.min(Offset::new(next.get() + max_records));
                 self.node(id).subscribers.get_mut(&token).expect("just seen").next = end;
                 let message = self.data(id, epoch, next, end);
                 self.send(stream, message);
@@ -405,67 +408,68 @@ impl World {
                 batch_epochs.push((record.epoch, Offset::new(base_offset.get() + index as u64)));
             }
         }
-        let offsets = self.nodes[&id].machine.as_ref().expect("it runs").offsets();
-        let (high_watermark, log_start) = (offsets.high_watermark, offsets.log_start);
+        let offsets = self.nodes[&id].machine.as_ref().expect("the node is running").offsets();
+        let high_watermark = offsets.high_watermark;
+        let log_start = offsets.log_start;
         let data =
             LeaderData { leader_epoch, base_offset, end_offset, batch_epochs, high_watermark, log_start };
         Message::Data { data, records }
     }
 
-    /// One sync at a time, which takes all that has gathered.
+    /// Starts a sync of all unsynced changes, unless one is running.
     fn sync(&mut self, id: NodeId) {
         let node = &self.nodes[&id];
         let (Some(process), ops) = (node.process(), node.disk.unsynced()) else { return };
         let idle = self.setup.settings.durability == Durability::Relaxed && self.rng.random_bool(0.95);
-        if node.syncing || ops == 0 || idle || node.disk_failed {
+        if node.is_syncing || ops == 0 || idle || node.disk_failed {
             return;
         }
         let stalled = self.faults.slow_disk == Some(id);
         let took = self.delay(if stalled { 500 * MS } else { 6 * MS });
         let node = self.node(id);
-        node.syncing = true;
+        node.is_syncing = true;
         node.sync_up_to = node.machine.as_ref().map(Partition::log_position);
         let at = self.now + took;
-        self.at(at, Happening::Synced { process, ops });
+        self.at(at, SimEvent::Synced { process, ops });
     }
 
-    pub fn synced(&mut self, process: Process, ops: usize) -> Checked {
+    pub fn synced(&mut self, process: Process, ops: usize) -> CheckResult {
         let node = self.node(process.node);
         node.disk.synced(ops);
-        node.syncing = false;
+        node.is_syncing = false;
         let up_to = node.sync_up_to.take().expect("a sync has a position");
         self.step(process.node, Event::Durable(up_to), Vec::new())
     }
 
-    /// Ticks come when the machine wants them, or a little later.
-    fn wake(&mut self, id: NodeId) {
+    /// Schedules the next tick, at the requested time or a little later.
+    fn schedule_tick(&mut self, id: NodeId) {
         let node = &self.nodes[&id];
         let (Some(machine), Some(process)) = (&node.machine, node.process()) else { return };
         let Some(due) = machine.next_tick() else { return };
         let due = due.since_start().as_micros() as Micros + 1 + self.rng.random_range(0..10 * MS);
         if self.nodes[&id].tick_at.is_none_or(|at| at > due) {
             self.node(id).tick_at = Some(due);
-            self.at(due, Happening::Tick(process));
+            self.at(due, SimEvent::Tick(process));
         }
     }
 
-    fn acknowledged(&mut self, id: NodeId, token: Token, result: Option<Acked>) -> Checked {
+    fn acknowledged(&mut self, id: NodeId, token: Token, result: Option<Acked>) -> CheckResult {
         let Some(request) = self.node(id).requests.remove(&token) else {
-            return Err(format!("{token:?} is answered twice"));
+            return Err(format!("{token:?} got two responses"));
         };
         if result.is_some() && self.nodes[&id].disk_failed {
             return Err(format!("{id} acknowledges {token:?} though its storage failed"));
         }
         let Some(acked) = result.filter(|_| request.acks == Acks::All) else { return Ok(()) };
         let settings = &self.setup.settings;
-        let enough = (settings.min_insync as usize).min(self.setup.replicas.len());
+        let required = (settings.min_insync as usize).min(self.setup.replicas.len());
         for (index, value) in request.values.iter().enumerate() {
             let at = Offset::new(acked.base_offset.get() + index as u64);
             let logs = self.nodes.values().map(|node| match settings.durability {
                 Durability::Synced => &node.disk.stable,
                 Durability::Relaxed => &node.disk.written,
             });
-            self.oracle.acked(at, *value, enough, logs)?;
+            self.oracle.acked(at, *value, required, logs)?;
         }
         Ok(())
     }

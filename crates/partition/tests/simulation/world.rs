@@ -1,4 +1,5 @@
-//! The simulated world: nodes, network, controller and clients on one queue of events, all drawn from one seed.
+//! The simulated world: nodes, network, controller and clients on one queue of events, all drawn from one
+//! seed.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -15,54 +16,54 @@ use crate::disk::Record;
 use crate::faults::Faults;
 use crate::network::{Message, Network, StreamId};
 use crate::node::Node;
-use crate::oracle::{Checked, Oracle};
+use crate::oracle::{CheckResult, Oracle};
 
 /// Microseconds of simulated time.
 pub type Micros = u64;
 
 pub const MS: Micros = 1_000;
 
-/// More than this happens in no run: far above what the busiest seeds need.
-const HAPPENINGS_MAX: u64 = 1_000_000;
+/// The limit of events in one run: far above what the busiest seeds need.
+const EVENTS_MAX: u64 = 1_000_000;
 
-/// For how long a request of a leader may wait for a controller; a leader relies on it.
+/// How long a proposal may wait for a controller; leaders rely on this limit.
 pub const PROPOSAL_LIFETIME: Micros = 480 * MS;
 
-/// Names a process: what is meant for an earlier one of the same node is dropped.
+/// Identifies a process: events for an earlier process of the same node are dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Process {
     pub node: NodeId,
-    pub life: u64,
+    pub incarnation: u64,
 }
 
-/// Something that will happen.
+/// A scheduled event of the simulation.
 #[derive(Clone, Debug)]
-pub enum Happening {
+pub enum SimEvent {
     /// A process starts.
     Start(NodeId),
-    /// It hears of the metadata that are newer than what it knows.
+    /// A process receives newer metadata.
     Metadata(Process),
-    /// It has caught up.
+    /// A process has caught up with the metadata.
     Unfence(Process),
-    /// Its session times out, whether it lives or not.
+    /// A node's session times out, whether or not it is running.
     Fence(NodeId),
     /// A sync is done.
     Synced { process: Process, ops: usize },
-    /// The machine wanted to be woken.
+    /// A timer of the state machine fires.
     Tick(Process),
-    /// Its disk is full, or has room again.
-    Room { process: Process, ability: Ability },
-    /// It ends, after its disk failed.
+    /// A disk becomes full, or has free space again.
+    DiskSpace { process: Process, append_status: Ability },
+    /// A process exits after its disk failed.
     End(Process),
     /// A message arrives.
     Message { stream: StreamId, message: Message },
     /// The follower's end of a stream notices that it is gone.
     StreamLost { process: Process, event: Event },
-    /// The leader's end does.
+    /// The leader's end of a stream notices that it is gone.
     FollowerGone { process: Process, follower: NodeId, subscription: Token },
-    /// A proposal arrives at a controller, perhaps at one that was deposed without knowing.
+    /// A proposal arrives at a controller, possibly a deposed one.
     AlterIsr { process: Process, proposal: ProposalId, request: AlterIsr, sent: Micros },
-    /// Its answer arrives.
+    /// The response to a proposal arrives.
     IsrAnswered { process: Process, proposal: ProposalId, outcome: IsrOutcome },
     /// A client sends something.
     Client,
@@ -71,19 +72,18 @@ pub enum Happening {
     /// A disk is slow.
     Slow(NodeId),
     /// No disk and no link is slow any more.
-    Hasten,
+    EndSlowness,
     /// Something breaks.
     Fault,
 }
 
-/// What differs from seed to seed but not within a run.
+/// The parameters that are drawn from the seed and fixed within a run.
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub replicas: Vec<NodeId>,
     pub settings: Settings,
 }
 
-/// See the module.
 pub struct World {
     pub rng: StdRng,
     pub now: Micros,
@@ -93,15 +93,15 @@ pub struct World {
     pub network: Network,
     pub oracle: Oracle,
     pub faults: Faults,
-    pub clients_send: bool,
+    pub are_clients_sending: bool,
     pub numbers: u64,
-    /// A digest of all that happened.
+    /// A digest of all events.
     pub trace: u64,
-    pub happened: u64,
-    /// Whether all that happens is printed.
-    pub prints: bool,
+    pub event_count: u64,
+    /// Whether all events are printed.
+    pub is_tracing: bool,
     queue: BinaryHeap<Reverse<(Micros, u64)>>,
-    waiting: BTreeMap<u64, Happening>,
+    scheduled: BTreeMap<u64, SimEvent>,
 }
 
 impl World {
@@ -111,7 +111,7 @@ impl World {
         let replicas: Vec<_> = (1..=count).map(NodeId::new).collect();
         let min_insync = if rng.random_bool(0.7) { 2 } else { rng.random_range(1..=3) };
         let durability = if rng.random_bool(0.75) { Durability::Synced } else { Durability::Relaxed };
-        let stall_time_max = *[60, 150, 300].choose(&mut rng).expect("three");
+        let stall_time_max = *[60, 150, 300].choose(&mut rng).expect("the list is not empty");
         let settings = Settings {
             stall_time_max: Duration::from_millis(stall_time_max),
             proposal_timeout: Duration::from_millis(500),
@@ -127,19 +127,19 @@ impl World {
             faults: Faults::draw(&mut rng),
             setup: Setup { replicas: replicas.clone(), settings },
             rng,
-            clients_send: true,
+            are_clients_sending: true,
             numbers: 0,
             trace: 0,
-            happened: 0,
-            prints: std::env::var_os("VLTAVA_SIM_TRACE").is_some(),
+            event_count: 0,
+            is_tracing: std::env::var_os("VLTAVA_SIM_TRACE").is_some(),
             queue: BinaryHeap::new(),
-            waiting: BTreeMap::new(),
+            scheduled: BTreeMap::new(),
         };
         for node in replicas {
-            world.later(5 * MS, Happening::Start(node));
+            world.later(5 * MS, SimEvent::Start(node));
         }
-        world.later(50 * MS, Happening::Client);
-        world.later(100 * MS, Happening::Fault);
+        world.later(50 * MS, SimEvent::Client);
+        world.later(100 * MS, SimEvent::Fault);
         world
     }
 
@@ -147,7 +147,7 @@ impl World {
         Time::new(Duration::from_micros(self.now))
     }
 
-    /// A number that was never given out before.
+    /// A unique number.
     pub fn number(&mut self) -> u64 {
         self.numbers += 1;
         self.numbers
@@ -157,133 +157,141 @@ impl World {
         DirectoryId::new(self.number().into())
     }
 
-    /// Something between nothing and `most`, more often little than much.
-    pub fn delay(&mut self, most: Micros) -> Micros {
-        let most = self.rng.random_range(1..=most);
-        self.rng.random_range(0..=most)
+    /// A random delay up to `max`, biased towards short ones.
+    pub fn delay(&mut self, max: Micros) -> Micros {
+        let max = self.rng.random_range(1..=max);
+        self.rng.random_range(0..=max)
     }
 
-    /// Lets something happen within the next `within`.
-    pub fn later(&mut self, within: Micros, happening: Happening) {
+    /// Schedules an event at a random time within `within`.
+    pub fn later(&mut self, within: Micros, sim_event: SimEvent) {
         let at = self.now + self.delay(within);
-        self.at(at, happening);
+        self.at(at, sim_event);
     }
 
-    /// Lets something happen at a point of time.
-    pub fn at(&mut self, at: Micros, happening: Happening) {
+    /// Schedules an event at a fixed time.
+    pub fn at(&mut self, at: Micros, sim_event: SimEvent) {
         let number = self.number();
         self.queue.push(Reverse((at.max(self.now), number)));
-        self.waiting.insert(number, happening);
+        self.scheduled.insert(number, sim_event);
     }
 
-    /// Lets everything happen that happens before `end`.
-    pub fn run(&mut self, end: Micros) -> Checked {
+    /// Runs all events before `end`.
+    pub fn run(&mut self, end: Micros) -> CheckResult {
         while let Some(Reverse((at, number))) = self.queue.peek().copied() {
             if at >= end {
                 break;
             }
             self.queue.pop();
             self.now = at;
-            self.happened += 1;
-            if self.happened > HAPPENINGS_MAX {
-                return Err(format!(
-                    "{HAPPENINGS_MAX} happenings, and no end: something goes round in circles"
-                ));
+            self.event_count += 1;
+            if self.event_count > EVENTS_MAX {
+                return Err(format!("{EVENTS_MAX} events without an end: a livelock"));
             }
-            let happening = self.waiting.remove(&number).expect("every place in the queue has its happening");
-            self.digest(&happening);
-            self.happen(happening)?;
+            let sim_event = self.scheduled.remove(&number).expect("every queue entry has its event");
+            self.digest(&sim_event);
+            self.handle(sim_event)?;
         }
         self.now = self.now.max(end);
         Ok(())
     }
 
-    fn digest(&mut self, happening: &Happening) {
-        if self.prints {
-            eprintln!("{:>9} {happening:?}", self.now);
+    fn digest(&mut self, sim_event: &SimEvent) {
+        if self.is_tracing {
+            eprintln!("{:>9} {sim_event:?}", self.now);
         }
-        let word = self.now ^ (std::mem::size_of_val(happening) as u64) ^ self.numbers.rotate_left(32);
+        let word = self.now ^ (std::mem::size_of_val(sim_event) as u64) ^ self.numbers.rotate_left(32);
         self.trace = (self.trace ^ word).wrapping_mul(0x0100_0000_01b3);
     }
 
     /// Whether a process is still the one that runs on its node.
-    pub fn lives(&self, process: Process) -> bool {
+    pub fn is_alive(&self, process: Process) -> bool {
         self.nodes[&process.node].process() == Some(process)
     }
 
-    fn happen(&mut self, happening: Happening) -> Checked {
-        match happening {
-            Happening::Start(node) => self.start(node),
-            Happening::Fault => self.fault(),
-            Happening::Client => self.client(),
-            Happening::Fence(node) => {
+    fn handle(&mut self, sim_event: SimEvent) -> CheckResult {
+        match sim_event {
+            SimEvent::Start(node) => self.start(node),
+            SimEvent::Fault => self.fault(),
+            SimEvent::Client => self.client(),
+            SimEvent::Fence(node) => {
                 if self.controller.fence(node) {
                     self.metadata_changed()?;
-                    // A process that lives asks to be let in again.
+                    // A running process asks to be unfenced.
                     if let Some(process) = self.nodes[&node].process() {
-                        self.later(200 * MS, Happening::Unfence(process));
+                        self.later(200 * MS, SimEvent::Unfence(process));
                     }
                 }
                 Ok(())
             }
-            Happening::Prefer(node) => {
+            SimEvent::Prefer(node) => {
                 self.controller.prefer(node);
                 self.metadata_changed()
             }
-            Happening::Slow(node) => {
-                self.faults.slow_disk = Some(node).filter(|_| self.faults.are_on);
+            SimEvent::Slow(node) => {
+                self.faults.slow_disk = Some(node).filter(|_| self.faults.is_enabled);
                 Ok(())
             }
-            Happening::Hasten => {
+            SimEvent::EndSlowness => {
                 self.faults.slow_disk = None;
                 self.network.slow.clear();
                 Ok(())
             }
-            Happening::Message { stream, message } => self.message(stream, message),
-            Happening::AlterIsr { process, proposal, request, sent } => {
+            SimEvent::Message { stream, message } => self.message(stream, message),
+            SimEvent::AlterIsr { process, proposal, request, sent } => {
                 self.alter_isr(process, proposal, request, sent)
             }
-            Happening::Metadata(process)
-            | Happening::Unfence(process)
-            | Happening::Synced { process, .. }
-            | Happening::Tick(process)
-            | Happening::Room { process, .. }
-            | Happening::End(process)
-            | Happening::StreamLost { process, .. }
-            | Happening::FollowerGone { process, .. }
-            | Happening::IsrAnswered { process, .. }
-                if !self.lives(process) =>
+            SimEvent::Metadata(process)
+            | SimEvent::Unfence(process)
+            | SimEvent::Synced { process, .. }
+            | SimEvent::Tick(process)
+            | SimEvent::DiskSpace { process, .. }
+            | SimEvent::End(process)
+            | SimEvent::StreamLost { process, .. }
+            | SimEvent::FollowerGone { process, .. }
+            | SimEvent::IsrAnswered { process, .. }
+                if !self.is_alive(process) =>
             {
                 Ok(())
             }
-            Happening::End(process) => {
+            SimEvent::End(process) => {
                 self.end(process);
                 Ok(())
             }
-            Happening::Room { process, ability } => {
-                self.nodes.get_mut(&process.node).expect("known").ability = ability;
-                self.step(process.node, Event::Ability(ability), Vec::new())
+            SimEvent::DiskSpace { process, append_status } => {
+                self.nodes.get_mut(&process.node).expect("all nodes are known").append_status = append_status;
+                self.step(process.node, Event::Ability(append_status), Vec::new())
             }
-            Happening::Metadata(process) => self.metadata(process),
-            Happening::Unfence(process) => self.unfence(process),
-            Happening::Synced { process, ops } => self.synced(process, ops),
-            Happening::Tick(process) => {
-                self.nodes.get_mut(&process.node).expect("known").tick_at = None;
+            SimEvent::Metadata(process) => self.metadata(process),
+            SimEvent::Unfence(process) => self.unfence(process),
+            SimEvent::Synced { process, ops } => self.synced(process, ops),
+            SimEvent::Tick(process) => {
+                self.nodes.get_mut(&process.node).expect("all nodes are known").tick_at = None;
                 self.step(process.node, Event::Tick, Vec::new())
             }
-            Happening::StreamLost { process, event } => self.step(process.node, event, Vec::new()),
-            Happening::FollowerGone { process, follower, subscription } => {
-                self.nodes.get_mut(&process.node).expect("known").subscribers.remove(&subscription);
+            SimEvent::StreamLost { process, event } => self.step(process.node, event, Vec::new()),
+            SimEvent::FollowerGone { process, follower, subscription } => {
+                self.nodes
+                    .get_mut(&process.node)
+                    .expect("all nodes are known")
+                    .subscribers
+                    .remove(&subscription);
                 self.step(process.node, Event::FollowerGone { follower, subscription }, Vec::new())
             }
-            Happening::IsrAnswered { process, proposal, outcome } => {
+            SimEvent::IsrAnswered { process, proposal, outcome } => {
                 self.step(process.node, Event::IsrAnswered { proposal, outcome }, Vec::new())
             }
         }
     }
 
-    fn alter_isr(&mut self, from: Process, proposal: ProposalId, request: AlterIsr, sent: Micros) -> Checked {
-        let stale = self.faults.are_on && self.rng.random_bool(self.faults.stale_controller);
+    fn alter_isr(
+        &mut self,
+        from: Process,
+        proposal: ProposalId,
+        request: AlterIsr,
+        sent: Micros,
+    ) -> CheckResult {
+        let stale = self.faults.is_enabled && self.rng.random_bool(self.faults.stale_controller);
         let outcome = if stale {
             let version = self.controller.version();
             let known = self.rng.random_range(version.saturating_sub(3)..=version);
@@ -293,47 +301,49 @@ impl World {
         };
         self.metadata_changed()?;
         let is_unknown = outcome == IsrOutcome::Failed(ErrorCode::NotController);
-        let answer = Happening::IsrAnswered { process: from, proposal, outcome };
-        let lost = self.faults.are_on && self.rng.random_bool(self.faults.loss);
-        if self.faults.are_on && (lost || is_unknown) && self.rng.random_bool(0.5) {
-            // It waits somewhere else, and is executed again; never after it was refused.
+        let response = SimEvent::IsrAnswered { process: from, proposal, outcome };
+        let lost = self.faults.is_enabled && self.rng.random_bool(self.faults.loss);
+        if self.faults.is_enabled && (lost || is_unknown) && self.rng.random_bool(0.5) {
+            // The request is still queued elsewhere and is executed again; never after a definite rejection.
             let at = self.now + self.delay((sent + PROPOSAL_LIFETIME).saturating_sub(self.now).max(1));
-            self.at(at, Happening::AlterIsr { process: from, proposal, request, sent });
+            self.at(at, SimEvent::AlterIsr { process: from, proposal, request, sent });
         }
         if lost {
             return Ok(());
         }
-        if self.faults.are_on && self.rng.random_bool(self.faults.duplication) {
-            self.later(400 * MS, answer.clone());
+        if self.faults.is_enabled && self.rng.random_bool(self.faults.duplication) {
+            self.later(400 * MS, response.clone());
         }
-        self.later(60 * MS, answer);
+        self.later(60 * MS, response);
         Ok(())
     }
 
-    /// After each change of the metadata: tells all processes, some later than others, and looks whether it was a good one.
-    pub fn metadata_changed(&mut self) -> Checked {
-        if self.prints {
+    /// Call after each change of the metadata: notifies all processes, with random delays, and checks the new
+    /// ISR.
+    pub fn metadata_changed(&mut self) -> CheckResult {
+        if self.is_tracing {
             eprintln!("          metadata {}: {:?}", self.controller.version(), self.controller.now());
         }
         let processes: Vec<_> = self.nodes.values().filter_map(Node::process).collect();
         for process in processes {
-            let slow = self.faults.are_on && self.rng.random_bool(0.1);
-            self.later(if slow { 800 * MS } else { 20 * MS }, Happening::Metadata(process));
+            let slow = self.faults.is_enabled && self.rng.random_bool(0.1);
+            self.later(if slow { 800 * MS } else { 20 * MS }, SimEvent::Metadata(process));
         }
         self.check_members()
     }
 
-    /// Everybody who may be elected has everything that is committed.
-    pub fn check_members(&self) -> Checked {
+    /// Every electable replica has all committed records.
+    pub fn check_members(&self) -> CheckResult {
         let meta = self.controller.now();
         let disks = self.nodes.iter().map(|(node, known)| (*node, &known.disk)).collect();
         let members: Vec<_> = meta.state.isr.iter().chain(&meta.state.elr).copied().collect();
         self.oracle.members(&members, self.setup.settings.durability, &disks)
     }
 
-    /// The leader counts for no member of the ISR what it does not have.
-    pub fn check_counted(&self, id: NodeId) -> Checked {
-        let (state, leader) = (&self.controller.now().state, &self.nodes[&id]);
+    /// The leader counts no record for an ISR member that the member lacks.
+    pub fn check_counted(&self, id: NodeId) -> CheckResult {
+        let state = &self.controller.now().state;
+        let leader = &self.nodes[&id];
         let Some(machine) = &leader.machine else { return Ok(()) };
         let is_newest =
             matches!(machine.standing(), Standing::Leading { epoch, .. } if epoch == state.leader_epoch);
@@ -341,7 +351,7 @@ impl World {
             return Ok(());
         }
         let known = machine.followers().into_iter().filter(|known| state.isr.contains(&known.node));
-        // Of a lost disk nobody knows yet.
+        // The leader cannot know of a lost disk yet.
         for known in known.filter(|known| !self.oracle.wiped.contains(&known.node)) {
             let disk = &self.nodes[&known.node].disk;
             let (counted, log) = match self.setup.settings.durability {

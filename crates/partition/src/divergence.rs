@@ -1,7 +1,7 @@
 //! Compares a follower's log with its leader's, and finds the offset where they diverge.
 //!
-//! By leader epochs alone, never by the high watermark: a follower's watermark lags, so truncating to it would lose
-//! committed records.
+//! By leader epochs alone, never by the high watermark: a follower's watermark lags, so truncating to it
+//! would lose committed records.
 
 use vltava_model::seeded::{SeededBug, seeded};
 
@@ -12,7 +12,7 @@ use crate::event::FollowerSubscribe;
 /// Finds the offset where a follower's log diverges from this one, by leader epochs alone (KIP-101, KIP-279).
 pub(crate) fn compare_logs(ctx: &Context, request: &FollowerSubscribe) -> SubscribeReply {
     let offsets = ctx.log.offsets();
-    // A log can only begin with a whole batch, also where the log start lies within one.
+    // A log can only begin with a whole batch, even if the log start lies inside one.
     let begin = request.first_batch.min(offsets.log_start);
     let accepted = SubscribeReply::Accepted {
         from: request.log_end,
@@ -23,11 +23,11 @@ pub(crate) fn compare_logs(ctx: &Context, request: &FollowerSubscribe) -> Subscr
         return SubscribeReply::StartAt(begin);
     }
     let Some(last) = request.last_epoch else {
-        // An empty log agrees with everything, if it stands where there is something to read on.
-        let within_batch = request.log_end > begin && request.log_end <= offsets.log_start;
+        // An empty log cannot diverge, but it must end at an offset from which the leader can send.
+        let is_within_batch = request.log_end > begin && request.log_end <= offsets.log_start;
         let is_empty = request.log_start == request.log_end;
-        let fits = is_empty && request.log_end <= offsets.log_end && !within_batch;
-        return if fits { accepted } else { SubscribeReply::StartAt(begin) };
+        let is_servable = is_empty && request.log_end <= offsets.log_end && !is_within_batch;
+        return if is_servable { accepted } else { SubscribeReply::StartAt(begin) };
     };
     match ctx.log.epochs().end_of(last, offsets.log_end) {
         Some(found)
@@ -37,7 +37,7 @@ pub(crate) fn compare_logs(ctx: &Context, request: &FollowerSubscribe) -> Subscr
             accepted
         }
         Some(found) => SubscribeReply::Diverging { epoch: found.epoch, end: found.end },
-        // All that is here is newer than all that the follower has: nothing is shared above the log start.
+        // All of the leader's epochs are newer than the follower's: nothing is shared above the log start.
         None if request.log_end == begin => accepted,
         None => SubscribeReply::StartAt(begin),
     }
