@@ -1,4 +1,4 @@
-//! Where replicas are while a plan is made, and what each broker carries then. Decides nothing.
+//! The placement of replicas while a plan is built, and each broker's resulting usage. Makes no decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,19 +6,19 @@ use vltava_model::NodeId;
 
 use crate::cluster::{Cluster, Impossible, Move, Obstacle, Partition};
 
-/// A broker with what it carries. Brokers are named by their position in [`Layout::sites`], partitions by theirs in the input.
-pub(crate) struct Site {
+/// A broker with its usage. Brokers are identified by their index in [`Layout::brokers`], partitions by their
+/// index in the input.
+pub(crate) struct BrokerSlot {
     pub(crate) node: NodeId,
     /// `None` for a broker that is not registered.
     pub(crate) rack: Option<usize>,
-    /// Whether it serves.
     pub(crate) is_active: bool,
-    /// Whether it is to lead what it can: it serves, and is not drained.
+    /// Whether it should lead: it is active and not drained.
     pub(crate) is_leading: bool,
     /// Whether it may be given replicas.
     pub(crate) is_open: bool,
     pub(crate) capacity: u64,
-    /// What is left of its room. What leaves it makes none: it may leave late.
+    /// The remaining free space. A replica that moves away frees none, because it may be removed late.
     pub(crate) room: u64,
     pub(crate) bytes: u64,
     pub(crate) replicas: u64,
@@ -27,21 +27,20 @@ pub(crate) struct Site {
     pub(crate) load: u64,
 }
 
-impl Site {
+impl BrokerSlot {
     /// An amount in relation to the capacity, for comparisons.
     pub(crate) fn relative(&self, amount: u64) -> u128 {
         (u128::from(amount) << 32) / u128::from(self.capacity)
     }
 }
 
-/// See the module.
 pub(crate) struct Layout<'a> {
     pub(crate) partitions: &'a [Partition],
-    pub(crate) sites: Vec<Site>,
+    pub(crate) brokers: Vec<BrokerSlot>,
     replicas: Vec<Vec<usize>>,
     /// Whether active brokers are in several racks.
     has_racks: bool,
-    /// Partitions of which the first replica is to be elected, though their replicas may be as before.
+    /// Partitions whose first replica must be elected, even if their replicas are unchanged.
     elected: BTreeSet<usize>,
     /// Bytes to be copied.
     pub(crate) copied: u64,
@@ -51,7 +50,7 @@ impl<'a> Layout<'a> {
     pub(crate) fn of(cluster: &'a Cluster) -> Self {
         let racks: BTreeSet<&Option<String>> = cluster.brokers.iter().map(|broker| &broker.rack).collect();
         let racks: BTreeMap<_, usize> = racks.into_iter().zip(0..).collect();
-        let unknown = |node| Site {
+        let unknown = |node| BrokerSlot {
             node,
             rack: None,
             is_active: false,
@@ -64,7 +63,7 @@ impl<'a> Layout<'a> {
             leaders: 0,
             load: 0,
         };
-        let known = cluster.brokers.iter().map(|it| Site {
+        let known = cluster.brokers.iter().map(|it| BrokerSlot {
             rack: Some(racks[&it.rack]),
             is_active: it.is_active,
             is_leading: it.is_active && !it.is_drained,
@@ -73,31 +72,32 @@ impl<'a> Layout<'a> {
             room: it.room,
             ..unknown(it.node)
         });
-        let mut sites: Vec<Site> = known.collect();
-        let mut at: BTreeMap<NodeId, usize> = sites.iter().map(|site| site.node).zip(0..).collect();
+        let mut brokers: Vec<BrokerSlot> = known.collect();
+        let mut at: BTreeMap<NodeId, usize> = brokers.iter().map(|broker| broker.node).zip(0..).collect();
         let mut replicas = Vec::with_capacity(cluster.partitions.len());
         for partition in &cluster.partitions {
             let mut position = |node: &NodeId| {
                 *at.entry(*node).or_insert_with(|| {
-                    sites.push(unknown(*node));
-                    sites.len() - 1
+                    brokers.push(unknown(*node));
+                    brokers.len() - 1
                 })
             };
-            let held: Vec<usize> = partition.replicas.iter().map(&mut position).collect();
-            for site in &held {
-                sites[*site].bytes += partition.bytes;
-                sites[*site].replicas += 1;
+            let holders: Vec<usize> = partition.replicas.iter().map(&mut position).collect();
+            for broker in &holders {
+                brokers[*broker].bytes += partition.bytes;
+                brokers[*broker].replicas += 1;
             }
-            if let Some(first) = held.first() {
-                sites[*first].leaders += 1;
-                sites[*first].load += partition.load;
+            if let Some(first) = holders.first() {
+                brokers[*first].leaders += 1;
+                brokers[*first].load += partition.load;
             }
-            replicas.push(held);
+            replicas.push(holders);
         }
-        let racks: BTreeSet<_> = sites.iter().filter(|site| site.is_active).map(|site| site.rack).collect();
+        let racks: BTreeSet<_> =
+            brokers.iter().filter(|broker| broker.is_active).map(|broker| broker.rack).collect();
         Self {
             partitions: &cluster.partitions,
-            sites,
+            brokers,
             replicas,
             has_racks: racks.len() > 1,
             elected: BTreeSet::new(),
@@ -105,24 +105,23 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// A broker's position.
+    /// A broker's index.
     pub(crate) fn find(&self, node: NodeId) -> Result<usize, Impossible> {
-        self.sites.iter().position(|site| site.node == node).ok_or(Impossible::UnknownBroker(node))
+        self.brokers.iter().position(|broker| broker.node == node).ok_or(Impossible::UnknownBroker(node))
     }
 
-    /// The brokers that serve.
     pub(crate) fn active(&self) -> impl Iterator<Item = usize> {
-        (0..self.sites.len()).filter(|at| self.sites[*at].is_active)
+        (0..self.brokers.len()).filter(|at| self.brokers[*at].is_active)
     }
 
-    /// The brokers that are to lead their share.
+    /// The brokers that should lead their share.
     pub(crate) fn leading(&self) -> impl Iterator<Item = usize> {
-        (0..self.sites.len()).filter(|at| self.sites[*at].is_leading)
+        (0..self.brokers.len()).filter(|at| self.brokers[*at].is_leading)
     }
 
     /// The brokers that may be given replicas.
     pub(crate) fn open(&self) -> impl Iterator<Item = usize> {
-        (0..self.sites.len()).filter(|at| self.sites[*at].is_open)
+        (0..self.brokers.len()).filter(|at| self.brokers[*at].is_open)
     }
 
     /// The brokers of a partition, the preferred leader first.
@@ -130,41 +129,43 @@ impl<'a> Layout<'a> {
         &self.replicas[partition]
     }
 
-    /// Whether a replica can go from one broker to another: open, with room, without a replica of the partition, and in a rack that keeps
-    /// the partition as spread as it is.
-    pub(crate) fn may_go(&self, partition: usize, from: usize, to: usize) -> bool {
-        let (replicas, site) = (&self.replicas[partition], &self.sites[to]);
-        let others = || replicas.iter().filter(|other| **other != from).map(|other| self.sites[*other].rack);
-        let is_beside_others = |at: usize| others().any(|rack| rack == self.sites[at].rack);
-        site.is_open
-            && site.room >= self.partitions[partition].bytes
+    /// Whether a replica may move to `to`: that broker is open, has space, has no replica of the partition,
+    /// and its rack keeps the partition as spread as before.
+    pub(crate) fn may_move(&self, partition: usize, from: usize, to: usize) -> bool {
+        let replicas = &self.replicas[partition];
+        let broker = &self.brokers[to];
+        let others =
+            || replicas.iter().filter(|other| **other != from).map(|other| self.brokers[*other].rack);
+        let shares_rack = |at: usize| others().any(|rack| rack == self.brokers[at].rack);
+        broker.is_open
+            && broker.room >= self.partitions[partition].bytes
             && !replicas.contains(&to)
-            && (!is_beside_others(to)
-                || (is_beside_others(from) && (!self.has_racks || others().any(|rack| rack != site.rack))))
+            && (!shares_rack(to)
+                || (shares_rack(from) && (!self.has_racks || others().any(|rack| rack != broker.rack))))
     }
 
-    /// The broker for another replica of a partition beside `others`: in the rack with the fewest of them, and there the one that is least full.
-    /// `barred` is none, though it is open.
+    /// Picks the broker for a replica in addition to `others`: the least full one in the rack with the fewest
+    /// of them. Never picks `excluded`.
     pub(crate) fn place(
         &self,
         partition: usize,
         others: &[usize],
-        barred: Option<usize>,
+        excluded: Option<usize>,
     ) -> Result<usize, Impossible> {
         let Partition { of, bytes, .. } = self.partitions[partition];
         let impossible = |why| Impossible::Partition { of, why };
-        let rack = |at: usize| self.sites[at].rack;
+        let rack = |at: usize| self.brokers[at].rack;
         let in_rack = |at: usize| others.iter().filter(|other| rack(**other) == rack(at)).count();
-        let candidates = || self.open().filter(|at| !others.contains(at) && Some(*at) != barred);
-        let Some(room) = candidates().map(|at| self.sites[at].room).max() else {
-            let open = self.open().filter(|at| Some(*at) != barred).count();
+        let candidates = || self.open().filter(|at| !others.contains(at) && Some(*at) != excluded);
+        let Some(room) = candidates().map(|at| self.brokers[at].room).max() else {
+            let open = self.open().filter(|at| Some(*at) != excluded).count();
             return Err(impossible(Obstacle::TooFewBrokers { wanted: others.len() + 1, open }));
         };
         let key = |at: &usize| {
-            let site = &self.sites[*at];
-            (in_rack(*at), site.relative(site.bytes), site.relative(site.replicas), *at)
+            let broker = &self.brokers[*at];
+            (in_rack(*at), broker.relative(broker.bytes), broker.relative(broker.replicas), *at)
         };
-        let has_room = |at: &usize| self.sites[*at].room >= bytes;
+        let has_room = |at: &usize| self.brokers[*at].room >= bytes;
         let best = candidates()
             .filter(has_room)
             .min_by_key(key)
@@ -174,36 +175,34 @@ impl<'a> Layout<'a> {
         if known().next().is_none() || known().any(is_elsewhere) || !self.active().any(is_elsewhere) {
             return Ok(best);
         }
-        match candidates().filter(|at| is_elsewhere(*at)).map(|at| self.sites[at].room).max() {
+        match candidates().filter(|at| is_elsewhere(*at)).map(|at| self.brokers[at].room).max() {
             Some(room) => Err(impossible(Obstacle::NoRoom { bytes, room })),
             None => Err(impossible(Obstacle::TooFewRacks)),
         }
     }
 
-    /// Moves a replica.
-    pub(crate) fn exchange(&mut self, partition: usize, from: usize, to: usize) {
+    pub(crate) fn move_replica(&mut self, partition: usize, from: usize, to: usize) {
         let at = self.position(partition, from);
         self.replicas[partition][at] = to;
-        self.count_out(partition, from);
-        self.count_in(partition, to);
+        self.remove_usage(partition, from);
+        self.add_usage(partition, to);
         if at == 0 {
-            self.hand_over(partition, from, to);
+            self.transfer_leadership(partition, from, to);
         }
     }
 
-    /// Adds a replica.
     pub(crate) fn add(&mut self, partition: usize, to: usize) {
         self.replicas[partition].push(to);
-        self.count_in(partition, to);
+        self.add_usage(partition, to);
     }
 
     /// Drops a replica; at least one other is left.
     pub(crate) fn remove(&mut self, partition: usize, from: usize) {
         let at = self.position(partition, from);
         self.replicas[partition].remove(at);
-        self.count_out(partition, from);
+        self.remove_usage(partition, from);
         if at == 0 {
-            self.hand_over(partition, from, self.replicas[partition][0]);
+            self.transfer_leadership(partition, from, self.replicas[partition][0]);
         }
     }
 
@@ -212,18 +211,20 @@ impl<'a> Layout<'a> {
         let at = self.position(partition, leader);
         let before = self.replicas[partition][0];
         self.replicas[partition][..=at].rotate_right(1);
-        self.hand_over(partition, before, leader);
+        self.transfer_leadership(partition, before, leader);
     }
 
-    /// The preferred leader is to be elected, even if it was the preferred one before.
+    /// Requests an election of the preferred leader, even if that is unchanged.
     pub(crate) fn elect(&mut self, partition: usize) {
         self.elected.insert(partition);
     }
 
-    /// What differs from the input, in its order; with the first broker that gets a replica, or else the leader.
+    /// The changes from the input, in its order; each with the first broker that gets a new replica, or else
+    /// the leader.
     pub(crate) fn moves(&self) -> impl Iterator<Item = (Move, NodeId)> {
         let changed = |(at, before): (usize, &Partition)| {
-            let replicas: Vec<NodeId> = self.replicas[at].iter().map(|site| self.sites[*site].node).collect();
+            let replicas: Vec<NodeId> =
+                self.replicas[at].iter().map(|broker| self.brokers[*broker].node).collect();
             if replicas == before.replicas && !self.elected.contains(&at) {
                 return None;
             }
@@ -235,42 +236,44 @@ impl<'a> Layout<'a> {
         self.partitions.iter().enumerate().filter_map(changed)
     }
 
-    fn position(&self, partition: usize, site: usize) -> usize {
-        let found = self.replicas[partition].iter().position(|replica| *replica == site);
+    fn position(&self, partition: usize, broker: usize) -> usize {
+        let found = self.replicas[partition].iter().position(|replica| *replica == broker);
         found.expect("only replicas that a partition has are moved")
     }
 
-    fn was_on(&self, partition: usize, site: usize) -> bool {
-        self.partitions[partition].replicas.contains(&self.sites[site].node)
+    fn was_on(&self, partition: usize, broker: usize) -> bool {
+        self.partitions[partition].replicas.contains(&self.brokers[broker].node)
     }
 
-    fn count_in(&mut self, partition: usize, to: usize) {
-        let (bytes, is_new) = (self.partitions[partition].bytes, !self.was_on(partition, to));
-        let site = &mut self.sites[to];
-        site.bytes += bytes;
-        site.replicas += 1;
+    fn add_usage(&mut self, partition: usize, to: usize) {
+        let bytes = self.partitions[partition].bytes;
+        let is_new = !self.was_on(partition, to);
+        let broker = &mut self.brokers[to];
+        broker.bytes += bytes;
+        broker.replicas += 1;
         if is_new {
-            site.room -= bytes;
+            broker.room -= bytes;
             self.copied += bytes;
         }
     }
 
-    fn count_out(&mut self, partition: usize, from: usize) {
-        let (bytes, is_new) = (self.partitions[partition].bytes, !self.was_on(partition, from));
-        let site = &mut self.sites[from];
-        site.bytes -= bytes;
-        site.replicas -= 1;
+    fn remove_usage(&mut self, partition: usize, from: usize) {
+        let bytes = self.partitions[partition].bytes;
+        let is_new = !self.was_on(partition, from);
+        let broker = &mut self.brokers[from];
+        broker.bytes -= bytes;
+        broker.replicas -= 1;
         if is_new {
-            site.room += bytes;
+            broker.room += bytes;
             self.copied -= bytes;
         }
     }
 
-    fn hand_over(&mut self, partition: usize, from: usize, to: usize) {
+    fn transfer_leadership(&mut self, partition: usize, from: usize, to: usize) {
         let load = self.partitions[partition].load;
-        self.sites[from].leaders -= 1;
-        self.sites[from].load -= load;
-        self.sites[to].leaders += 1;
-        self.sites[to].load += load;
+        self.brokers[from].leaders -= 1;
+        self.brokers[from].load -= load;
+        self.brokers[to].leaders += 1;
+        self.brokers[to].load += load;
     }
 }

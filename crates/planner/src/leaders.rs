@@ -1,5 +1,5 @@
-//! Leaderships: takes them from a broker, or evens out their number and then their load. That copies nothing, as a partition can be led by
-//! each of its replicas.
+//! Moves leaderships off a broker, or evens out their number and then their load. This copies nothing,
+//! because any replica of a partition can lead it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
@@ -8,12 +8,12 @@ use vltava_model::NodeId;
 
 use crate::cluster::{Impossible, Obstacle};
 use crate::layout::Layout;
-use crate::shares::{Among, Shares};
+use crate::shares::{ShareScope, Shares};
 
-/// How often all pairs of brokers are compared by load.
+/// The maximum number of passes over all pairs of brokers when evening out load.
 const ROUNDS: usize = 8;
 
-/// A broker leads nothing.
+/// Moves all leaderships off a broker.
 pub(crate) fn drain(layout: &mut Layout, node: NodeId) -> Result<(), Impossible> {
     let from = layout.find(node)?;
     let is_led = |at: &usize| {
@@ -26,7 +26,7 @@ pub(crate) fn drain(layout: &mut Layout, node: NodeId) -> Result<(), Impossible>
         let alone = Impossible::Partition { of, why: Obstacle::NoOtherReplica(node) };
         let other = choose(layout, partition, Some(from)).ok_or(alone)?;
         let preferred = layout.replicas(partition)[0];
-        if preferred == from || !layout.sites[preferred].is_leading {
+        if preferred == from || !layout.brokers[preferred].is_leading {
             layout.lead(partition, other);
         }
         layout.elect(partition);
@@ -34,24 +34,24 @@ pub(crate) fn drain(layout: &mut Layout, node: NodeId) -> Result<(), Impossible>
     Ok(())
 }
 
-/// The broker with the fewest other leaderships among those that have a partition; of equals, the one with the least load. A drained one only
-/// where there is no other.
-pub(crate) fn choose(layout: &Layout, partition: usize, barred: Option<usize>) -> Option<usize> {
-    let may_lead = |at: &usize| layout.sites[*at].is_active && Some(*at) != barred;
+/// Picks the replica whose broker has the fewest other leaderships; on a tie, the least load. Picks a drained
+/// broker only if there is no other.
+pub(crate) fn choose(layout: &Layout, partition: usize, excluded: Option<usize>) -> Option<usize> {
+    let may_lead = |at: &usize| layout.brokers[*at].is_active && Some(*at) != excluded;
     let first = layout.replicas(partition).first();
     let key = |at: &usize| {
-        let site = &layout.sites[*at];
-        let others = site.leaders - u64::from(first == Some(at));
-        (!site.is_leading, site.relative(others), site.relative(site.load), *at)
+        let broker = &layout.brokers[*at];
+        let others = broker.leaders - u64::from(first == Some(at));
+        (!broker.is_leading, broker.relative(others), broker.relative(broker.load), *at)
     };
     layout.replicas(partition).iter().copied().filter(may_lead).min_by_key(key)
 }
 
-/// Each active broker leads as much as it ought to, as far as its replicas allow that; a drained one nothing.
+/// Gives each active broker its share of leaderships as far as its replicas allow, and a drained one none.
 pub(crate) fn even_out(layout: &mut Layout) {
     for partition in 0..layout.partitions.len() {
-        let is_drained = |at: &usize| layout.sites[*at].is_active && !layout.sites[*at].is_leading;
-        let other = || choose(layout, partition, None).filter(|at| layout.sites[*at].is_leading);
+        let is_drained = |at: &usize| layout.brokers[*at].is_active && !layout.brokers[*at].is_leading;
+        let other = || choose(layout, partition, None).filter(|at| layout.brokers[*at].is_leading);
         if layout.replicas(partition).first().is_some_and(is_drained)
             && let Some(other) = other()
         {
@@ -59,20 +59,21 @@ pub(crate) fn even_out(layout: &mut Layout) {
             layout.elect(partition);
         }
     }
-    let brokers = layout.sites.len();
-    let leaders = Shares::of(layout, Among::Leaders, |site| site.leaders);
-    let load = Shares::of(layout, Among::Leaders, |site| site.load);
-    let mut leaderships =
-        Leaderships { layout, between: vec![BTreeSet::new(); brokers * brokers], leaders, load };
-    for partition in 0..leaderships.layout.partitions.len() {
-        leaderships.enter(partition);
+    let brokers = layout.brokers.len();
+    let leaders = Shares::of(layout, ShareScope::Leaders, |broker| broker.leaders);
+    let load = Shares::of(layout, ShareScope::Leaders, |broker| broker.load);
+    let mut balancer =
+        LeaderBalancer { layout, between: vec![BTreeSet::new(); brokers * brokers], leaders, load };
+    for partition in 0..balancer.layout.partitions.len() {
+        balancer.index(partition);
     }
-    leaderships.even_out_number();
-    leaderships.even_out_load();
-    // Who leads is to be who ought to, also where that is as it was.
+    balancer.even_out_number();
+    balancer.even_out_load();
+    // Elect the preferred leader wherever another broker leads, even if the preference is unchanged.
     for partition in 0..layout.partitions.len() {
-        let preferred = layout.replicas(partition).first().map(|at| &layout.sites[*at]);
-        let is_displaced = |leader| preferred.is_some_and(|site| site.is_leading && site.node != leader);
+        let preferred = layout.replicas(partition).first().map(|at| &layout.brokers[*at]);
+        let is_displaced =
+            |leader| preferred.is_some_and(|broker| broker.is_leading && broker.node != leader);
         if layout.partitions[partition].leader.is_some_and(is_displaced) {
             layout.elect(partition);
         }
@@ -82,43 +83,44 @@ pub(crate) fn even_out(layout: &mut Layout) {
 /// Partitions by load.
 type ByLoad = BTreeSet<(u64, usize)>;
 
-struct Leaderships<'l, 'a> {
+struct LeaderBalancer<'l, 'a> {
     layout: &'l mut Layout<'a>,
-    /// For each two brokers, the partitions that the first one leads and the second one could lead, by load.
+    /// For each pair of brokers, the partitions that the first leads and the second could lead.
     between: Vec<ByLoad>,
     leaders: Shares,
     load: Shares,
 }
 
-impl Leaderships<'_, '_> {
+impl LeaderBalancer<'_, '_> {
     fn between(&self, from: usize, to: usize) -> &ByLoad {
-        &self.between[from * self.layout.sites.len() + to]
+        &self.between[from * self.layout.brokers.len() + to]
     }
 
-    /// Notes which other brokers could lead a partition.
-    fn enter(&mut self, partition: usize) {
-        self.note(partition, |could, entry| could.insert(entry));
+    /// Indexes a partition under each other broker that could lead it.
+    fn index(&mut self, partition: usize) {
+        self.update_index(partition, |candidates, entry| candidates.insert(entry));
     }
 
-    fn note(&mut self, partition: usize, note: fn(&mut ByLoad, (u64, usize)) -> bool) {
-        let Layout { sites, partitions, .. } = &*self.layout;
+    fn update_index(&mut self, partition: usize, update_index: fn(&mut ByLoad, (u64, usize)) -> bool) {
+        let Layout { brokers, partitions, .. } = &*self.layout;
         let Some((leader, others)) = self.layout.replicas(partition).split_first() else { return };
-        if !sites[*leader].is_leading {
+        if !brokers[*leader].is_leading {
             return;
         }
-        for other in others.iter().filter(|other| sites[**other].is_leading) {
-            let could = &mut self.between[*leader * sites.len() + *other];
-            note(could, (partitions[partition].load, partition));
+        for other in others.iter().filter(|other| brokers[**other].is_leading) {
+            let candidates = &mut self.between[*leader * brokers.len() + *other];
+            update_index(candidates, (partitions[partition].load, partition));
         }
     }
 
     fn lead(&mut self, partition: usize, leader: usize) {
-        self.note(partition, |could, entry| could.remove(&entry));
+        self.update_index(partition, |candidates, entry| candidates.remove(&entry));
         self.layout.lead(partition, leader);
-        self.enter(partition);
+        self.index(partition);
     }
 
-    /// Passes leaderships on from brokers with too many to brokers with too few, over others where no partition is on both.
+    /// Passes leaderships from brokers with too many to brokers with too few, through intermediate brokers if
+    /// the two share no partition.
     fn even_out_number(&mut self) {
         let brokers: Vec<usize> = self.layout.leading().collect();
         let mut is_even = false;
@@ -133,10 +135,10 @@ impl Leaderships<'_, '_> {
         }
     }
 
-    /// The shortest way on which a leadership can leave a broker.
+    /// The shortest chain of brokers along which a leadership can leave `from`.
     fn path(&self, from: usize) -> Option<Vec<usize>> {
-        let leads = |at: usize| (at, self.layout.sites[at].leaders);
-        let mut came_from = vec![None; self.layout.sites.len()];
+        let leads = |at: usize| (at, self.layout.brokers[at].leaders);
+        let mut came_from = vec![None; self.layout.brokers.len()];
         let mut reached = VecDeque::from([from]);
         while let Some(at) = reached.pop_front() {
             for to in self.layout.leading() {
@@ -144,7 +146,7 @@ impl Leaderships<'_, '_> {
                     continue;
                 }
                 came_from[to] = Some(at);
-                if self.leaders.should_go(leads(from), leads(to)) {
+                if self.leaders.should_move(leads(from), leads(to)) {
                     let mut path: Vec<usize> = std::iter::successors(Some(to), |at| came_from[*at]).collect();
                     path.reverse();
                     return Some(path);
@@ -155,11 +157,12 @@ impl Leaderships<'_, '_> {
         None
     }
 
-    /// Each broker on the way hands a partition to the next one; of such a load that those in between have what they had.
+    /// Each broker on the path hands one partition to the next, chosen so that the intermediate brokers keep
+    /// their load.
     fn pass_on(&mut self, path: &[usize]) {
-        let site = &self.layout.sites[path[0]];
-        let too_many = site.leaders.saturating_sub(self.leaders.least(path[0])).max(1);
-        let mut load = site.load.saturating_sub(self.load.least(path[0])) / too_many;
+        let broker = &self.layout.brokers[path[0]];
+        let too_many = broker.leaders.saturating_sub(self.leaders.floor(path[0])).max(1);
+        let mut load = broker.load.saturating_sub(self.load.floor(path[0])) / too_many;
         for pair in path.windows(2) {
             let candidates = self.between(pair[0], pair[1]);
             let lighter = candidates.range(..=(load, usize::MAX)).next_back();
@@ -170,14 +173,14 @@ impl Leaderships<'_, '_> {
         }
     }
 
-    /// Exchanges leaderships of much load for others of little load.
+    /// Swaps leaderships with high load for ones with low load.
     fn even_out_load(&mut self) {
         let brokers: Vec<usize> = self.layout.leading().collect();
         for _ in 0..ROUNDS {
             let mut is_even = true;
             for from in &brokers {
                 for to in &brokers {
-                    while let Some((heavy, light)) = self.exchange(*from, *to) {
+                    while let Some((heavy, light)) = self.find_swap(*from, *to) {
                         self.lead(heavy, *to);
                         self.lead(light, *from);
                         is_even = false;
@@ -190,16 +193,16 @@ impl Leaderships<'_, '_> {
         }
     }
 
-    /// Two partitions whose exchange brings the load of two brokers nearer to each other, where it is far apart.
-    fn exchange(&self, from: usize, to: usize) -> Option<(usize, usize)> {
-        let above = |at: usize| i128::from(self.layout.sites[at].load) - i128::from(self.load.least(at));
-        let apart = u64::try_from(above(from) - above(to)).ok()?;
-        if apart <= self.load.least(from) / 10 {
+    /// Two partitions whose swap narrows a large difference in load between two brokers.
+    fn find_swap(&self, from: usize, to: usize) -> Option<(usize, usize)> {
+        let above = |at: usize| i128::from(self.layout.brokers[at].load) - i128::from(self.load.floor(at));
+        let difference = u64::try_from(above(from) - above(to)).ok()?;
+        if difference <= self.load.floor(from) / 10 {
             return None;
         }
         let light = self.between(to, from).first()?;
-        let most = light.0.saturating_add(apart / 2);
-        let heavy = self.between(from, to).range(..=(most, usize::MAX)).next_back()?;
+        let max_load = light.0.saturating_add(difference / 2);
+        let heavy = self.between(from, to).range(..=(max_load, usize::MAX)).next_back()?;
         (heavy.0 > light.0).then_some((heavy.1, light.1))
     }
 }

@@ -1,53 +1,56 @@
-//! Plans which replicas and leaderships go where, so that a broker can be stopped or taken away, or that all carry an even share.
+//! Plans where replicas and leaderships go, so that a broker can be stopped or removed, or so that all
+//! brokers carry an even share.
 //!
-//! [`plan`] is a pure function: the same [`Cluster`] and [`Goal`] give the same [`Move`]s. It knows nothing of how bytes and load are
-//! measured, and nothing of how partitions are moved.
+//! [`plan`] is a pure function: the same [`Cluster`] and [`Goal`] give the same [`Move`]s. It knows nothing
+//! of how bytes and load are measured, and nothing of how partitions are moved.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `cluster` | input and output |
-//! | `layout` | where replicas are while a plan is made, and where one of them may go |
-//! | `replicas` | empties a broker; changes the number of replicas; takes over replicas that somebody has chosen |
+//! | `layout` | the placement of replicas while a plan is built, and where a replica may move |
+//! | `replicas` | empties a broker; changes the number of replicas; applies an explicit assignment |
 //! | `balance` | evens out bytes and replicas |
 //! | `leaders` | evens out leaderships and their load; takes them from a broker |
-//! | `shares` | what each broker ought to carry |
+//! | `shares` | each broker's fair share |
 //! | `order` | the order of moves |
-//! | `carried` | what brokers carry before and after |
+//! | `usage` | each broker's usage before and after a plan |
 //!
-//! # What holds for every plan
+//! # Guarantees of every plan
 //! - A partition has as many replicas as before, unless their number is the goal, on distinct brokers.
-//! - Its replicas are in as many racks as before, as far as there are active brokers in them; never all in one, while there are several.
+//! - Its replicas are in as many racks as before, as far as there are active brokers in them; never all in
+//!   one, while there are several.
 //! - A drained broker leads only what no other active broker can lead.
-//! - New replicas go to active brokers only that are not cordoned, and need no more room than these have, in whatever order the moves are
-//!   made.
+//! - New replicas go only to active brokers that are not cordoned, and fit into their free space in whatever
+//!   order the moves are made.
 //!
-//! Of replicas that somebody has chosen ([`Goal::Exactly`]) only the last one is checked, and of that only the room.
+//! For an explicit assignment ([`Goal::Exactly`]) only the free space is checked.
 //!
-//! # What the caller owes
-//! - A partition that is on its way already is given with the replicas that it will have.
-//! - After a move it has the first replica elected as leader.
+//! # Duties of the caller
+//! - Pass a partition that is being reassigned with its target replicas.
+//! - After a move, have the first replica elected as leader.
 
 mod balance;
-mod carried;
 mod cluster;
 mod layout;
 mod leaders;
 mod order;
 mod replicas;
 mod shares;
+mod usage;
 
-pub use carried::Carried;
 pub use cluster::{Broker, Cluster, Goal, Impossible, Move, Obstacle, Partition};
+pub use usage::Carried;
 
 use std::collections::BTreeSet;
 
 use layout::Layout;
 use vltava_model::{NodeId, TopicId};
 
-/// The moves that reach a goal, in the order in which they should be made. None when it is reached.
+/// The moves that reach a goal, in the order in which they should be made. Empty if the goal is already
+/// reached.
 ///
 /// # Errors
-/// Why it can't be reached; then no part of it is planned.
+/// If the goal can't be reached; there are no partial plans.
 pub fn plan(cluster: &Cluster, goal: &Goal) -> Result<Vec<Move>, Impossible> {
     let mut layout = Layout::of(cluster);
     match goal {
@@ -62,7 +65,7 @@ pub fn plan(cluster: &Cluster, goal: &Goal) -> Result<Vec<Move>, Impossible> {
         Goal::Exactly(wanted) => replicas::assign(&mut layout, wanted)?,
         Goal::Replicas { topics, count } => replicas::resize(&mut layout, topics, *count)?,
     }
-    Ok(order::in_order(&layout))
+    Ok(order::sorted_moves(&layout))
 }
 
 /// Moves topics to some brokers, as if there were no other topics, and the other brokers were cordoned.
@@ -84,7 +87,7 @@ fn within(
     }
     balance::even_out(&mut layout);
     leaders::even_out(&mut layout);
-    Ok(order::in_order(&layout))
+    Ok(order::sorted_moves(&layout))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Empties a broker, gives partitions another number of replicas, or those that somebody has chosen. Large partitions come first, while
-//! there is a choice.
+//! Empties a broker, changes the number of replicas, or applies an explicit assignment. Large partitions are
+//! placed first, while there is still a choice.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,28 +10,30 @@ use crate::cluster::{Impossible, Obstacle};
 use crate::layout::Layout;
 use crate::leaders;
 
-/// Every replica of a broker goes to another one.
+/// Moves every replica off a broker.
 pub(crate) fn empty(layout: &mut Layout, node: NodeId) -> Result<(), Impossible> {
     let from = layout.find(node)?;
     for partition in by_size(layout, |layout, at| layout.replicas(at).contains(&from)) {
         let others: Vec<usize> =
             layout.replicas(partition).iter().copied().filter(|other| *other != from).collect();
-        let is_readable = layout.sites[from].is_active || others.iter().any(|at| layout.sites[*at].is_active);
+        let is_readable =
+            layout.brokers[from].is_active || others.iter().any(|at| layout.brokers[*at].is_active);
         if !is_readable {
             let of = layout.partitions[partition].of;
             return Err(Impossible::Partition { of, why: Obstacle::NoOtherReplica(node) });
         }
         let to = layout.place(partition, &others, Some(from))?;
-        let led = layout.replicas(partition)[0] == from;
-        layout.exchange(partition, from, to);
-        if led && let Some(leader) = leaders::choose(layout, partition, None) {
+        let was_leader = layout.replicas(partition)[0] == from;
+        layout.move_replica(partition, from, to);
+        if was_leader && let Some(leader) = leaders::choose(layout, partition, None) {
             layout.lead(partition, leader);
         }
     }
     Ok(())
 }
 
-/// The partitions of some topics get `count` replicas. The preferred leader stays, and replicas that are down go first.
+/// Gives the partitions of `topics` `count` replicas. The preferred leader stays, and replicas that are down
+/// are removed first.
 pub(crate) fn resize(
     layout: &mut Layout,
     topics: &BTreeSet<TopicId>,
@@ -42,12 +44,12 @@ pub(crate) fn resize(
     }
     for partition in by_size(layout, |layout, at| topics.contains(&layout.partitions[at].of.topic)) {
         while layout.replicas(partition).len() > count {
-            layout.remove(partition, dispensable(layout, partition));
+            layout.remove(partition, replica_to_remove(layout, partition));
         }
         while layout.replicas(partition).len() < count {
             let to =
                 layout.place(partition, layout.replicas(partition), None).map_err(|error| match error {
-                    // The whole number is what was asked for, not the next replica.
+                    // Report the requested replica count, not the number of the replica that failed.
                     Impossible::Partition { of, why: Obstacle::TooFewBrokers { open, .. } } => {
                         Impossible::Partition { of, why: Obstacle::TooFewBrokers { wanted: count, open } }
                     }
@@ -59,36 +61,38 @@ pub(crate) fn resize(
     Ok(())
 }
 
-/// Partitions get exactly the replicas that are wanted, in this order.
+/// Gives partitions exactly the listed replicas, in that order.
 pub(crate) fn assign(
     layout: &mut Layout,
     wanted: &BTreeMap<TopicPartition, Vec<NodeId>>,
 ) -> Result<(), Impossible> {
-    let places: BTreeMap<TopicPartition, usize> = layout.partitions.iter().map(|it| it.of).zip(0..).collect();
+    let indexes: BTreeMap<TopicPartition, usize> =
+        layout.partitions.iter().map(|it| it.of).zip(0..).collect();
     for (of, nodes) in wanted {
         let impossible = |why| Impossible::Partition { of: *of, why };
-        let partition = *places.get(of).ok_or(impossible(Obstacle::Unknown))?;
+        let partition = *indexes.get(of).ok_or(impossible(Obstacle::Unknown))?;
         if nodes.is_empty() {
             return Err(Impossible::NoReplicas);
         }
-        let sites = nodes.iter().map(|node| layout.find(*node)).collect::<Result<Vec<_>, _>>()?;
-        for (site, node) in sites.iter().zip(nodes) {
-            let (bytes, room) = (layout.partitions[partition].bytes, layout.sites[*site].room);
-            if layout.replicas(partition).contains(site) {
+        let brokers = nodes.iter().map(|node| layout.find(*node)).collect::<Result<Vec<_>, _>>()?;
+        for (broker, node) in brokers.iter().zip(nodes) {
+            let bytes = layout.partitions[partition].bytes;
+            let room = layout.brokers[*broker].room;
+            if layout.replicas(partition).contains(broker) {
                 continue;
             }
             if room < bytes {
                 return Err(impossible(Obstacle::Full { node: *node, bytes, room }));
             }
-            layout.add(partition, *site);
+            layout.add(partition, *broker);
         }
-        for site in layout.replicas(partition).to_vec() {
-            if !sites.contains(&site) {
-                layout.remove(partition, site);
+        for broker in layout.replicas(partition).to_vec() {
+            if !brokers.contains(&broker) {
+                layout.remove(partition, broker);
             }
         }
-        for site in sites.iter().rev() {
-            layout.lead(partition, *site);
+        for broker in brokers.iter().rev() {
+            layout.lead(partition, *broker);
         }
     }
     Ok(())
@@ -101,13 +105,14 @@ fn by_size(layout: &Layout, is_wanted: impl Fn(&Layout, usize) -> bool) -> Vec<u
     partitions
 }
 
-/// The replica that a partition lacks least: of a broker that is down, in the fullest rack, on the fullest broker.
-fn dispensable(layout: &Layout, partition: usize) -> usize {
+/// The replica to remove first: on a broker that is down, then in the fullest rack, then on the fullest
+/// broker.
+fn replica_to_remove(layout: &Layout, partition: usize) -> usize {
     let replicas = layout.replicas(partition);
     let key = |at: &usize| {
-        let site = &layout.sites[*at];
-        let in_rack = replicas.iter().filter(|other| layout.sites[**other].rack == site.rack).count();
-        (Reverse(site.is_active), *at != replicas[0], in_rack, site.relative(site.bytes), *at)
+        let broker = &layout.brokers[*at];
+        let in_rack = replicas.iter().filter(|other| layout.brokers[**other].rack == broker.rack).count();
+        (Reverse(broker.is_active), *at != replicas[0], in_rack, broker.relative(broker.bytes), *at)
     };
     replicas.iter().copied().max_by_key(key).expect("a partition has replicas")
 }

@@ -1,15 +1,16 @@
-//! What each broker ought to carry of something that can be counted, in relation to its capacity.
+//! Each broker's fair share of a total, in proportion to its capacity.
 
 use std::collections::BTreeMap;
 
-use crate::layout::{Layout, Site};
+use crate::layout::{BrokerSlot, Layout};
 
-/// Among which brokers a total is shared out.
+/// The brokers among which a total is divided.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Among {
+pub(crate) enum ShareScope {
     /// All that may be given replicas.
     All,
-    /// Those of each rack, what these have: partitions with replicas in all racks keep them there.
+    /// The open brokers of each rack divide that rack's total: partitions with replicas in all racks keep
+    /// them there.
     Racks,
     /// All that can lead something.
     Leaders,
@@ -19,42 +20,47 @@ pub(crate) enum Among {
 pub(crate) struct Shares(Vec<(u64, u64)>);
 
 impl Shares {
-    /// Shares out what brokers have now.
-    pub(crate) fn of(layout: &Layout, among: Among, amount: fn(&Site) -> u64) -> Self {
-        let group = |site: &Site| site.rack.filter(|_| among == Among::Racks);
-        let counts = |site: &Site| match among {
-            Among::All | Among::Racks => site.is_open,
-            Among::Leaders => site.is_leading && site.replicas > 0,
+    /// Divides what the brokers have now.
+    pub(crate) fn of(layout: &Layout, scope: ShareScope, amount: fn(&BrokerSlot) -> u64) -> Self {
+        let group = |broker: &BrokerSlot| broker.rack.filter(|_| scope == ShareScope::Racks);
+        let is_included = |broker: &BrokerSlot| match scope {
+            ShareScope::All | ShareScope::Racks => broker.is_open,
+            ShareScope::Leaders => broker.is_leading && broker.replicas > 0,
         };
         let mut groups: BTreeMap<Option<usize>, (u128, u128)> = BTreeMap::new();
-        for site in layout.sites.iter().filter(|site| counts(site)) {
-            let (total, capacity) = groups.entry(group(site)).or_default();
-            *total += u128::from(amount(site));
-            *capacity += u128::from(site.capacity);
+        for broker in layout.brokers.iter().filter(|broker| is_included(broker)) {
+            let (total, capacity) = groups.entry(group(broker)).or_default();
+            *total += u128::from(amount(broker));
+            *capacity += u128::from(broker.capacity);
         }
-        let share = |site: &Site| {
-            let Some((total, capacity)) = groups.get(&group(site)).filter(|_| counts(site)) else {
+        let share = |broker: &BrokerSlot| {
+            let Some((total, capacity)) = groups.get(&group(broker)).filter(|_| is_included(broker)) else {
                 return (0, 0);
             };
-            let exact = total * u128::from(site.capacity);
+            let exact = total * u128::from(broker.capacity);
             let whole = u64::try_from(exact / capacity).unwrap_or(u64::MAX);
             (whole, whole.saturating_add(u64::from(exact % capacity > 0)))
         };
-        Self(layout.sites.iter().map(share).collect())
+        Self(layout.brokers.iter().map(share).collect())
     }
 
     /// The share, rounded down.
-    pub(crate) fn least(&self, at: usize) -> u64 {
+    pub(crate) fn floor(&self, at: usize) -> u64 {
         self.0[at].0
     }
 
     /// The share, rounded up.
-    pub(crate) fn most(&self, at: usize) -> u64 {
+    pub(crate) fn ceil(&self, at: usize) -> u64 {
         self.0[at].1
     }
 
-    /// Whether it is more even if one goes from a broker that has `has` to one that has `gets`.
-    pub(crate) fn should_go(&self, (from, has): (usize, u64), (to, gets): (usize, u64)) -> bool {
-        (has > self.least(from) && gets < self.least(to)) || (has > self.most(from) && gets < self.most(to))
+    /// Whether moving one unit from a broker with `from_amount` to one with `to_amount` improves the balance.
+    pub(crate) fn should_move(
+        &self,
+        (from, from_amount): (usize, u64),
+        (to, to_amount): (usize, u64),
+    ) -> bool {
+        (from_amount > self.floor(from) && to_amount < self.floor(to))
+            || (from_amount > self.ceil(from) && to_amount < self.ceil(to))
     }
 }

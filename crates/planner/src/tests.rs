@@ -1,6 +1,6 @@
-//! Plans as pictures, as properties, and at full size.
+//! Tests of plans: examples as tables, properties, and a cluster of full size.
 
-mod picture;
-mod pictures;
+mod examples;
 mod properties;
 mod scale;
+mod table;

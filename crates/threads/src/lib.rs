@@ -15,21 +15,21 @@
 //!
 //! A lock needs no care if none of these calls is made while it is held.
 
-mod bell;
-mod changed;
+mod change_signal;
+mod idle_hook;
 mod lock;
+mod notifier;
 #[cfg(feature = "runtime")]
 mod offload;
 pub mod queue;
-mod rest;
 mod simulator;
 mod thread;
 
-pub use bell::Bell;
-pub use changed::Changed;
+pub use change_signal::Changed;
+pub use idle_hook::{at_rest, rest};
 pub use lock::{lock, read, write};
+pub use notifier::Bell;
 #[cfg(feature = "runtime")]
 pub use offload::{offload, offload_waiting};
-pub use rest::{at_rest, rest};
 pub use simulator::{Simulator, Woken, install, simulator};
 pub use thread::{JoinHandle, Panicked, spawn};

@@ -34,11 +34,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_is_done_beside_the_runtime() {
+    async fn work_runs_outside_the_runtime() {
         let here = std::thread::current().id();
         let elsewhere = || std::thread::current().id();
         assert_ne!(offload(elsewhere).await.unwrap(), here);
         assert_ne!(offload_waiting(elsewhere).await.unwrap(), here);
-        assert!(offload(|| panic!("told")).await.unwrap_err().is_panic());
+        assert!(offload(|| panic!("expected")).await.unwrap_err().is_panic());
     }
 }

@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::bell::Bell;
+use crate::notifier::Bell;
 use crate::simulator::simulator;
 
 /// The queue is empty, and all senders are gone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Disconnected;
 
-/// Why a message was refused; it is given back.
+/// Why a message was not sent; holds the message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Refused<T> {
     /// The queue is full.
@@ -22,53 +22,50 @@ pub enum Refused<T> {
 }
 
 #[derive(Debug)]
-struct Shared<T> {
+struct QueueState<T> {
     messages: Mutex<VecDeque<T>>,
-    bell: Bell,
+    notifier: Bell,
     capacity: usize,
     senders: AtomicUsize,
-    /// Set under the lock, so that nothing is added to a queue that nobody reads.
-    abandoned: AtomicBool,
+    /// The receiver was dropped. Set under the lock, so that no message is added afterwards.
+    is_closed: AtomicBool,
 }
 
-impl<T> Shared<T> {
+impl<T> QueueState<T> {
     /// Locked only for a few instructions, and never during a call that waits.
     fn messages(&self) -> MutexGuard<'_, VecDeque<T>> {
         self.messages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A queue that wakes `bell` for each message, and holds at most `capacity`.
-pub fn bounded<T>(bell: &Bell, capacity: usize) -> (Sender<T>, Receiver<T>) {
-    let shared = Arc::new(Shared {
+/// A queue that wakes `notifier` for each message, and holds at most `capacity`.
+pub fn bounded<T>(notifier: &Bell, capacity: usize) -> (Sender<T>, Receiver<T>) {
+    let shared = Arc::new(QueueState {
         messages: Mutex::default(),
-        bell: bell.clone(),
+        notifier: notifier.clone(),
         capacity,
         senders: AtomicUsize::new(1),
-        abandoned: AtomicBool::new(false),
+        is_closed: AtomicBool::new(false),
     });
     (Sender { shared: shared.clone() }, Receiver { shared })
 }
 
-/// A queue that wakes `bell` for each message. The caller has to bound it by other means.
-pub fn unbounded<T>(bell: &Bell) -> (Sender<T>, Receiver<T>) {
-    bounded(bell, usize::MAX)
+/// A queue that wakes `notifier` for each message. The caller has to bound it by other means.
+pub fn unbounded<T>(notifier: &Bell) -> (Sender<T>, Receiver<T>) {
+    bounded(notifier, usize::MAX)
 }
 
 /// The sending end of a queue.
 #[derive(Debug)]
 pub struct Sender<T> {
-    shared: Arc<Shared<T>>,
+    shared: Arc<QueueState<T>>,
 }
 
 impl<T> Sender<T> {
     /// Adds a message at the end.
-    ///
-    /// # Errors
-    /// Gives the message back.
     pub fn send(&self, message: T) -> Result<(), Refused<T>> {
         let mut messages = self.shared.messages();
-        if self.shared.abandoned.load(Ordering::SeqCst) {
+        if self.shared.is_closed.load(Ordering::SeqCst) {
             return Err(Refused::Disconnected(message));
         }
         if messages.len() >= self.shared.capacity {
@@ -76,7 +73,7 @@ impl<T> Sender<T> {
         }
         messages.push_back(message);
         drop(messages);
-        self.shared.bell.ring();
+        self.shared.notifier.ring();
         Ok(())
     }
 
@@ -99,7 +96,7 @@ impl<T> Clone for Sender<T> {
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
         if self.shared.senders.fetch_sub(1, Ordering::SeqCst) == 1 {
-            self.shared.bell.ring();
+            self.shared.notifier.ring();
         }
     }
 }
@@ -107,14 +104,11 @@ impl<T> Drop for Sender<T> {
 /// The receiving end of a queue. Dropping it drops the messages that wait.
 #[derive(Debug)]
 pub struct Receiver<T> {
-    shared: Arc<Shared<T>>,
+    shared: Arc<QueueState<T>>,
 }
 
 impl<T: Send> Receiver<T> {
     /// The oldest message; `None` if there is none yet.
-    ///
-    /// # Errors
-    /// If no message will come any more.
     pub fn try_recv(&self) -> Result<Option<T>, Disconnected> {
         let mut messages = self.shared.messages();
         match messages.pop_front() {
@@ -130,12 +124,9 @@ impl<T: Send> Receiver<T> {
     }
 
     /// Waits for a message.
-    ///
-    /// # Errors
-    /// If no message will come any more.
     pub fn recv(&self) -> Result<T, Disconnected> {
         loop {
-            self.shared.bell.wait(|| self.is_ready(), None);
+            self.shared.notifier.wait(|| self.is_ready(), None);
             if let Some(message) = self.try_recv()? {
                 return Ok(message);
             }
@@ -147,11 +138,8 @@ impl<T: Send> Receiver<T> {
     }
 
     /// Waits for a message, at most for `limit`; `None` if none came in time.
-    ///
-    /// # Errors
-    /// If no message will come any more.
     pub fn recv_timeout(&self, limit: Duration) -> Result<Option<T>, Disconnected> {
-        self.shared.bell.wait(|| self.is_ready(), Some(limit));
+        self.shared.notifier.wait(|| self.is_ready(), Some(limit));
         self.try_recv()
     }
 }
@@ -159,7 +147,7 @@ impl<T: Send> Receiver<T> {
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
         let mut messages = self.shared.messages();
-        self.shared.abandoned.store(true, Ordering::SeqCst);
+        self.shared.is_closed.store(true, Ordering::SeqCst);
         let left = std::mem::take(&mut *messages);
         drop(messages);
         // Outside of the lock, because dropping a message may run any code.
@@ -187,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn each_end_sees_the_other_s_end() {
+    fn each_end_sees_the_other_disconnect() {
         let (sender, receiver) = unbounded(&Bell::new());
         let another = sender.clone();
         sender.send(1).unwrap();
@@ -199,27 +187,31 @@ mod tests {
         waiting.join().unwrap();
 
         let (sender, receiver) = unbounded(&Bell::new());
-        let (told, tells) = unbounded(&Bell::new());
-        sender.send(told).unwrap();
+        let (inner_sender, inner_receiver) = unbounded(&Bell::new());
+        sender.send(inner_sender).unwrap();
         drop(receiver);
-        assert_eq!(tells.recv(), Err::<u8, _>(Disconnected), "what waits goes with the receiver");
+        assert_eq!(
+            inner_receiver.recv(),
+            Err::<u8, _>(Disconnected),
+            "queued messages are dropped with the receiver"
+        );
         assert!(matches!(sender.send(unbounded(&Bell::new()).0), Err(Refused::Disconnected(_))));
     }
 
     #[test]
-    fn one_bell_rings_for_two_queues() {
-        let bell = Bell::new();
-        let ((one, first), (two, second)) = (unbounded::<u8>(&bell), unbounded::<&str>(&bell));
+    fn one_notifier_serves_two_queues() {
+        let notifier = Bell::new();
+        let ((one, first), (two, second)) = (unbounded::<u8>(&notifier), unbounded::<&str>(&notifier));
         let either = || first.is_ready() || second.is_ready();
-        assert!(!bell.wait(either, Some(SHORT)));
+        assert!(!notifier.wait(either, Some(SHORT)));
         let sending = crate::spawn("sends", move || {
             two.send("two").unwrap();
             drop(one);
         });
-        assert!(bell.wait(|| second.is_ready(), Some(LONG)));
+        assert!(notifier.wait(|| second.is_ready(), Some(LONG)));
         assert_eq!(second.try_recv(), Ok(Some("two")));
         sending.unwrap().join().unwrap();
-        assert!(bell.wait(either, Some(LONG)));
+        assert!(notifier.wait(either, Some(LONG)));
         assert_eq!(first.try_recv(), Err(Disconnected));
     }
 }

@@ -19,18 +19,15 @@ pub struct JoinHandle {
 }
 
 /// Sets a flag when it is dropped, also by a panic.
-struct Mark(Arc<AtomicBool>);
+struct ExitFlag(Arc<AtomicBool>);
 
-impl Drop for Mark {
+impl Drop for ExitFlag {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Release);
     }
 }
 
 /// Starts a thread.
-///
-/// # Errors
-/// If the operating system can't start another thread.
 pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle> {
     match simulator() {
         None => {
@@ -39,9 +36,9 @@ pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<Joi
         }
         Some(simulator) => {
             let ended = Arc::new(AtomicBool::new(false));
-            let mark = Mark(ended.clone());
+            let flag = ExitFlag(ended.clone());
             let body = move || {
-                let _mark = mark;
+                let _flag = flag;
                 body();
             };
             let thread = simulator.spawn(name, Box::new(body))?;
@@ -57,9 +54,6 @@ impl JoinHandle {
     }
 
     /// Waits until the thread ends.
-    ///
-    /// # Errors
-    /// If it has panicked.
     pub fn join(self) -> Result<(), Panicked> {
         if let (Some(simulator), Some(ended)) = (simulator(), &self.ended)
             && simulator.park(&|| ended.load(Ordering::Acquire), None) == Woken::Dead
@@ -75,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_thread_is_told_and_so_is_a_panic() {
+    fn join_reports_a_normal_exit_and_a_panic() {
         let name = |expected: &'static str| move || assert_eq!(std::thread::current().name(), Some(expected));
         let fine = spawn("fine", name("fine")).unwrap();
         assert!(!fine.is_current());

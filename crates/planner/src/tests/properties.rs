@@ -1,4 +1,4 @@
-//! What holds for every plan, on random clusters.
+//! The guarantees of every plan, on random clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,19 +9,20 @@ use vltava_model::{NodeId, PartitionIndex, TopicId, TopicPartition};
 use crate::cluster::{Broker, Cluster, Goal, Impossible, Move, Obstacle, Partition};
 use crate::plan;
 
-/// A small deterministic source of numbers.
-pub(super) struct Source(pub(super) u64);
+/// A small deterministic random number generator.
+pub(super) struct Lcg(pub(super) u64);
 
-impl Source {
+impl Lcg {
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % bound.max(1)
     }
 }
 
-/// Some brokers in some racks, one in eight of them down, with partitions of very different sizes. The first brokers have most.
+/// Some brokers in some racks, one in eight of them down, with partitions of very different sizes. The first
+/// brokers have most.
 fn random(seed: u64, brokers: u64, racks: u64, partitions: u64) -> Cluster {
-    let mut source = Source(seed);
+    let mut source = Lcg(seed);
     let broker = |node: u64| Broker {
         node: NodeId::new(node as u32),
         rack: (racks > 0).then(|| format!("rack-{}", node % racks)),
@@ -58,8 +59,8 @@ fn is_open(broker: &Broker) -> bool {
     broker.is_active && !broker.is_cordoned
 }
 
-/// What brokers that may be given replicas hold above their even share.
-pub(super) fn above(cluster: &Cluster) -> u64 {
+/// The bytes that open brokers hold above their fair share.
+pub(super) fn excess(cluster: &Cluster) -> u64 {
     let open = || cluster.brokers.iter().filter(|broker| is_open(broker));
     let held = |node: NodeId| -> u64 {
         let on = cluster.partitions.iter().filter(|partition| partition.replicas.contains(&node));
@@ -121,7 +122,7 @@ proptest! {
         let moves = plan(&cluster, &Goal::Balance).unwrap();
         check_rules(&cluster, &Goal::Balance, &moves);
         let copied: u64 = moves.iter().map(|it| it.bytes).sum();
-        let (before, now) = (above(&cluster), above(&cluster.after(&moves)));
+        let before = excess(&cluster); let now = excess(&cluster.after(&moves));
         prop_assert!(copied * 5 <= before * 6, "{copied} bytes copied to get rid of {before}");
         let all: u64 = cluster.partitions.iter().map(|it| it.bytes * it.replicas.len() as u64).sum();
         prop_assert!(now <= before + all / 50, "{now} bytes above even shares instead of {before}");
@@ -166,8 +167,8 @@ proptest! {
         if let Ok(moves) = plan(&cluster, &goal) {
             check_rules(&cluster, &goal, &moves);
             for (before, after) in cluster.partitions.iter().zip(&cluster.after(&moves).partitions) {
-                let is_meant = before.of.topic.get() <= 2;
-                prop_assert_eq!(after.replicas.len(), if is_meant { count } else { before.replicas.len() });
+                let is_selected = before.of.topic.get() <= 2;
+                prop_assert_eq!(after.replicas.len(), if is_selected { count } else { before.replicas.len() });
             }
         }
     }
@@ -181,19 +182,19 @@ proptest! {
         check_rules(&cluster, &Goal::Leaders, &moves);
         prop_assert!(moves.iter().all(|it| it.bytes == 0));
         let after = cluster.after(&moves);
-        // No broker leads more than its share of a partition that one with less than its share could lead.
+        // No broker above its share leads a partition that a broker below its share could lead.
         let led = after.carried();
         let leads = |it: &&Broker| it.is_active && !it.is_drained && led[&it.node].replicas > 0;
         let total: u64 = cluster.brokers.iter().filter(leads).map(|it| led[&it.node].leaders).sum();
         let capacity: u64 = cluster.brokers.iter().filter(leads).map(|it| it.capacity).sum();
-        let site = |node: NodeId| cluster.brokers.iter().filter(leads).find(|it| it.node == node);
+        let broker = |node: NodeId| cluster.brokers.iter().filter(leads).find(|it| it.node == node);
         for partition in &after.partitions {
             let is_drained = |it: &Broker| it.is_active && it.is_drained && partition.leader == Some(it.node);
-            let has_other = partition.replicas.iter().any(|node| site(*node).is_some());
+            let has_other = partition.replicas.iter().any(|node| broker(*node).is_some());
             prop_assert!(!has_other || !cluster.brokers.iter().any(is_drained), "{partition:?}");
-            let Some(leader) = partition.leader.and_then(site) else { continue };
+            let Some(leader) = partition.leader.and_then(broker) else { continue };
             let has_much = led[&leader.node].leaders * capacity >= total * leader.capacity + capacity;
-            for other in partition.replicas.iter().filter_map(|node| site(*node)) {
+            for other in partition.replicas.iter().filter_map(|node| broker(*node)) {
                 let has_little = (led[&other.node].leaders + 1) * capacity <= total * other.capacity;
                 prop_assert!(!has_much || !has_little, "{leader:?} {other:?}");
             }
@@ -211,8 +212,8 @@ proptest! {
             check_rules(&cluster, &goal, &moves);
             prop_assert!(moves.iter().all(|it| it.of.topic == TopicId::new(1)));
             let after = cluster.after(&moves);
-            let mut meant = after.partitions.iter().filter(|it| it.of.topic == TopicId::new(1));
-            prop_assert!(meant.all(|it| it.replicas.iter().all(|node| named.contains(node))));
+            let mut selected = after.partitions.iter().filter(|it| it.of.topic == TopicId::new(1));
+            prop_assert!(selected.all(|it| it.replicas.iter().all(|node| named.contains(node))));
         }
     }
 }

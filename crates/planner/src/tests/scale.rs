@@ -1,4 +1,5 @@
-//! A cluster of 100 brokers and 200,000 partitions, as it is when 20 of the brokers have just come. The time counts in release only:
+//! A cluster of 100 brokers and 200,000 partitions, just after 20 of the brokers were added. The time limit
+//! applies to release builds only:
 //! `cargo test -p vltava-planner --release -- --nocapture full_size`.
 
 #![allow(clippy::disallowed_methods)] // It measures time: nothing here is part of the crate.
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use vltava_model::{NodeId, PartitionIndex, TopicId, TopicPartition};
 
-use super::properties::{Source, above};
+use super::properties::{Lcg, excess};
 use crate::cluster::{Broker, Cluster, Goal, Move, Partition};
 use crate::plan;
 
@@ -17,7 +18,7 @@ const PARTITIONS: u64 = 200_000;
 
 /// Three racks; most partitions are small, and some a thousand times as large.
 fn cluster() -> Cluster {
-    let mut source = Source(7);
+    let mut source = Lcg(7);
     let broker = |node: u64| Broker {
         node: NodeId::new(node as u32),
         rack: Some(format!("rack-{}", node % 3)),
@@ -64,7 +65,7 @@ fn timed(cluster: &Cluster, goal: &Goal) -> Vec<Move> {
     moves
 }
 
-/// The least and the most that a broker has, in relation to what it ought to have.
+/// The minimum and maximum over all brokers, relative to the fair share.
 fn spread(cluster: &Cluster, of: impl Fn(&Partition, NodeId) -> u64) -> (f64, f64) {
     let carried = cluster.brokers.iter().map(|broker| {
         cluster.partitions.iter().map(|partition| of(partition, broker.node)).sum::<u64>() as f64
@@ -79,20 +80,21 @@ fn spread(cluster: &Cluster, of: impl Fn(&Partition, NodeId) -> u64) -> (f64, f6
 fn a_cluster_of_full_size_is_balanced_at_little_cost() {
     let cluster = cluster();
     let moves = timed(&cluster, &Goal::Balance);
-    let (copied, above) = (moves.iter().map(|it| it.bytes).sum::<u64>(), above(&cluster));
-    println!("copied {:.3} times the bytes above even shares", copied as f64 / above as f64);
-    assert!(copied * 5 <= above * 6);
+    let copied = moves.iter().map(|it| it.bytes).sum::<u64>();
+    let excess = excess(&cluster);
+    println!("copied {:.3} times the bytes above even shares", copied as f64 / excess as f64);
+    assert!(copied * 5 <= excess * 6);
 
     let after = cluster.after(&moves);
     let on = |partition: &Partition, node| u64::from(partition.replicas.contains(&node));
     let led = |partition: &Partition, node| u64::from(partition.replicas[0] == node);
-    for (what, (least, most), tolerance) in [
+    for (what, (min, max), tolerance) in [
         ("bytes", spread(&after, |partition, node| on(partition, node) * partition.bytes), 0.03),
         ("replicas", spread(&after, on), 0.05),
         ("leaders", spread(&after, led), 0.01),
         ("load", spread(&after, |partition, node| led(partition, node) * partition.load), 0.35),
     ] {
-        println!("{what}: {least:.3} to {most:.3} of the even share");
-        assert!(least > 1.0 - tolerance && most < 1.0 + tolerance, "{what}");
+        println!("{what}: {min:.3} to {max:.3} of the even share");
+        assert!(min > 1.0 - tolerance && max < 1.0 + tolerance, "{what}");
     }
 }

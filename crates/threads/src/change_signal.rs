@@ -13,13 +13,13 @@ use crate::simulator::simulator;
 pub struct Changed {
     condvar: Condvar,
     /// How often it was notified.
-    times: AtomicU64,
+    notifications: AtomicU64,
 }
 
 impl Changed {
     /// Wakes all waiting threads.
     pub fn notify_all(&self) {
-        self.times.fetch_add(1, Ordering::Relaxed);
+        self.notifications.fetch_add(1, Ordering::Relaxed);
         self.condvar.notify_all();
     }
 
@@ -38,9 +38,9 @@ impl Changed {
                 }
             };
         };
-        let seen = self.times.load(Ordering::Relaxed);
+        let seen = self.notifications.load(Ordering::Relaxed);
         drop(guard);
-        simulator.park(&|| self.times.load(Ordering::Relaxed) != seen, limit);
+        simulator.park(&|| self.notifications.load(Ordering::Relaxed) != seen, limit);
         lock(mutex)
     }
 }
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_wakes_and_silence_times_out() {
+    fn a_notification_wakes_and_a_wait_without_one_times_out() {
         let shared = Arc::new((Mutex::new(false), Changed::default()));
         let (mutex, changed) = &*shared;
         drop(changed.wait(mutex, lock(mutex), Some(Duration::from_millis(1))));

@@ -1,8 +1,8 @@
-//! What plans do, each as a picture of before and after.
+//! Example plans, each as a table of the cluster and of the moves.
 
 use vltava_model::{NodeId, PartitionIndex, TopicPartition};
 
-use super::picture::{check, refused, topic};
+use super::table::{check, refused, topic};
 use crate::cluster::Goal;
 
 fn empty(node: u32) -> Goal {
@@ -144,7 +144,7 @@ fn a_topic_goes_to_the_brokers_that_are_named_and_no_other_moves() {
 }
 
 #[test]
-fn replicas_can_be_chosen_as_far_as_there_is_room() {
+fn an_explicit_assignment_is_limited_by_free_space() {
     let goal = |nodes: &[u32]| {
         let of = TopicPartition::new(topic("a"), PartitionIndex::new(0));
         Goal::Exactly([(of, nodes.iter().copied().map(NodeId::new).collect())].into())
@@ -189,7 +189,7 @@ fn more_replicas_go_to_other_racks_and_fewer_come_from_the_fullest() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_with_the_reason() {
+fn an_impossible_goal_is_refused_with_the_reason() {
     let small = "broker  1 2 3
                  rack    a a b
                  room    5 9 5
@@ -214,7 +214,7 @@ fn what_cannot_be_is_refused_with_the_reason() {
 }
 
 #[test]
-fn a_dead_broker_can_be_emptied_of_what_others_have() {
+fn a_dead_broker_can_be_emptied_if_other_replicas_exist() {
     let dead = "broker  1 2 3
                 state   up down up
                 a-0     x L .  10";

@@ -6,19 +6,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use crate::rest::Rest;
+use crate::idle_hook::IdleWait;
 use crate::simulator::{Woken, simulator};
 
 /// Wakes the thread that waits for it. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Bell {
-    shared: Arc<Shared>,
+    shared: Arc<NotifierState>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct NotifierState {
     /// Whether a thread may be asleep. As long as none is, waking costs one load.
-    asleep: AtomicBool,
+    is_asleep: AtomicBool,
     sleeper: Mutex<Option<Thread>>,
 }
 
@@ -31,7 +31,7 @@ impl Bell {
     /// lock that `ready` takes, or by a sequentially consistent store.
     #[inline]
     pub fn ring(&self) {
-        if self.shared.asleep.swap(false, Ordering::SeqCst) {
+        if self.shared.is_asleep.swap(false, Ordering::SeqCst) {
             let sleeper = self.sleeper().take();
             if let Some(sleeper) = sleeper {
                 sleeper.unpark();
@@ -49,20 +49,20 @@ impl Bell {
             return simulator.park(&ready, limit) == Woken::Ready;
         }
         let deadline = limit.map(|limit| Instant::now() + limit);
-        let mut rest = Rest::default();
+        let mut idle = IdleWait::default();
         loop {
             *self.sleeper() = Some(thread::current());
-            self.shared.asleep.store(true, Ordering::SeqCst);
-            // Checked again: a change before the line above did not wake anybody.
+            self.shared.is_asleep.store(true, Ordering::SeqCst);
+            // Check again: a change before the store above woke nobody.
             let is_ready = ready();
             let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
             if is_ready || left.is_some_and(|left| left.is_zero()) {
-                self.shared.asleep.store(false, Ordering::SeqCst);
+                self.shared.is_asleep.store(false, Ordering::SeqCst);
                 return is_ready;
             }
-            match rest.nap(left) {
+            match idle.sleep_limit(left) {
                 None => thread::park(),
-                Some(nap) => thread::park_timeout(nap),
+                Some(sleep_limit) => thread::park_timeout(sleep_limit),
             }
         }
     }
@@ -77,22 +77,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_times_out_and_what_is_there_is_not_waited_for() {
-        let bell = Bell::new();
-        assert!(!bell.wait(|| false, Some(Duration::from_millis(1))));
-        assert!(bell.wait(|| true, None));
-        bell.ring();
+    fn a_wait_times_out_unless_the_condition_holds() {
+        let notifier = Bell::new();
+        assert!(!notifier.wait(|| false, Some(Duration::from_millis(1))));
+        assert!(notifier.wait(|| true, None));
+        notifier.ring();
         assert!(
-            !bell.wait(|| false, Some(Duration::from_millis(1))),
-            "a ring that nobody heard is no answer"
+            !notifier.wait(|| false, Some(Duration::from_millis(1))),
+            "a notification without a waiter is not remembered"
         );
     }
 
-    /// No ring is lost, however the two meet: each side waits for the other a hundred thousand times.
+    /// No wake-up is lost, however the threads interleave: each waits for the other 100,000 times.
     #[test]
     fn two_threads_wake_each_other() {
         const TURNS: u64 = 100_000;
-        let (ping, pong) = (Bell::new(), Bell::new());
+        let ping = Bell::new();
+        let pong = Bell::new();
         let turn = Arc::new(Mutex::new(0_u64));
         let is = |turn: &Mutex<u64>, wanted: u64| *turn.lock().unwrap() >= wanted;
         let other = (ping.clone(), pong.clone(), turn.clone());

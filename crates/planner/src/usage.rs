@@ -1,4 +1,4 @@
-//! What brokers carry, before and after moves, for people who are to judge a plan.
+//! The usage of each broker before and after moves, for operators who review a plan.
 
 use std::collections::BTreeMap;
 
@@ -6,21 +6,19 @@ use vltava_model::{NodeId, TopicPartition};
 
 use crate::cluster::{Cluster, Move};
 
-/// What a broker carries.
+/// The replicas, leaderships, bytes and load on one broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Carried {
-    /// How many replicas it has.
     pub replicas: u64,
-    /// How many partitions it leads.
     pub leaders: u64,
-    /// What its replicas take.
+    /// The size of its replicas.
     pub bytes: u64,
-    /// The work of the partitions that it leads.
+    /// The load of the partitions that it leads.
     pub load: u64,
 }
 
 impl Cluster {
-    /// The cluster when moves were made, and their leaders lead.
+    /// The cluster after the moves are complete and their preferred leaders are elected.
     #[must_use]
     pub fn after(&self, moves: &[Move]) -> Self {
         let moved: BTreeMap<TopicPartition, &Vec<NodeId>> =
@@ -35,7 +33,7 @@ impl Cluster {
         after
     }
 
-    /// What each broker carries: all that are registered, and others that have something.
+    /// The usage of all registered brokers, and of unregistered ones that hold replicas.
     pub fn carried(&self) -> BTreeMap<NodeId, Carried> {
         let mut carried: BTreeMap<NodeId, Carried> =
             self.brokers.iter().map(|broker| (broker.node, Carried::default())).collect();

@@ -1,13 +1,14 @@
 //! Clusters and moves as tables.
 //!
-//! A column is a broker; `L` is the preferred leader, `x` another replica. What one replica takes comes after the brokers, then its load.
+//! A column is a broker; `L` is the preferred leader, `x` another replica. After the brokers come the size of
+//! one replica and the load.
 //! ```text
 //! broker   1  2  3
 //! rack     a  a  b
 //! t-0      L  .  x  10
 //! ```
-//! Other rows that a broker can have: `room`, `capacity`, `state` (`up`, `down`, `cordoned` or `drained`). A move is the partition's row afterwards, with the
-//! bytes that are copied.
+//! Other rows that a broker can have: `room`, `capacity`, `state` (`up`, `down`, `cordoned` or `drained`). A
+//! move is the partition's row afterwards, with the bytes that are copied.
 
 use std::collections::BTreeMap;
 
@@ -28,10 +29,10 @@ fn name(of: TopicPartition) -> String {
     format!("{}-{}", std::str::from_utf8(&bytes).unwrap().trim_end_matches('\0'), of.partition)
 }
 
-pub(super) fn cluster(picture: &str) -> Cluster {
+pub(super) fn cluster(table: &str) -> Cluster {
     let mut rows: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let mut partitions = Vec::new();
-    let mut lines = picture.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     let brokers = lines.find(|line| line.first() == Some(&"broker")).unwrap();
     let nodes: Vec<NodeId> = brokers[1..].iter().map(|id| NodeId::new(id.parse().unwrap())).collect();
     for line in lines.filter(|line| !line.is_empty()) {
@@ -64,7 +65,7 @@ pub(super) fn cluster(picture: &str) -> Cluster {
     Cluster { brokers: nodes.iter().enumerate().map(broker).collect(), partitions }
 }
 
-/// Compares the moves that reach a goal with a picture of them.
+/// Compares the moves that reach a goal with a table of them.
 #[track_caller]
 pub(super) fn check(goal: &Goal, before: &str, moves: &str) {
     let cluster = cluster(before);
