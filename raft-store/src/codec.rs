@@ -1,7 +1,7 @@
 //! The encoding of an entry, the same on disk and on the wire.
 //!
-//! `kind: u8` then the payload: nothing for a blank entry (0), the command (1), or the membership as JSON (2). The log
-//! or the frame stores position, length and checksum. Bytes from outside never panic here.
+//! `kind: u8`, then the payload: nothing for a blank entry (0), the command (1), or the membership as JSON
+//! (2). The log or the frame stores position, length and checksum. Untrusted bytes never cause a panic here.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::{EntryPayload, Membership};
@@ -13,10 +13,10 @@ const BLANK: u8 = 0;
 const COMMAND: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
-/// The bytes are no entry.
+/// The bytes are not a valid entry.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// The bytes end before they should, or go on after it.
+    /// The bytes are truncated, or have trailing data.
     #[error("wrong length")]
     Length,
     /// A kind of entry that this version does not know.
@@ -25,9 +25,8 @@ pub enum CodecError {
     /// The JSON part cannot be read.
     #[error("unreadable {what}: {why}")]
     Json {
-        /// Which part.
         what: &'static str,
-        /// The parser's words.
+        /// The parser's message.
         why: String,
     },
 }
@@ -45,14 +44,14 @@ pub fn encode_entry(entry: &RaftEntry) -> LogEntry {
         EntryPayload::Membership(membership) => {
             let mut bytes = vec![MEMBERSHIP];
             serde_json::to_writer(&mut bytes, membership)
-                .expect("a membership has text keys only and memory takes every write");
+                .expect("a membership has only string keys, and writing to a Vec cannot fail");
             bytes.into()
         }
     };
     LogEntry { position: entry.log_id.into(), bytes }
 }
 
-/// The entry behind its stored form; a command shares the bytes.
+/// Decodes the stored form; a command shares the buffer.
 pub fn decode_entry(entry: &LogEntry) -> Result<RaftEntry, CodecError> {
     let kind = *entry.bytes.first().ok_or(CodecError::Length)?;
     let rest = entry.bytes.slice(1..);
@@ -98,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn strange_bytes_are_errors() {
+    fn invalid_bytes_are_errors() {
         let position = Position { term: 1, index: 1 };
         for bytes in [&b""[..], &[BLANK, 0], &[MEMBERSHIP], &[MEMBERSHIP, b'{'], &[3], &[255, 1]] {
             assert!(

@@ -1,30 +1,32 @@
-//! openraft's configuration for a controller quorum. Its defaults are made for logs in memory.
+//! openraft's configuration for a controller quorum. openraft's own defaults assume logs in memory.
 
 use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 
-/// What a controller sets about its Raft. The defaults suit disks that sync within some 20 ms and a quorum whose round
-/// trip is some 10 ms.
+/// A controller's Raft settings. The defaults suit disks that sync within about 20 ms, and a round trip of
+/// about 10 ms.
 #[derive(Clone, Debug)]
 pub struct RaftOptions {
     /// Names the cluster in openraft's traces.
     pub cluster_name: String,
-    /// How often the leader is heard of, and how long it waits for each answer.
+    /// The heartbeat interval, which is also how long the leader waits for each response.
     pub heartbeat: Duration,
-    /// The shortest silence after which a voter stands for election; ten durable appends must fit into it.
+    /// The minimum election timeout; ten durable appends must fit into it.
     pub election_min: Duration,
-    /// The longest one; each voter draws anew in between.
+    /// The maximum election timeout; each voter draws a random one in between.
     pub election_max: Duration,
     /// How long sending and installing a whole snapshot may take.
     pub install_snapshot: Duration,
-    /// A snapshot is made every so many entries.
+    /// The number of entries between snapshots.
     pub snapshot_every: u64,
-    /// So many entries before the newest snapshot stay in the log, for followers that lag a little.
+    /// The number of entries kept before the newest snapshot, for followers that lag a little.
     pub keep_entries: u64,
-    /// A follower that lags more gets a snapshot. Must be above `snapshot_every`, or followers loop through snapshots.
+    /// A follower that lags more gets a snapshot. Must be above `snapshot_every`, or followers loop through
+    /// snapshots.
     pub replication_lag: u64,
-    /// The most entries in one message to a follower; [`crate::LogStoreOptions::replication_bytes`] bounds its bytes.
+    /// The most entries in one message to a follower; [`crate::LogStoreOptions::replication_bytes`] bounds
+    /// its bytes.
     pub max_payload_entries: u64,
 }
 
@@ -75,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_valid_and_nonsense_is_not() {
+    fn the_defaults_are_valid_and_contradictory_options_are_not() {
         let config = raft_config(&RaftOptions::default()).unwrap();
         assert!(config.replication_lag_threshold > 10_000);
         assert!(

@@ -1,4 +1,5 @@
-//! The storage engine of a Raft log: detects the one in a directory, since a log must never begin beside another.
+//! The storage engine of a Raft log. Detects the one in a directory, so that a new log is never created
+//! beside an existing one.
 
 use std::fmt;
 use std::path::Path;
@@ -9,21 +10,20 @@ use vltava_storage::Storage;
 use crate::error::OpenError;
 use crate::{sled_log, wal_log};
 
-/// On what a Raft log lies.
+/// How a Raft log is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum LogEngine {
     /// A write-ahead log of our own.
     #[default]
     Wal,
-    /// sled, with a witness beside it.
+    /// sled, with a witness file beside it.
     Sled,
 }
 
 impl LogEngine {
-    /// All of them.
     pub const ALL: [Self; 2] = [Self::Wal, Self::Sled];
 
-    /// As `metadata.log.engine` has it.
+    /// The value of `metadata.log.engine`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Wal => "wal",
@@ -31,8 +31,8 @@ impl LogEngine {
         }
     }
 
-    /// The names in the Raft directory of which it leaves one or more, from its first moment on.
-    const fn traces(self) -> [&'static str; 2] {
+    /// Names in the Raft directory, at least one of which exists from the moment that the log is created.
+    const fn marker_names(self) -> [&'static str; 2] {
         match self {
             Self::Wal => [wal_log::DIRECTORY, wal_log::ORIGIN],
             Self::Sled => [sled_log::DIRECTORY, sled_log::WITNESS],
@@ -64,8 +64,8 @@ impl FromStr for LogEngine {
 pub(crate) fn present(storage: &dyn Storage, directory: &Path) -> Result<Option<LogEngine>, OpenError> {
     let mut found = None;
     for engine in LogEngine::ALL {
-        for trace in engine.traces() {
-            let path = directory.join(trace);
+        for name in engine.marker_names() {
+            let path = directory.join(name);
             if !storage.exists(&path).map_err(OpenError::io("look for", &path))? {
                 continue;
             }
@@ -115,12 +115,12 @@ mod tests {
     }
 
     #[test]
-    fn an_existing_log_is_never_passed_over() {
+    fn an_existing_log_is_always_detected() {
         for engine in LogEngine::ALL {
-            for trace in engine.traces() {
-                let storage = with(&[trace, "lock", "snapshots"]);
+            for name in engine.marker_names() {
+                let storage = with(&[name, "lock", "snapshots"]);
                 for wanted in [None, Some(engine)] {
-                    assert_eq!(chosen(&storage, wanted).unwrap(), engine, "{trace}");
+                    assert_eq!(chosen(&storage, wanted).unwrap(), engine, "{name}");
                 }
                 let other = LogEngine::ALL.into_iter().find(|other| *other != engine);
                 let error = chosen(&storage, other).unwrap_err().to_string();
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_directory_gets_what_is_wanted() {
+    fn a_new_directory_gets_the_configured_engine() {
         let storage = with(&["identity", "lock"]);
         assert_eq!(chosen(&storage, None).unwrap(), LogEngine::default());
         for engine in LogEngine::ALL {

@@ -1,5 +1,5 @@
-//! The one place that records a storage failure. After the first one nothing here works again: the process must stop,
-//! and its owner gets the reason from here.
+//! Records the first storage failure. After it the store is unusable: the process must stop, and gets the
+//! reason from here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,26 +7,26 @@ use std::time::Duration;
 use tokio::sync::watch;
 use vltava_storage::calls::Watch;
 
-use crate::room::Room;
+use crate::space_wait::SpaceWaits;
 
 /// Reports the first failure; later ones are consequences.
 #[derive(Clone, Debug)]
-pub(crate) struct FailureReporter(Arc<watch::Sender<Option<String>>>, Arc<Watch>, Room);
+pub(crate) struct FailureReporter(Arc<watch::Sender<Option<String>>>, Arc<Watch>, SpaceWaits);
 
 impl FailureReporter {
     pub(crate) fn new() -> (Self, Failure) {
         let (sender, receiver) = watch::channel(None);
         let calls = Arc::new(Watch::default());
-        (Self(Arc::new(sender), calls.clone(), Room::default()), Failure(receiver, calls))
+        (Self(Arc::new(sender), calls.clone(), SpaceWaits::default()), Failure(receiver, calls))
     }
 
-    /// Want of room is no failure: who waits for it.
-    pub(crate) fn room(&self) -> &Room {
+    /// A full disk is not a failure; this tracks the waits for free space.
+    pub(crate) fn space_waits(&self) -> &SpaceWaits {
         &self.2
     }
 
-    /// The thread that calls this is the one that owns the log: its calls of the disk are seen from now on.
-    pub(crate) fn attend(&self) {
+    /// Registers the calling thread as the log's thread: its disk calls are monitored from now on.
+    pub(crate) fn monitor_current_thread(&self) {
         self.1.attend();
     }
 
@@ -43,7 +43,7 @@ impl FailureReporter {
     }
 }
 
-/// Learns of the first storage failure.
+/// Observes the first storage failure.
 #[derive(Clone, Debug)]
 pub struct Failure(watch::Receiver<Option<String>>, Arc<Watch>);
 
@@ -53,13 +53,13 @@ impl Failure {
         self.0.borrow().clone()
     }
 
-    /// How long the log has waited for the call of its disk that it is at, if it is at one: one that hangs is no failure that the
-    /// store could report.
+    /// How long the log's current disk call has been running, if one is. The store cannot report a hanging
+    /// call as a failure.
     pub fn disk_call(&self) -> Option<Duration> {
         self.1.waits()
     }
 
-    /// Waits for a failure and says why it happened. Never returns while all is well; cancel safe.
+    /// Waits for a failure and returns its reason. Pending for ever if there is none; cancel safe.
     pub async fn wait(&mut self) -> String {
         loop {
             let why = self.0.borrow_and_update().clone();
@@ -67,7 +67,7 @@ impl Failure {
                 return why;
             }
             if self.0.changed().await.is_err() {
-                // The store was closed in good order: it can fail no more.
+                // The store was closed cleanly, so it can no longer fail.
                 std::future::pending::<()>().await;
             }
         }

@@ -9,12 +9,12 @@ pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Creates `directory` and what lacks above it, durably.
+/// Creates `directory` and its missing parents, durably.
 pub(crate) fn create_directory(directory: &Path) -> io::Result<()> {
     if directory.is_dir() {
         return Ok(());
     }
-    // `Path::parent` of a bare name is the empty path, which means here.
+    // `Path::parent` of a bare name is the empty path, which means the current directory.
     let parent = match directory.parent() {
         Some(parent) if parent.as_os_str().is_empty() => Path::new("."),
         Some(parent) => parent,
@@ -28,7 +28,7 @@ pub(crate) fn create_directory(directory: &Path) -> io::Result<()> {
     sync_directory(parent)
 }
 
-/// Puts a file with these bytes in place of whatever has the name: after a crash it is the old one or the new one.
+/// Replaces a file atomically: after a crash it has either the old or the new content.
 pub(crate) fn replace_file(directory: &Path, name: &str, parts: &[&[u8]]) -> io::Result<()> {
     let temporary = directory.join(format!("{name}.tmp"));
     let mut file = File::create(&temporary)?;

@@ -1,7 +1,7 @@
 //! Describes a stopped node's Raft directory: vote, positions, entries, snapshots, and whether it would open.
 //!
-//! The directory itself is never changed. A write-ahead log is read in place. sled can't open a database without
-//! writing to it, so a copy of it is read.
+//! The directory itself is never changed. A write-ahead log is read in place. sled can't open a database
+//! without writing to it, so a copy of it is read.
 
 mod read_only;
 
@@ -16,26 +16,24 @@ use crate::error::OpenError;
 use crate::meta_log::{LogEntry, LogError};
 use crate::open::SNAPSHOTS;
 use crate::record::StateRecord;
-use crate::sled_log::{LogCopy, hold};
+use crate::sled_log::{LogCopy, lock_shared};
 use crate::snapshot_store::{self, SnapshotFile};
 use crate::types::{Position, RaftEntry, VoteRecord};
-use crate::wal_log::WalCopy;
-use read_only::ReadOnly;
+use crate::wal_log::WalView;
+use read_only::ReadOnlyStorage;
 
 /// What a Raft directory holds.
 #[derive(Debug)]
 pub struct Inspection {
-    /// On what the log lies.
     pub engine: LogEngine,
     /// Why this node would refuse to start, if it would.
     pub damage: Option<String>,
-    /// How many durable changes the log has seen.
+    /// The number of durable changes so far.
     pub changes: u64,
-    /// The vote.
     pub vote: Option<VoteRecord>,
-    /// How far entries are committed, as far as it was written.
+    /// The last committed position that was saved.
     pub committed: Option<Position>,
-    /// The last entry that was removed from the front.
+    /// The last purged entry.
     pub purged: Option<Position>,
     /// The index of the first entry present.
     pub first: Option<u64>,
@@ -43,60 +41,60 @@ pub struct Inspection {
     pub last: Option<Position>,
     /// The snapshots, newest first.
     pub snapshots: Vec<SnapshotFile>,
-    copy: Looked,
+    log: InspectedLog,
 }
 
-/// A log as it was found.
+/// A read-only view of a log on either engine.
 #[derive(Debug)]
-enum Looked {
-    Wal(WalCopy),
+enum InspectedLog {
+    Wal(WalView),
     Sled(LogCopy),
 }
 
-impl Looked {
+impl InspectedLog {
     fn take(disk: &Arc<dyn Storage>, directory: &Path, engine: LogEngine) -> Result<Self, OpenError> {
         Ok(match engine {
-            LogEngine::Wal => Self::Wal(WalCopy::take(disk.clone(), directory, hold(directory)?)?),
+            LogEngine::Wal => Self::Wal(WalView::take(disk.clone(), directory, lock_shared(directory)?)?),
             LogEngine::Sled => Self::Sled(LogCopy::take(directory)?),
         })
     }
 
     fn record(&self) -> &StateRecord {
         match self {
-            Self::Wal(copy) => copy.record(),
-            Self::Sled(copy) => copy.record(),
+            Self::Wal(log) => log.record(),
+            Self::Sled(log) => log.record(),
         }
     }
 
     fn damage(&self) -> Option<&str> {
         match self {
-            Self::Wal(copy) => copy.damage(),
-            Self::Sled(copy) => copy.damage(),
+            Self::Wal(log) => log.damage(),
+            Self::Sled(log) => log.damage(),
         }
     }
 
     fn entries(&self) -> Box<dyn Iterator<Item = Result<LogEntry, LogError>> + '_> {
         match self {
-            Self::Wal(copy) => Box::new(copy.entries()),
-            Self::Sled(copy) => Box::new(copy.entries().map(|found| found.map(|chained| chained.entry))),
+            Self::Wal(log) => Box::new(log.entries()),
+            Self::Sled(log) => Box::new(log.entries().map(|found| found.map(|chained| chained.entry))),
         }
     }
 }
 
-/// Looks at the Raft directory of a node that is not running.
+/// Reads the Raft directory of a node that is not running.
 pub fn inspect(directory: &Path) -> Result<Inspection, OpenError> {
-    let disk: Arc<dyn Storage> = Arc::new(ReadOnly);
+    let disk: Arc<dyn Storage> = Arc::new(ReadOnlyStorage);
     let engine = engine::present(&*disk, directory)?.unwrap_or_default();
-    let copy = Looked::take(&disk, directory, engine)?;
+    let log = InspectedLog::take(&disk, directory, engine)?;
     let path = directory.join(SNAPSHOTS);
-    let snapshots = snapshot_store::survey(&*disk, &path).map_err(OpenError::io("read", &path))?;
+    let snapshots = snapshot_store::read_all(&*disk, &path).map_err(OpenError::io("read", &path))?;
     let covered = snapshots
         .iter()
         .find_map(|file| file.content.as_ref().ok())
         .and_then(|s| s.meta.last_log_id.map(|id| id.index));
-    let record = copy.record();
+    let record = log.record();
     let uncovered = record.purged.filter(|purged| covered.is_none_or(|covered| covered < purged.index));
-    let damage = copy.damage().map(str::to_owned).or_else(|| {
+    let damage = log.damage().map(str::to_owned).or_else(|| {
         uncovered.map(|purged| {
             format!("no whole snapshot reaches to the beginning of the log, after entry {purged}")
         })
@@ -111,19 +109,19 @@ pub fn inspect(directory: &Path) -> Result<Inspection, OpenError> {
         first: record.first,
         last: record.last,
         snapshots,
-        copy,
+        log,
     })
 }
 
 impl Inspection {
-    /// The entries that are there, in order, whether they should be or not; ends after the first that cannot be read.
+    /// All stored entries in order, even unexpected ones; ends after the first that cannot be read.
     pub fn entries(&self) -> impl Iterator<Item = Result<RaftEntry, LogError>> + '_ {
-        let mut failed = false;
-        let entries = self.copy.entries().map(|found| {
+        let mut has_failed = false;
+        let entries = self.log.entries().map(|found| {
             let entry = found?;
             decode_entry(&entry).map_err(|e| LogError::Damaged(format!("entry {}: {e}", entry.position)))
         });
-        entries.take_while(move |entry| !std::mem::replace(&mut failed, entry.is_err()))
+        entries.take_while(move |entry| !std::mem::replace(&mut has_failed, entry.is_err()))
     }
 }
 

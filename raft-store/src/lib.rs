@@ -1,32 +1,40 @@
-//! Vltava's Raft storage: openraft's log, vote and snapshots on disk. It knows no topics; commands and snapshots are bytes.
+//! Vltava's Raft storage: openraft's log, vote and snapshots on disk. It knows no topics; commands and
+//! snapshots are bytes.
 //!
-//! Start at [`open`]: it gives the two halves that `openraft::Raft::new` wants, and what to watch and to wait for.
+//! Start at [`open`]: it returns the log storage and the state machine for `openraft::Raft::new`, and handles
+//! for failure and shutdown.
 //!
 //! | module | contents |
 //! |---|---|
-//! | `types` | openraft's type parameters; voters as (node, directory); positions and votes in words of our own |
-//! | `codec` | the bytes of an entry |
-//! | `meta_log` | [`MetaLog`]: what a durable log must do, without openraft and without disks |
-//! | `wal_log` | [`WalLog`]: that in files of our own, behind `Storage` |
-//! | `sled_log` | [`SledLog`]: that on sled, synced for real, checked by a chain of checksums and a witness file |
-//! | `record` | the state of either of the two in one small record |
-//! | `engine` | [`LogEngine`]: which of the two a directory holds, or gets |
-//! | `memory_log` | [`MemoryLog`]: that in memory, for tests and simulations |
-//! | `owner`, `tail`, `store` | [`LogStore`]: openraft's log storage; one thread owns the log, the newest entries are in memory |
-//! | `state_machine` | [`StateMachine`]: what a user of this crate writes; [`MachineStore`]: openraft's view of it |
+//! | `types` | openraft's type parameters; voters as (node, directory); our own positions and votes |
+//! | `codec` | the encoding of an entry |
+//! | `meta_log` | [`MetaLog`]: the trait of a durable log, independent of openraft and of disks |
+//! | `wal_log` | [`WalLog`]: a `MetaLog` in our own files, behind `Storage` |
+//! | `sled_log` | [`SledLog`]: a `MetaLog` on sled, with real syncs, a checksum chain and a witness file |
+//! | `record` | the state of either log in one small record |
+//! | `engine` | [`LogEngine`]: which of the two a directory uses |
+//! | `memory_log` | [`MemoryLog`]: a `MetaLog` in memory, for tests and simulations |
+//! | `store` | [`LogStore`]: openraft's log storage |
+//! | `log_thread`, `tail` | the one thread that owns the log; the newest entries in memory |
+//! | `state_machine` | [`StateMachine`]: what a user implements; [`MachineStore`]: its openraft adapter |
 //! | `snapshot_store` | snapshot files |
-//! | `failure` | [`Failure`]: how the process hears that it must stop |
-//! | `room` | waits for space on a full disk |
+//! | `failure` | [`Failure`]: how the process learns that it must stop |
+//! | `space_wait` | waits for space on a full disk |
 //! | `config` | [`raft_config`]: openraft's settings |
-//! | `inspect` | a stopped node's directory in words |
+//! | `inspect` | a description of a stopped node's directory |
 //!
-//! A Raft directory holds `wal/` and `wal.origin`, or `log/` (sled) and `witness`; and `snapshots/` and `lock`.
+//! A Raft directory holds `wal/` and `wal.origin`, or `log/` (sled) and `witness`; and `snapshots/` and
+//! `lock`.
 //!
-//! What holds: a vote or an entry is acknowledged when it is on stable storage, twice where that tells its loss from its
-//! never having been; writes are done in the order in which openraft issued them; nothing is purged that no durable
-//! snapshot covers; what was acknowledged is there on open, or open fails and says what to do. On a full disk whatever would need a new
-//! file waits until there is room, and with it all that openraft does after; entries and snapshots can be read meanwhile. On
-//! sled every change waits as soon as less than 8 MiB are free.
+//! # Guarantees
+//! - A vote or an entry is acknowledged once it is on stable storage; twice where that is needed to
+//!   distinguish a lost write from one that never happened.
+//! - Writes are executed in the order in which openraft issued them.
+//! - Nothing is purged unless a durable snapshot covers it.
+//! - Everything acknowledged is present on open, or open fails with instructions for the operator.
+//! - On a full disk, a write that needs a new file waits for free space, and so does everything that openraft
+//!   issues after it; entries and snapshots remain readable. On sled every change waits once less than 8 MiB
+//!   are free.
 
 mod codec;
 mod config;
@@ -35,14 +43,14 @@ mod error;
 mod failure;
 mod files;
 mod inspect;
+mod log_thread;
 mod memory_log;
 mod meta_log;
 mod open;
-mod owner;
 mod record;
-mod room;
 mod sled_log;
 mod snapshot_store;
+mod space_wait;
 mod state_machine;
 mod store;
 mod tail;

@@ -33,8 +33,8 @@ impl MetaLog for MemoryLog {
     }
 
     fn truncate_from(&mut self, index: u64) -> Result<(), LogError> {
-        let fixed = self.purged.max(self.committed);
-        if fixed.is_some_and(|fixed| index <= fixed.index) {
+        let immutable = self.purged.max(self.committed);
+        if immutable.is_some_and(|immutable| index <= immutable.index) {
             return Err(LogError::Refused(format!("truncation from {index}, which is purged or committed")));
         }
         self.entries.split_off(&index);

@@ -1,7 +1,7 @@
 //! The trait of a durable Raft log, independent of openraft and of sled.
 //!
-//! The store on top (`store.rs`) and the tests know only this trait, so another log, or one in memory for simulations,
-//! can take sled's place. It stores bytes; the entries' content is opaque.
+//! The store on top (`store.rs`) and the tests know only this trait, so another log, or one in memory for
+//! simulations, can take sled's place. It stores bytes; the entries' content is opaque.
 
 use std::io;
 use std::ops::Range;
@@ -10,55 +10,54 @@ use bytes::Bytes;
 
 use crate::types::{Position, VoteRecord};
 
-/// The largest entry, in bytes. A proposer must refuse more than this before it proposes: an entry that no log takes
-/// would stop every controller in turn.
+/// The largest entry, in bytes. A proposer must reject larger ones: an entry that no log accepts would stop
+/// every controller in turn.
 pub const MAX_ENTRY_BYTES: usize = 32 << 20;
 
-/// One entry: where it stands, and its bytes.
+/// An encoded entry with its position.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogEntry {
-    /// Index and term.
     pub position: Position,
-    /// What `codec::encode_entry` made of it.
+    /// The output of `codec::encode_entry`.
     pub bytes: Bytes,
 }
 
-/// How far a log reaches.
+/// The two ends of a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LogBounds {
-    /// The last entry that was removed from the front.
+    /// The last purged entry.
     pub purged: Option<Position>,
     /// The last entry present, else the same as `purged`.
     pub last: Option<Position>,
 }
 
-/// Why a log refuses. Every one but [`LogError::NoRoom`] is final: the owner must stop, since nothing is known any more about what is on
-/// disk.
+/// An error of a log. All but [`LogError::NoRoom`] are fatal: the owner must stop, because the state on disk
+/// is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The operating system or the database said no.
+    /// A call of the operating system or the database failed.
     #[error("could not {action}: {source}")]
     Io {
-        /// What was being done.
+        /// Completes "could not …".
         action: &'static str,
-        /// What came back.
         source: io::Error,
     },
-    /// Something that was written does not read back as it was.
+    /// Written data does not read back correctly.
     #[error("damaged: {0}")]
     Damaged(String),
-    /// The caller asked for what a log must never do, such as leaving a gap.
+    /// The request would break an invariant of the log, for example by leaving a gap.
     #[error("refused: {0}")]
     Refused(String),
-    /// There is no room on the disk for another file. Nothing has changed: it may be tried again when there is.
+    /// The disk has no space for another file. Nothing has changed, so the call may be retried.
     #[error("there is no room on the disk for another file of the log")]
     NoRoom,
-    /// An earlier error was final.
+    /// An earlier error was fatal.
     #[error("the log failed before: {0}")]
     Failed(String),
 }
 
-/// A durable Raft log with its vote. One owner; every call blocks, and what it wrote is on stable storage on return.
+/// A durable Raft log with its vote. One owner; every call blocks, and what it wrote is on stable storage on
+/// return.
 pub trait MetaLog: Send + 'static {
     /// Appends entries that follow the last one without a gap. All or none of them are there after a crash.
     fn append(&mut self, entries: &[LogEntry]) -> Result<(), LogError>;
@@ -66,21 +65,20 @@ pub trait MetaLog: Send + 'static {
     /// Removes the entry at `index` and all after it. A crash in between leaves a shorter log without a gap.
     fn truncate_from(&mut self, index: u64) -> Result<(), LogError>;
 
-    /// Removes all entries up to and with `upto`, which may lie beyond the last one. A crash in between leaves a log
-    /// that starts earlier, without a gap.
+    /// Removes all entries up to and including `upto`, which may lie beyond the last one. A crash in between
+    /// leaves a log that starts earlier, without a gap.
     fn purge_up_to(&mut self, upto: Position) -> Result<(), LogError>;
 
-    /// Saves the vote.
     fn save_vote(&mut self, vote: VoteRecord) -> Result<(), LogError>;
 
     /// The vote that was saved last.
     fn read_vote(&self) -> Option<VoteRecord>;
 
-    /// Remembers how far entries are committed, to be written together with whatever is written next: to lose it costs
-    /// a little replay, never data.
+    /// Records the committed position, to be saved with the next write: losing it costs a little replay,
+    /// never data.
     fn note_committed(&mut self, committed: Option<Position>);
 
-    /// Writes what [`MetaLog::note_committed`] left, if anything.
+    /// Writes the position from [`MetaLog::note_committed`], unless it is saved already.
     fn save_committed(&mut self) -> Result<(), LogError>;
 
     /// The last position given to [`MetaLog::note_committed`].
@@ -89,11 +87,11 @@ pub trait MetaLog: Send + 'static {
     /// The entries of `range` that exist, in order, up to about `max_bytes` but at least one.
     fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<LogEntry>, LogError>;
 
-    /// How far the log reaches.
     fn bounds(&self) -> LogBounds;
 }
 
-/// Whether `entry` may follow `last`: the next index, no lower term, no more bytes than any log takes.
+/// Checks that `entry` may follow `last`: it has the next index, no lower term, and at most
+/// [`MAX_ENTRY_BYTES`].
 pub(crate) fn check_follows(last: Option<Position>, entry: &LogEntry) -> Result<(), LogError> {
     let position = entry.position;
     if entry.bytes.len() > MAX_ENTRY_BYTES {

@@ -20,25 +20,25 @@ pub(crate) const SNAPSHOTS: &str = "snapshots";
 /// The file in the Raft directory that is locked as long as a log is open.
 pub(crate) const LOCK: &str = "lock";
 
-/// Where the store is, on what, and how much memory it takes.
+/// The store's location, engine and memory limits.
 #[derive(Clone)]
 pub struct StoreOptions {
-    /// The disk. sled knows only the operating system's files, whatever is said here.
+    /// sled ignores this, and always uses the operating system's files.
     pub storage: Arc<dyn Storage>,
     /// The Raft directory; created if it is not there.
     pub directory: PathBuf,
-    /// On what the log lies; `None` leaves an existing log as it is, and begins a new one on [`LogEngine::default`].
+    /// `None` keeps the engine of an existing log, and creates a new one with [`LogEngine::default`].
     pub engine: Option<LogEngine>,
-    /// How a write-ahead log is laid out.
+    /// The layout of a write-ahead log.
     pub wal: WalOptions,
     /// sled's page cache, in bytes.
     pub cache_bytes: u64,
-    /// The part in front of the log.
+    /// Options of the in-memory layer in front of the log.
     pub log: LogStoreOptions,
 }
 
 impl StoreOptions {
-    /// The usual settings for `directory`; `log_id` is a random number, see [`WalOptions::log_id`].
+    /// The default settings for `directory`; `log_id` is a random number, see [`WalOptions::log_id`].
     pub fn new(storage: Arc<dyn Storage>, directory: impl Into<PathBuf>, log_id: u64) -> Self {
         Self {
             storage,
@@ -65,15 +65,16 @@ impl std::fmt::Debug for StoreOptions {
 pub struct Opened<M> {
     /// For `Raft::new`.
     pub log: LogStore,
-    /// For `Raft::new`; the state machine inside is as the newest snapshot leaves it.
+    /// For `Raft::new`; the state machine is restored from the newest snapshot.
     pub machine: MachineStore<M>,
-    /// Whoever runs the process must wait for this, and stop the process when it comes.
+    /// The caller must watch this, and stop the process on a failure.
     pub failure: Failure,
-    /// Waits until the log is closed, after `log` and the `Raft` are gone.
+    /// Waits until the log is closed, after `log` and the `Raft` are dropped.
     pub closer: LogCloser,
 }
 
-/// Opens the Raft directory, or starts an empty one. Blocks: it reads and checks the whole log and the newest snapshot.
+/// Opens the Raft directory, or starts an empty one. Blocks: it reads and checks the whole log and the newest
+/// snapshot.
 pub fn open<M: StateMachine>(options: &StoreOptions, machine: M) -> Result<Opened<M>, OpenError> {
     let StoreOptions { storage, directory, engine, wal, cache_bytes, log } = options;
     match engine::choose(&**storage, directory, *engine)? {
@@ -88,7 +89,7 @@ pub fn open<M: StateMachine>(options: &StoreOptions, machine: M) -> Result<Opene
     }
 }
 
-/// As [`open`], with a log of the caller's making; only the snapshots are in `directory`.
+/// Like [`open`], with a log that the caller opened; only the snapshots are in `directory`.
 pub fn open_with_log<L: MetaLog, M: StateMachine>(
     storage: Arc<dyn Storage>,
     directory: &Path,

@@ -1,14 +1,14 @@
-//! A log's state in one small record, the same for every log on disk. sled's stores it with every change and in its
-//! witness, the write-ahead log at the beginning of each file.
+//! A log's state in one small record, the same for both engines. The sled log stores it with every change and
+//! in its witness, the write-ahead log at the beginning of each file.
 //!
-//! It numbers the changes and identifies the last one by a chained checksum, so that two copies of it can be compared.
-//! It knows neither sled nor files.
+//! It numbers the changes and identifies the last one by a chained checksum, so that two copies of it can be
+//! compared. It knows neither sled nor files.
 
 use crate::types::{Position, VoteRecord, VoterId};
 
 const VERSION: u8 = 1;
 
-/// Where the log stands after change number `change`.
+/// The state of the log after change number `change`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct StateRecord {
     /// How many durable changes there were; 0 is the empty log.
@@ -17,20 +17,19 @@ pub(crate) struct StateRecord {
     pub first: Option<u64>,
     /// The last entry present, else `purged`.
     pub last: Option<Position>,
-    /// The last entry that was removed from the front.
+    /// The last purged entry.
     pub purged: Option<Position>,
-    /// The chained checksum: in sled's log of the last entry present, 0 in an empty one; in the write-ahead log of the
-    /// last record of any kind.
+    /// The chained checksum. In the sled log: of the last entry, or 0 if there is none. In the write-ahead
+    /// log: of the last record of any kind.
     pub chain: u32,
-    /// The vote.
     pub vote: Option<VoteRecord>,
-    /// How far entries are committed, as far as it was written.
+    /// The last committed position that was saved.
     pub committed: Option<Position>,
 }
 
 impl StateRecord {
-    /// `version u8, change u64, chain u32`, then each optional part as a presence byte and its numbers, then the
-    /// CRC-32C of it all; little-endian.
+    /// `version u8, change u64, chain u32`, then each optional part as a presence byte and its numbers, then
+    /// the CRC-32C of it all; little-endian.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
         out.extend_from_slice(&self.change.to_le_bytes());
@@ -45,30 +44,30 @@ impl StateRecord {
         out
     }
 
-    /// The version that a whole record of a later release states.
+    /// The version of an intact record that a later release wrote.
     pub(crate) fn newer_version(bytes: &[u8]) -> Option<u8> {
         let (body, crc) = bytes.split_last_chunk::<4>()?;
         let version = *body.first()?;
         (version > VERSION && crc32c::crc32c(body) == u32::from_le_bytes(*crc)).then_some(version)
     }
 
-    /// The record behind the bytes, if they are one, whole and unharmed.
+    /// `None` unless the bytes are exactly one intact record.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (body, crc) = bytes.split_last_chunk::<4>()?;
         if crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
             return None;
         }
-        let mut reader = Reader(body);
+        let mut reader = ByteReader(body);
         if reader.u8()? != VERSION {
             return None;
         }
         let change = reader.u64()?;
         let chain = reader.u32()?;
-        let first = reader.optional(Reader::u64)?;
-        let last = reader.optional(Reader::position)?;
-        let purged = reader.optional(Reader::position)?;
-        let committed = reader.optional(Reader::position)?;
-        let vote = reader.optional(Reader::vote)?;
+        let first = reader.optional(ByteReader::u64)?;
+        let last = reader.optional(ByteReader::position)?;
+        let purged = reader.optional(ByteReader::position)?;
+        let committed = reader.optional(ByteReader::position)?;
+        let vote = reader.optional(ByteReader::vote)?;
         reader.0.is_empty().then_some(Self { change, first, last, purged, chain, vote, committed })
     }
 }
@@ -80,7 +79,7 @@ fn put<T>(out: &mut Vec<u8>, value: Option<T>, write: impl FnOnce(&mut Vec<u8>, 
     }
 }
 
-/// `term u64, committed u8`, then whom the vote went to: a presence byte, and `node u32, directory u128`.
+/// `term u64, committed u8`, then `voted_for`: a presence byte, and `node u32, directory u128`.
 pub(crate) fn put_vote(out: &mut Vec<u8>, vote: VoteRecord) {
     out.extend_from_slice(&vote.term.to_le_bytes());
     out.push(u8::from(vote.committed));
@@ -95,10 +94,10 @@ fn put_position(out: &mut Vec<u8>, position: Position) {
     out.extend_from_slice(&position.index.to_le_bytes());
 }
 
-/// Takes little-endian numbers off the front of bytes; `None` where they end.
-pub(crate) struct Reader<'a>(pub &'a [u8]);
+/// Reads little-endian numbers from the front of a slice; `None` at its end.
+pub(crate) struct ByteReader<'a>(pub &'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> ByteReader<'a> {
     pub(crate) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (head, tail) = self.0.split_first_chunk::<N>()?;
         self.0 = tail;
@@ -178,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn no_changed_bit_and_no_cut_goes_unnoticed() {
+    fn every_flipped_bit_and_truncation_is_detected() {
         let bytes = full().encode();
         for bit in 0..bytes.len() * 8 {
             let mut changed = bytes.clone();

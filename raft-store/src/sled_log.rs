@@ -2,17 +2,18 @@
 //!
 //! Weaknesses of sled, and the remedies:
 //! - `flush()` does not sync on Linux: after it, `db` is synced through a descriptor of our own;
-//! - its background flusher would swallow errors: it is off, one owner makes every write;
-//! - leaves above some 128 KiB go to `blobs/`, unsynced: values are chunks of 4 KiB, and a file in `blobs/` is an
-//!   error;
-//! - damage makes it forget a tail, hang or panic: `witness.rs` knows the tail, and it is opened on a thread that may
-//!   die;
+//! - its background flusher would swallow errors: it is off, and one thread makes every write;
+//! - leaves above about 128 KiB go to `blobs/`, unsynced: values are chunks of 4 KiB, and a file in `blobs/`
+//!   is an error;
+//! - damage makes it lose its tail, hang or panic: `witness.rs` records the tail, and sled is opened on a
+//!   thread that may die;
 //! - a half-written `snap.*.generating` makes every later open fail: such files are deleted first;
-//! - a write that finds no space on the disk can't be undone: none is started while little is left.
+//! - a write that runs out of disk space can't be undone: none is started while little space is left.
 //!
-//! One weakness stays: a change that crosses from one of sled's segments into the next relies on sled's own write
-//! order, which `sync_file_range` does not force on a device with a volatile cache. A power cut in that moment can make
-//! sled forget everything. The witness detects it, so it is a refused start and never a silent loss.
+//! One weakness stays: a change that crosses from one of sled's segments into the next relies on sled's own
+//! write order, which `sync_file_range` does not force on a device with a volatile cache. A power cut in that
+//! moment can make sled forget everything. The witness detects it, so it is a refused start and never a
+//! silent loss.
 
 mod copy;
 mod layout;
@@ -29,7 +30,7 @@ use crate::error::OpenError;
 use crate::meta_log::{LogBounds, LogEntry, LogError, MetaLog, check_follows};
 use crate::record::StateRecord;
 use crate::types::{Position, VoteRecord};
-pub(crate) use copy::{LogCopy, hold};
+pub(crate) use copy::{LogCopy, lock_shared};
 use layout::{EntryScan, Op, STATE_KEY, sled_error};
 pub(crate) use open::SLED as DIRECTORY;
 pub(crate) use witness::FILE as WITNESS;
@@ -38,8 +39,8 @@ use witness::{Slot, WitnessWriter};
 /// How many entries one durable step removes; a step is one sled batch and one slot of the witness.
 const REMOVAL_STEP: u64 = 1000;
 
-/// The free space below which nothing is written, in bytes. sled needs its segments of 512 KiB, a few at a time, and space for a snapshot
-/// of its own.
+/// The free space below which nothing is written, in bytes. sled needs its segments of 512 KiB, a few at a
+/// time, and space for a snapshot of its own.
 const FREE_MIN: u64 = 8 << 20;
 
 /// A Raft log and vote in one directory.
@@ -51,7 +52,7 @@ pub struct SledLog {
     blobs: PathBuf,
     witness: WitnessWriter,
     record: StateRecord,
-    noted: Option<Position>,
+    pending_committed: Option<Position>,
     failed: Option<String>,
     /// [`FREE_MIN`], except in tests.
     free_min: u64,
@@ -59,14 +60,16 @@ pub struct SledLog {
 }
 
 impl SledLog {
-    /// Opens the log in `directory`, or starts an empty one where there is nothing. Reads and checks all of it.
+    /// Opens the log in `directory`, or starts an empty one where there is nothing. Reads and checks all of
+    /// it.
     ///
     /// `cache_bytes` bounds sled's page cache.
     pub fn open(directory: &Path, cache_bytes: u64) -> Result<Self, OpenError> {
         open::open(directory, cache_bytes)
     }
 
-    /// Makes one change durable, in sled and in the witness. An error is final, except for lack of space on the disk.
+    /// Makes one change durable, in sled and in the witness. An error is final, except for lack of space on
+    /// the disk.
     fn commit(&mut self, ops: Vec<Op>, mut next: StateRecord) -> Result<(), LogError> {
         if let Some(why) = &self.failed {
             return Err(LogError::Failed(why.clone()));
@@ -75,7 +78,7 @@ impl SledLog {
             return Err(LogError::NoRoom);
         }
         next.change = self.record.change + 1;
-        next.committed = self.noted;
+        next.committed = self.pending_committed;
         match self.write(&ops, &next) {
             Ok(()) => self.record = next,
             Err(e) => {
@@ -98,7 +101,7 @@ impl SledLog {
                 Op::Delete(key) => key.len(),
             })
             .sum();
-        // Twice, since sled may copy what lies beside it.
+        // Doubled, because sled may rewrite neighbouring data.
         Ok(disk.f_bavail.saturating_mul(disk.f_frsize) >= self.free_min.saturating_add(2 * written as u64))
     }
 
@@ -112,7 +115,8 @@ impl SledLog {
                 written
             }
             None => {
-                // The witness could not make this change again, so it must not know of it before sled has it.
+                // The witness cannot replay a change of this size, so it must not record it before sled has
+                // it.
                 self.write_sled(ops, next)?;
                 self.witness.start(Slot::without_ops(next)).map_err(witness_error)?;
                 self.witness.finish().map_err(witness_error)
@@ -130,8 +134,8 @@ impl SledLog {
         EntryScan::new(&self.db, range.start, range.end)
     }
 
-    /// The position and the chain of a present entry.
-    fn link(&self, index: u64) -> Result<(Position, u32), LogError> {
+    /// The position and chained checksum of a stored entry.
+    fn position_and_chain(&self, index: u64) -> Result<(Position, u32), LogError> {
         match self.scan(index..index.saturating_add(1)).next() {
             Some(Ok(found)) if found.entry.position.index == index => Ok((found.entry.position, found.chain)),
             Some(Err(e)) => Err(e),
@@ -139,7 +143,7 @@ impl SledLog {
         }
     }
 
-    /// What removes all chunks of the entries in `range`.
+    /// The operations that delete all chunks of the entries in `range`.
     fn removals(&self, range: Range<u64>) -> Result<Vec<Op>, LogError> {
         let keys = self.db.range(layout::key(range.start, 0)..layout::key(range.end, 0)).keys();
         keys.map(|key| key.map(|k| Op::Delete(k.to_vec())).map_err(|e| sled_error("read the log", e)))
@@ -147,7 +151,7 @@ impl SledLog {
     }
 
     /// The state with no entry present.
-    fn emptied(&self, purged: Option<Position>) -> StateRecord {
+    fn state_without_entries(&self, purged: Option<Position>) -> StateRecord {
         StateRecord { first: None, last: purged, purged, chain: 0, ..self.record }
     }
 }
@@ -169,7 +173,7 @@ impl MetaLog for SledLog {
         if self.record.purged.is_some_and(|purged| index <= purged.index) {
             return Err(LogError::Refused(format!("truncation from {index}, which is purged")));
         }
-        if self.noted.is_some_and(|committed| index <= committed.index) {
+        if self.pending_committed.is_some_and(|committed| index <= committed.index) {
             return Err(LogError::Refused(format!("truncation from {index}, which is committed")));
         }
         while let (Some(first), Some(last)) = (self.record.first, self.record.last)
@@ -177,9 +181,9 @@ impl MetaLog for SledLog {
         {
             let from = index.max(first).max((last.index + 1).saturating_sub(REMOVAL_STEP));
             let next = if from == first {
-                self.emptied(self.record.purged)
+                self.state_without_entries(self.record.purged)
             } else {
-                let (position, chain) = self.link(from - 1)?;
+                let (position, chain) = self.position_and_chain(from - 1)?;
                 StateRecord { last: Some(position), chain, ..self.record }
             };
             self.commit(self.removals(from..last.index + 1)?, next)?;
@@ -190,11 +194,11 @@ impl MetaLog for SledLog {
     fn purge_up_to(&mut self, upto: Position) -> Result<(), LogError> {
         while self.record.purged.is_none_or(|purged| purged.index < upto.index) {
             let Some((first, last)) = self.record.first.zip(self.record.last) else {
-                self.commit(Vec::new(), self.emptied(Some(upto)))?;
+                self.commit(Vec::new(), self.state_without_entries(Some(upto)))?;
                 continue;
             };
             if upto.index < first {
-                // Right before the first entry there is nothing to remove, only to remember.
+                // Directly before the first entry there is nothing to remove, only a position to record.
                 if upto.index + 1 == first {
                     return self.commit(Vec::new(), StateRecord { purged: Some(upto), ..self.record });
                 }
@@ -203,9 +207,9 @@ impl MetaLog for SledLog {
             let to = upto.index.min(last.index).min(first.saturating_add(REMOVAL_STEP - 1));
             let next = if to == last.index {
                 let purged = if to == upto.index { upto } else { last };
-                self.emptied(Some(purged))
+                self.state_without_entries(Some(purged))
             } else {
-                let (purged, _) = self.link(to)?;
+                let (purged, _) = self.position_and_chain(to)?;
                 StateRecord { first: Some(to + 1), purged: Some(purged), ..self.record }
             };
             self.commit(self.removals(first..to + 1)?, next)?;
@@ -222,15 +226,19 @@ impl MetaLog for SledLog {
     }
 
     fn note_committed(&mut self, committed: Option<Position>) {
-        self.noted = committed;
+        self.pending_committed = committed;
     }
 
     fn save_committed(&mut self) -> Result<(), LogError> {
-        if self.noted == self.record.committed { Ok(()) } else { self.commit(Vec::new(), self.record) }
+        if self.pending_committed == self.record.committed {
+            Ok(())
+        } else {
+            self.commit(Vec::new(), self.record)
+        }
     }
 
     fn read_committed(&self) -> Option<Position> {
-        self.noted
+        self.pending_committed
     }
 
     fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<LogEntry>, LogError> {
@@ -275,7 +283,7 @@ fn batch(ops: &[Op], next: &StateRecord) -> sled::Batch {
     batch
 }
 
-/// Puts on stable storage what sled has been given: its `flush` writes, our descriptor syncs.
+/// Makes sled's data durable: its `flush` writes, and our descriptor syncs.
 fn sync(db: &sled::Db, db_file: &File) -> Result<(), LogError> {
     db.flush().map_err(|e| sled_error("flush sled", e))?;
     db_file.sync_data().map_err(|source| LogError::Io { action: "sync sled's file", source })

@@ -1,7 +1,9 @@
-//! Snapshots as files, the newest two. What is in them only the state machine knows.
+//! Stores the newest two snapshots as files. Their data is opaque here.
 //!
-//! `<entries covered, 20 digits>-<term, 20 digits>.snapshot` holds, little-endian: `magic [8], version u32, meta length
-//! u32, data length u64, meta (JSON), data, CRC-32C u32 of all before it`. A file gets its name only when it is durable.
+//! `<entries covered, 20 digits>-<term, 20 digits>.snapshot` holds, little-endian:
+//! `magic [8], version u32, meta length u32, data length u64`,
+//! then `meta (JSON), data, CRC-32C u32 of all before it`.
+//! A file gets its name only when it is durable.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,25 +16,25 @@ use crate::error::OpenError;
 use crate::types::{Position, RaftSnapshotMeta};
 
 const MAGIC: &[u8; 8] = b"VLSNAP01";
-/// The versions that this release reads. They differ only in what the data may hold, which the state machine knows: by the
-/// number, a release that can't read it says so before it looks.
+/// The versions that this release reads. They differ only in what the state machine's data may hold: the
+/// number lets an older release reject a snapshot without decoding it.
 const VERSIONS: std::ops::RangeInclusive<u32> = 1..=2;
 const HEAD_BYTES: usize = 24;
 const SUFFIX: &str = ".snapshot";
 const DAMAGED: &str = ".damaged";
-/// A snapshot that is just being named anew.
-const AGAIN: &str = ".again";
-/// A longer file is none of ours.
+/// The suffix of a snapshot while [`resync_name`] renames it.
+const RENAMING: &str = ".again";
+/// A longer file cannot be a snapshot.
 const BYTES_MAX: u64 = 8 << 30;
-/// A larger one does not take the room that was set aside for a full disk: it might take all of it in vain.
+/// A larger snapshot does not use the reserve for a full disk: it might use all of it and still fail.
 const SMALL_BYTES: usize = 256 << 10;
-/// The newest, and one more in case its medium fails.
-const KEPT: usize = 2;
+/// The newest, and one more in case that one is damaged.
+const SNAPSHOTS_KEPT: usize = 2;
 
 /// A snapshot read back: what it covers, and the state machine's bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredSnapshot {
-    /// The last entry it covers, the voters as of it, its id.
+    /// The last entry that it covers, the membership at that entry, and its id.
     pub meta: RaftSnapshotMeta,
     /// What the state machine wrote.
     pub data: Vec<u8>,
@@ -43,7 +45,7 @@ pub struct SnapshotStore {
     storage: Arc<dyn Storage>,
     directory: PathBuf,
     /// The name of the newest one; the lock orders writers.
-    newest: Mutex<Option<Name>>,
+    newest: Mutex<Option<SnapshotName>>,
     durable: watch::Sender<Option<u64>>,
 }
 
@@ -54,9 +56,9 @@ impl std::fmt::Debug for SnapshotStore {
 }
 
 impl SnapshotStore {
-    /// Opens `directory`, creating it if need be, and finds the newest snapshot that is whole. Ones that are not are set
-    /// aside, with a warning, under a name that ends in `.damaged`; whether an older one will do is the caller's to judge.
-    /// One of a later release is not damaged: it is refused.
+    /// Opens or creates `directory`, and finds the newest intact snapshot. Damaged ones are renamed to
+    /// `*.damaged` with a warning; the caller decides whether an older one is enough. A snapshot of a later
+    /// release is not damage: it is an error.
     pub fn open(
         storage: Arc<dyn Storage>,
         directory: &Path,
@@ -67,21 +69,21 @@ impl SnapshotStore {
             let path = directory.join(name);
             disk.remove(&path).map_err(OpenError::io("remove", &path))?;
         }
-        for name in list(disk, directory, AGAIN).map_err(OpenError::io("list", directory))? {
+        for name in list(disk, directory, RENAMING).map_err(OpenError::io("list", directory))? {
             let path = directory.join(&name);
-            let named = directory.join(name.trim_end_matches(AGAIN));
+            let named = directory.join(name.trim_end_matches(RENAMING));
             disk.rename(&path, &named).map_err(OpenError::io("rename", &path))?;
         }
         let mut newest = None;
         for name in names(disk, directory).map_err(OpenError::io("list", directory))? {
             let path = directory.join(name.file());
             match load(disk, &path).map_err(OpenError::io("read", &path))? {
-                Ok(snapshot) if name == Name::of(&snapshot.meta) => {
+                Ok(snapshot) if name == SnapshotName::of(&snapshot.meta) => {
                     newest = Some((name, snapshot));
                     break;
                 }
-                Ok(_) => set_aside(disk, directory, name, "its name is another's")?,
-                Err(Unreadable::TooNew(number)) => {
+                Ok(_) => set_aside(disk, directory, name, "its name does not match its content")?,
+                Err(DecodeError::TooNew(number)) => {
                     return Err(OpenError::Newer { path, what: "version", number });
                 }
                 Err(why) => set_aside(disk, directory, name, &why.to_string())?,
@@ -89,7 +91,7 @@ impl SnapshotStore {
         }
         let durable = newest.as_ref().and_then(|(_, s)| s.meta.last_log_id.map(|id| id.index));
         if let Some((name, _)) = &newest {
-            name_anew(disk, directory, *name)?;
+            resync_name(disk, directory, *name)?;
         }
         let store = Self {
             storage,
@@ -100,16 +102,16 @@ impl SnapshotStore {
         Ok((store, newest.map(|(_, snapshot)| snapshot)))
     }
 
-    /// The last index that a durable snapshot covers, as it grows.
+    /// Watches the last index that a durable snapshot covers.
     pub fn durable_index(&self) -> watch::Receiver<Option<u64>> {
         self.durable.subscribe()
     }
 
-    /// Makes a snapshot durable, unless one that covers more is there already, and removes those that are too many. `version` is
-    /// what [`crate::StateMachine::snapshot_version`] says of the data.
+    /// Makes a snapshot durable, unless one that covers more exists, and removes old ones. `version` is the
+    /// data's [`crate::StateMachine::snapshot_version`].
     pub fn save(&self, meta: &RaftSnapshotMeta, version: u32, data: &[u8]) -> io::Result<()> {
         let mut newest = self.newest.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
-        let name = Name::of(meta);
+        let name = SnapshotName::of(meta);
         if newest.is_some_and(|newest| newest > name) {
             return Ok(());
         }
@@ -126,7 +128,7 @@ impl SnapshotStore {
         replace(&*self.storage, &path, &[&head, data, &crc.to_le_bytes()])?;
         *newest = Some(name);
         self.durable.send_replace(meta.last_log_id.map(|id| id.index));
-        for old in names(&*self.storage, &self.directory)?.into_iter().skip(KEPT) {
+        for old in names(&*self.storage, &self.directory)?.into_iter().skip(SNAPSHOTS_KEPT) {
             self.storage.remove(&self.directory.join(old.file()))?;
         }
         Ok(())
@@ -147,20 +149,18 @@ impl SnapshotStore {
 /// One file of a snapshot directory, read without changing anything.
 #[derive(Debug)]
 pub struct SnapshotFile {
-    /// Its path.
     pub path: PathBuf,
-    /// Its size in bytes.
     pub bytes: u64,
     /// What it holds, or what is wrong with it.
     pub content: Result<StoredSnapshot, String>,
 }
 
 /// Every snapshot in `directory`, newest first; none if there is no such directory.
-pub(crate) fn survey(storage: &dyn Storage, directory: &Path) -> io::Result<Vec<SnapshotFile>> {
+pub(crate) fn read_all(storage: &dyn Storage, directory: &Path) -> io::Result<Vec<SnapshotFile>> {
     if !storage.exists(directory)? {
         return Ok(Vec::new());
     }
-    let read = |name: Name| {
+    let read = |name: SnapshotName| {
         let path = directory.join(name.file());
         let bytes = read_file(storage, &path, BYTES_MAX)?;
         let length = bytes.len() as u64;
@@ -171,12 +171,12 @@ pub(crate) fn survey(storage: &dyn Storage, directory: &Path) -> io::Result<Vec<
 
 /// A snapshot's name: how many entries it covers and in which term the last one was written. Sorts by age.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Name {
+struct SnapshotName {
     entries: u64,
     term: u64,
 }
 
-impl Name {
+impl SnapshotName {
     fn of(meta: &RaftSnapshotMeta) -> Self {
         match meta.last_log_id.map(Position::from) {
             None => Self { entries: 0, term: 0 },
@@ -201,14 +201,19 @@ fn list(storage: &dyn Storage, directory: &Path, ending: &str) -> io::Result<Vec
 }
 
 /// The snapshots in `directory`, newest first.
-fn names(storage: &dyn Storage, directory: &Path) -> io::Result<Vec<Name>> {
-    let mut names: Vec<Name> =
-        list(storage, directory, SUFFIX)?.iter().filter_map(|file| Name::parse(file)).collect();
+fn names(storage: &dyn Storage, directory: &Path) -> io::Result<Vec<SnapshotName>> {
+    let mut names: Vec<SnapshotName> =
+        list(storage, directory, SUFFIX)?.iter().filter_map(|file| SnapshotName::parse(file)).collect();
     names.sort_unstable_by(|a, b| b.cmp(a));
     Ok(names)
 }
 
-fn set_aside(storage: &dyn Storage, directory: &Path, name: Name, why: &str) -> Result<(), OpenError> {
+fn set_aside(
+    storage: &dyn Storage,
+    directory: &Path,
+    name: SnapshotName,
+    why: &str,
+) -> Result<(), OpenError> {
     let path = directory.join(name.file());
     tracing::warn!(path = %path.display(), why, "a snapshot is damaged and set aside");
     let aside = directory.join(name.file() + DAMAGED);
@@ -216,37 +221,39 @@ fn set_aside(storage: &dyn Storage, directory: &Path, name: Name, why: &str) -> 
     storage.sync_dir(directory).map_err(OpenError::io("sync", directory))
 }
 
-/// Makes the name of a snapshot that was found durable: the log is purged because of it. The process before may have died of a
-/// sync that failed: then so far only the page cache knows the name, and another sync would find nothing left to write and
-/// claim success. So there is something new to write. (Bytes are durable before a file gets its name.)
-fn name_anew(storage: &dyn Storage, directory: &Path, name: Name) -> Result<(), OpenError> {
-    let (path, again) = (directory.join(name.file()), directory.join(name.file() + AGAIN));
-    storage.rename(&path, &again).map_err(OpenError::io("rename", &path))?;
-    storage.rename(&again, &path).map_err(OpenError::io("rename", &again))?;
+/// Makes the name of an existing snapshot durable, because the log is purged on the strength of it. The
+/// previous process may have died of a failed sync: then only the page cache has the name, and another sync
+/// would find nothing to write and report success. Renaming gives it something to write. (The content is
+/// durable before a file gets its name.)
+fn resync_name(storage: &dyn Storage, directory: &Path, name: SnapshotName) -> Result<(), OpenError> {
+    let path = directory.join(name.file());
+    let renaming = directory.join(name.file() + RENAMING);
+    storage.rename(&path, &renaming).map_err(OpenError::io("rename", &path))?;
+    storage.rename(&renaming, &path).map_err(OpenError::io("rename", &renaming))?;
     storage.sync_dir(directory).map_err(OpenError::io("sync", directory))
 }
 
-/// Why bytes are no snapshot for this release.
+/// Why this release cannot read a snapshot.
 #[derive(Debug, thiserror::Error)]
-enum Unreadable {
+enum DecodeError {
     #[error("{0}")]
     Damaged(String),
     #[error("it has format version {0}, which this release does not know")]
     TooNew(u32),
 }
 
-impl From<&str> for Unreadable {
+impl From<&str> for DecodeError {
     fn from(why: &str) -> Self {
         Self::Damaged(why.to_owned())
     }
 }
 
 /// Reads and checks one file; the inner error says what is wrong with its bytes.
-fn load(storage: &dyn Storage, path: &Path) -> io::Result<Result<StoredSnapshot, Unreadable>> {
+fn load(storage: &dyn Storage, path: &Path) -> io::Result<Result<StoredSnapshot, DecodeError>> {
     Ok(decode(read_file(storage, path, BYTES_MAX)?))
 }
 
-fn decode(mut bytes: Vec<u8>) -> Result<StoredSnapshot, Unreadable> {
+fn decode(mut bytes: Vec<u8>) -> Result<StoredSnapshot, DecodeError> {
     let (body, crc) = bytes.split_last_chunk::<4>().ok_or("it is too short")?;
     if crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
         return Err("its checksum is wrong".into());
@@ -257,18 +264,19 @@ fn decode(mut bytes: Vec<u8>) -> Result<StoredSnapshot, Unreadable> {
     };
     let version = u32::try_from(number(8, 4)).unwrap_or(u32::MAX);
     if &head[..8] == MAGIC && version > *VERSIONS.end() {
-        return Err(Unreadable::TooNew(version));
+        return Err(DecodeError::TooNew(version));
     }
     if &head[..8] != MAGIC || !VERSIONS.contains(&version) {
-        return Err("it is no snapshot".into());
+        return Err("it is not a snapshot".into());
     }
-    let (meta_length, data_length) = (number(12, 4), number(16, 8));
+    let meta_length = number(12, 4);
+    let data_length = number(16, 8);
     if meta_length.checked_add(data_length) != Some(rest.len() as u64) {
         return Err("its lengths do not add up".into());
     }
     let meta_length = meta_length as usize;
     let meta = serde_json::from_slice(&rest[..meta_length]);
-    let meta = meta.map_err(|error| Unreadable::Damaged(error.to_string()))?;
+    let meta = meta.map_err(|error| DecodeError::Damaged(error.to_string()))?;
     let end = body.len();
     bytes.truncate(end);
     bytes.drain(..HEAD_BYTES + meta_length);
@@ -334,7 +342,7 @@ mod tests {
         let (store, _) = SnapshotStore::open(RealStorage::shared(), dir.path()).unwrap();
         store.save(&meta(1, 1), 1, b"older").unwrap();
         store.save(&meta(1, 2), 1, b"newer").unwrap();
-        let path = dir.path().join(Name::of(&meta(1, 2)).file());
+        let path = dir.path().join(SnapshotName::of(&meta(1, 2)).file());
         let mut bytes = fs::read(&path).unwrap();
         bytes.truncate(bytes.len() - 4);
         bytes[8..12].copy_from_slice(&3u32.to_le_bytes());
@@ -348,13 +356,13 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_snapshot_gives_way_to_the_one_before() {
+    fn a_damaged_snapshot_falls_back_to_the_previous_one() {
         let dir = tempfile::tempdir().unwrap();
         let (store, _) = SnapshotStore::open(RealStorage::shared(), dir.path()).unwrap();
         store.save(&meta(1, 1), 1, b"older").unwrap();
         store.save(&meta(1, 2), 1, b"newer").unwrap();
         fs::write(dir.path().join("x.snapshot.tmp"), b"half").unwrap();
-        let path = dir.path().join(Name::of(&meta(1, 2)).file());
+        let path = dir.path().join(SnapshotName::of(&meta(1, 2)).file());
         let whole = fs::read(&path).unwrap();
         for position in 0..whole.len() {
             let mut changed = whole.clone();

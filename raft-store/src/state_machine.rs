@@ -1,8 +1,8 @@
-//! The replicated state machine as its author writes it, and openraft's state machine on top.
+//! The trait of the replicated state machine, and its adapter for openraft.
 //!
-//! The state lives in memory. At start it is rebuilt from the newest snapshot and the log, so data and applied position
-//! cannot part: both are in the snapshot file, or both are replayed. An error here is final: a machine that skipped an
-//! entry must never serve or lead again.
+//! The state lives in memory. At start it is rebuilt from the newest snapshot and the log, so data and
+//! applied position cannot diverge: both are in the snapshot file, or both are replayed. An error here is
+//! fatal: a state machine that skipped an entry must never serve or lead again.
 
 use std::io::{self, Cursor};
 use std::sync::{Arc, Mutex};
@@ -13,8 +13,8 @@ use openraft::{AnyError, EntryPayload, ErrorSubject, ErrorVerb, OptionalSend, Sn
 use vltava_storage::is_full;
 
 use crate::failure::FailureReporter;
-use crate::room::PAUSE;
 use crate::snapshot_store::{SnapshotStore, StoredSnapshot};
+use crate::space_wait::RETRY_INTERVAL;
 use crate::types::{
     Applied, Position, RaftEntry, RaftLogId, RaftMembership, RaftSnapshotMeta, RaftStorageError, TypeConfig,
 };
@@ -27,41 +27,43 @@ pub struct ApplyError(pub String);
 /// A snapshot could not be read by the state machine.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// The bytes are not what a state machine writes.
+    /// The bytes are not a valid snapshot.
     #[error("{0}")]
     Damaged(String),
-    /// They hold what only a later release can read; the text says which.
+    /// Only a later release can read the snapshot; the text names it.
     #[error("{0}")]
     NeedsLaterRelease(String),
 }
 
-/// Turns a frozen state into bytes, later and on another thread.
+/// Encodes a frozen state, later and on another thread.
 pub type EncodeSnapshot = Box<dyn FnOnce() -> Vec<u8> + Send>;
 
-/// What the log's commands change. Everything it does must depend on nothing but the calls that it got.
+/// The state that the log's commands change. It must be deterministic: a function of the calls that it
+/// received.
 pub trait StateMachine: Send + Sync + 'static {
-    /// Applies the command of the entry `log_index`; what it returns goes to the proposer, if it is on this node.
-    /// A command that is refused is no error: say so in the outcome, and change nothing.
+    /// Applies the command of entry `log_index`; the result goes to the proposer, if that is on this node. A
+    /// rejected command is not an error: report it in the result, and change nothing.
     fn apply(&mut self, log_index: u64, command: &[u8]) -> Result<Bytes, ApplyError>;
 
-    /// Freezes the state. Called between two entries and must be cheap; the encoding happens elsewhere. Equal states
-    /// must give equal bytes.
+    /// Freezes the state. Called between two entries and must be cheap; the encoding happens elsewhere. Equal
+    /// states must give equal bytes.
     fn snapshot(&self) -> EncodeSnapshot;
 
-    /// The version of a snapshot that is taken now, 1 or 2: 2 when releases that know only 1 could not read it.
+    /// The version of a snapshot that is taken now, 1 or 2: 2 when releases that know only 1 could not read
+    /// it.
     fn snapshot_version(&self) -> u32 {
         1
     }
 
-    /// Replaces the whole state by the snapshot's: what the snapshot lacks is gone. `log_index` is the last entry that
-    /// it covers.
+    /// Replaces the whole state by the snapshot's: what the snapshot lacks is gone. `log_index` is the last
+    /// entry that it covers.
     fn restore(&mut self, log_index: u64, snapshot: &[u8]) -> Result<(), RestoreError>;
 
-    /// Learns of the voters and learners as of the entry `log_index`. Called instead of `apply` for such an entry, and
-    /// after `restore`.
+    /// Receives the voters and learners as of entry `log_index`. Called instead of `apply` for a membership
+    /// entry, and after `restore`.
     fn membership(&mut self, log_index: u64, membership: &RaftMembership);
 
-    /// Learns that the entry `log_index`, which carries nothing, was applied.
+    /// Called instead of `apply` for a blank entry.
     fn blank(&mut self, log_index: u64) {
         let _ = log_index;
     }
@@ -78,7 +80,7 @@ pub struct MachineStore<M> {
 }
 
 impl<M: StateMachine> MachineStore<M> {
-    /// The machine as the newest snapshot leaves it; openraft replays what the log has beyond.
+    /// Restores the newest snapshot; openraft replays the log after it.
     pub(crate) fn start(
         mut machine: M,
         snapshots: Arc<SnapshotStore>,
@@ -101,7 +103,8 @@ impl<M: StateMachine> MachineStore<M> {
     #[expect(clippy::result_large_err, reason = "openraft's traits want their error by value")]
     fn apply_one(&mut self, entry: RaftEntry) -> Result<Applied, RaftStorageError> {
         let index = entry.log_id.index;
-        // Also the first entry after a snapshot, and the first of all unless tests begin elsewhere.
+        // Also checks the first entry after a snapshot. The very first entry is not checked: tests may start
+        // at any index.
         if self.applied.is_some_and(|applied| applied.index + 1 != index) {
             let applied = self.applied.map(Position::from);
             let error =
@@ -184,7 +187,7 @@ impl<M: StateMachine> RaftStateMachine<TypeConfig> for MachineStore<M> {
             return Err(self.fatal(subject(), ErrorVerb::Write, &error));
         };
         let data = snapshot.into_inner();
-        // Before it is kept: a snapshot that this machine cannot read must not wait for it at the next start.
+        // Restore before saving: an unreadable snapshot must not be found at the next start.
         let restored = self.machine.restore(last.index, &data);
         restored.map_err(|error| self.fatal(subject(), ErrorVerb::Read, &error))?;
         self.machine.membership(last.index, &meta.last_membership);
@@ -205,7 +208,7 @@ impl<M: StateMachine> RaftStateMachine<TypeConfig> for MachineStore<M> {
     }
 }
 
-/// One snapshot in the making: the state as it was when openraft asked for it.
+/// Builds a snapshot of the state as it was when openraft requested it.
 pub struct SnapshotBuilder {
     /// Behind a lock only because openraft asks for `Sync`, which a boxed closure is not.
     encode: Mutex<Option<EncodeSnapshot>>,
@@ -233,19 +236,20 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let data = encoded
             .map_err(|error| fatal(&self.failure, ErrorSubject::Snapshot(None), ErrorVerb::Write, &error))?;
         // Equal states give equal ids, on every node.
-        let place =
+        let position =
             self.last_log_id.map_or_else(|| "empty".into(), |id| format!("{}-{}", id.leader_id, id.index));
         let meta = RaftSnapshotMeta {
             last_log_id: self.last_log_id,
             last_membership: self.last_membership.clone(),
-            snapshot_id: format!("{place}-{:08x}", crc32c::crc32c(&data)),
+            snapshot_id: format!("{position}-{:08x}", crc32c::crc32c(&data)),
         };
         let data = save(self.snapshots.clone(), meta.clone(), self.version, data, &self.failure).await?;
         Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(data)) })
     }
 }
 
-/// Makes a snapshot durable off the runtime's workers; gives its bytes back. On a full disk it waits until there is room.
+/// Makes a snapshot durable outside the runtime's workers, and returns its data. Waits for space on a full
+/// disk.
 async fn save(
     snapshots: Arc<SnapshotStore>,
     meta: RaftSnapshotMeta,
@@ -254,26 +258,28 @@ async fn save(
     failure: &FailureReporter,
 ) -> Result<Vec<u8>, RaftStorageError> {
     let signature = meta.signature();
-    let (mut data, mut waiting) = (data, None);
+    let mut data = data;
+    let mut waiting = None;
     loop {
-        let (store, meta) = (snapshots.clone(), meta.clone());
+        let store = snapshots.clone();
+        let meta = meta.clone();
         let saved = blocking(move || {
             let saved = store.save(&meta, version, &data);
             Ok((saved, data))
         });
-        let (saved, back) = match saved.await {
-            Ok((saved, back)) => (saved, back),
+        let (saved, returned) = match saved.await {
+            Ok((saved, returned)) => (saved, returned),
             Err(error) => (Err(error), Vec::new()),
         };
         match saved {
-            Ok(()) => return Ok(back),
-            Err(error) if is_full(&error) && !failure.room().is_given_up() => {
-                data = back;
+            Ok(()) => return Ok(returned),
+            Err(error) if is_full(&error) && !failure.space_waits().is_given_up() => {
+                data = returned;
                 waiting.get_or_insert_with(|| {
                     tracing::warn!(%error, "no room on the disk for a snapshot of the metadata: it waits");
-                    failure.room().snapshot_waits()
+                    failure.space_waits().register_waiting_snapshot()
                 });
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             Err(error) => {
                 let subject = ErrorSubject::Snapshot(Some(signature));

@@ -1,7 +1,8 @@
 //! openraft's log storage on a `MetaLog`.
 //!
-//! One thread owns the log. Vote, entries, truncation and purge reach it in the order in which openraft issued them,
-//! and openraft is notified of an append only when it is durable. Entries can be read from the moment `append` returns.
+//! One thread owns the log. Vote, entries, truncation and purge reach it in the order in which openraft
+//! issued them, and openraft is notified of an append only when it is durable. Entries can be read from the
+//! moment `append` returns.
 
 use std::fmt::Debug;
 use std::io;
@@ -16,21 +17,22 @@ use tokio::sync::{oneshot, watch};
 
 use crate::codec::{decode_entry, encode_entry};
 use crate::failure::FailureReporter;
+use crate::log_thread::{self, Request, SharedError};
 use crate::meta_log::{LogBounds, LogEntry, LogError, MetaLog};
-use crate::owner::{self, Request, SharedError};
-use crate::room::{PAUSE, Room};
+use crate::space_wait::{RETRY_INTERVAL, SpaceWaits};
 use crate::tail::Tail;
 use crate::types::{RaftEntry, RaftLogId, RaftStorageError, RaftVote, TypeConfig};
 
 /// How long a purge waits for the snapshot that must cover it: installing one may take a while.
-const PURGE_PATIENCE: Duration = Duration::from_secs(120);
+const PURGE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How much the store keeps in memory and gives out at once.
+/// The store's limits on memory and on the size of reads.
 #[derive(Clone, Copy, Debug)]
 pub struct LogStoreOptions {
-    /// Newest entries kept in memory, in bytes; entries that are not durable yet are kept beyond it.
+    /// The bytes of recent entries kept in memory; entries that are not durable yet are kept even beyond
+    /// this.
     pub tail_bytes: usize,
-    /// What one read for a follower holds, in bytes, unless a single entry is larger.
+    /// The maximum bytes of one read for a follower, unless a single entry is larger.
     pub replication_bytes: usize,
 }
 
@@ -53,17 +55,17 @@ pub struct LogStore {
 
 /// Waits for the log to be closed after the last [`LogStore`] is dropped.
 #[derive(Debug)]
-pub struct LogCloser(vltava_threads::JoinHandle, Room);
+pub struct LogCloser(vltava_threads::JoinHandle, SpaceWaits);
 
 impl LogCloser {
-    /// Ends every wait for room on a full disk, with an error: before a `Raft` that may be at one is shut down.
+    /// Fails every wait for space on a full disk. Call it before shutting down a `Raft` that may be waiting.
     pub fn give_up(&self) {
         self.1.give_up();
     }
 
     /// Blocks until the log's files are closed. Drop every `LogStore`, and the `Raft` that has one, first.
     pub fn wait(self) {
-        // A panic of that thread has been reported where it happened.
+        // A panic of that thread was already reported.
         let _ = self.0.join();
     }
 }
@@ -76,49 +78,50 @@ impl LogStore {
         failure: FailureReporter,
         options: LogStoreOptions,
     ) -> io::Result<(Self, LogCloser)> {
-        let room = failure.room().clone();
-        let (requests, thread) = owner::spawn(log, failure.clone())?;
+        let space_waits = failure.space_waits().clone();
+        let (requests, thread) = log_thread::spawn(log, failure.clone())?;
         let tail = Arc::new(RwLock::new(Tail::new(options.tail_bytes)));
-        Ok((Self { requests, tail, snapshotted, failure, options }, LogCloser(thread, room)))
+        Ok((Self { requests, tail, snapshotted, failure, options }, LogCloser(thread, space_waits)))
     }
 
-    async fn ask<T>(
+    async fn call<T>(
         &self,
-        subject: Subject,
+        operation: Operation,
         request: impl FnOnce(oneshot::Sender<Result<T, SharedError>>) -> Request,
     ) -> Result<T, RaftStorageError> {
-        let (answer, answered) = oneshot::channel();
-        self.send(request(answer), subject).await?;
-        match answered.await {
-            Ok(result) => result.map_err(|e| subject.error(&e)),
-            Err(_) => Err(self.owner_gone(subject)),
+        let (responder, response) = oneshot::channel();
+        self.send(request(responder), operation).await?;
+        match response.await {
+            Ok(result) => result.map_err(|e| operation.error(&e)),
+            Err(_) => Err(self.thread_gone(operation)),
         }
     }
 
-    async fn send(&self, request: Request, subject: Subject) -> Result<(), RaftStorageError> {
-        self.requests.send(request).await.map_err(|_| self.owner_gone(subject))
+    async fn send(&self, request: Request, operation: Operation) -> Result<(), RaftStorageError> {
+        self.requests.send(request).await.map_err(|_| self.thread_gone(operation))
     }
 
-    fn owner_gone(&self, subject: Subject) -> RaftStorageError {
+    fn thread_gone(&self, operation: Operation) -> RaftStorageError {
         let why = "Raft log: its thread is gone";
         self.failure.report(why);
-        subject.error(&LogError::Failed(why.into()))
+        operation.error(&LogError::Failed(why.into()))
     }
 
     async fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<RaftEntry>, RaftStorageError> {
-        // The tail first: an entry can leave it only for the log.
+        // Read the tail first: an entry leaves it only once it is in the log.
         let (before, newest) = self.tail().read(range, max_bytes);
         if before.is_empty() {
             return Ok(newest);
         }
-        let older =
-            self.ask(Subject::READ_LOGS, |answer| Request::Read(before.clone(), max_bytes, answer)).await?;
+        let older = self
+            .call(Operation::READ_LOGS, |responder| Request::Read(before.clone(), max_bytes, responder))
+            .await?;
         let mut entries = Vec::with_capacity(older.len() + newest.len());
         for entry in &older {
             let decoded = decode_entry(entry).map_err(|e| {
                 let error = LogError::Damaged(format!("entry {}: {e}", entry.position));
                 self.failure.report(&format!("Raft log: {error}"));
-                Subject::READ_LOGS.error(&error)
+                Operation::READ_LOGS.error(&error)
             })?;
             entries.push(decoded);
         }
@@ -133,25 +136,26 @@ impl LogStore {
         Ok(entries)
     }
 
-    /// Waits until a durable snapshot covers `upto`: openraft may purge while the snapshot is still being installed,
-    /// and a crash in between would leave neither. One that has no room on the disk may take its time.
+    /// Waits until a durable snapshot covers `upto`: openraft may purge while the snapshot is still being
+    /// installed, and a crash in between would leave neither. The timeout is paused while a snapshot waits
+    /// for disk space.
     async fn wait_for_snapshot(&mut self, upto: RaftLogId) -> Result<(), RaftStorageError> {
-        let mut patience = PURGE_PATIENCE;
-        while !patience.is_zero() {
+        let mut remaining = PURGE_TIMEOUT;
+        while !remaining.is_zero() {
             let covered = self.snapshotted.wait_for(|index| index.is_some_and(|index| index >= upto.index));
-            match tokio::time::timeout(PAUSE, covered).await {
+            match tokio::time::timeout(RETRY_INTERVAL, covered).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(_)) => break,
-                Err(_) if self.failure.room().is_given_up() => {
-                    return Err(Subject::WRITE_LOGS.error(&LogError::NoRoom));
+                Err(_) if self.failure.space_waits().is_given_up() => {
+                    return Err(Operation::WRITE_LOGS.error(&LogError::NoRoom));
                 }
-                Err(_) if self.failure.room().has_waiting_snapshot() => {}
-                Err(_) => patience = patience.saturating_sub(PAUSE),
+                Err(_) if self.failure.space_waits().has_waiting_snapshot() => {}
+                Err(_) => remaining = remaining.saturating_sub(RETRY_INTERVAL),
             }
         }
         let error = LogError::Refused(format!("purge up to {upto}, which no durable snapshot covers"));
         self.failure.report(&format!("Raft log: {error}"));
-        Err(Subject::WRITE_LOGS.error(&error))
+        Err(Operation::WRITE_LOGS.error(&error))
     }
 
     fn tail(&self) -> RwLockReadGuard<'_, Tail> {
@@ -184,7 +188,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, RaftStorageError> {
-        let LogBounds { purged, last } = self.ask(Subject::READ_LOGS, Request::Bounds).await?;
+        let LogBounds { purged, last } = self.call(Operation::READ_LOGS, Request::Bounds).await?;
         Ok(LogState { last_purged_log_id: purged.map(Into::into), last_log_id: last.map(Into::into) })
     }
 
@@ -194,20 +198,21 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), RaftStorageError> {
         let vote = (*vote).into();
-        self.ask(Subject::WRITE_VOTE, |answer| Request::SaveVote(vote, answer)).await
+        self.call(Operation::WRITE_VOTE, |responder| Request::SaveVote(vote, responder)).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, RaftStorageError> {
-        Ok(self.ask(Subject::READ_VOTE, Request::ReadVote).await?.map(Into::into))
+        Ok(self.call(Operation::READ_VOTE, Request::ReadVote).await?.map(Into::into))
     }
 
-    /// Does not wait: it is called for every commit, and to lose the latest costs only a little replay.
+    /// Does not wait: it is called for every commit, and losing the latest position costs only a little
+    /// replay.
     async fn save_committed(&mut self, committed: Option<RaftLogId>) -> Result<(), RaftStorageError> {
-        self.send(Request::NoteCommitted(committed.map(Into::into)), Subject::WRITE_LOGS).await
+        self.send(Request::NoteCommitted(committed.map(Into::into)), Operation::WRITE_LOGS).await
     }
 
     async fn read_committed(&mut self) -> Result<Option<RaftLogId>, RaftStorageError> {
-        Ok(self.ask(Subject::READ_LOGS, Request::ReadCommitted).await?.map(Into::into))
+        Ok(self.call(Operation::READ_LOGS, Request::ReadCommitted).await?.map(Into::into))
     }
 
     async fn append<I>(
@@ -231,17 +236,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             if result.is_ok()
                 && let Ok(mut tail) = tail.write()
             {
-                tail.durable(end);
+                tail.mark_durable(end);
             }
             callback.log_io_completed(result.map_err(io::Error::other));
         });
-        self.send(Request::Append(encoded, done), Subject::WRITE_LOGS).await
+        self.send(Request::Append(encoded, done), Operation::WRITE_LOGS).await
     }
 
     async fn truncate(&mut self, log_id: RaftLogId) -> Result<(), RaftStorageError> {
         self.tail_mut().truncate_from(log_id.index);
-        self.ask(Subject::WRITE_LOGS, |answer| Request::TruncateFrom(log_id.index, answer)).await?;
-        // An append that was still under way has meanwhile called what is gone durable.
+        self.call(Operation::WRITE_LOGS, |responder| Request::TruncateFrom(log_id.index, responder)).await?;
+        // An append that was still in flight may have marked the truncated entries as durable.
         self.tail_mut().truncate_from(log_id.index);
         Ok(())
     }
@@ -249,7 +254,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, log_id: RaftLogId) -> Result<(), RaftStorageError> {
         self.wait_for_snapshot(log_id).await?;
         self.tail_mut().purge_up_to(log_id);
-        self.ask(Subject::WRITE_LOGS, |answer| Request::PurgeUpTo(log_id.into(), answer)).await
+        self.call(Operation::WRITE_LOGS, |responder| Request::PurgeUpTo(log_id.into(), responder)).await
     }
 }
 
@@ -268,14 +273,14 @@ fn half_open(range: &impl RangeBounds<u64>) -> Range<u64> {
     start..end.max(start)
 }
 
-/// What openraft's errors call the thing that failed.
+/// The subject and verb of an openraft storage error.
 #[derive(Clone, Copy)]
-enum Subject {
+enum Operation {
     Logs(ErrorVerb),
     Vote(ErrorVerb),
 }
 
-impl Subject {
+impl Operation {
     const READ_LOGS: Self = Self::Logs(ErrorVerb::Read);
     const WRITE_LOGS: Self = Self::Logs(ErrorVerb::Write);
     const READ_VOTE: Self = Self::Vote(ErrorVerb::Read);

@@ -1,5 +1,5 @@
-//! The newest entries in memory: those that are not durable yet, which only this can serve, and as many of the durable
-//! ones as fit, since followers and the state machine ask for the newest.
+//! The newest entries in memory: those that are not durable yet, which can only be read from here, and as
+//! many durable ones as fit, because followers and the state machine mostly read the newest.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -23,51 +23,52 @@ impl Tail {
         Self { entries: VecDeque::new(), bytes: 0, max_bytes, durable_end: 0 }
     }
 
-    /// Adds entries at the end. A first one that does not follow starts the run anew; the log itself refuses gaps.
+    /// Appends entries. After a gap the tail restarts; the log itself rejects gaps.
     pub(crate) fn push(&mut self, entries: &[RaftEntry]) {
         for entry in entries {
             if self.entries.back().is_some_and(|last| last.log_id.index + 1 != entry.log_id.index) {
                 self.clear();
             }
-            self.bytes += weight(entry);
+            self.bytes += estimated_size(entry);
             self.entries.push_back(entry.clone());
         }
     }
 
-    /// Everything below `end` is durable: what does not fit may go.
-    pub(crate) fn durable(&mut self, end: u64) {
+    /// Marks everything below `end` as durable, and evicts durable entries beyond the size limit.
+    pub(crate) fn mark_durable(&mut self, end: u64) {
         self.durable_end = self.durable_end.max(end);
         while self.bytes > self.max_bytes
             && let Some(first) = self.entries.front()
             && first.log_id.index < self.durable_end
         {
-            self.bytes -= weight(first);
+            self.bytes -= estimated_size(first);
             self.entries.pop_front();
         }
     }
 
-    /// Forgets the entry at `index` and all after it.
+    /// Drops the entry at `index` and all after it.
     pub(crate) fn truncate_from(&mut self, index: u64) {
         self.durable_end = self.durable_end.min(index);
         while let Some(last) = self.entries.back()
             && last.log_id.index >= index
         {
-            self.bytes -= weight(last);
+            self.bytes -= estimated_size(last);
             self.entries.pop_back();
         }
     }
 
-    /// Forgets all entries up to and with `upto`.
+    /// Drops all entries up to and including `upto`.
     pub(crate) fn purge_up_to(&mut self, upto: RaftLogId) {
         while let Some(first) = self.entries.front()
             && first.log_id.index <= upto.index
         {
-            self.bytes -= weight(first);
+            self.bytes -= estimated_size(first);
             self.entries.pop_front();
         }
     }
 
-    /// The entries of `range` that are here, and what of the range lies before them and must be read from the log.
+    /// Returns the part of `range` that must be read from the log, and the entries after it that are in
+    /// memory.
     pub(crate) fn read(&self, range: Range<u64>, max_bytes: usize) -> (Range<u64>, Vec<RaftEntry>) {
         let Some(first) = self.entries.front().map(|e| e.log_id.index) else { return (range, Vec::new()) };
         let before = range.start..range.end.min(first).max(range.start);
@@ -75,7 +76,7 @@ impl Tail {
         let mut found: Vec<RaftEntry> = Vec::new();
         let mut bytes = 0;
         for entry in self.entries.iter().skip(skip).take_while(|e| e.log_id.index < range.end) {
-            bytes += weight(entry);
+            bytes += estimated_size(entry);
             if bytes > max_bytes && !found.is_empty() {
                 break;
             }
@@ -90,8 +91,8 @@ impl Tail {
     }
 }
 
-/// About what an entry holds in memory and takes on the wire.
-pub(crate) fn weight(entry: &RaftEntry) -> usize {
+/// An estimate of an entry's size in memory and on the wire.
+pub(crate) fn estimated_size(entry: &RaftEntry) -> usize {
     64 + match &entry.payload {
         EntryPayload::Blank => 0,
         EntryPayload::Normal(command) => command.0.len(),
@@ -118,17 +119,17 @@ mod tests {
     }
 
     #[test]
-    fn only_durable_entries_are_forgotten() {
+    fn only_durable_entries_are_evicted() {
         let mut tail = Tail::new(250);
         tail.push(&entries(5..10));
-        tail.durable(6);
+        tail.mark_durable(6);
         assert_eq!(indexes(&tail.read(0..100, 10_000)), (0..6, vec![6, 7, 8, 9]));
-        tail.durable(10);
+        tail.mark_durable(10);
         assert_eq!(indexes(&tail.read(0..100, 10_000)), (0..8, vec![8, 9]));
     }
 
     #[test]
-    fn reads_say_what_lies_before() {
+    fn reads_return_the_range_before_the_tail() {
         let mut tail = Tail::new(10_000);
         assert_eq!(indexes(&tail.read(3..7, 10_000)), (3..7, vec![]));
         tail.push(&entries(5..10));
@@ -147,11 +148,11 @@ mod tests {
     fn entries_written_again_after_truncation_are_not_durable_yet() {
         let mut tail = Tail::new(0);
         tail.push(&entries(0..3));
-        tail.durable(3);
+        tail.mark_durable(3);
         tail.push(&entries(3..6));
         tail.truncate_from(4);
         tail.push(&entries(4..6));
-        tail.durable(4);
+        tail.mark_durable(4);
         assert_eq!(indexes(&tail.read(0..100, 10_000)), (0..4, vec![4, 5]));
     }
 }

@@ -1,7 +1,7 @@
 //! openraft's type parameters, and the store's own types for positions and votes.
 //!
-//! A voter is a node *and* its directory: a controller whose disk was emptied has another directory id, so it is
-//! another voter and can never vote as the old one. The commands' content is opaque.
+//! A voter is a node *and* its directory: a controller whose disk was emptied has another directory id, so it
+//! is another voter and can never vote as the old one. The commands' content is opaque.
 
 use std::fmt;
 use std::io::Cursor;
@@ -38,18 +38,17 @@ pub type RaftStorageError = openraft::StorageError<VoterId>;
 
 /// One member of the controller quorum: which node, with which disk.
 ///
-/// Written `3@0123456789abcdef0123456789abcdef` (node, directory id in hexadecimal), also by serde, so that it can be
-/// the key of a JSON object.
+/// Written `3@0123456789abcdef0123456789abcdef` (node, directory id in hexadecimal), also by serde, so that
+/// it can be the key of a JSON object.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct VoterId {
     /// The node's number from its configuration.
     pub node: u32,
-    /// The id of the directory that holds its Raft log; made anew with the directory.
+    /// The id of the directory that holds its Raft log; a new directory gets a new id.
     pub directory: u128,
 }
 
 impl VoterId {
-    /// The voter `node` with the directory `directory`.
     pub const fn new(node: u32, directory: u128) -> Self {
         Self { node, directory }
     }
@@ -143,7 +142,7 @@ impl<'de> Deserialize<'de> for Command {
     }
 }
 
-/// What the state machine answered to one entry.
+/// The state machine's result for one entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Applied {
     /// The index of the entry that was applied.
@@ -180,7 +179,7 @@ fn deserialize_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes
     digits.chunks_exact(2).map(|pair| Ok((digit(pair[0])? * 16 + digit(pair[1])?) as u8)).collect()
 }
 
-/// The place of an entry in the log, with the term that wrote it. One term has one leader, so this names an entry.
+/// An entry's index with the term that wrote it. A term has one leader, so this identifies the entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Position {
     /// The term of the leader that wrote the entry.
@@ -208,14 +207,12 @@ impl From<Position> for RaftLogId {
     }
 }
 
-/// A Raft vote: the highest term this voter has seen, and whom it gave that term to.
+/// A Raft vote: the highest term that this voter has seen, and whom it voted for in it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct VoteRecord {
-    /// The term.
     pub term: u64,
-    /// Who got this voter's vote in the term.
     pub voted_for: Option<VoterId>,
-    /// Whether a quorum is known to have given it.
+    /// Whether a quorum is known to have granted it.
     pub committed: bool,
 }
 

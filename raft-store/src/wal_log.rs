@@ -1,20 +1,21 @@
 //! The Raft log as a write-ahead log of our own, in files behind `Storage`.
 //!
-//! Everything that happens to the log, be it an entry, a truncation, a purge, the vote or how far entries are
-//! committed, is a record behind the one before. One call is one group: one write and one sync, into room that was
-//! zeroed ahead, so that no metadata changes. The group is written twice in that one sync, behind the group before it and
-//! into one of two slots at the file's front: damage to either copy is mended from the other, and so a newest group
-//! of which no copy is whole was never acknowledged. `reading.rs` says what is made of what a stop leaves.
+//! Every change (an entry, a truncation, a purge, the vote, the committed position) is appended as a record.
+//! One call is one group: one write and one sync, into space that was zeroed in advance, so that no file
+//! metadata changes. That sync covers two copies of the group: one after the previous group, and one in one
+//! of two slots at the start of the file. Damage to either copy is repaired from the other, so a newest group
+//! without an intact copy was never acknowledged. `recovery.rs` describes how a log is read after a stop.
 //!
-//! A file that is full names the next one, which begins with the state as of then, so files whose entries are all
-//! purged can go. On a full disk the next one is small, and made in room that was set aside; when that is used up, too, changes are
-//! refused before anything is written of them. Files lie in `wal/`; beside it, `wal.origin` says that there is a log.
+//! A full file ends with the number of the next one, which begins with the state at that point, so files
+//! whose entries are all purged can be deleted. On a full disk the next file is small and uses the reserve;
+//! when that is exhausted too, changes are refused before anything is written. The files are in `wal/`;
+//! beside it, `wal.origin` records that a log exists.
 
 mod file;
 mod format;
 mod open;
 mod origin;
-mod reading;
+mod recovery;
 mod state;
 
 use std::collections::VecDeque;
@@ -29,34 +30,34 @@ use crate::meta_log::{LogBounds, LogEntry, LogError, MetaLog, check_follows};
 use crate::types::{Position, VoteRecord};
 use file::{WalFile, is_short};
 use format::{
-    Change, FileHeader, FileNumber, Group, RECORD_HEAD_BYTES, ROLL_BYTES, Record, groups_start, padded,
+    FileHeader, FileNumber, Group, RECORD_HEAD_BYTES, ROLL_BYTES, Record, RecordMeta, groups_start, padded,
     read_record,
 };
-pub(crate) use open::WalCopy;
+pub(crate) use open::WalView;
 pub(crate) use origin::FILE as ORIGIN;
-pub(crate) use reading::DIRECTORY;
-use state::State;
+pub(crate) use recovery::DIRECTORY;
+use state::WalState;
 
 /// The largest body of a group, in bytes. openraft appends far less at once.
 const GROUP_BYTES_MAX: usize = 1 << 30;
 
-/// The length of a file that is made on a full disk, in the room that was set aside, and of its slots.
+/// The size of a file that is created from the reserve on a full disk, and of its slots.
 const SMALL_FILE_BYTES: u64 = 240 << 10;
 const SMALL_SLOT_BYTES: u32 = 4 << 10;
 
-/// How a write-ahead log is laid out.
+/// The layout of a write-ahead log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WalOptions {
-    /// The length of a file, in bytes, unless one group needs more. Room is zeroed a file at a time.
+    /// The size of a file in bytes, unless one group needs more. Each file is zeroed when it is created.
     pub file_bytes: u64,
     /// The length of a slot, in bytes, rounded up to a multiple of 512. A larger group costs a second sync.
     pub slot_bytes: u32,
-    /// Names a log that is begun: random, so that nothing of one log is ever taken for another's.
+    /// The id for a new log: random, so that data of one log is never mistaken for another's.
     pub log_id: u64,
 }
 
 impl WalOptions {
-    /// The usual layout.
+    /// The default layout.
     pub const fn new(log_id: u64) -> Self {
         Self { file_bytes: 4 << 20, slot_bytes: 64 << 10, log_id }
     }
@@ -72,8 +73,8 @@ pub struct WalLog {
     files: VecDeque<WalFile>,
     /// Where the next group goes.
     position: u64,
-    state: State,
-    noted: Option<Position>,
+    state: WalState,
+    pending_committed: Option<Position>,
     failed: Option<String>,
     _lock: Box<dyn StorageLock>,
 }
@@ -89,21 +90,21 @@ impl std::fmt::Debug for WalLog {
 }
 
 impl WalLog {
-    /// Opens the log in the Raft directory `directory`, or begins one where there is none. Reads and checks all of it.
+    /// Opens the log in the Raft directory `directory`, or creates one. Reads and verifies all of it.
     ///
     /// # Errors
-    /// See [`OpenError`]. Whatever a crash leaves opens: damage, a newer format and a disk that says no do not.
+    /// On damage, a newer format or an I/O error. Any state that a crash leaves opens.
     pub fn open(storage: Arc<dyn Storage>, directory: &Path, options: WalOptions) -> Result<Self, OpenError> {
         open::open(storage, directory, options)
     }
 
-    /// Makes one change durable. An error is final, unless there was no room to begin.
+    /// Makes one change durable. Every error but [`LogError::NoRoom`] is fatal.
     fn commit(&mut self, mut records: Vec<Record>) -> Result<(), LogError> {
         if let Some(why) = &self.failed {
             return Err(LogError::Failed(why.clone()));
         }
-        if self.noted != self.state.record.committed {
-            records.push(Record::Committed(self.noted));
+        if self.pending_committed != self.state.record.committed {
+            records.push(Record::Committed(self.pending_committed));
         }
         let written = self.write(&records);
         written.inspect_err(|e| {
@@ -127,7 +128,7 @@ impl WalLog {
             .write_group(self.position, &group.head, &group.bytes)
             .map_err(|source| LogError::Io { action: "write the log", source })?;
         let number = current.header.number;
-        take(&mut self.state, &group, number, self.position)?;
+        apply_group(&mut self.state, &group, number, self.position)?;
         self.position += group.bytes.len() as u64;
         Ok(())
     }
@@ -141,18 +142,20 @@ impl WalLog {
         Group::new(salt, self.state.next_change(), self.state.record.chain, records)
     }
 
-    /// Goes on in a new file that has room for a group with a body of `length` bytes.
+    /// Continues in a new file that has space for a group with a body of `length` bytes.
     ///
-    /// The new file is durable before the current one names it: if the name is there, a missing file is damage.
+    /// The new file is durable before the current one refers to it, so a missing file that is referred to is
+    /// damage.
     fn roll(&mut self, length: usize) -> Result<(), LogError> {
-        let io = |source| LogError::Io { action: "go on in a new file of the log", source };
+        let io = |source| LogError::Io { action: "roll to a new file of the log", source };
         let current = self.current();
         let number = current.header.number.next();
-        let (log_id, full) = (current.header.log_id, current.header.number);
+        let log_id = current.header.log_id;
+        let full = current.header.number;
         let group = self.group(&[Record::Roll(number)]);
-        // Nothing counts before there is room.
-        let mut after = State::new(self.state.record);
-        take(&mut after, &group, full, self.position)?;
+        // Work on a copy: the state must not change before the new file exists.
+        let mut after = WalState::new(self.state.record);
+        apply_group(&mut after, &group, full, self.position)?;
         let header = |options: &WalOptions| FileHeader {
             log_id,
             number,
@@ -161,7 +164,7 @@ impl WalLog {
             state: after.record,
         };
         let next = match WalFile::create(&*self.storage, &self.directory, header(&self.options)) {
-            Err(error) if is_full(&error) => self.create_small(header(&small(&self.options)))?,
+            Err(error) if is_full(&error) => self.create_small(header(&small_layout(&self.options)))?,
             created => {
                 let created = created.map_err(io)?;
                 self.set_room_aside().map_err(io)?;
@@ -169,27 +172,27 @@ impl WalLog {
             }
         };
         self.current().write_group(self.position, &group.head, &group.bytes).map_err(io)?;
-        take(&mut self.state, &group, full, self.position)?;
+        apply_group(&mut self.state, &group, full, self.position)?;
         self.position = next.header.groups_start();
         self.files.push_back(next);
         Ok(())
     }
 
-    /// Makes a file on a full disk, in the room that was set aside.
+    /// Creates a file from the reserve, on a full disk.
     fn create_small(&self, header: FileHeader) -> Result<WalFile, LogError> {
         if header.capacity > SMALL_FILE_BYTES {
-            // One large group must not take all of it in vain.
+            // One large group must not use up the reserve and still fail.
             return Err(LogError::NoRoom);
         }
         let create = || WalFile::create(&*self.storage, &self.directory, header);
         let created = with_reserve(&*self.storage, &self.directory.join(ORIGIN), create);
         created.map_err(|source| match is_full(&source) {
             true => LogError::NoRoom,
-            false => LogError::Io { action: "go on in a small new file of the log", source },
+            false => LogError::Io { action: "roll to a small new file of the log", source },
         })
     }
 
-    /// Sets room aside beside the log for when the disk is full, unless it is full already or the room is there.
+    /// Creates the reserve for a full disk, unless it exists or the disk is already full.
     fn set_room_aside(&self) -> std::io::Result<()> {
         let directory = self.directory.parent().unwrap_or(&self.directory);
         match set_room_aside(&*self.storage, directory) {
@@ -198,8 +201,8 @@ impl WalLog {
         }
     }
 
-    /// Removes the files before the oldest one that still counts: one after the other, each durably, so that no crash
-    /// leaves a gap.
+    /// Removes the files before the oldest one that holds a live entry: one at a time and durably, so that no
+    /// crash leaves a gap.
     fn remove_unneeded(&mut self) -> Result<(), LogError> {
         let io = |source| LogError::Io { action: "remove a file of the log", source };
         let needed = self.state.oldest_file().unwrap_or(self.current().header.number);
@@ -211,51 +214,52 @@ impl WalLog {
         self.set_room_aside().map_err(io)
     }
 
-    /// Reads one entry, of which the log says that it is there.
+    /// Reads an entry that the state says is present.
     fn read_entry(&self, index: u64) -> Result<LogEntry, LogError> {
         let damaged = || LogError::Damaged(format!("entry {index} is not what was written"));
-        let place = self.state.place(index).ok_or_else(damaged)?;
+        let location = self.state.location(index).ok_or_else(damaged)?;
         let first = self.files.front().map_or(FileNumber::FIRST, |file| file.header.number);
-        let at = place.file.0.checked_sub(first.0).and_then(|at| usize::try_from(at).ok());
+        let at = location.file.0.checked_sub(first.0).and_then(|at| usize::try_from(at).ok());
         let file = at.and_then(|at| self.files.get(at)).ok_or_else(damaged)?;
-        read_entry(file, place, index)
+        read_entry(file, location, index)
     }
 }
 
-/// Reads and checks the entry with this index off its place.
-fn read_entry(file: &WalFile, place: &state::EntryPlace, index: u64) -> Result<LogEntry, LogError> {
+/// Reads and verifies the entry `index` at its location.
+fn read_entry(file: &WalFile, location: &state::EntryLocation, index: u64) -> Result<LogEntry, LogError> {
     let damaged = || LogError::Damaged(format!("entry {index} is not what was written"));
-    let length = RECORD_HEAD_BYTES + place.length as usize;
-    let bytes = file.read(place.offset, length).map_err(|source| match is_short(&source) {
+    let length = RECORD_HEAD_BYTES + location.length as usize;
+    let bytes = file.read(location.offset, length).map_err(|source| match is_short(&source) {
         true => damaged(),
         false => LogError::Io { action: "read the log", source },
     })?;
-    let position = Position { term: place.term, index };
-    let record = read_record(&bytes, place.before, 0).map_err(|_| damaged())?;
-    if record.change != Change::Entry(position) || record.place.chain != place.chain {
+    let position = Position { term: location.term, index };
+    let record = read_record(&bytes, location.before, 0).map_err(|_| damaged())?;
+    if record.change != RecordMeta::Entry(position) || record.location.chain != location.chain {
         return Err(damaged());
     }
     let payload = bytes::Bytes::from(bytes).slice(RECORD_HEAD_BYTES..);
     Ok(LogEntry { position, bytes: payload })
 }
 
-/// Brings the state to where it is after a group of our own making that lies at `position` of a file.
-fn take(state: &mut State, group: &Group, file: FileNumber, position: u64) -> Result<(), LogError> {
-    for (change, place) in &group.changes {
-        state.apply(*change, *place, file, file::body(position)).map_err(LogError::Refused)?;
+/// Applies a group that this process built, located at `position` in `file`, to the state.
+fn apply_group(state: &mut WalState, group: &Group, file: FileNumber, position: u64) -> Result<(), LogError> {
+    for (change, location) in &group.changes {
+        state.apply(*change, *location, file, file::body(position)).map_err(LogError::Refused)?;
     }
     state.end_group(&group.head);
     Ok(())
 }
 
-/// The length of a file that shall hold a group with a body of `length` bytes, and the one that names the next file.
+/// The size of a file that can hold a group with a body of `length` bytes, plus the group that refers to the
+/// next file.
 fn capacity(options: &WalOptions, length: usize) -> u64 {
     let needed = groups_start(slot_bytes(options)) + padded(length) + ROLL_BYTES as u64;
     options.file_bytes.max(needed).next_multiple_of(format::HEADER_BYTES as u64)
 }
 
-/// How a file is laid out on a full disk.
-fn small(options: &WalOptions) -> WalOptions {
+/// The layout of a file on a full disk.
+fn small_layout(options: &WalOptions) -> WalOptions {
     WalOptions {
         file_bytes: options.file_bytes.min(SMALL_FILE_BYTES),
         slot_bytes: options.slot_bytes.min(SMALL_SLOT_BYTES),
@@ -287,7 +291,7 @@ impl MetaLog for WalLog {
         if record.purged.is_some_and(|purged| index <= purged.index) {
             return Err(LogError::Refused(format!("truncation from {index}, which is purged")));
         }
-        if self.noted.is_some_and(|committed| index <= committed.index) {
+        if self.pending_committed.is_some_and(|committed| index <= committed.index) {
             return Err(LogError::Refused(format!("truncation from {index}, which is committed")));
         }
         let Some((first, last)) = record.first.zip(record.last) else { return Ok(()) };
@@ -295,10 +299,9 @@ impl MetaLog for WalLog {
             return Ok(());
         }
         let from = index.max(first);
-        let last = from
-            .checked_sub(1)
-            .filter(|_| from > first)
-            .and_then(|index| self.state.place(index).map(|place| Position { term: place.term, index }));
+        let last = from.checked_sub(1).filter(|_| from > first).and_then(|index| {
+            self.state.location(index).map(|location| Position { term: location.term, index })
+        });
         self.commit(vec![Record::Truncate { from, last }])
     }
 
@@ -310,9 +313,11 @@ impl MetaLog for WalLog {
         if let Some(first) = record.first.filter(|first| upto.index.saturating_add(1) < *first) {
             return Err(LogError::Refused(format!("purge up to {upto}, but the log starts at {first}")));
         }
-        let there =
-            self.state.place(upto.index).map(|place| Position { term: place.term, index: upto.index });
-        self.commit(vec![Record::Purge(there.unwrap_or(upto))])?;
+        let stored = self
+            .state
+            .location(upto.index)
+            .map(|location| Position { term: location.term, index: upto.index });
+        self.commit(vec![Record::Purge(stored.unwrap_or(upto))])?;
         self.remove_unneeded().inspect_err(|e| self.failed = Some(e.to_string()))
     }
 
@@ -325,15 +330,15 @@ impl MetaLog for WalLog {
     }
 
     fn note_committed(&mut self, committed: Option<Position>) {
-        self.noted = committed;
+        self.pending_committed = committed;
     }
 
     fn save_committed(&mut self) -> Result<(), LogError> {
-        if self.noted == self.state.record.committed { Ok(()) } else { self.commit(Vec::new()) }
+        if self.pending_committed == self.state.record.committed { Ok(()) } else { self.commit(Vec::new()) }
     }
 
     fn read_committed(&self) -> Option<Position> {
-        self.noted
+        self.pending_committed
     }
 
     fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<LogEntry>, LogError> {

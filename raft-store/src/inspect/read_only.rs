@@ -8,16 +8,15 @@ use std::sync::Arc;
 
 use vltava_storage::{RealStorage, Storage, StorageFile, StorageLock};
 
-/// The operating system's files, for looking only.
-pub(super) struct ReadOnly;
+pub(super) struct ReadOnlyStorage;
 
 struct ReadOnlyFile(File);
 
 fn refused<T>() -> io::Result<T> {
-    Err(io::Error::new(ErrorKind::ReadOnlyFilesystem, "this is only looked at"))
+    Err(io::Error::new(ErrorKind::ReadOnlyFilesystem, "the storage is read-only"))
 }
 
-impl Storage for ReadOnly {
+impl Storage for ReadOnlyStorage {
     fn create(&self, _: &Path) -> io::Result<Arc<dyn StorageFile>> {
         refused()
     }

@@ -7,11 +7,11 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftSnapshotBuilder, 
 
 use super::*;
 use crate::open::open;
-use crate::testing::{Names, command, files, on, position};
+use crate::testing::{KeyValueMachine, command, files, options_for, position};
 use crate::types::{RaftVote, VoterId};
 
 async fn stopped_node(engine: LogEngine, directory: &Path) {
-    let mut opened = open(&on(engine, directory), Names::default()).unwrap();
+    let mut opened = open(&options_for(engine, directory), KeyValueMachine::default()).unwrap();
     opened.log.save_vote(&RaftVote::new(4, VoterId::new(2, 9))).await.unwrap();
     let entries: Vec<_> = (0..30).map(|index| command(4, index, format!("a{index}=1"))).collect();
     opened.log.blocking_append(entries.clone()).await.unwrap();
@@ -19,7 +19,7 @@ async fn stopped_node(engine: LogEngine, directory: &Path) {
     opened.machine.apply(entries.into_iter().take(11)).await.unwrap();
     opened.machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
     opened.log.purge(position(4, 5).into()).await.unwrap();
-    assert!(matches!(inspect(directory), Err(OpenError::InUse { .. })), "it runs");
+    assert!(matches!(inspect(directory), Err(OpenError::InUse { .. })), "the node is running");
     drop(opened.log);
     opened.closer.wait();
 }
@@ -29,13 +29,13 @@ fn content(directory: &Path) -> BTreeMap<std::path::PathBuf, Vec<u8>> {
 }
 
 #[tokio::test]
-async fn a_stopped_node_shows_all_and_stays_as_it_is() {
+async fn inspecting_a_stopped_node_shows_everything_and_changes_nothing() {
     for engine in LogEngine::ALL {
-        shows_all_and_stays(engine).await;
+        check_inspection(engine).await;
     }
 }
 
-async fn shows_all_and_stays(engine: LogEngine) {
+async fn check_inspection(engine: LogEngine) {
     let dir = tempfile::tempdir().unwrap();
     stopped_node(engine, dir.path()).await;
     let before = content(dir.path());
@@ -54,7 +54,7 @@ async fn shows_all_and_stays(engine: LogEngine) {
 }
 
 #[tokio::test]
-async fn damage_of_a_log_on_sled_is_said_and_what_is_left_is_shown() {
+async fn damage_of_a_sled_log_is_reported_with_the_remaining_entries() {
     let dir = tempfile::tempdir().unwrap();
     stopped_node(LogEngine::Sled, dir.path()).await;
     let witness = dir.path().join("witness");
@@ -80,12 +80,12 @@ async fn damage_of_a_log_on_sled_is_said_and_what_is_left_is_shown() {
 }
 
 #[tokio::test]
-async fn damage_of_a_write_ahead_log_is_said_and_what_is_left_is_shown() {
+async fn damage_of_a_write_ahead_log_is_reported_with_the_remaining_entries() {
     let dir = tempfile::tempdir().unwrap();
     stopped_node(LogEngine::Wal, dir.path()).await;
     let file = dir.path().join("wal/00000000000000000001.wal");
     let whole = fs::read(&file).unwrap();
-    // The vote lies in the first group, the entries in the second, of which there is a copy in a slot.
+    // The vote is in the first group, the entries in the second, which has a copy in a slot.
     let groups = 2 * 4096 + 2 * (64 << 10);
     let mut damaged = whole.clone();
     damaged[groups + 512 + 100] ^= 1;

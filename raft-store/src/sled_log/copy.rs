@@ -11,13 +11,13 @@ use rustix::io::Errno;
 
 use super::layout::{ChainedEntry, EntryScan};
 use super::open::{self, SLED};
-use super::witness::{self, Testimony};
+use super::witness::{self, WitnessEntry};
 use crate::error::OpenError;
 use crate::meta_log::LogError;
 use crate::open::LOCK;
 use crate::record::StateRecord;
 
-/// Enough to look at a log once.
+/// Enough to read a log once.
 const CACHE_BYTES: u64 = 16 << 20;
 
 /// A log that was copied and opened, as far as it could be.
@@ -27,17 +27,17 @@ pub(crate) struct LogCopy {
     db: Option<sled::Db>,
     record: StateRecord,
     damage: Option<String>,
-    _scratch: Scratch,
+    _scratch: TempDirectory,
 }
 
 impl LogCopy {
-    /// Copies the log in `directory`, of which no process may be the owner, and checks the copy as a start would.
+    /// Copies the log in `directory`, which must not be in use, and checks the copy as a start would.
     pub(crate) fn take(directory: &Path) -> Result<Self, OpenError> {
-        let _held = hold(directory)?;
-        let scratch = Scratch::create().map_err(OpenError::io("create a copy of", directory))?;
+        let _lock = lock_shared(directory)?;
+        let scratch = TempDirectory::create().map_err(OpenError::io("create a copy of", directory))?;
         copy_files(&directory.join(SLED), &scratch.0.join(SLED)).map_err(OpenError::io("copy", directory))?;
         let witness_path = directory.join(witness::FILE);
-        let testimony = match witness::read(directory) {
+        let witnessed = match witness::read(directory) {
             Ok(slots) => {
                 witness::newest(slots).ok_or_else(|| "neither slot of the file `witness` is whole".into())
             }
@@ -46,14 +46,15 @@ impl LogCopy {
             }
             Err(e) => return Err(OpenError::io("read", &witness_path)(e)),
         };
-        let of_witness = testimony.clone();
-        let looked = open::on_expendable_thread(&scratch.0, move |copy| look(copy, &of_witness));
-        let (db, record, damage) = looked.unwrap_or_else(|error| {
+        let witness_entry = witnessed.clone();
+        let checked_copy =
+            open::on_expendable_thread(&scratch.0, move |copy| check_copy(copy, &witness_entry));
+        let (db, record, damage) = checked_copy.unwrap_or_else(|error| {
             let what = match error {
                 OpenError::Damaged { what, .. } => what,
                 other => other.to_string(),
             };
-            (None, testimony.map(|t| t.record).unwrap_or_default(), Some(what))
+            (None, witnessed.map(|t| t.record).unwrap_or_default(), Some(what))
         });
         Ok(Self { db, record, damage, _scratch: scratch })
     }
@@ -68,22 +69,22 @@ impl LogCopy {
         self.damage.as_deref()
     }
 
-    /// Whatever entries are there.
+    /// All stored entries.
     pub(crate) fn entries(&self) -> impl Iterator<Item = Result<ChainedEntry, LogError>> {
         self.db.iter().flat_map(|db| EntryScan::new(db, 0, u64::MAX))
     }
 }
 
-type Looked = (Option<sled::Db>, StateRecord, Option<String>);
+type CheckedCopy = (Option<sled::Db>, StateRecord, Option<String>);
 
-fn look(copy: &Path, testimony: &Result<Testimony, String>) -> Result<Looked, OpenError> {
+fn check_copy(copy: &Path, witnessed: &Result<WitnessEntry, String>) -> Result<CheckedCopy, OpenError> {
     let db = open::open_sled(copy, CACHE_BYTES)?;
     let found = match open::read_state(&db) {
         Ok(found) => found,
         Err(e) => return Ok((Some(db), StateRecord::default(), Some(e.to_string()))),
     };
-    let reconciled = match testimony {
-        Ok(testimony) => open::reconcile(&db, found, testimony).unwrap_or_else(|e| Err(e.to_string())),
+    let reconciled = match witnessed {
+        Ok(witnessed) => open::reconcile(&db, found, witnessed).unwrap_or_else(|e| Err(e.to_string())),
         Err(why) => Err(why.clone()),
     };
     let checked = reconciled.and_then(|record| match open::check_entries(&db, &record) {
@@ -96,8 +97,8 @@ fn look(copy: &Path, testimony: &Result<Testimony, String>) -> Result<Looked, Op
     })
 }
 
-/// Keeps owners away while the files are copied; nothing to hold where there never was one.
-pub(crate) fn hold(directory: &Path) -> Result<File, OpenError> {
+/// Takes a shared lock that keeps a node from opening the directory; fails if there is no lock file.
+pub(crate) fn lock_shared(directory: &Path) -> Result<File, OpenError> {
     let path = directory.join(LOCK);
     let file = File::open(&path).map_err(OpenError::io("open", &path))?;
     match flock(&file, FlockOperation::NonBlockingLockShared) {
@@ -121,11 +122,11 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A directory of our own that goes when we do.
+/// A temporary directory that is removed on drop.
 #[derive(Debug)]
-struct Scratch(PathBuf);
+struct TempDirectory(PathBuf);
 
-impl Scratch {
+impl TempDirectory {
     fn create() -> io::Result<Self> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         loop {
@@ -140,9 +141,9 @@ impl Scratch {
     }
 }
 
-impl Drop for Scratch {
+impl Drop for TempDirectory {
     fn drop(&mut self) {
-        // What cannot be removed from a temporary directory is the system's to remove.
+        // If this fails, the system's cleanup of temporary files removes it.
         let _ = fs::remove_dir_all(&self.0);
     }
 }

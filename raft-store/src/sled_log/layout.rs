@@ -1,12 +1,13 @@
 //! The layout of entries in sled: keys, chunks, and the checksum that chains each entry to the previous one.
 //!
-//! Values stay small, because sled writes leaves above some 128 KiB to files of their own that it never syncs. The
-//! first chunk of an entry starts with a header: `length u32, previous chain u32, chain u32, term u64, index u64`.
+//! Values stay small, because sled writes leaves above some 128 KiB to files of their own that it never
+//! syncs. The first chunk of an entry starts with a header:
+//! `length u32, previous chain u32, chain u32, term u64, index u64`.
 
 use bytes::{Bytes, BytesMut};
 
 use crate::meta_log::{LogEntry, LogError, MAX_ENTRY_BYTES};
-use crate::record::Reader;
+use crate::record::ByteReader;
 use crate::types::Position;
 
 /// The largest value given to sled.
@@ -21,9 +22,7 @@ pub(crate) const STATE_KEY: &[u8] = b"s";
 /// One change of one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Op {
-    /// The key gets the value.
     Put(Vec<u8>, Vec<u8>),
-    /// The key goes.
     Delete(Vec<u8>),
 }
 
@@ -31,9 +30,9 @@ pub(crate) enum Op {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ChainedEntry {
     pub entry: LogEntry,
-    /// The chain of the entry before.
+    /// The chained checksum of the previous entry.
     pub previous: u32,
-    /// This entry's.
+    /// The chained checksum of this entry.
     pub chain: u32,
 }
 
@@ -58,7 +57,7 @@ pub(crate) fn parse_key(key: &[u8]) -> Option<(u64, u32)> {
     (key[0] == ENTRY_PREFIX).then(|| (u64::from_be_bytes(*index), u32::from_be_bytes(*chunk)))
 }
 
-/// The checksum of an entry over all of it and the checksum before, so that the last one vouches for all.
+/// The checksum over an entry and the previous checksum, so that the last one covers the whole log.
 pub(crate) fn chain(previous: u32, position: Position, bytes: &[u8]) -> u32 {
     let mut head = [0; 24];
     head[..4].copy_from_slice(&previous.to_le_bytes());
@@ -68,7 +67,7 @@ pub(crate) fn chain(previous: u32, position: Position, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&head), bytes)
 }
 
-/// Adds what stores `entry` to `ops`; gives its chain.
+/// Adds the operations that store `entry` to `ops`; returns its chained checksum.
 pub(crate) fn put_entry(ops: &mut Vec<Op>, entry: &LogEntry, previous: u32) -> u32 {
     assert!(entry.bytes.len() <= MAX_ENTRY_BYTES, "checked before anything is written");
     let LogEntry { position, bytes } = entry;
@@ -92,7 +91,7 @@ pub(crate) fn put_entry(ops: &mut Vec<Op>, entry: &LogEntry, previous: u32) -> u
     chain
 }
 
-/// Reads entries off sled in order, checking every one of them.
+/// Reads entries from sled in order, and verifies each.
 pub(crate) struct EntryScan {
     chunks: sled::Iter,
     end: u64,
@@ -109,20 +108,20 @@ impl EntryScan {
             Err(e) => Err(sled_error("read the log", e)),
             Ok((key, value)) => match parse_key(&key) {
                 Some((index, number)) => Ok((index, number, value)),
-                None => Err(LogError::Damaged(format!("a key that is none of ours: {key:?}"))),
+                None => Err(LogError::Damaged(format!("an unknown key: {key:?}"))),
             },
         })
     }
 
     fn entry(&mut self, index: u64, value: &[u8]) -> Result<ChainedEntry, LogError> {
         let damaged = |what: &str| LogError::Damaged(format!("entry {index}: {what}"));
-        let mut header = Reader(value);
+        let mut header = ByteReader(value);
         let mut fields = || Some((header.u32()?, header.u32()?, header.u32()?, header.u64()?, header.u64()?));
         let (length, previous, expected, term, stored_index) =
             fields().ok_or_else(|| damaged("no header"))?;
         let length = length as usize;
         if stored_index != index || length > MAX_ENTRY_BYTES {
-            return Err(damaged("its header is another's"));
+            return Err(damaged("its header belongs to another entry"));
         }
         let mut bytes = BytesMut::with_capacity(length);
         bytes.extend_from_slice(header.0);
@@ -153,13 +152,13 @@ impl Iterator for EntryScan {
             Ok((index, ..)) if index >= self.end => None,
             Ok((index, 0, value)) => Some(self.entry(index, &value)),
             Ok((index, ..)) => {
-                Some(Err(LogError::Damaged(format!("entry {index}: a part without a beginning"))))
+                Some(Err(LogError::Damaged(format!("entry {index}: its first chunk is missing"))))
             }
         }
     }
 }
 
-/// sled's error in our words: what only the disk can have caused, and what only lost bytes can.
+/// Classifies an error of sled: an error of the operating system, or else damage.
 pub(crate) fn sled_error(action: &'static str, error: sled::Error) -> LogError {
     match error {
         sled::Error::Io(source) if source.raw_os_error().is_some() => LogError::Io { action, source },

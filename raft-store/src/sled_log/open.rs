@@ -13,7 +13,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
 use super::layout::{ENTRIES_END, ENTRIES_START, EntryScan, STATE_KEY, sled_error};
-use super::witness::{self, Slot, Testimony, WitnessWriter};
+use super::witness::{self, Slot, WitnessEntry, WitnessWriter};
 use super::{FREE_MIN, SledLog, batch, check_blobs, sync};
 use crate::error::OpenError;
 use crate::files;
@@ -23,22 +23,22 @@ use crate::record::StateRecord;
 
 /// sled's directory in the Raft directory.
 pub(crate) const SLED: &str = "log";
-/// A sled that has not opened by then is looping over damage.
+/// If sled has not opened by then, it is looping over damaged data.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(300);
 /// Threads of a sled that was just closed here may hold its file for a moment.
 const CLOSE_GRACE: Duration = Duration::from_secs(5);
-/// The threads on which a panic means a damaged log.
+/// The name of the threads on which a panic means a damaged log.
 const OPEN_THREAD: &str = "raft-log-open";
 
-/// Opens the log in `directory` on a thread of its own, which a panicking or looping sled may take with it.
+/// Opens the log in `directory` on a separate thread, which is sacrificed if sled panics or loops.
 pub(super) fn open(directory: &Path, cache_bytes: u64) -> Result<SledLog, OpenError> {
     files::create_directory(directory).map_err(OpenError::io("create", directory))?;
     let lock = lock(directory)?;
     prepare(directory)?;
-    on_expendable_thread(directory, move |directory| open_here(directory, cache_bytes, lock))
+    on_expendable_thread(directory, move |directory| open_and_verify(directory, cache_bytes, lock))
 }
 
-/// Takes the directory for this process.
+/// Locks the directory for this process.
 fn lock(directory: &Path) -> Result<File, OpenError> {
     let path = directory.join(LOCK);
     let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
@@ -50,7 +50,7 @@ fn lock(directory: &Path) -> Result<File, OpenError> {
     }
 }
 
-/// Brings the directory to where sled can open it: a witness there is, and nothing half-written.
+/// Makes sure that a witness exists, and removes sled's half-written snapshots.
 fn prepare(directory: &Path) -> Result<(), OpenError> {
     let sled = directory.join(SLED);
     let witness = directory.join(witness::FILE);
@@ -59,7 +59,7 @@ fn prepare(directory: &Path) -> Result<(), OpenError> {
         if exists(&sled)? {
             return Err(OpenError::damaged(directory, "the file `witness` is missing"));
         }
-        // The witness of an empty log comes first: from here on, a missing one is damage.
+        // The witness of an empty log is created first: from then on, a missing one is damage.
         witness::create(directory).map_err(OpenError::io("create", &witness))?;
     }
     if let Some(version) =
@@ -79,7 +79,7 @@ fn prepare(directory: &Path) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Runs `work` where a panic, or never coming back, is damage and not the end of the process.
+/// Runs `work` on a thread whose panic or timeout is reported as damage instead of ending the process.
 pub(super) fn on_expendable_thread<T: Send + 'static>(
     directory: &Path,
     work: impl FnOnce(&Path) -> Result<T, OpenError> + Send + 'static,
@@ -88,30 +88,28 @@ pub(super) fn on_expendable_thread<T: Send + 'static>(
     let (result, outcome) = sync_channel(1);
     let path = directory.to_owned();
     let spawned = thread::Builder::new().name(OPEN_THREAD.into()).spawn(move || {
-        // The receiver is gone only after the timeout, when nobody wants the result.
+        // The receiver is dropped only after the timeout, when the result is no longer needed.
         let _ = result.send(work(&path));
     });
     let thread = spawned.map_err(OpenError::io("start a thread for", directory))?;
     match outcome.recv_timeout(OPEN_TIMEOUT) {
         Ok(result) => {
-            // The thread is past its last statement; waiting for it frees what it held.
+            // The thread is past its last statement; joining it frees its resources.
             let _ = thread.join();
             result
         }
-        Err(RecvTimeoutError::Timeout) => {
-            Err(OpenError::damaged(directory, "sled does not come to an end with it"))
-        }
+        Err(RecvTimeoutError::Timeout) => Err(OpenError::damaged(directory, "opening sled timed out")),
         Err(RecvTimeoutError::Disconnected) => {
             let panic = thread.join().err();
             let text = panic.as_ref().and_then(|p| {
                 p.downcast_ref::<String>().map(String::as_str).or_else(|| p.downcast_ref::<&str>().copied())
             });
-            Err(OpenError::damaged(directory, format!("sled panicked: {}", text.unwrap_or("without a word"))))
+            Err(OpenError::damaged(directory, format!("sled panicked: {}", text.unwrap_or("no message"))))
         }
     }
 }
 
-/// Where release builds abort on a panic nobody returns from it, so the operator's next step is logged from the hook.
+/// Release builds abort on a panic, so the operator's next step is logged from the panic hook.
 fn hint_on_panic(directory: &Path) {
     static LAST: Mutex<Option<PathBuf>> = Mutex::new(None);
     static HOOK: Once = Once::new();
@@ -129,7 +127,7 @@ fn hint_on_panic(directory: &Path) {
     });
 }
 
-fn open_here(directory: &Path, cache_bytes: u64, lock: File) -> Result<SledLog, OpenError> {
+fn open_and_verify(directory: &Path, cache_bytes: u64, lock: File) -> Result<SledLog, OpenError> {
     let db = open_sled(directory, cache_bytes)?;
     let sled = directory.join(SLED);
     let db_path = sled.join("db");
@@ -139,25 +137,35 @@ fn open_here(directory: &Path, cache_bytes: u64, lock: File) -> Result<SledLog, 
         other => OpenError::damaged(directory, other.to_string()),
     };
     check_blobs(&sled.join("blobs")).map_err(log_error)?;
-    let testimony = read_witness(directory)?;
+    let witnessed = read_witness(directory)?;
     let found = read_state(&db).map_err(log_error)?;
-    let record = reconcile(&db, found, &testimony)
+    let record = reconcile(&db, found, &witnessed)
         .map_err(log_error)?
         .map_err(|what| OpenError::damaged(directory, what))?;
     check_entries(&db, &record).map_err(log_error)?;
-    // Whatever was found may so far be in the page cache only.
+    // The recovered data may still be in the page cache only.
     sync(&db, &db_file).map_err(log_error)?;
     files::sync_directory(&sled).map_err(OpenError::io("sync", &sled))?;
 
     let path = directory.join(witness::FILE);
     let witness = WitnessWriter::open(directory).map_err(OpenError::io("open", &path))?;
-    if record != testimony.record {
+    if record != witnessed.record {
         let rewritten = witness.start(Slot::without_ops(&record)).and_then(|()| witness.finish());
         rewritten.map_err(OpenError::io("write", &path))?;
     }
     let blobs = sled.join("blobs");
-    let noted = record.committed;
-    Ok(SledLog { db, db_file, blobs, witness, record, noted, failed: None, free_min: FREE_MIN, _lock: lock })
+    let pending_committed = record.committed;
+    Ok(SledLog {
+        db,
+        db_file,
+        blobs,
+        witness,
+        record,
+        pending_committed,
+        failed: None,
+        free_min: FREE_MIN,
+        _lock: lock,
+    })
 }
 
 pub(super) fn open_sled(directory: &Path, cache_bytes: u64) -> Result<sled::Db, OpenError> {
@@ -167,7 +175,7 @@ pub(super) fn open_sled(directory: &Path, cache_bytes: u64) -> Result<sled::Db, 
     loop {
         match config.open() {
             Ok(db) => return Ok(db),
-            // Our own lock is held, so only a sled of this process that is closing can have its file.
+            // We hold the directory's lock, so only a closing sled of this process can have its file.
             Err(e) if e.to_string().contains("could not acquire lock") && Instant::now() < deadline => {
                 thread::sleep(Duration::from_millis(2));
             }
@@ -181,7 +189,7 @@ pub(super) fn open_sled(directory: &Path, cache_bytes: u64) -> Result<sled::Db, 
     }
 }
 
-fn read_witness(directory: &Path) -> Result<Testimony, OpenError> {
+fn read_witness(directory: &Path) -> Result<WitnessEntry, OpenError> {
     let path = directory.join(witness::FILE);
     let slots = witness::read(directory).map_err(|source| match source.kind() {
         std::io::ErrorKind::InvalidData => OpenError::damaged(directory, source.to_string()),
@@ -191,7 +199,7 @@ fn read_witness(directory: &Path) -> Result<Testimony, OpenError> {
     newest.ok_or_else(|| OpenError::damaged(directory, "neither slot of the file `witness` can be read"))
 }
 
-/// The state that sled holds; the empty log's where it holds none.
+/// The state stored in sled; that of an empty log if there is none.
 pub(super) fn read_state(db: &sled::Db) -> Result<StateRecord, LogError> {
     match db.get(STATE_KEY).map_err(|e| sled_error("read the state", e))? {
         None => Ok(StateRecord::default()),
@@ -200,21 +208,21 @@ pub(super) fn read_state(db: &sled::Db) -> Result<StateRecord, LogError> {
     }
 }
 
-/// Brings sled to where the witness says, if one change can be what lies between them; else says what is wrong.
+/// Brings sled to the witness's state if they are at most one change apart; otherwise describes the damage.
 pub(super) fn reconcile(
     db: &sled::Db,
     found: StateRecord,
-    testimony: &Testimony,
+    witnessed: &WitnessEntry,
 ) -> Result<Result<StateRecord, String>, LogError> {
-    let expected = testimony.record;
+    let expected = witnessed.record;
     if found == expected {
         return Ok(Ok(found));
     }
-    // That change was never acknowledged, but to keep it is as good as to lose it.
+    // That change was never acknowledged; keeping it is as safe as losing it.
     if Some(found.change) == expected.change.checked_add(1) {
         return Ok(Ok(found));
     }
-    if let Some(ops) = &testimony.ops
+    if let Some(ops) = &witnessed.ops
         && Some(expected.change) == found.change.checked_add(1)
     {
         db.apply_batch(batch(ops, &expected)).map_err(|e| sled_error("repeat the last change", e))?;
@@ -233,7 +241,7 @@ fn display(position: Option<crate::types::Position>) -> String {
     position.map_or_else(|| "none".into(), |p| p.to_string())
 }
 
-/// Reads every entry and holds them against the record: nothing missing, nothing more, each chained to the one before.
+/// Checks every entry against the record: none is missing or extra, and each is chained to the previous one.
 pub(super) fn check_entries(db: &sled::Db, record: &StateRecord) -> Result<(), LogError> {
     let damaged = |what: String| Err(LogError::Damaged(what));
     let Some((first, last)) = record.first.zip(record.last) else {

@@ -1,4 +1,4 @@
-//! The log against a naive model, against damage and against power cuts, and the duration of an append.
+//! The log against a simple model, damage and power cuts, and the latency of an append.
 
 use std::os::unix::fs::FileExt;
 use std::sync::Once;
@@ -11,7 +11,7 @@ use super::*;
 use crate::memory_log::MemoryLog;
 use crate::meta_log::MAX_ENTRY_BYTES;
 use crate::testing::{
-    Account, Dice, account, copy_directory, files, play, position, steps, stored, trials, vote,
+    LogContents, SplitMix, contents, copy_directory, files, position, run_call, steps, stored, trials, vote,
 };
 
 const CACHE: u64 = 16 << 20;
@@ -21,10 +21,10 @@ fn open_in(directory: &Path) -> SledLog {
 }
 
 #[test]
-fn what_was_written_is_there_after_opening_again() {
+fn writes_survive_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open_in(dir.path());
-    assert_eq!(account(&log), (LogBounds::default(), None, None, vec![]));
+    assert_eq!(contents(&log), (LogBounds::default(), None, None, vec![]));
     log.save_vote(vote(3)).unwrap();
     let entries: Vec<_> = (0..50).map(|i| stored(3, i, 100)).collect();
     log.append(&entries).unwrap();
@@ -32,10 +32,10 @@ fn what_was_written_is_there_after_opening_again() {
     log.save_committed().unwrap();
     log.purge_up_to(position(3, 9)).unwrap();
     log.truncate_from(45).unwrap();
-    let before = account(&log);
+    let before = contents(&log);
     drop(log);
     let log = open_in(dir.path());
-    assert_eq!(account(&log), before);
+    assert_eq!(contents(&log), before);
     assert_eq!(before.0, LogBounds { purged: Some(position(3, 9)), last: Some(position(3, 44)) });
     assert_eq!(before.3, entries[10..45]);
 }
@@ -45,18 +45,18 @@ fn a_full_disk_refuses_changes_until_there_is_space() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open_in(dir.path());
     log.append(&[stored(1, 0, 100)]).unwrap();
-    let before = account(&log);
+    let before = contents(&log);
     log.free_min = u64::MAX;
     assert!(matches!(log.append(&[stored(1, 1, 100)]), Err(LogError::NoRoom)));
     assert!(matches!(log.save_vote(vote(3)), Err(LogError::NoRoom)));
     assert!(matches!(log.truncate_from(0), Err(LogError::NoRoom)));
-    assert_eq!(account(&log), before);
+    assert_eq!(contents(&log), before);
     log.free_min = 0;
     log.append(&[stored(1, 1, 100)]).unwrap();
     log.save_vote(vote(3)).unwrap();
-    let after = account(&log);
+    let after = contents(&log);
     drop(log);
-    assert_eq!(account(&open_in(dir.path())), after);
+    assert_eq!(contents(&open_in(dir.path())), after);
     assert_eq!((after.0.last, after.1), (Some(position(1, 1)), Some(vote(3))));
 }
 
@@ -93,13 +93,13 @@ fn a_blob_is_an_error() {
 }
 
 #[test]
-fn what_would_break_the_log_is_refused() {
+fn invalid_changes_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open_in(dir.path());
     log.append(&(0..10).map(|i| stored(2, i, 8)).collect::<Vec<_>>()).unwrap();
     log.purge_up_to(position(2, 3)).unwrap();
     log.note_committed(Some(position(2, 6)));
-    let before = account(&log);
+    let before = contents(&log);
     let oversized = LogEntry { position: position(2, 10), bytes: vec![0; MAX_ENTRY_BYTES + 1].into() };
     for bad in [stored(2, 11, 1), stored(2, 9, 1), stored(1, 10, 1), oversized] {
         assert!(matches!(log.append(&[bad]), Err(LogError::Refused(_))));
@@ -107,7 +107,7 @@ fn what_would_break_the_log_is_refused() {
     for index in [0, 3, 4, 6] {
         assert!(matches!(log.truncate_from(index), Err(LogError::Refused(_))), "{index}");
     }
-    assert_eq!(account(&log), before);
+    assert_eq!(contents(&log), before);
     log.truncate_from(7).unwrap();
     log.purge_up_to(position(2, 2)).unwrap();
     assert_eq!(log.bounds(), LogBounds { purged: Some(position(2, 3)), last: Some(position(2, 6)) });
@@ -126,7 +126,7 @@ fn long_removals_go_step_by_step() {
     assert_eq!(log.bounds(), LogBounds { purged: Some(position(4, 5000)), last: Some(position(4, 5000)) });
     log.append(&[stored(4, 5001, 5)]).unwrap();
     drop(log);
-    assert_eq!(account(&open_in(dir.path())).3, [stored(4, 5001, 5)]);
+    assert_eq!(contents(&open_in(dir.path())).3, [stored(4, 5001, 5)]);
 }
 
 #[test]
@@ -143,10 +143,10 @@ fn a_half_written_snapshot_of_sled_does_not_matter() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open_in(dir.path());
     log.append(&[stored(1, 0, 50)]).unwrap();
-    let before = account(&log);
+    let before = contents(&log);
     drop(log);
     fs::write(dir.path().join("log/snap.0000000000000000.generating"), b"half").unwrap();
-    assert_eq!(account(&open_in(dir.path())), before);
+    assert_eq!(contents(&open_in(dir.path())), before);
 }
 
 proptest! {
@@ -158,24 +158,24 @@ proptest! {
     })]
 
     #[test]
-    fn it_does_what_the_plain_twin_does_also_when_opened_again_after_every_step(steps in steps(12)) {
+    fn the_log_matches_the_model_also_across_reopening(steps in steps(12)) {
         let dir = tempfile::tempdir().unwrap();
         let mut log = open_in(dir.path());
-        let mut twin = MemoryLog::default();
-        for (step, open_again) in steps {
-            let (did, should) = (play(&mut log, &step), play(&mut twin, &step));
-            prop_assert_eq!(did, should, "{:?}", step);
-            if open_again {
+        let mut model = MemoryLog::default();
+        for (step, reopen) in steps {
+            let actual = run_call(&mut log, &step); let expected = run_call(&mut model, &step);
+            prop_assert_eq!(actual, expected, "{:?}", step);
+            if reopen {
                 drop(log);
                 log = open_in(dir.path());
             }
-            prop_assert_eq!(account(&log), account(&twin), "{:?}", step);
+            prop_assert_eq!(contents(&log), contents(&model), "{:?}", step);
         }
     }
 }
 
 /// A closed log with some history, and what it acknowledged.
-fn template() -> (TempDir, Account) {
+fn template() -> (TempDir, LogContents) {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open_in(dir.path());
     for group in 0..120u64 {
@@ -190,51 +190,51 @@ fn template() -> (TempDir, Account) {
     log.append(&[stored(2, 601, 10)]).unwrap();
     log.note_committed(Some(position(2, 590)));
     log.save_committed().unwrap();
-    let account = account(&log);
+    let contents = contents(&log);
     drop(log);
-    (dir, account)
+    (dir, contents)
 }
 
 /// sled panics on most damage; the test's own panics still print.
-fn hush_sled() {
+fn silence_sled_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let loud = std::panic::take_hook();
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
             if std::thread::current().name().is_none_or(|name| !name.starts_with("raft-log-open")) {
-                loud(info);
+                previous_hook(info);
             }
         }));
     });
 }
 
-/// Does one random harm to one file; says which.
-fn harm(directory: &Path, dice: &mut Dice) -> String {
+/// Damages one file at random; returns a description.
+fn damage(directory: &Path, rng: &mut SplitMix) -> String {
     let all: Vec<_> = files(directory).into_iter().filter(|f| !f.ends_with("lock")).collect();
-    // The large file more often than the small ones around it.
-    let file = match dice.roll(3) {
-        0 => all[dice.roll(all.len() as u64) as usize].clone(),
+    // Pick the large file more often than the small ones.
+    let file = match rng.below(3) {
+        0 => all[rng.below(all.len() as u64) as usize].clone(),
         1 => directory.join(witness::FILE),
         _ => directory.join("log/db"),
     };
     let handle = fs::OpenOptions::new().read(true).write(true).open(&file).unwrap();
     let length = handle.metadata().unwrap().len().max(1);
-    match dice.roll(10) {
+    match rng.below(10) {
         0..4 => {
-            let bit = dice.roll(length * 8);
+            let bit = rng.below(length * 8);
             let mut byte = [0];
             let _ = handle.read_at(&mut byte, bit / 8).unwrap();
             handle.write_all_at(&[byte[0] ^ (1 << (bit % 8))], bit / 8).unwrap();
             format!("bit {bit} of {} flipped", file.display())
         }
         4..7 => {
-            let page = dice.roll(length.div_ceil(4096));
+            let page = rng.below(length.div_ceil(4096));
             let size = (length - page * 4096).min(4096) as usize;
             handle.write_all_at(&vec![0; size], page * 4096).unwrap();
             format!("page {page} of {} zeroed", file.display())
         }
         7..9 => {
-            let length = dice.roll(length);
+            let length = rng.below(length);
             handle.set_len(length).unwrap();
             format!("{} cut to {length} bytes", file.display())
         }
@@ -247,29 +247,30 @@ fn harm(directory: &Path, dice: &mut Dice) -> String {
 
 #[test]
 fn damage_never_makes_it_open_with_less_than_was_acknowledged() {
-    hush_sled();
+    silence_sled_panics();
     let (template, acknowledged) = template();
-    let (mut refused, mut whole) = (0, 0);
+    let mut refused = 0;
+    let mut whole = 0;
     for seed in 0..trials("VLTAVA_RAFT_DAMAGE_TRIALS", 200) {
         let dir = tempfile::tempdir().unwrap();
         copy_directory(template.path(), dir.path());
-        let harm = harm(dir.path(), &mut Dice(seed));
+        let damage = damage(dir.path(), &mut SplitMix(seed));
         match SledLog::open(dir.path(), CACHE) {
             Ok(log) => {
-                assert_eq!(account(&log), acknowledged, "seed {seed}: {harm}");
+                assert_eq!(contents(&log), acknowledged, "seed {seed}: {damage}");
                 whole += 1;
             }
             Err(OpenError::Damaged { .. }) => refused += 1,
-            Err(other) => panic!("seed {seed}: {harm}: {other}"),
+            Err(other) => panic!("seed {seed}: {damage}: {other}"),
         }
     }
     println!("damage: {refused} refused to open, {whole} lost nothing, none lost anything silently");
-    assert!(refused > 0 && whole > 0, "the trials try nothing");
+    assert!(refused > 0 && whole > 0, "the trials do not cover both outcomes");
 }
 
 #[test]
 fn damage_stays_damage_however_often_it_is_opened() {
-    hush_sled();
+    silence_sled_panics();
     let (template, _) = template();
     fs::write(template.path().join("log/db"), b"").unwrap();
     for _ in 0..3 {
@@ -280,7 +281,8 @@ fn damage_stays_damage_however_often_it_is_opened() {
 
 /// The pages of a file that differ from an earlier version of it.
 fn changed_pages(before: &Path, after: &Path) -> (Vec<u8>, Vec<(u64, Vec<u8>)>) {
-    let (old, new) = (fs::read(before).unwrap_or_default(), fs::read(after).unwrap());
+    let old = fs::read(before).unwrap_or_default();
+    let new = fs::read(after).unwrap();
     let pages = new.chunks(4096).enumerate().filter_map(|(i, page)| {
         let start = i * 4096;
         let same = old.get(start..start + page.len()).is_some_and(|old| old == page);
@@ -290,25 +292,25 @@ fn changed_pages(before: &Path, after: &Path) -> (Vec<u8>, Vec<(u64, Vec<u8>)>) 
     (old, pages)
 }
 
-/// When the power went.
+/// The moment of the power cut.
 #[derive(Clone, Copy)]
-enum Order {
-    /// While sled and the witness were written side by side.
+enum CutMoment {
+    /// While sled and the witness were written in parallel.
     Any,
     /// While sled was written alone.
     BeforeWitness,
-    /// When sled was synced, while the witness was written.
+    /// After sled was synced, while the witness was written.
     AfterSled,
 }
 
-/// A directory as a power cut may leave it: each file as it was when it was last synced, with any of the pages that were
-/// written since, one of them perhaps torn at a sector.
-fn cut_power(before: &Path, after: &Path, target: &Path, order: Order, dice: &mut Dice) {
+/// A directory as a power cut may leave it: each file as it was when it was last synced, with any of the
+/// pages that were written since, one of them perhaps torn at a sector.
+fn cut_power(before: &Path, after: &Path, target: &Path, moment: CutMoment, rng: &mut SplitMix) {
     for path in files(after) {
         let name = path.strip_prefix(after).unwrap();
-        let all_or_none = match (order, name == Path::new(witness::FILE)) {
-            (Order::BeforeWitness, true) => Some(before),
-            (Order::AfterSled, false) => Some(after),
+        let all_or_none = match (moment, name == Path::new(witness::FILE)) {
+            (CutMoment::BeforeWitness, true) => Some(before),
+            (CutMoment::AfterSled, false) => Some(after),
             _ => None,
         };
         fs::create_dir_all(target.join(name).parent().unwrap()).unwrap();
@@ -318,9 +320,9 @@ fn cut_power(before: &Path, after: &Path, target: &Path, order: Order, dice: &mu
         }
         let (mut bytes, pages) = changed_pages(&before.join(name), &path);
         for (start, page) in pages {
-            let keep = match dice.roll(5) {
+            let keep = match rng.below(5) {
                 0 | 1 => 0,
-                2 => (dice.roll(8) as usize * 512).min(page.len()),
+                2 => (rng.below(8) as usize * 512).min(page.len()),
                 _ => page.len(),
             };
             let end = start as usize + keep;
@@ -333,76 +335,79 @@ fn cut_power(before: &Path, after: &Path, target: &Path, order: Order, dice: &mu
     }
 }
 
-/// Whether a copy of `directory` opens with this account: if not, the copy was taken wrongly, not cut wrongly.
-fn judge(directory: &Path, account_then: &Account) -> Result<bool, String> {
+/// Whether an undamaged copy of `directory` opens with these contents; if not, the test's copy is at fault.
+fn opens_with(directory: &Path, expected: &LogContents) -> Result<bool, String> {
     let copy = tempfile::tempdir().unwrap();
     copy_directory(directory, copy.path());
-    SledLog::open(copy.path(), CACHE).map(|log| account(&log) == *account_then).map_err(|e| e.to_string())
+    SledLog::open(copy.path(), CACHE).map(|log| contents(&log) == *expected).map_err(|e| e.to_string())
 }
 
 #[test]
-fn a_power_cut_never_loses_silently_what_was_acknowledged() {
+fn a_power_cut_never_silently_loses_acknowledged_changes() {
     cut_power_often(400);
 }
 
-/// Changes so large that sled often begins, frees or cuts off a segment in the middle of one.
+/// Changes so large that sled often starts, frees or truncates a segment in the middle of one.
 #[test]
 fn a_power_cut_while_sled_changes_segments_loses_nothing_silently() {
     cut_power_often(7000);
 }
 
 fn cut_power_often(entry_bytes: usize) {
-    hush_sled();
+    silence_sled_panics();
     let work = tempfile::tempdir().unwrap();
     let copies = tempfile::tempdir().unwrap();
-    let mut dice = Dice(trials("VLTAVA_RAFT_POWER_SEED", 99));
+    let mut rng = SplitMix(trials("VLTAVA_RAFT_POWER_SEED", 99));
     let mut log = open_in(work.path());
-    let (mut before, mut after, mut refused) = (0, 0, 0);
+    let mut before = 0;
+    let mut after = 0;
+    let mut refused = 0;
     let rounds = trials("VLTAVA_RAFT_POWER_TRIALS", 120) / 4;
     for round in 0..rounds {
-        let acknowledged = account(&log);
+        let acknowledged = contents(&log);
         let old = copies.path().join(format!("{round}-old"));
         copy_directory(work.path(), &old);
         let next = log.bounds().last.map_or(0, |l| l.index + 1);
-        let step = dice.roll(8);
+        let step = rng.below(8);
         match step {
             0 => log.save_vote(vote(round)).unwrap(),
             1 if next > 20 => log.purge_up_to(position(1, next - 15)).unwrap(),
             2 if next > 20 => log.truncate_from(next - 3).unwrap(),
-            3 => log.append(&[stored(1, next, 70_000 + dice.roll(50_000) as usize)]).unwrap(),
+            3 => log.append(&[stored(1, next, 70_000 + rng.below(50_000) as usize)]).unwrap(),
             _ => {
                 let entries: Vec<_> =
-                    (0..1 + dice.roll(8)).map(|i| stored(1, next + i, entry_bytes)).collect();
+                    (0..1 + rng.below(8)).map(|i| stored(1, next + i, entry_bytes)).collect();
                 log.append(&entries).unwrap();
             }
         }
-        let written = account(&log);
+        let written = contents(&log);
         let new = copies.path().join(format!("{round}-new"));
         copy_directory(work.path(), &new);
         for _ in 0..4 {
             let target = copies.path().join("cut");
             // A change that does not fit into the witness is synced in sled first.
-            let order = match step {
-                3 if dice.roll(2) == 0 => Order::BeforeWitness,
-                3 => Order::AfterSled,
-                _ => Order::Any,
+            let moment = match step {
+                3 if rng.below(2) == 0 => CutMoment::BeforeWitness,
+                3 => CutMoment::AfterSled,
+                _ => CutMoment::Any,
             };
-            cut_power(&old, &new, &target, order, &mut dice);
+            cut_power(&old, &new, &target, moment, &mut rng);
             let opened = SledLog::open(&target, CACHE);
-            // sled may forget everything when a device reorders its writes across segments: said aloud, that is no loss.
+            // sled may lose everything if a device reorders its writes across segments; that is reported, not
+            // silent.
             if let Err(OpenError::Damaged { .. }) = &opened {
                 refused += 1;
                 fs::remove_dir_all(&target).unwrap();
                 continue;
             }
-            let found = opened.as_ref().map(account).map_err(OpenError::to_string);
+            let found = opened.as_ref().map(contents).map_err(OpenError::to_string);
             match &found {
                 Ok(found) if *found == acknowledged => before += 1,
                 Ok(found) if *found == written => after += 1,
                 _ => {
                     let found = found.map(|found| found.0);
-                    let whole =
-                        [(&old, &acknowledged), (&new, &written)].map(|(dir, account)| judge(dir, account));
+                    let whole = [(&old, &acknowledged), (&new, &written)]
+                        .map(|(dir, contents)| opens_with(dir, contents));
                     let kept = copies.keep();
                     panic!(
                         "round {round}, step {step}: found {found:?}; acknowledged {:?}, written {:?}; \
@@ -425,23 +430,23 @@ fn cut_power_often(entry_bytes: usize) {
     println!(
         "power cuts: {before} before the change, {after} after it, {refused} refused, none lost silently"
     );
-    assert!(before > 0 && after > 0, "the trials try nothing");
-    // One bad moment can spoil all four cuts of its round; more than that would be a fault of ours.
+    assert!(before > 0 && after > 0, "the trials do not cover both outcomes");
+    // One bad moment can spoil all four cuts of its round; more refusals than that would be our bug.
     assert!(refused <= 4 + (before + after) / 100, "{refused} refused");
 }
 
 #[test]
-fn a_change_that_only_the_witness_has_is_made_again() {
+fn a_change_that_only_the_witness_has_is_replayed() {
     let dir = tempfile::tempdir().unwrap();
     let old = tempfile::tempdir().unwrap();
     let mut log = open_in(dir.path());
     log.append(&[stored(1, 0, 10)]).unwrap();
     copy_directory(dir.path(), old.path());
     log.append(&[stored(1, 1, 10)]).unwrap();
-    let written = account(&log);
-    // sled's files as they were, the witness as it is.
+    let written = contents(&log);
+    // Combine sled's old files with the current witness.
     fs::copy(dir.path().join(witness::FILE), old.path().join(witness::FILE)).unwrap();
-    assert_eq!(account(&open_in(old.path())), written);
+    assert_eq!(contents(&open_in(old.path())), written);
     // Two changes behind is a loss.
     copy_directory(&old.path().join("log"), &old.path().join("kept"));
     log.save_vote(vote(1)).unwrap();
@@ -456,9 +461,9 @@ fn a_change_that_only_the_witness_has_is_made_again() {
     assert_eq!(open_in(dir.path()).read_vote(), Some(vote(2)));
 }
 
-/// Changes what sled holds behind the back of the log and of the witness, as a lost or returned page would.
+/// Tampers with sled's content, bypassing the log and the witness, as a lost or stale page would.
 #[test]
-fn entries_that_are_not_what_was_written_are_damage() {
+fn altered_entries_are_damage() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open_in(dir.path());
     log.append(&(0..20).map(|i| stored(1, i, 5000)).collect::<Vec<_>>()).unwrap();
@@ -488,7 +493,7 @@ fn entries_that_are_not_what_was_written_are_damage() {
             }))
             .unwrap();
         }),
-        ("a key is nobody's", &|db| drop(db.insert(b"e?", b"").unwrap())),
+        ("an unknown key", &|db| drop(db.insert(b"e?", b"").unwrap())),
     ];
     for (name, tamper) in cases {
         let copy = tempfile::tempdir().unwrap();
@@ -503,7 +508,7 @@ fn entries_that_are_not_what_was_written_are_damage() {
 
 #[test]
 fn a_missing_file_is_damage_but_an_empty_directory_is_a_new_log() {
-    hush_sled();
+    silence_sled_panics();
     for missing in [witness::FILE, "log/db", "log"] {
         let (template, _) = template();
         let path = template.path().join(missing);
@@ -515,12 +520,13 @@ fn a_missing_file_is_damage_but_an_empty_directory_is_a_new_log() {
         assert!(matches!(SledLog::open(template.path(), CACHE), Err(OpenError::Damaged { .. })), "{missing}");
     }
     let dir = tempfile::tempdir().unwrap();
-    // Created, and cut off before sled was.
+    // A crash after the witness was created, before sled was.
     witness::create(dir.path()).unwrap();
     open_in(dir.path());
 }
 
-/// Prints what a durable append costs beside one bare write and fdatasync. Run with `--ignored --nocapture`, in release.
+/// Prints what a durable append costs beside one bare write and fdatasync. Run with `--ignored --nocapture`,
+/// in release.
 #[test]
 #[ignore = "a measurement"]
 fn latency_of_a_durable_append() {

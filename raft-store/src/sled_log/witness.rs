@@ -1,13 +1,14 @@
 //! The witness: a small preallocated file beside sled that records what sled must contain.
 //!
-//! sled recovers from damage by silently forgetting a tail. So each change is also written here, with a number, the
-//! state after it and, if it is small, the change itself. The two files are synced in parallel, which takes no longer
-//! than sled alone, and a change is acknowledged when both are durable. On open, sled must be in the state that the
-//! witness records. If it is exactly one change behind and the witness holds that change (a power cut between the two
-//! syncs), the change is made again; if it is one ahead, that change was never acknowledged. Everything else is damage.
+//! sled recovers from damage by silently forgetting a tail. So each change is also written here, with a
+//! number, the state after it and, if it is small, the change itself. The two files are synced in parallel,
+//! which takes no longer than sled alone, and a change is acknowledged when both are durable. On open, sled
+//! must be in the state that the witness records. If it is exactly one change behind and the witness holds
+//! that change (a power cut between the two syncs), the change is made again; if it is one ahead, that change
+//! was never acknowledged. Everything else is damage.
 //!
-//! Two slots take turns, so that a torn write spares the previous change. A slot: `magic [8], length u32, CRC-32C u32`,
-//! then `record length u16, record, changes present u8, changes`.
+//! Two slots alternate, so that a torn write spares the previous change. A slot:
+//! `magic [8], length u32, CRC-32C u32`, then `record length u16, record, changes present u8, changes`.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -18,18 +19,18 @@ use std::thread;
 
 use super::layout::Op;
 use crate::files;
-use crate::record::{Reader, StateRecord};
+use crate::record::{ByteReader, StateRecord};
 
 /// The file's name in the Raft directory.
 pub(crate) const FILE: &str = "witness";
-/// A slot; larger changes are written to sled first and here without the change itself.
+/// The size of a slot. Larger changes are written to sled first, and only their state is written here.
 pub(crate) const SLOT_BYTES: usize = 64 << 10;
 const MAGIC: &[u8; 8] = b"VLWITN01";
 const FRAME_BYTES: usize = 16;
 
-/// What a slot says.
+/// The decoded content of a slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Testimony {
+pub(crate) struct WitnessEntry {
     /// The state after the change.
     pub record: StateRecord,
     /// The change, unless it was too large.
@@ -91,9 +92,9 @@ impl Slot {
     }
 }
 
-/// What a whole slot holds.
+/// The body of an intact slot.
 fn body_of(slot: &[u8]) -> Option<&[u8]> {
-    let mut reader = Reader(slot);
+    let mut reader = ByteReader(slot);
     if &reader.array::<8>()? != MAGIC {
         return None;
     }
@@ -103,15 +104,15 @@ fn body_of(slot: &[u8]) -> Option<&[u8]> {
     (crc32c::crc32c(body) == crc).then_some(body)
 }
 
-/// The version that the record of a whole slot of a later release states.
+/// The record version in an intact slot that a later release wrote.
 fn newer_version(slot: &[u8]) -> Option<u8> {
-    let mut reader = Reader(body_of(slot)?);
+    let mut reader = ByteReader(body_of(slot)?);
     let record_length = usize::from(reader.u16()?);
     StateRecord::newer_version(reader.slice(record_length)?)
 }
 
-fn decode(slot: &[u8]) -> Option<Testimony> {
-    let mut reader = Reader(body_of(slot)?);
+fn decode(slot: &[u8]) -> Option<WitnessEntry> {
+    let mut reader = ByteReader(body_of(slot)?);
     let record_length = usize::from(reader.u16()?);
     let record = StateRecord::decode(reader.slice(record_length)?)?;
     let ops = match reader.u8()? {
@@ -122,10 +123,10 @@ fn decode(slot: &[u8]) -> Option<Testimony> {
         }
         _ => return None,
     };
-    reader.0.is_empty().then_some(Testimony { record, ops })
+    reader.0.is_empty().then_some(WitnessEntry { record, ops })
 }
 
-fn decode_op(reader: &mut Reader<'_>) -> Option<Op> {
+fn decode_op(reader: &mut ByteReader<'_>) -> Option<Op> {
     let tag = reader.u8()?;
     let key_length = usize::from(reader.u16()?);
     let key = reader.slice(key_length)?.to_vec();
@@ -147,14 +148,15 @@ pub(crate) fn create(directory: &Path) -> io::Result<()> {
     files::replace_file(directory, FILE, &[&bytes])
 }
 
-/// The version that either slot states, if a later release wrote it.
+/// The record version in either slot, if a later release wrote it.
 pub(crate) fn written_by_later_release(directory: &Path) -> io::Result<Option<u8>> {
     let bytes = std::fs::read(directory.join(FILE))?;
     Ok(bytes.chunks(SLOT_BYTES).filter_map(newer_version).max())
 }
 
-/// What each slot says; `None` for one that is torn, damaged or was never written. An error for a file of another size.
-pub(crate) fn read(directory: &Path) -> io::Result<[Option<Testimony>; 2]> {
+/// Both slots; `None` for one that is torn, damaged or was never written. Fails if the file has the wrong
+/// size.
+pub(crate) fn read(directory: &Path) -> io::Result<[Option<WitnessEntry>; 2]> {
     let bytes = std::fs::read(directory.join(FILE))?;
     if bytes.len() != 2 * SLOT_BYTES {
         return Err(io::Error::new(
@@ -163,16 +165,16 @@ pub(crate) fn read(directory: &Path) -> io::Result<[Option<Testimony>; 2]> {
         ));
     }
     let (even, odd) = bytes.split_at(SLOT_BYTES);
-    let place = |slot, parity| decode(slot).filter(|t: &Testimony| t.record.change % 2 == parity);
-    Ok([place(even, 0), place(odd, 1)])
+    let location = |slot, parity| decode(slot).filter(|t: &WitnessEntry| t.record.change % 2 == parity);
+    Ok([location(even, 0), location(odd, 1)])
 }
 
 /// The newest of two slots.
-pub(crate) fn newest(slots: [Option<Testimony>; 2]) -> Option<Testimony> {
-    slots.into_iter().flatten().max_by_key(|testimony| testimony.record.change)
+pub(crate) fn newest(slots: [Option<WitnessEntry>; 2]) -> Option<WitnessEntry> {
+    slots.into_iter().flatten().max_by_key(|witnessed| witnessed.record.change)
 }
 
-/// Writes slots on a thread of its own, so that they become durable while sled does.
+/// Writes slots on a separate thread, so that they are synced in parallel with sled.
 #[derive(Debug)]
 pub(crate) struct WitnessWriter {
     slots: SyncSender<Slot>,
@@ -231,7 +233,7 @@ mod tests {
         for change in 1..=3 {
             writer.start(Slot::with_ops(&record(change), &ops()).unwrap()).unwrap();
             writer.finish().unwrap();
-            let expected = Testimony { record: record(change), ops: Some(ops()) };
+            let expected = WitnessEntry { record: record(change), ops: Some(ops()) };
             assert_eq!(newest(read(dir.path()).unwrap()), Some(expected));
         }
         let path = dir.path().join(FILE);
@@ -245,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_of_a_later_release_is_told_from_a_damaged_one() {
+    fn a_slot_of_a_later_release_is_distinguished_from_a_damaged_one() {
         let dir = tempfile::tempdir().unwrap();
         create(dir.path()).unwrap();
         assert_eq!(written_by_later_release(dir.path()).unwrap(), None);
@@ -263,7 +265,7 @@ mod tests {
         bytes[SLOT_BYTES..][..slot.bytes.len()].copy_from_slice(&slot.bytes);
         std::fs::write(&path, &bytes).unwrap();
         assert_eq!(written_by_later_release(dir.path()).unwrap(), Some(2));
-        assert_eq!(newest(read(dir.path()).unwrap()).unwrap().record, record(0), "it says nothing to us");
+        assert_eq!(newest(read(dir.path()).unwrap()).unwrap().record, record(0), "the newer slot is ignored");
         bytes[SLOT_BYTES + FRAME_BYTES + 4] ^= 1;
         std::fs::write(&path, &bytes).unwrap();
         assert_eq!(written_by_later_release(dir.path()).unwrap(), None);

@@ -19,16 +19,16 @@ use crate::engine::LogEngine;
 use crate::memory_log::MemoryLog;
 use crate::open::{Opened, StoreOptions, open, open_with_log};
 use crate::store::LogStoreOptions;
-use crate::testing::{Names, command, on, position};
+use crate::testing::{KeyValueMachine, command, options_for, position};
 use crate::types::{Command, VoterId, VoterNode};
 
-fn fresh(directory: &std::path::Path) -> Opened<Names> {
+fn fresh(directory: &std::path::Path) -> Opened<KeyValueMachine> {
     open_with_log(
         RealStorage::shared(),
         directory,
         LogStoreOptions::default(),
         MemoryLog::default(),
-        Names::default(),
+        KeyValueMachine::default(),
     )
     .unwrap()
 }
@@ -46,25 +46,25 @@ fn history() -> Vec<RaftEntry> {
     ]
 }
 
-async fn snapshot_of(machine: &mut MachineStore<Names>) -> Snapshot<TypeConfig> {
+async fn snapshot_of(machine: &mut MachineStore<KeyValueMachine>) -> Snapshot<TypeConfig> {
     machine.get_snapshot_builder().await.build_snapshot().await.unwrap()
 }
 
 #[tokio::test]
-async fn every_entry_moves_the_applied_position_and_answers() {
+async fn every_entry_advances_the_applied_position_and_has_a_result() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = fresh(dir.path()).machine;
-    let answers = machine.apply(history()).await.unwrap();
-    assert_eq!(answers.iter().map(|a| a.index).collect::<Vec<_>>(), [0, 1, 2, 3, 4, 5]);
-    assert_eq!(answers[3].outcome, "2 names");
-    assert!(answers[1].outcome.is_empty());
+    let results = machine.apply(history()).await.unwrap();
+    assert_eq!(results.iter().map(|a| a.index).collect::<Vec<_>>(), [0, 1, 2, 3, 4, 5]);
+    assert_eq!(results[3].outcome, "2 names");
+    assert!(results[1].outcome.is_empty());
     let (applied, membership) = machine.applied_state().await.unwrap();
     assert_eq!((applied, membership.voter_ids().count()), (Some(position(2, 5).into()), 2));
     assert_eq!(machine.machine.voters, 2);
 }
 
 #[tokio::test]
-async fn an_entry_that_cannot_be_applied_is_the_end() {
+async fn an_entry_that_cannot_be_applied_is_fatal() {
     let dir = tempfile::tempdir().unwrap();
     let mut opened = fresh(dir.path());
     opened.machine.apply([command(1, 0, "a=1")]).await.unwrap();
@@ -75,7 +75,7 @@ async fn an_entry_that_cannot_be_applied_is_the_end() {
 }
 
 #[tokio::test]
-async fn a_gap_and_a_repetition_are_the_end() {
+async fn a_gap_or_a_repeated_entry_is_fatal() {
     for index in [0, 2] {
         let dir = tempfile::tempdir().unwrap();
         let mut opened = fresh(dir.path());
@@ -122,7 +122,7 @@ async fn an_installed_snapshot_replaces_everything_and_is_durable() {
     assert_eq!(opened.machine.applied_state().await.unwrap(), leader.applied_state().await.unwrap());
     let current = opened.machine.get_current_snapshot().await.unwrap().unwrap();
     assert_eq!((current.meta, &current.snapshot), (snapshot.meta.clone(), &snapshot.snapshot));
-    // An older one would take back what was applied.
+    // An older snapshot would roll back applied entries.
     let mut older = snapshot.meta.clone();
     older.last_log_id = Some(position(1, 3).into());
     assert!(opened.machine.install_snapshot(&older, snapshot.snapshot.clone()).await.is_err());
@@ -132,7 +132,7 @@ async fn an_installed_snapshot_replaces_everything_and_is_durable() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_cannot_be_read_is_the_end_and_is_not_kept() {
+async fn an_unreadable_snapshot_is_fatal_and_is_not_saved() {
     let dir = tempfile::tempdir().unwrap();
     let mut opened = fresh(dir.path());
     let meta = RaftSnapshotMeta { last_log_id: Some(position(1, 9).into()), ..Default::default() };
@@ -143,9 +143,9 @@ async fn a_snapshot_that_cannot_be_read_is_the_end_and_is_not_kept() {
 }
 
 /// A network that reaches nobody.
-struct Alone;
+struct IsolatedNetwork;
 
-impl RaftNetworkFactory<TypeConfig> for Alone {
+impl RaftNetworkFactory<TypeConfig> for IsolatedNetwork {
     type Network = Self;
 
     async fn new_client(&mut self, _: VoterId, _: &VoterNode) -> Self {
@@ -153,17 +153,17 @@ impl RaftNetworkFactory<TypeConfig> for Alone {
     }
 }
 
-fn nobody<T: std::error::Error>() -> RPCError<VoterId, VoterNode, T> {
+fn unreachable_error<T: std::error::Error>() -> RPCError<VoterId, VoterNode, T> {
     RPCError::Unreachable(Unreachable::new(&io::Error::other("alone")))
 }
 
-impl RaftNetwork<TypeConfig> for Alone {
+impl RaftNetwork<TypeConfig> for IsolatedNetwork {
     async fn append_entries(
         &mut self,
         _: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<VoterId>, RPCError<VoterId, VoterNode, RaftError<VoterId>>> {
-        Err(nobody())
+        Err(unreachable_error())
     }
 
     async fn install_snapshot(
@@ -174,7 +174,7 @@ impl RaftNetwork<TypeConfig> for Alone {
         InstallSnapshotResponse<VoterId>,
         RPCError<VoterId, VoterNode, RaftError<VoterId, InstallSnapshotError>>,
     > {
-        Err(nobody())
+        Err(unreachable_error())
     }
 
     async fn vote(
@@ -182,7 +182,7 @@ impl RaftNetwork<TypeConfig> for Alone {
         _: VoteRequest<VoterId>,
         _: RPCOption,
     ) -> Result<VoteResponse<VoterId>, RPCError<VoterId, VoterNode, RaftError<VoterId>>> {
-        Err(nobody())
+        Err(unreachable_error())
     }
 }
 
@@ -202,8 +202,8 @@ async fn run_and_restart(engine: LogEngine) {
     let config = Arc::new(config);
     let limit = Some(Duration::from_secs(20));
     for start in 0..3u64 {
-        let opened = open(&on(engine, directory.path()), Names::default()).unwrap();
-        let raft = Raft::new(me, config.clone(), Alone, opened.log, opened.machine).await.unwrap();
+        let opened = open(&options_for(engine, directory.path()), KeyValueMachine::default()).unwrap();
+        let raft = Raft::new(me, config.clone(), IsolatedNetwork, opened.log, opened.machine).await.unwrap();
         if start == 0 {
             raft.initialize(BTreeMap::from([(me, VoterNode { address: "here:1".into() })])).await.unwrap();
         }
@@ -227,32 +227,33 @@ async fn run_and_restart(engine: LogEngine) {
         tokio::task::spawn_blocking(move || opened.closer.wait()).await.unwrap();
         assert_eq!(opened.failure.get(), None);
     }
-    let mut opened = open(&on(engine, directory.path()), Names::default()).unwrap();
+    let mut opened = open(&options_for(engine, directory.path()), KeyValueMachine::default()).unwrap();
     let state = opened.log.get_log_state().await.unwrap();
     assert!(state.last_purged_log_id.is_some_and(|p| p.index > 100), "{state:?}");
     // Without the snapshot there is a hole, and no way to start.
     drop(opened.log);
     opened.closer.wait();
     std::fs::remove_dir_all(directory.path().join("snapshots")).unwrap();
-    assert!(open(&on(engine, directory.path()), Names::default()).is_err());
+    assert!(open(&options_for(engine, directory.path()), KeyValueMachine::default()).is_err());
 }
 
-/// Whether this is done soon; dropped if not.
-async fn soon<T>(work: impl Future<Output = T>) -> Option<T> {
+/// The result of `work`, or `None` if it takes more than two seconds.
+async fn with_timeout<T>(work: impl Future<Output = T>) -> Option<T> {
     tokio::time::timeout(Duration::from_secs(2), work).await.ok()
 }
 
 #[tokio::test]
-async fn a_snapshot_waits_for_room() {
+async fn a_snapshot_waits_for_disk_space() {
     let storage = MemoryStorage::new();
-    let (log, names) = (MemoryLog::default(), Names::default());
+    let log = MemoryLog::default();
+    let names = KeyValueMachine::default();
     let disk = Arc::new(storage.clone());
     let mut opened = open_with_log(disk, "/raft".as_ref(), LogStoreOptions::default(), log, names).unwrap();
     opened.machine.apply(history()).await.unwrap();
     storage.set_capacity(Some(storage.used()));
     let mut builder = opened.machine.get_snapshot_builder().await;
     let mut build = std::pin::pin!(builder.build_snapshot());
-    assert!(soon(&mut build).await.is_none());
+    assert!(with_timeout(&mut build).await.is_none());
     storage.set_capacity(None);
     let built = build.await.unwrap();
     assert_eq!(opened.machine.get_current_snapshot().await.unwrap().unwrap().meta, built.meta);
@@ -260,15 +261,15 @@ async fn a_snapshot_waits_for_room() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quorum_without_room_waits_and_goes_on() {
+async fn a_quorum_on_a_full_disk_waits_and_resumes() {
     let storage = MemoryStorage::new();
     let mut options = StoreOptions::new(Arc::new(storage.clone()), "/raft", 1);
     options.wal.file_bytes = 64 << 10;
     let config = Arc::new(raft_config(&RaftOptions::default()).unwrap());
     let me = VoterId::new(1, 42);
     let limit = Some(Duration::from_secs(20));
-    let opened = open(&options, Names::default()).unwrap();
-    let raft = Raft::new(me, config.clone(), Alone, opened.log, opened.machine).await.unwrap();
+    let opened = open(&options, KeyValueMachine::default()).unwrap();
+    let raft = Raft::new(me, config.clone(), IsolatedNetwork, opened.log, opened.machine).await.unwrap();
     raft.initialize(BTreeMap::from([(me, VoterNode { address: "here:1".into() })])).await.unwrap();
     raft.wait(limit).current_leader(me, "leads").await.unwrap();
     let write = |number: u64| {
@@ -278,29 +279,29 @@ async fn a_quorum_without_room_waits_and_goes_on() {
     let mut number = 0;
     for _ in 0..2 {
         storage.set_capacity(Some(storage.used()));
-        while let Some(written) = soon(write(number)).await {
+        while let Some(written) = with_timeout(write(number)).await {
             written.unwrap();
             number += 1;
         }
         assert!(number > 10, "{number}");
         storage.set_capacity(None);
-        // The one that nobody waits for any more is written, too.
+        // The write whose client gave up is applied, too.
         let last = write(number + 1).await.unwrap().data;
         number += 2;
         assert_eq!(last.outcome, format!("{number} names"));
     }
     storage.set_capacity(Some(storage.used()));
-    while soon(write(number)).await.is_some() {
+    while with_timeout(write(number)).await.is_some() {
         number += 1;
     }
-    // It is stopped while it waits.
+    // Shut down during the wait.
     opened.closer.give_up();
-    soon(raft.shutdown()).await.expect("it does not hang").unwrap();
+    with_timeout(raft.shutdown()).await.expect("it does not hang").unwrap();
     drop(raft);
     tokio::task::spawn_blocking(move || opened.closer.wait()).await.unwrap();
     storage.set_capacity(None);
-    let opened = open(&options, Names::default()).unwrap();
-    let raft = Raft::new(me, config, Alone, opened.log, opened.machine).await.unwrap();
+    let opened = open(&options, KeyValueMachine::default()).unwrap();
+    let raft = Raft::new(me, config, IsolatedNetwork, opened.log, opened.machine).await.unwrap();
     raft.wait(limit).current_leader(me, "leads").await.unwrap();
     let last = raft.client_write(Command("again=x".into())).await.unwrap().data;
     assert_eq!(last.outcome, format!("{} names", number + 1), "nothing acknowledged is lost");

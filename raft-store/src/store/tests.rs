@@ -15,19 +15,20 @@ use crate::engine::LogEngine;
 use crate::memory_log::MemoryLog;
 use crate::open::{Opened, StoreOptions, open, open_with_log};
 use crate::state_machine::{MachineStore, SnapshotBuilder};
-use crate::testing::{Names, command, on, position};
+use crate::testing::{KeyValueMachine, command, options_for, position};
 use crate::types::{Applied, Position, RaftMembership, RaftSnapshotMeta, VoterId};
 
-/// The suite purges without any snapshot, and appends over entries that are there or purged, which openraft never does.
-struct Lenient(LogStore);
+/// The suite purges without any snapshot, and appends over entries that are there or purged, which openraft
+/// never does.
+struct LenientLog(LogStore);
 
-impl Lenient {
+impl LenientLog {
     fn new(log: LogStore) -> Self {
         Self(LogStore { snapshotted: watch::channel(Some(u64::MAX)).1, ..log })
     }
 }
 
-impl RaftLogReader<TypeConfig> for Lenient {
+impl RaftLogReader<TypeConfig> for LenientLog {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -44,7 +45,7 @@ impl RaftLogReader<TypeConfig> for Lenient {
     }
 }
 
-impl RaftLogStorage<TypeConfig> for Lenient {
+impl RaftLogStorage<TypeConfig> for LenientLog {
     type LogReader = LogStore;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, RaftStorageError> {
@@ -101,7 +102,7 @@ impl RaftLogStorage<TypeConfig> for Lenient {
 }
 
 /// The suite applies entries with gaps, which openraft never does: blank ones fill them.
-struct LenientMachine(MachineStore<Names>);
+struct LenientMachine(MachineStore<KeyValueMachine>);
 
 impl RaftStateMachine<TypeConfig> for LenientMachine {
     type SnapshotBuilder = SnapshotBuilder;
@@ -152,25 +153,25 @@ struct OnDisk(LogEngine);
 struct OnMemoryStorage;
 struct InMemory;
 
-impl StoreBuilder<TypeConfig, Lenient, LenientMachine, TempDir> for OnDisk {
-    async fn build(&self) -> Result<(TempDir, Lenient, LenientMachine), RaftStorageError> {
+impl StoreBuilder<TypeConfig, LenientLog, LenientMachine, TempDir> for OnDisk {
+    async fn build(&self) -> Result<(TempDir, LenientLog, LenientMachine), RaftStorageError> {
         let directory = tempfile::tempdir().unwrap();
-        let opened = open(&on(self.0, directory.path()), Names::default()).unwrap();
-        Ok((directory, Lenient::new(opened.log), LenientMachine(opened.machine)))
+        let opened = open(&options_for(self.0, directory.path()), KeyValueMachine::default()).unwrap();
+        Ok((directory, LenientLog::new(opened.log), LenientMachine(opened.machine)))
     }
 }
 
-impl StoreBuilder<TypeConfig, Lenient, LenientMachine, ()> for OnMemoryStorage {
-    async fn build(&self) -> Result<((), Lenient, LenientMachine), RaftStorageError> {
+impl StoreBuilder<TypeConfig, LenientLog, LenientMachine, ()> for OnMemoryStorage {
+    async fn build(&self) -> Result<((), LenientLog, LenientMachine), RaftStorageError> {
         let storage = Arc::new(MemoryStorage::new());
         let options = StoreOptions { engine: Some(LogEngine::Wal), ..StoreOptions::new(storage, "/raft", 1) };
-        let opened = open(&options, Names::default()).unwrap();
-        Ok(((), Lenient::new(opened.log), LenientMachine(opened.machine)))
+        let opened = open(&options, KeyValueMachine::default()).unwrap();
+        Ok(((), LenientLog::new(opened.log), LenientMachine(opened.machine)))
     }
 }
 
-impl StoreBuilder<TypeConfig, Lenient, LenientMachine, TempDir> for InMemory {
-    async fn build(&self) -> Result<(TempDir, Lenient, LenientMachine), RaftStorageError> {
+impl StoreBuilder<TypeConfig, LenientLog, LenientMachine, TempDir> for InMemory {
+    async fn build(&self) -> Result<(TempDir, LenientLog, LenientMachine), RaftStorageError> {
         let directory = tempfile::tempdir().unwrap();
         let options = LogStoreOptions { tail_bytes: 0, ..Default::default() };
         let opened = open_with_log(
@@ -178,10 +179,10 @@ impl StoreBuilder<TypeConfig, Lenient, LenientMachine, TempDir> for InMemory {
             directory.path(),
             options,
             MemoryLog::default(),
-            Names::default(),
+            KeyValueMachine::default(),
         )
         .unwrap();
-        Ok((directory, Lenient::new(opened.log), LenientMachine(opened.machine)))
+        Ok((directory, LenientLog::new(opened.log), LenientMachine(opened.machine)))
     }
 }
 
@@ -205,14 +206,14 @@ fn the_suite_of_openraft_passes_in_memory() {
     Suite::test_all(InMemory).unwrap();
 }
 
-/// A log that takes its time and writes down what it is asked.
-struct Recorder {
+/// A slow log that records its calls.
+struct RecordingLog {
     log: MemoryLog,
     calls: Arc<Mutex<Vec<String>>>,
     fails: Arc<AtomicU64>,
 }
 
-impl Recorder {
+impl RecordingLog {
     fn note(&self, call: String) -> Result<(), LogError> {
         std::thread::sleep(Duration::from_millis(2));
         self.calls.lock().unwrap().push(call);
@@ -223,7 +224,7 @@ impl Recorder {
     }
 }
 
-impl MetaLog for Recorder {
+impl MetaLog for RecordingLog {
     fn append(&mut self, entries: &[LogEntry]) -> Result<(), LogError> {
         self.note(format!("append {:?}", entries.iter().map(|e| e.position.index).collect::<Vec<_>>()))?;
         self.log.append(entries)
@@ -269,20 +270,23 @@ impl MetaLog for Recorder {
     }
 }
 
-struct Bench {
-    opened: Opened<Names>,
+struct Harness {
+    opened: Opened<KeyValueMachine>,
     calls: Arc<Mutex<Vec<String>>>,
     fails: Arc<AtomicU64>,
     _directory: TempDir,
 }
 
-fn bench(options: LogStoreOptions) -> Bench {
+fn harness(options: LogStoreOptions) -> Harness {
     let directory = tempfile::tempdir().unwrap();
-    let (calls, fails) = (Arc::default(), Arc::default());
-    let log = Recorder { log: MemoryLog::default(), calls: Arc::clone(&calls), fails: Arc::clone(&fails) };
+    let calls = Arc::default();
+    let fails = Arc::default();
+    let log =
+        RecordingLog { log: MemoryLog::default(), calls: Arc::clone(&calls), fails: Arc::clone(&fails) };
     let opened =
-        open_with_log(RealStorage::shared(), directory.path(), options, log, Names::default()).unwrap();
-    Bench { opened, calls, fails, _directory: directory }
+        open_with_log(RealStorage::shared(), directory.path(), options, log, KeyValueMachine::default())
+            .unwrap();
+    Harness { opened, calls, fails, _directory: directory }
 }
 
 fn entries(range: Range<u64>) -> Vec<RaftEntry> {
@@ -292,7 +296,7 @@ fn entries(range: Range<u64>) -> Vec<RaftEntry> {
 #[tokio::test]
 async fn entries_can_be_read_from_tail_and_log() {
     for tail_bytes in [0, 400, 1 << 20] {
-        let mut log = bench(LogStoreOptions { tail_bytes, replication_bytes: 60 }).opened.log;
+        let mut log = harness(LogStoreOptions { tail_bytes, replication_bytes: 60 }).opened.log;
         for start in [0, 10, 20] {
             log.blocking_append(entries(start..start + 10)).await.unwrap();
         }
@@ -310,8 +314,8 @@ async fn entries_can_be_read_from_tail_and_log() {
 
 #[tokio::test]
 async fn writes_keep_the_order_in_which_they_were_issued() {
-    let mut bench = bench(LogStoreOptions::default());
-    let log = &mut bench.opened.log;
+    let mut harness = harness(LogStoreOptions::default());
+    let log = &mut harness.opened.log;
     for round in 0..3u64 {
         log.save_vote(&RaftVote::new(round, VoterId::new(1, 1))).await.unwrap();
         log.blocking_append(entries(round * 2..round * 2 + 2)).await.unwrap();
@@ -319,48 +323,48 @@ async fn writes_keep_the_order_in_which_they_were_issued() {
     log.truncate(position(1, 5).into()).await.unwrap();
     let expected =
         ["vote 0", "append [0, 1]", "vote 1", "append [2, 3]", "vote 2", "append [4, 5]", "truncate 5"];
-    assert_eq!(*bench.calls.lock().unwrap(), expected);
+    assert_eq!(*harness.calls.lock().unwrap(), expected);
 }
 
 #[tokio::test]
-async fn committed_positions_are_written_when_nothing_else_is_going_on() {
-    let mut bench = bench(LogStoreOptions::default());
-    let log = &mut bench.opened.log;
+async fn committed_positions_are_saved_when_the_log_is_idle() {
+    let mut harness = harness(LogStoreOptions::default());
+    let log = &mut harness.opened.log;
     log.blocking_append(entries(0..9)).await.unwrap();
     for index in 0..8 {
         log.save_committed(Some(position(1, index).into())).await.unwrap();
     }
     assert_eq!(log.read_committed().await.unwrap(), Some(position(1, 7).into()));
     tokio::time::sleep(Duration::from_millis(300)).await;
-    assert_eq!(bench.calls.lock().unwrap()[1..], ["committed 7"]);
+    assert_eq!(harness.calls.lock().unwrap()[1..], ["committed 7"]);
 }
 
 #[tokio::test]
 async fn a_purge_waits_for_the_snapshot_that_covers_it() {
-    let mut bench = bench(LogStoreOptions::default());
-    let mut log = bench.opened.log.clone();
+    let mut harness = harness(LogStoreOptions::default());
+    let mut log = harness.opened.log.clone();
     log.blocking_append(entries(0..10)).await.unwrap();
     let mut purging = tokio::spawn(async move { log.purge(position(1, 6).into()).await });
     assert!(tokio::time::timeout(Duration::from_millis(100), &mut purging).await.is_err(), "it did not wait");
-    assert!(!bench.calls.lock().unwrap().iter().any(|call| call.starts_with("purge")));
-    bench.opened.machine.apply(entries(0..7)).await.unwrap();
-    let mut builder = bench.opened.machine.get_snapshot_builder().await;
+    assert!(!harness.calls.lock().unwrap().iter().any(|call| call.starts_with("purge")));
+    harness.opened.machine.apply(entries(0..7)).await.unwrap();
+    let mut builder = harness.opened.machine.get_snapshot_builder().await;
     openraft::RaftSnapshotBuilder::build_snapshot(&mut builder).await.unwrap();
     purging.await.unwrap().unwrap();
-    assert_eq!(bench.calls.lock().unwrap().last().unwrap(), "purge 6");
-    assert_eq!(bench.opened.log.try_get_log_entries(..).await.unwrap(), entries(7..10));
+    assert_eq!(harness.calls.lock().unwrap().last().unwrap(), "purge 6");
+    assert_eq!(harness.opened.log.try_get_log_entries(..).await.unwrap(), entries(7..10));
 }
 
 #[tokio::test]
 async fn a_failure_of_the_log_is_an_error_and_is_reported() {
-    let mut bench = bench(LogStoreOptions::default());
-    assert_eq!(bench.opened.failure.get(), None);
-    bench.fails.store(1, Ordering::SeqCst);
-    assert!(bench.opened.log.blocking_append(entries(0..1)).await.is_err());
-    let why = bench.opened.failure.wait().await;
+    let mut harness = harness(LogStoreOptions::default());
+    assert_eq!(harness.opened.failure.get(), None);
+    harness.fails.store(1, Ordering::SeqCst);
+    assert!(harness.opened.log.blocking_append(entries(0..1)).await.is_err());
+    let why = harness.opened.failure.wait().await;
     assert!(why.contains("the disk is gone"), "{why}");
-    assert!(bench.opened.log.save_vote(&RaftVote::new(9, VoterId::new(1, 1))).await.is_err());
-    assert_eq!(bench.opened.failure.get(), Some(why), "the first failure counts");
+    assert!(harness.opened.log.save_vote(&RaftVote::new(9, VoterId::new(1, 1))).await.is_err());
+    assert_eq!(harness.opened.failure.get(), Some(why), "the first failure counts");
 }
 
 #[tokio::test]
@@ -372,34 +376,34 @@ async fn the_vote_and_the_log_survive_a_restart() {
 
 async fn write_and_restart(engine: LogEngine) {
     let directory = tempfile::tempdir().unwrap();
-    let options = on(engine, directory.path());
+    let options = options_for(engine, directory.path());
     let vote = RaftVote::new_committed(7, VoterId::new(3, 0xabc));
-    let mut opened = open(&options, Names::default()).unwrap();
+    let mut opened = open(&options, KeyValueMachine::default()).unwrap();
     opened.log.save_vote(&vote).await.unwrap();
     opened.log.blocking_append(entries(0..5)).await.unwrap();
     opened.log.save_committed(Some(position(1, 3).into())).await.unwrap();
     drop(opened.log);
     opened.closer.wait();
-    let mut opened = open(&options, Names::default()).unwrap();
+    let mut opened = open(&options, KeyValueMachine::default()).unwrap();
     assert_eq!(opened.log.read_vote().await.unwrap(), Some(vote));
     assert_eq!(opened.log.read_committed().await.unwrap(), Some(position(1, 3).into()));
     assert_eq!(opened.log.try_get_log_entries(..).await.unwrap(), entries(0..5));
 }
 
 #[tokio::test]
-async fn a_log_never_begins_beside_another() {
+async fn a_log_is_never_created_beside_one_of_another_engine() {
     for engine in LogEngine::ALL {
         let directory = tempfile::tempdir().unwrap();
-        let mut opened = open(&on(engine, directory.path()), Names::default()).unwrap();
+        let mut opened = open(&options_for(engine, directory.path()), KeyValueMachine::default()).unwrap();
         opened.log.blocking_append(entries(0..5)).await.unwrap();
         drop(opened.log);
         opened.closer.wait();
         let other = LogEngine::ALL.into_iter().find(|other| *other != engine).unwrap();
-        let refused = open(&on(other, directory.path()), Names::default()).unwrap_err();
+        let refused = open(&options_for(other, directory.path()), KeyValueMachine::default()).unwrap_err();
         assert!(refused.to_string().contains(&format!("metadata.log.engine = \"{engine}\"")), "{refused}");
-        // Where nothing is said, what is there is opened.
-        let unsaid = StoreOptions { engine: None, ..on(engine, directory.path()) };
-        let mut opened = open(&unsaid, Names::default()).unwrap();
+        // Without a configured engine, the existing log is opened.
+        let unconfigured = StoreOptions { engine: None, ..options_for(engine, directory.path()) };
+        let mut opened = open(&unconfigured, KeyValueMachine::default()).unwrap();
         assert_eq!(opened.log.try_get_log_entries(..).await.unwrap(), entries(0..5));
     }
 }

@@ -13,9 +13,9 @@ use super::format::{
     FileHeader, FileNumber, GROUP_HEAD_BYTES, GroupHead, HEADER_BYTES, SlotContent, encode_slot,
 };
 
-/// The ending of a file's name; before it stands its number.
+/// A file's name is its number with this suffix.
 const SUFFIX: &str = ".wal";
-/// The ending of a file that has no name yet.
+/// The suffix of a file that is still being created.
 pub(super) const TEMPORARY: &str = ".tmp";
 
 /// An open file of the log.
@@ -32,32 +32,31 @@ impl std::fmt::Debug for WalFile {
     }
 }
 
-/// The name of a file with this number.
 pub(super) fn name(number: FileNumber) -> String {
     format!("{number:020}{SUFFIX}")
 }
 
-/// The number of a file with this name.
+/// The inverse of [`name`].
 pub(super) fn parse_name(text: &str) -> Option<FileNumber> {
     let number = FileNumber(text.strip_suffix(SUFFIX)?.parse().ok()?);
     (name(number) == text).then_some(number)
 }
 
 impl WalFile {
-    /// Makes a file: its room zeroed and its header in it before it has its name, and both durable on return.
+    /// Creates a file durably. It is zeroed and has its header before it gets its name.
     pub(super) fn create(storage: &dyn Storage, directory: &Path, header: FileHeader) -> io::Result<Self> {
         let path = directory.join(name(header.number));
         let temporary = directory.join(name(header.number) + TEMPORARY);
         let file = storage.create(&temporary)?;
         let page = header.encode();
-        let made = file
+        let created = file
             .set_len(0)
             .and_then(|()| file.allocate_zeroed(header.capacity))
             .and_then(|()| file.write_at(0, &page))
             .and_then(|()| file.write_at(HEADER_BYTES as u64, &page))
             .and_then(|()| file.sync_data());
-        if let Err(error) = made.and_then(|()| storage.rename(&temporary, &path)) {
-            // A full disk should not stay the fuller for it; that this too may fail changes nothing.
+        if let Err(error) = created.and_then(|()| storage.rename(&temporary, &path)) {
+            // Free the space again; a failure to do so changes nothing.
             let _ = storage.remove(&temporary);
             return Err(error);
         }
@@ -65,20 +64,21 @@ impl WalFile {
         Ok(Self { header, path, file })
     }
 
-    /// The file at `path`, which says `header` of itself.
-    pub(super) fn found(header: FileHeader, path: PathBuf, file: Arc<dyn StorageFile>) -> Self {
+    /// Wraps an existing file whose header was read.
+    pub(super) fn existing(header: FileHeader, path: PathBuf, file: Arc<dyn StorageFile>) -> Self {
         Self { header, path, file }
     }
 
-    /// Whether a group with this room fits behind `position`, and after it one that says where the log goes on.
-    pub(super) fn fits(&self, position: u64, room: u64) -> bool {
-        position.checked_add(room).is_some_and(|end| end <= self.header.capacity)
+    /// Whether `length` bytes fit at `position`.
+    pub(super) fn fits(&self, position: u64, length: u64) -> bool {
+        position.checked_add(length).is_some_and(|end| end <= self.header.capacity)
     }
 
-    /// Writes a group, twice, and makes it durable. One that its slot cannot hold is proved there once it is durable, so
-    /// that it can be told from one that was never acknowledged.
+    /// Writes both copies of a group and makes them durable. If the group is too large for its slot, the slot
+    /// gets only its head, after the group is durable: that distinguishes it from a group that was never
+    /// acknowledged.
     pub(super) fn write_group(&self, position: u64, head: &GroupHead, bytes: &[u8]) -> io::Result<()> {
-        assert!(self.fits(position, bytes.len() as u64), "the room was made before");
+        assert!(self.fits(position, bytes.len() as u64), "the caller has checked that the group fits");
         let content = SlotContent::of(head, self.header.slot_bytes);
         let slot = encode_slot(position, head, bytes, content);
         self.file.write_at(position, bytes)?;
@@ -92,13 +92,13 @@ impl WalFile {
         self.file.sync_data()
     }
 
-    /// Writes over what a crash or damage left. Durable with the next group.
-    pub(super) fn mend(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
+    /// Overwrites torn or damaged bytes. Durable with the next sync.
+    pub(super) fn repair(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
         self.file.write_at(position, bytes)
     }
 
-    /// Writes both copies of the header once more.
-    pub(super) fn mend_header(&self) -> io::Result<()> {
+    /// Rewrites both copies of the header.
+    pub(super) fn repair_header(&self) -> io::Result<()> {
         let page = self.header.encode();
         self.file.write_at(0, &page)?;
         self.file.write_at(HEADER_BYTES as u64, &page)
@@ -108,7 +108,7 @@ impl WalFile {
         self.file.sync_data()
     }
 
-    /// Reads exactly `length` bytes; fewer are an error of the kind that says so.
+    /// Reads exactly `length` bytes; a short read is an `UnexpectedEof` error.
     pub(super) fn read(&self, position: u64, length: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; length];
         self.file.read_exact_at(position, &mut bytes)?;
@@ -116,12 +116,12 @@ impl WalFile {
     }
 }
 
-/// Whether an error of a read says that the file ends too early.
+/// Whether a read failed because the file ends too early.
 pub(super) fn is_short(error: &io::Error) -> bool {
     error.kind() == ErrorKind::UnexpectedEof
 }
 
-/// Where a group's body begins if the group lies at `position`.
+/// The start of the body of the group at `position`.
 pub(super) fn body(position: u64) -> u64 {
     position + GROUP_HEAD_BYTES as u64
 }

@@ -1,26 +1,24 @@
-//! The format of the write-ahead log: a file's header, groups of records, and the slots that hold the newest groups
-//! twice.
+//! The format of the write-ahead log: a file's header, groups of records, and the slots that hold the newest
+//! groups twice.
 //!
-//! All numbers are little-endian, all checksums CRC-32C. Each record's checksum continues the previous record's,
-//! through all files, so that the last one confirms all. A group is made durable by one write and one sync. Its header
-//! has a checksum of its own, so that it confirms its predecessor even if its own body is torn, and a salt that no
-//! other file of any log has, so that a stale page is never taken for a group. Knows nothing of disks.
+//! All numbers are little-endian, all checksums CRC-32C. Each record's checksum continues the previous
+//! record's, through all files, so that the last one confirms all. A group is made durable by one write and
+//! one sync. Its header has a checksum of its own, so that it confirms its predecessor even if its own body
+//! is torn, and a salt that no other file of any log has, so that a stale page is never taken for a group.
+//! Knows nothing of disks.
 
 use crate::meta_log::LogEntry;
-use crate::record::{Reader, StateRecord, put_vote};
+use crate::record::{ByteReader, StateRecord, put_vote};
 use crate::types::{Position, VoteRecord};
 
-/// What a file begins with, twice, each copy on a page of its own.
+/// A file begins with two copies of its header, each on its own page.
 pub(super) const HEADER_BYTES: usize = 4096;
 /// Groups begin at multiples of this, so that no write touches a sector that holds another group.
 pub(super) const SECTOR_BYTES: usize = 512;
-/// The head of a group.
 pub(super) const GROUP_HEAD_BYTES: usize = 40;
-/// The head of a record.
 pub(super) const RECORD_HEAD_BYTES: usize = 28;
-/// The head of a slot.
 pub(super) const SLOT_HEAD_BYTES: usize = 24;
-/// What a group that only says where the log goes on takes.
+/// The size of a group that only refers to the next file.
 pub(super) const ROLL_BYTES: usize = SECTOR_BYTES;
 
 const VERSION: u32 = 1;
@@ -47,32 +45,30 @@ impl std::fmt::Display for FileNumber {
     }
 }
 
-/// Why bytes are not what they should be.
+/// Why bytes cannot be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Malformed {
-    /// They are not what was written.
+pub(super) enum FormatError {
+    /// The bytes are corrupt.
     Damaged,
-    /// They are what was written, by a release that knows more.
+    /// The bytes are intact, but were written by a later release.
     Newer {
-        /// What is not known here.
+        /// The name of the field with the unknown value `number`.
         what: &'static str,
-        /// Its number.
         number: u32,
     },
 }
 
-/// What a file says of itself. Written once, before anything else in the file.
+/// The header of a file. Written once, before anything else in the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct FileHeader {
-    /// A random number that tells this log from every other.
+    /// A random number that identifies the log.
     pub log_id: u64,
-    /// The file's number.
     pub number: FileNumber,
-    /// The file's length in bytes, for ever.
+    /// The file's size in bytes, which never changes.
     pub capacity: u64,
     /// The length of one slot, a multiple of a sector.
     pub slot_bytes: u32,
-    /// The state as of the file's beginning: what came before is in the files before.
+    /// The state of the log at the start of this file.
     pub state: StateRecord,
 }
 
@@ -95,32 +91,35 @@ impl FileHeader {
         page
     }
 
-    /// Every version has its checksum at the same place, so that damage is told from a version that is not known.
-    pub(super) fn decode(page: &[u8]) -> Result<Self, Malformed> {
-        let (body, crc) = page.split_last_chunk::<CRC_BYTES>().ok_or(Malformed::Damaged)?;
+    /// Every version has its checksum at the same offset, so that damage can be distinguished from an unknown
+    /// version.
+    pub(super) fn decode(page: &[u8]) -> Result<Self, FormatError> {
+        let (body, crc) = page.split_last_chunk::<CRC_BYTES>().ok_or(FormatError::Damaged)?;
         if page.len() != HEADER_BYTES || crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
-            return Err(Malformed::Damaged);
+            return Err(FormatError::Damaged);
         }
-        let mut reader = Reader(body);
+        let mut reader = ByteReader(body);
         let magic = reader.array::<8>();
-        let version = reader.u32().ok_or(Malformed::Damaged)?;
+        let version = reader.u32().ok_or(FormatError::Damaged)?;
         if magic != Some(*FILE_MAGIC) {
-            return Err(Malformed::Damaged);
+            return Err(FormatError::Damaged);
         }
         if version != VERSION {
-            return Err(Malformed::Newer { what: "version", number: version });
+            return Err(FormatError::Newer { what: "version", number: version });
         }
-        let parts = Self::parts(&mut reader).ok_or(Malformed::Damaged)?;
+        let parts = Self::parts(&mut reader).ok_or(FormatError::Damaged)?;
         if let Some(version) = StateRecord::newer_version(parts.4) {
-            return Err(Malformed::Newer { what: "version of the state", number: version.into() });
+            return Err(FormatError::Newer { what: "version of the state", number: version.into() });
         }
-        Self::from_parts(parts).ok_or(Malformed::Damaged)
+        Self::from_parts(parts).ok_or(FormatError::Damaged)
     }
 
     /// Length of a slot, log id, number, length of the file, the state's bytes.
-    fn parts<'a>(reader: &mut Reader<'a>) -> Option<(u32, u64, u64, u64, &'a [u8])> {
-        let (slot_bytes, log_id, number, capacity) =
-            (reader.u32()?, reader.u64()?, reader.u64()?, reader.u64()?);
+    fn parts<'a>(reader: &mut ByteReader<'a>) -> Option<(u32, u64, u64, u64, &'a [u8])> {
+        let slot_bytes = reader.u32()?;
+        let log_id = reader.u64()?;
+        let number = reader.u64()?;
+        let capacity = reader.u64()?;
         let length = reader.u32()? as usize;
         Some((slot_bytes, log_id, number, capacity, reader.slice(length)?))
     }
@@ -131,13 +130,13 @@ impl FileHeader {
         let state = StateRecord::decode(state)?;
         let number = FileNumber(number);
         let header = Self { log_id, number, capacity, slot_bytes, state };
-        let legal = slot_bytes as usize >= SECTOR_BYTES
+        let is_valid = slot_bytes as usize >= SECTOR_BYTES
             && slot_bytes.is_multiple_of(SECTOR_BYTES as u32)
             && capacity >= header.groups_start();
-        legal.then_some(header)
+        is_valid.then_some(header)
     }
 
-    /// What stands in each of the file's groups, and in no other file's.
+    /// A value that is stored in each group of this file, and in no other file's.
     pub(super) fn salt(&self) -> u64 {
         let mut x = self.log_id ^ self.number.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -145,36 +144,37 @@ impl FileHeader {
         x ^ (x >> 31)
     }
 
-    /// Where the slot of the group with this sequence lies.
+    /// The offset of the slot for the group with this sequence number.
     pub(super) fn slot_position(&self, sequence: u64) -> u64 {
         2 * HEADER_BYTES as u64 + (sequence % 2) * u64::from(self.slot_bytes)
     }
 
-    /// Where the first group lies.
+    /// The offset of the first group.
     pub(super) fn groups_start(&self) -> u64 {
         groups_start(self.slot_bytes)
     }
 }
 
-/// Where the first group lies in a file with slots of this size.
+/// The offset of the first group in a file with slots of this size.
 pub(super) fn groups_start(slot_bytes: u32) -> u64 {
     2 * HEADER_BYTES as u64 + 2 * u64::from(slot_bytes)
 }
 
-/// One thing that happened to the log.
+/// One change of the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Record {
     /// An entry that follows the last one.
     Entry(LogEntry),
-    /// The entry `from` and all after it are gone; `last` is the last one now.
-    Truncate { from: u64, last: Option<Position> },
-    /// All entries up to this position are gone; it may lie beyond the last one.
+    /// Removes the entry `from` and all after it; `last` is the new last entry.
+    Truncate {
+        from: u64,
+        last: Option<Position>,
+    },
+    /// Removes all entries up to this position, which may lie beyond the last one.
     Purge(Position),
-    /// The vote.
     Vote(VoteRecord),
-    /// How far entries are committed.
     Committed(Option<Position>),
-    /// The log goes on in this file; the last record of every file but the newest.
+    /// The log continues in this file; the last record of every file but the newest.
     Roll(FileNumber),
 }
 
@@ -188,9 +188,9 @@ mod kind {
     pub const ROLL: u8 = 7;
 }
 
-/// What a record says, without an entry's bytes.
+/// A record without an entry's bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Change {
+pub(super) enum RecordMeta {
     Entry(Position),
     Truncate { from: u64, last_term: u64 },
     Purge(Position),
@@ -199,21 +199,21 @@ pub(super) enum Change {
     Roll(FileNumber),
 }
 
-/// A record's place in its group's body, and its checksums.
+/// A record's location in its group's body, and its checksums.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct RecordPlace {
+pub(super) struct RecordLocation {
     /// From the beginning of the body to the record's head.
     pub offset: usize,
     /// The length of what follows the head.
     pub length: u32,
-    /// The chain before.
+    /// The chained checksum of the previous record.
     pub before: u32,
-    /// The record's own.
+    /// The chained checksum of this record.
     pub chain: u32,
 }
 
 impl Record {
-    /// How many bytes it takes.
+    /// The encoded size.
     pub(super) fn len(&self) -> usize {
         RECORD_HEAD_BYTES
             + match self {
@@ -223,26 +223,26 @@ impl Record {
             }
     }
 
-    fn put(&self, out: &mut Vec<u8>, before: u32) -> (Change, RecordPlace) {
+    fn put(&self, out: &mut Vec<u8>, before: u32) -> (RecordMeta, RecordLocation) {
         let none = Position { term: 0, index: 0 };
         let vote;
         let (kind, at, payload, change) = match self {
             Self::Entry(LogEntry { position, bytes }) => {
-                (kind::ENTRY, *position, bytes.as_ref(), Change::Entry(*position))
+                (kind::ENTRY, *position, bytes.as_ref(), RecordMeta::Entry(*position))
             }
             Self::Truncate { from, last } => {
                 let last_term = last.map_or(0, |last| last.term);
-                let change = Change::Truncate { from: *from, last_term };
+                let change = RecordMeta::Truncate { from: *from, last_term };
                 (kind::TRUNCATE, Position { term: last_term, index: *from }, &[][..], change)
             }
-            Self::Purge(upto) => (kind::PURGE, *upto, &[][..], Change::Purge(*upto)),
+            Self::Purge(upto) => (kind::PURGE, *upto, &[][..], RecordMeta::Purge(*upto)),
             Self::Vote(record) => {
                 vote = vote_bytes(*record);
-                (kind::VOTE, none, vote.as_slice(), Change::Vote(*record))
+                (kind::VOTE, none, vote.as_slice(), RecordMeta::Vote(*record))
             }
-            Self::Committed(Some(at)) => (kind::COMMITTED, *at, &[][..], Change::Committed(Some(*at))),
-            Self::Committed(None) => (kind::UNCOMMITTED, none, &[][..], Change::Committed(None)),
-            Self::Roll(to) => (kind::ROLL, Position { term: 0, index: to.0 }, &[][..], Change::Roll(*to)),
+            Self::Committed(Some(at)) => (kind::COMMITTED, *at, &[][..], RecordMeta::Committed(Some(*at))),
+            Self::Committed(None) => (kind::UNCOMMITTED, none, &[][..], RecordMeta::Committed(None)),
+            Self::Roll(to) => (kind::ROLL, Position { term: 0, index: to.0 }, &[][..], RecordMeta::Roll(*to)),
         };
         let offset = out.len();
         out.extend_from_slice(&[kind, 0, 0, 0]);
@@ -252,7 +252,7 @@ impl Record {
         let chain = chain(before, &out[offset..], payload);
         out.extend_from_slice(&chain.to_le_bytes());
         out.extend_from_slice(payload);
-        (change, RecordPlace { offset, length: payload.len() as u32, before, chain })
+        (change, RecordLocation { offset, length: payload.len() as u32, before, chain })
     }
 }
 
@@ -271,38 +271,37 @@ fn chain(before: u32, head: &[u8], payload: &[u8]) -> u32 {
 /// A record read back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct RecordView<'a> {
-    pub change: Change,
-    pub place: RecordPlace,
+    pub change: RecordMeta,
+    pub location: RecordLocation,
     pub payload: &'a [u8],
 }
 
-/// Reads the record at the front of `bytes`, which continues `before`.
-pub(super) fn read_record(bytes: &[u8], before: u32, offset: usize) -> Result<RecordView<'_>, Malformed> {
-    let (head, rest) = bytes.split_first_chunk::<RECORD_HEAD_BYTES>().ok_or(Malformed::Damaged)?;
-    let mut reader = Reader(head);
+/// Reads the record at the front of `bytes`; `before` is the previous record's checksum.
+pub(super) fn read_record(bytes: &[u8], before: u32, offset: usize) -> Result<RecordView<'_>, FormatError> {
+    let (head, rest) = bytes.split_first_chunk::<RECORD_HEAD_BYTES>().ok_or(FormatError::Damaged)?;
+    let mut reader = ByteReader(head);
     let parts = (reader.array::<4>(), reader.u32(), reader.u64(), reader.u64(), reader.u32());
     let (Some(kind), Some(length), Some(index), Some(term), Some(expected)) = parts else {
-        return Err(Malformed::Damaged);
+        return Err(FormatError::Damaged);
     };
-    let payload = rest.get(..length as usize).ok_or(Malformed::Damaged)?;
+    let payload = rest.get(..length as usize).ok_or(FormatError::Damaged)?;
     if chain(before, &head[..RECORD_HEAD_BYTES - CRC_BYTES], payload) != expected {
-        return Err(Malformed::Damaged);
+        return Err(FormatError::Damaged);
     }
     let at = Position { term, index };
     let change = match kind[0] {
-        kind::ENTRY => Change::Entry(at),
-        kind::TRUNCATE => Change::Truncate { from: index, last_term: term },
-        kind::PURGE => Change::Purge(at),
-        kind::VOTE => Change::Vote(Reader(payload).vote().ok_or(Malformed::Damaged)?),
-        kind::COMMITTED => Change::Committed(Some(at)),
-        kind::UNCOMMITTED => Change::Committed(None),
-        kind::ROLL => Change::Roll(FileNumber(index)),
-        other => return Err(Malformed::Newer { what: "kind of record", number: other.into() }),
+        kind::ENTRY => RecordMeta::Entry(at),
+        kind::TRUNCATE => RecordMeta::Truncate { from: index, last_term: term },
+        kind::PURGE => RecordMeta::Purge(at),
+        kind::VOTE => RecordMeta::Vote(ByteReader(payload).vote().ok_or(FormatError::Damaged)?),
+        kind::COMMITTED => RecordMeta::Committed(Some(at)),
+        kind::UNCOMMITTED => RecordMeta::Committed(None),
+        kind::ROLL => RecordMeta::Roll(FileNumber(index)),
+        other => return Err(FormatError::Newer { what: "kind of record", number: other.into() }),
     };
-    Ok(RecordView { change, place: RecordPlace { offset, length, before, chain: expected }, payload })
+    Ok(RecordView { change, location: RecordLocation { offset, length, before, chain: expected }, payload })
 }
 
-/// The head of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct GroupHead {
     /// Counts groups through all files, without gaps.
@@ -311,9 +310,9 @@ pub(super) struct GroupHead {
     pub length: u32,
     /// How many records are in it.
     pub records: u32,
-    /// The chain before the first record.
+    /// The chained checksum before the first record.
     pub before: u32,
-    /// The chain of the last record.
+    /// The chained checksum of the last record.
     pub after: u32,
 }
 
@@ -331,10 +330,10 @@ impl GroupHead {
         out
     }
 
-    /// The head at the front of `bytes`, if there is one, whole, of a file with this salt.
+    /// Decodes the head at the front of `bytes`, if it is intact and has this salt.
     pub(super) fn decode(bytes: &[u8], salt: u64) -> Option<Self> {
         let bytes = bytes.get(..GROUP_HEAD_BYTES)?;
-        let mut reader = Reader(bytes);
+        let mut reader = ByteReader(bytes);
         if reader.array::<4>()? != *GROUP_MAGIC || reader.u32()? != crc32c::crc32c(&bytes[8..]) {
             return None;
         }
@@ -350,28 +349,29 @@ impl GroupHead {
         })
     }
 
-    /// The room that the group takes in its file.
+    /// The group's size in its file, with padding.
     pub(super) fn padded(&self) -> u64 {
         padded(self.length as usize)
     }
 
-    /// The records in `body`, if they are all there as they were written.
-    pub(super) fn records<'a>(&self, body: &'a [u8]) -> Result<Vec<RecordView<'a>>, Malformed> {
-        let body = body.get(..self.length as usize).ok_or(Malformed::Damaged)?;
-        let (mut offset, mut chain) = (0, self.before);
+    /// Decodes the records in `body`; fails unless all are intact.
+    pub(super) fn records<'a>(&self, body: &'a [u8]) -> Result<Vec<RecordView<'a>>, FormatError> {
+        let body = body.get(..self.length as usize).ok_or(FormatError::Damaged)?;
+        let mut offset = 0;
+        let mut chain = self.before;
         let mut records = Vec::new();
         while offset < body.len() {
             let record = read_record(&body[offset..], chain, offset)?;
-            chain = record.place.chain;
+            chain = record.location.chain;
             offset += RECORD_HEAD_BYTES + record.payload.len();
             records.push(record);
         }
         let whole = chain == self.after && records.len() == self.records as usize && !records.is_empty();
-        if whole { Ok(records) } else { Err(Malformed::Damaged) }
+        if whole { Ok(records) } else { Err(FormatError::Damaged) }
     }
 }
 
-/// The room that a group with a body of `length` bytes takes in its file.
+/// The size in its file of a group with a body of `length` bytes.
 pub(super) fn padded(length: usize) -> u64 {
     (GROUP_HEAD_BYTES + length).next_multiple_of(SECTOR_BYTES) as u64
 }
@@ -381,24 +381,24 @@ pub(super) struct Group {
     /// Head and body, filled up with zeroes to the end of the last sector.
     pub bytes: Vec<u8>,
     pub head: GroupHead,
-    pub changes: Vec<(Change, RecordPlace)>,
+    pub changes: Vec<(RecordMeta, RecordLocation)>,
 }
 
 impl Group {
     /// The group of these records, of which there is at least one.
     pub(super) fn new(salt: u64, sequence: u64, before: u32, records: &[Record]) -> Self {
-        assert!(!records.is_empty(), "a group without a record says nothing");
+        assert!(!records.is_empty(), "a group has at least one record");
         let length: usize = records.iter().map(Record::len).sum();
         let mut body = Vec::with_capacity(padded(length) as usize);
-        // The head's place; offsets count from its end.
+        // Space for the head; offsets count from its end.
         body.resize(GROUP_HEAD_BYTES, 0);
         let mut chain = before;
         let mut changes = Vec::with_capacity(records.len());
         for record in records {
-            let (change, mut place) = record.put(&mut body, chain);
-            place.offset -= GROUP_HEAD_BYTES;
-            chain = place.chain;
-            changes.push((change, place));
+            let (change, mut location) = record.put(&mut body, chain);
+            location.offset -= GROUP_HEAD_BYTES;
+            chain = location.chain;
+            changes.push((change, location));
         }
         let records = records.len() as u32;
         let head = GroupHead { sequence, length: length as u32, records, before, after: chain };
@@ -409,13 +409,14 @@ impl Group {
     }
 }
 
-/// A slot's content: the second copy of a group, or, where that is too large, its head, as proof that it was durable.
+/// A slot's content: the second copy of a group, or, where that is too large, its head, as proof that it was
+/// durable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Slot {
-    /// Where in the file the group lies.
+    /// The group's offset in the file.
     pub position: u64,
     pub head: GroupHead,
-    /// Head and body; none where only the head is here.
+    /// Head and body; `None` if the slot holds only the head.
     pub group: Option<Vec<u8>>,
 }
 
@@ -447,16 +448,16 @@ pub(super) enum SlotContent {
 }
 
 impl SlotContent {
-    /// What fits.
+    /// `Copy` if the group fits into a slot.
     pub(super) fn of(head: &GroupHead, slot_bytes: u32) -> Self {
         let whole = SLOT_HEAD_BYTES + GROUP_HEAD_BYTES + head.length as usize;
         if whole <= slot_bytes as usize { Self::Copy } else { Self::Proof }
     }
 }
 
-/// What the slot says; `None` for one that is torn, damaged, another file's or was never written.
+/// `None` for a slot that is torn, damaged, from another file or was never written.
 pub(super) fn decode_slot(slot: &[u8], salt: u64) -> Option<Slot> {
-    let mut reader = Reader(slot);
+    let mut reader = ByteReader(slot);
     if reader.array::<4>()? != *SLOT_MAGIC {
         return None;
     }

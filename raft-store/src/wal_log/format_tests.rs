@@ -1,4 +1,5 @@
-//! Every kind of record reads back, every changed bit is detected, and a newer format is distinguished from damage.
+//! Every kind of record reads back, every changed bit is detected, and a newer format is distinguished from
+//! damage.
 
 use super::*;
 use crate::testing::{position, stored, vote};
@@ -32,7 +33,7 @@ fn groups_read_back() {
     assert_eq!(GroupHead::decode(&group.bytes, SALT), Some(group.head));
     assert_eq!(GroupHead::decode(&group.bytes, SALT + 1), None, "another file's");
     let views = group.head.records(&group.bytes[GROUP_HEAD_BYTES..]).unwrap();
-    let read: Vec<_> = views.iter().map(|view| (view.change, view.place)).collect();
+    let read: Vec<_> = views.iter().map(|view| (view.change, view.location)).collect();
     assert_eq!(read, group.changes);
     assert_eq!(views[1].payload, stored(3, 8, 300).bytes);
     let lengths: usize = records().iter().map(Record::len).sum();
@@ -40,7 +41,7 @@ fn groups_read_back() {
 }
 
 #[test]
-fn no_changed_bit_and_no_cut_of_a_group_goes_unnoticed() {
+fn every_flipped_bit_and_truncation_of_a_group_is_detected() {
     let group = Group::new(SALT, 12, 99, &records());
     let whole = GROUP_HEAD_BYTES + group.head.length as usize;
     let read = |bytes: &[u8]| {
@@ -63,25 +64,25 @@ fn an_unknown_kind_of_record_is_newer_and_not_damaged() {
     bytes.extend_from_slice(&[0; 20]);
     let chain = chain(7, &bytes, &[]);
     bytes.extend_from_slice(&chain.to_le_bytes());
-    let newer = Malformed::Newer { what: "kind of record", number: 99 };
+    let newer = FormatError::Newer { what: "kind of record", number: 99 };
     assert_eq!(read_record(&bytes, 7, 0), Err(newer));
-    assert_eq!(read_record(&bytes, 8, 0), Err(Malformed::Damaged), "it continues something else");
+    assert_eq!(read_record(&bytes, 8, 0), Err(FormatError::Damaged), "the previous checksum differs");
 }
 
 #[test]
-fn headers_read_back_and_no_changed_bit_goes_unnoticed() {
+fn headers_read_back_and_every_flipped_bit_is_detected() {
     let page = header().encode();
     assert_eq!(FileHeader::decode(&page), Ok(header()));
     for bit in 0..page.len() * 8 {
         let mut changed = page;
         changed[bit / 8] ^= 1 << (bit % 8);
-        assert_eq!(FileHeader::decode(&changed), Err(Malformed::Damaged), "bit {bit}");
+        assert_eq!(FileHeader::decode(&changed), Err(FormatError::Damaged), "bit {bit}");
     }
     let mut newer = page;
     newer[8] = 2;
     let crc = crc32c::crc32c(&newer[..HEADER_BYTES - CRC_BYTES]);
     newer[HEADER_BYTES - CRC_BYTES..].copy_from_slice(&crc.to_le_bytes());
-    assert_eq!(FileHeader::decode(&newer), Err(Malformed::Newer { what: "version", number: 2 }));
+    assert_eq!(FileHeader::decode(&newer), Err(FormatError::Newer { what: "version", number: 2 }));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Opening: reads the log, and only then repairs the files so that they can be written.
 //!
-//! After a process died, its last writes may be in the page cache and nowhere else, and after a failed sync the cache
-//! marks them clean. So the last group is written again and synced, before anything follows it.
+//! After a process died, its last writes may be in the page cache and nowhere else, and after a failed sync
+//! the cache marks them clean. So the last group is written again and synced, before anything follows it.
 
 use std::fs::File;
 use std::path::Path;
@@ -12,8 +12,8 @@ use vltava_storage::{Storage, StorageLock, create_dir_durably};
 use super::file::WalFile;
 use super::format::{FileHeader, FileNumber, SECTOR_BYTES};
 use super::origin::{self, Origin};
-use super::reading::{DIRECTORY, FoundFile, Reading};
-use super::state::State;
+use super::recovery::{DIRECTORY, RecoveredFile, Recovery};
+use super::state::WalState;
 use super::{WalLog, WalOptions, capacity, read_entry, slot_bytes};
 use crate::error::OpenError;
 use crate::meta_log::{LogEntry, LogError};
@@ -27,17 +27,17 @@ pub(super) fn open(
 ) -> Result<WalLog, OpenError> {
     create_dir_durably(&*storage, directory).map_err(OpenError::io("create", directory))?;
     let lock = lock(&*storage, directory)?;
-    let mut reading = Reading::new(storage.clone(), directory);
-    reading.run()?;
+    let mut recovery = Recovery::new(storage.clone(), directory);
+    recovery.run()?;
     let files = directory.join(DIRECTORY);
     create_dir_durably(&*storage, &files).map_err(OpenError::io("create", &files))?;
-    if reading.origin == Origin::Absent && reading.is_unused() {
-        begin(&*storage, directory, &options, &mut reading)?;
+    if recovery.origin == Origin::Absent && recovery.is_unused() {
+        create_log(&*storage, directory, &options, &mut recovery)?;
     }
-    settle(&*storage, directory, &reading)?;
-    let Reading { state, files: found, .. } = reading;
+    apply_repairs(&*storage, directory, &recovery)?;
+    let Recovery { state, files: found, .. } = recovery;
     let position = found.last().map_or(0, |found| found.end);
-    let noted = state.record.committed;
+    let pending_committed = state.record.committed;
     let log = WalLog {
         storage,
         directory: files,
@@ -45,7 +45,7 @@ pub(super) fn open(
         files: found.into_iter().map(|found| found.file).collect(),
         position,
         state,
-        noted,
+        pending_committed,
         failed: None,
         _lock: lock,
     };
@@ -53,19 +53,19 @@ pub(super) fn open(
     Ok(log)
 }
 
-/// Takes the directory for this process.
+/// Locks the directory for this process.
 fn lock(storage: &dyn Storage, directory: &Path) -> Result<Box<dyn StorageLock>, OpenError> {
     let path = directory.join(LOCK);
     let lock = storage.lock(&path).map_err(OpenError::io("lock", &path))?;
     lock.ok_or_else(|| OpenError::InUse { directory: directory.to_owned() })
 }
 
-/// Makes the first file of a new log.
-fn begin(
+/// Creates the first file of a new log.
+fn create_log(
     storage: &dyn Storage,
     directory: &Path,
     options: &WalOptions,
-    reading: &mut Reading,
+    recovery: &mut Recovery,
 ) -> Result<(), OpenError> {
     let files = directory.join(DIRECTORY);
     let header = FileHeader {
@@ -76,106 +76,110 @@ fn begin(
         state: StateRecord::default(),
     };
     let file = WalFile::create(storage, &files, header).map_err(OpenError::io("begin a log in", &files))?;
-    reading.state = State::new(header.state);
-    reading.files = vec![FoundFile::new(file)];
+    recovery.state = WalState::new(header.state);
+    recovery.files = vec![RecoveredFile::new(file)];
     Ok(())
 }
 
-/// Removes and mends what the reading noted.
-fn settle(storage: &dyn Storage, directory: &Path, reading: &Reading) -> Result<(), OpenError> {
+/// Carries out the removals and repairs that recovery found necessary.
+fn apply_repairs(storage: &dyn Storage, directory: &Path, recovery: &Recovery) -> Result<(), OpenError> {
     let files = directory.join(DIRECTORY);
-    for path in &reading.leftovers {
+    for path in &recovery.leftovers {
         match storage.remove(path) {
-            // A log that was begun anew has taken the name.
+            // A newly created log has reused the name.
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
             removed => removed.map_err(OpenError::io("remove", path))?,
         }
         storage.sync_dir(&files).map_err(OpenError::io("sync", &files))?;
     }
-    let last_used = reading.files.iter().rposition(|found| found.last.is_some());
-    for (at, found) in reading.files.iter().enumerate() {
-        let newest = at + 1 == reading.files.len();
-        mend(found, newest, last_used == Some(at)).map_err(OpenError::io("mend", &found.file.path))?;
+    let last_used = recovery.files.iter().rposition(|found| found.last.is_some());
+    for (at, found) in recovery.files.iter().enumerate() {
+        let is_newest = at + 1 == recovery.files.len();
+        repair(found, is_newest, last_used == Some(at)).map_err(OpenError::io("mend", &found.file.path))?;
     }
-    if let Some(log_id) = reading.files.last().map(|found| found.file.header.log_id)
-        && reading.origin != Origin::Known(log_id)
+    if let Some(log_id) = recovery.files.last().map(|found| found.file.header.log_id)
+        && recovery.origin != Origin::Known(log_id)
     {
         origin::write(storage, directory, log_id)?;
     }
     Ok(())
 }
 
-fn mend(found: &FoundFile, newest: bool, has_last_group: bool) -> std::io::Result<()> {
+fn repair(found: &RecoveredFile, is_newest: bool, has_last_group: bool) -> std::io::Result<()> {
     let file = &found.file;
-    if found.mend_header {
+    if found.has_damaged_header {
         tracing::warn!(path = %file.path.display(), "a copy of its header was damaged and is mended");
-        file.mend_header()?;
+        file.repair_header()?;
     }
     for (position, bytes) in &found.restored {
         tracing::warn!(path = %file.path.display(), position, "a torn or damaged change is restored from its copy");
-        file.mend(*position, bytes)?;
+        file.repair(*position, bytes)?;
     }
-    if newest && found.remains > found.end {
-        // Of a change that was never acknowledged. What comes next is written over zeroes only.
+    if is_newest && found.remains > found.end {
+        // The remains of a change that was never acknowledged. New groups must only be written over zeroes.
         let end = found.remains.next_multiple_of(SECTOR_BYTES as u64).min(file.header.capacity);
-        file.mend(found.end, &vec![0; (end - found.end) as usize])?;
+        file.repair(found.end, &vec![0; (end - found.end) as usize])?;
     }
     for slot in &found.torn_slots {
-        // So that it does not speak against the next change that is torn.
-        file.mend(*slot, &[0; SECTOR_BYTES])?;
+        // Otherwise it would make the next torn change look like damage.
+        file.repair(*slot, &[0; SECTOR_BYTES])?;
     }
     match &found.last {
         Some(last) if has_last_group => file.write_group(last.position, &last.head, &last.bytes),
-        _ if found.mend_header || !found.restored.is_empty() || !found.torn_slots.is_empty() || newest => {
+        _ if found.has_damaged_header
+            || !found.restored.is_empty()
+            || !found.torn_slots.is_empty()
+            || is_newest =>
+        {
             file.sync()
         }
         _ => Ok(()),
     }
 }
 
-/// A stopped node's log, to look at. Changes nothing, and keeps owners away while it is there.
-pub(crate) struct WalCopy {
-    reading: Reading,
+/// A read-only view of a stopped node's log. Holds a lock that keeps a node from opening it.
+pub(crate) struct WalView {
+    recovery: Recovery,
     damage: Option<String>,
-    _held: File,
+    _lock: File,
 }
 
-impl std::fmt::Debug for WalCopy {
+impl std::fmt::Debug for WalView {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("WalCopy").field("damage", &self.damage).finish_non_exhaustive()
     }
 }
 
-impl WalCopy {
-    /// Reads the log in `directory` as a start would. `held` keeps owners away.
-    pub(crate) fn take(storage: Arc<dyn Storage>, directory: &Path, held: File) -> Result<Self, OpenError> {
-        let mut reading = Reading::new(storage, directory);
-        let damage = match reading.run() {
+impl WalView {
+    /// Reads the log in `directory` as a start would, and keeps `lock` until it is dropped.
+    pub(crate) fn take(storage: Arc<dyn Storage>, directory: &Path, lock: File) -> Result<Self, OpenError> {
+        let mut recovery = Recovery::new(storage, directory);
+        let damage = match recovery.run() {
             Ok(()) => None,
             Err(OpenError::Damaged { what, .. }) => Some(what),
             Err(other) => return Err(other),
         };
-        Ok(Self { reading, damage, _held: held })
+        Ok(Self { recovery, damage, _lock: lock })
     }
 
     /// The state, as far as it could be read.
     pub(crate) fn record(&self) -> &StateRecord {
-        &self.reading.state.record
+        &self.recovery.state.record
     }
 
-    /// Why it would not open, if it would not.
+    /// Why the log would not open, if it would not.
     pub(crate) fn damage(&self) -> Option<&str> {
         self.damage.as_deref()
     }
 
-    /// Whatever entries are there.
+    /// All stored entries.
     pub(crate) fn entries(&self) -> impl Iterator<Item = Result<LogEntry, LogError>> {
-        let Reading { state, files, .. } = &self.reading;
+        let Recovery { state, files, .. } = &self.recovery;
         let range = state.record.first.zip(state.record.last).map(|(first, last)| first..last.index + 1);
         range.into_iter().flatten().filter_map(move |index| {
-            let place = state.place(index)?;
-            let found = files.iter().find(|found| found.file.header.number == place.file)?;
-            Some(read_entry(&found.file, place, index))
+            let location = state.location(index)?;
+            let found = files.iter().find(|found| found.file.header.number == location.file)?;
+            Some(read_entry(&found.file, location, index))
         })
     }
 }

@@ -1,40 +1,40 @@
 //! The state of the write-ahead log after its records, and the positions of its current entries.
 //!
-//! The same code takes a record that was just written and one that is read back at a start. Knows no files.
+//! The same code applies a record that was just written and one that is replayed at startup. Does no I/O.
 
 use std::collections::VecDeque;
 
-use super::format::{Change, FileNumber, GroupHead, RecordPlace};
+use super::format::{FileNumber, GroupHead, RecordLocation, RecordMeta};
 use crate::record::StateRecord;
 use crate::types::Position;
 
-/// Where an entry's record lies, and what it must be.
+/// The location of an entry's record, and the values to verify it against.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct EntryPlace {
+pub(super) struct EntryLocation {
     pub term: u64,
     pub file: FileNumber,
     /// Where the record's head begins in the file.
     pub offset: u64,
     /// The length of the entry.
     pub length: u32,
-    /// The chain before.
+    /// The chained checksum of the previous record.
     pub before: u32,
-    /// The entry's own.
+    /// The chained checksum of this record.
     pub chain: u32,
 }
 
 /// The state after a run of records.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct State {
+pub(super) struct WalState {
     /// Positions, vote, the number of the last group and its chain.
     pub record: StateRecord,
-    /// Where the newest entries lie. There are fewer of them than `record` says only while the files that hold the older
-    /// ones have not been read, or are gone.
-    entries: VecDeque<EntryPlace>,
+    /// The locations of the newest entries. There are fewer than `record` says only if the files with the
+    /// older ones were not read, or are lost.
+    entries: VecDeque<EntryLocation>,
 }
 
-impl State {
-    /// The state that a file begins with, of which nothing before has been read.
+impl WalState {
+    /// The state at the start of a file, without the locations of earlier entries.
     pub(super) fn new(record: StateRecord) -> Self {
         Self { record, entries: VecDeque::new() }
     }
@@ -44,18 +44,18 @@ impl State {
         self.record.change.saturating_add(1)
     }
 
-    /// The entry with this index.
-    pub(super) fn place(&self, index: u64) -> Option<&EntryPlace> {
+    /// The location of the entry with this index.
+    pub(super) fn location(&self, index: u64) -> Option<&EntryLocation> {
         let first = self.record.first?.checked_add(self.missing())?;
         self.entries.get(usize::try_from(index.checked_sub(first)?).ok()?)
     }
 
-    /// The oldest file that holds an entry that counts.
+    /// The oldest file that holds a live entry.
     pub(super) fn oldest_file(&self) -> Option<FileNumber> {
-        self.entries.front().map(|place| place.file)
+        self.entries.front().map(|location| location.file)
     }
 
-    /// How many entries should be there whose records were not read.
+    /// The number of live entries whose records were not read.
     pub(super) fn missing(&self) -> u64 {
         self.count() - self.entries.len() as u64
     }
@@ -65,18 +65,18 @@ impl State {
         self.record.first.zip(self.record.last).map_or(0, length)
     }
 
-    /// Takes one record of the group whose body begins at `body` in `file`. An error says what no record of an unharmed log
-    /// says.
+    /// Applies one record of the group whose body begins at `body` in `file`. Fails for a record that cannot
+    /// occur in an intact log.
     pub(super) fn apply(
         &mut self,
-        change: Change,
-        place: RecordPlace,
+        change: RecordMeta,
+        location: RecordLocation,
         file: FileNumber,
         body: u64,
     ) -> Result<(), String> {
         let record = &mut self.record;
         match change {
-            Change::Entry(position) => {
+            RecordMeta::Entry(position) => {
                 let follows = record.last.is_none_or(|l| {
                     l.index.checked_add(1) == Some(position.index) && l.term <= position.term
                 });
@@ -85,9 +85,9 @@ impl State {
                 }
                 record.first = record.first.or(Some(position.index));
                 record.last = Some(position);
-                let RecordPlace { offset, length, before, chain } = place;
+                let RecordLocation { offset, length, before, chain } = location;
                 let offset = body + offset as u64;
-                self.entries.push_back(EntryPlace {
+                self.entries.push_back(EntryLocation {
                     term: position.term,
                     file,
                     offset,
@@ -96,17 +96,17 @@ impl State {
                     chain,
                 });
             }
-            Change::Truncate { from, last_term } => self.truncate(from, last_term)?,
-            Change::Purge(upto) => self.purge(upto)?,
-            Change::Vote(vote) => record.vote = Some(vote),
-            Change::Committed(committed) => record.committed = committed,
-            Change::Roll(_) => {}
+            RecordMeta::Truncate { from, last_term } => self.truncate(from, last_term)?,
+            RecordMeta::Purge(upto) => self.purge(upto)?,
+            RecordMeta::Vote(vote) => record.vote = Some(vote),
+            RecordMeta::Committed(committed) => record.committed = committed,
+            RecordMeta::Roll(_) => {}
         }
-        self.record.chain = place.chain;
+        self.record.chain = location.chain;
         Ok(())
     }
 
-    /// A group has been taken whole.
+    /// Call after all records of a group are applied.
     pub(super) fn end_group(&mut self, head: &GroupHead) {
         assert_eq!(self.record.chain, head.after, "the group's records were checked");
         self.record.change = head.sequence;

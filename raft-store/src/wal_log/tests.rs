@@ -1,4 +1,4 @@
-//! The log against a naive model and against sled's, across files, and after crashes and damage.
+//! The log against a simple model and against the sled log, across files, and after crashes and damage.
 
 mod full_disk;
 mod resync;
@@ -13,7 +13,7 @@ use vltava_storage::{CrashMode, Fault, FaultPoint, MemoryStorage, RealStorage};
 use super::*;
 use crate::memory_log::MemoryLog;
 use crate::sled_log::SledLog;
-use crate::testing::{account, play, position, steps, stored, trials, vote};
+use crate::testing::{contents, position, run_call, steps, stored, trials, vote};
 
 /// Small enough that a few calls fill a file, and that some groups do not fit into a slot.
 const TINY: WalOptions = WalOptions { file_bytes: 16 << 10, slot_bytes: 1024, log_id: 42 };
@@ -54,10 +54,10 @@ fn damage_of(storage: &MemoryStorage) -> String {
 }
 
 #[test]
-fn what_was_written_is_there_after_opening_again() {
+fn writes_survive_reopening() {
     let storage = memory();
     let mut log = open_in(&storage);
-    assert_eq!(account(&log), (LogBounds::default(), None, None, vec![]));
+    assert_eq!(contents(&log), (LogBounds::default(), None, None, vec![]));
     log.save_vote(vote(3)).unwrap();
     let entries: Vec<_> = (0..200).map(|i| stored(3, i, 100)).collect();
     for pair in entries.chunks(2) {
@@ -67,16 +67,16 @@ fn what_was_written_is_there_after_opening_again() {
     log.save_committed().unwrap();
     log.purge_up_to(position(3, 9)).unwrap();
     log.truncate_from(195).unwrap();
-    let before = account(&log);
+    let before = contents(&log);
     assert!(file_names(&storage).len() > 2, "it rolled: {:?}", file_names(&storage));
     drop(log);
-    assert_eq!(account(&open_in(&storage)), before);
+    assert_eq!(contents(&open_in(&storage)), before);
     assert_eq!(before.0, LogBounds { purged: Some(position(3, 9)), last: Some(position(3, 194)) });
     assert_eq!(before.3, entries[10..195]);
 }
 
 #[test]
-fn it_works_on_a_real_disk_and_zeroes_its_room_ahead() {
+fn the_log_works_on_a_real_disk_and_preallocates_its_files() {
     let dir = tempfile::tempdir().unwrap();
     let open = || WalLog::open(RealStorage::shared(), dir.path(), WalOptions::new(7)).unwrap();
     let mut log = open();
@@ -86,13 +86,13 @@ fn it_works_on_a_real_disk_and_zeroes_its_room_ahead() {
         log.append(&[stored(1, index, 5000)]).unwrap();
     }
     assert_eq!(std::fs::metadata(&newest).unwrap().len(), WalOptions::new(7).file_bytes);
-    let before = account(&log);
+    let before = contents(&log);
     assert!(matches!(
         WalLog::open(RealStorage::shared(), dir.path(), WalOptions::new(7)),
         Err(OpenError::InUse { .. })
     ));
     drop(log);
-    assert_eq!(account(&open()), before);
+    assert_eq!(contents(&open()), before);
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn a_group_larger_than_a_file_gets_a_file_that_holds_it() {
 }
 
 #[test]
-fn purged_files_go_and_the_vote_stays() {
+fn purged_files_are_deleted_and_the_vote_is_kept() {
     let storage = memory();
     let mut log = open_in(&storage);
     log.save_vote(vote(6)).unwrap();
@@ -127,47 +127,47 @@ fn purged_files_go_and_the_vote_stays() {
             assert!(file_names(&storage).len() <= 3, "{:?}", file_names(&storage));
         }
     }
-    let before = account(&log);
+    let before = contents(&log);
     drop(log);
     assert!(!storage.exists(&path(1)).unwrap());
-    assert_eq!(account(&open_in(&storage)), before);
+    assert_eq!(contents(&open_in(&storage)), before);
     assert_eq!(before.1, Some(vote(6)));
 }
 
 #[test]
-fn what_would_break_the_log_is_refused_and_changes_nothing() {
+fn invalid_changes_are_refused_and_change_nothing() {
     let storage = memory();
     let mut log = open_in(&storage);
     log.append(&(0..10).map(|i| stored(2, i, 8)).collect::<Vec<_>>()).unwrap();
     log.purge_up_to(position(2, 3)).unwrap();
     log.note_committed(Some(position(2, 6)));
-    let before = account(&log);
+    let before = contents(&log);
     for bad in [stored(2, 11, 1), stored(2, 9, 1), stored(1, 10, 1)] {
         assert!(matches!(log.append(&[bad]), Err(LogError::Refused(_))));
     }
     for index in [0, 3, 4, 6] {
         assert!(matches!(log.truncate_from(index), Err(LogError::Refused(_))), "{index}");
     }
-    assert_eq!(account(&log), before);
+    assert_eq!(contents(&log), before);
     log.truncate_from(7).unwrap();
     log.purge_up_to(position(2, 2)).unwrap();
     assert_eq!(log.bounds(), LogBounds { purged: Some(position(2, 3)), last: Some(position(2, 6)) });
 }
 
 #[test]
-fn the_first_failed_write_or_sync_is_final_and_costs_nothing_acknowledged() {
+fn the_first_failed_write_or_sync_is_fatal_and_loses_nothing_acknowledged() {
     for at in [FaultPoint::Write, FaultPoint::SyncData, FaultPoint::SyncDir, FaultPoint::Name] {
         for after in 0..60 {
             let storage = memory();
             let mut log = open_in(&storage);
             let fault = Fault { at, path: DIR.into(), after, times: 1, error: std::io::ErrorKind::Other };
             storage.inject(fault);
-            let mut twin = MemoryLog::default();
-            let mut tried = twin.clone();
+            let mut model = MemoryLog::default();
+            let mut tried = model.clone();
             let mut failed = false;
             for index in 0..60 {
                 let entry = [stored(1, index, 900)];
-                tried = twin.clone();
+                tried = model.clone();
                 tried.append(&entry).unwrap();
                 if index % 20 == 19 {
                     tried.purge_up_to(position(1, index - 2)).unwrap();
@@ -181,7 +181,7 @@ fn the_first_failed_write_or_sync_is_final_and_costs_nothing_acknowledged() {
                     failed = true;
                     break;
                 }
-                twin = tried.clone();
+                model = tried.clone();
             }
             if !failed {
                 break;
@@ -189,25 +189,25 @@ fn the_first_failed_write_or_sync_is_final_and_costs_nothing_acknowledged() {
             let again = log.save_vote(vote(1));
             assert!(matches!(again, Err(LogError::Failed(_))), "{at:?} {after}: {again:?}");
             drop(log);
-            // The process dies and comes back to the same cache, goes on with what it finds, and then the power goes.
+            // The process restarts on the same page cache and continues; then the power fails.
             let mut log = open_in(&storage);
-            let found = account(&log);
-            let mut partly = twin.clone();
-            let next = twin.bounds().last.map_or(0, |last| last.index + 1);
+            let found = contents(&log);
+            let mut partly = model.clone();
+            let next = model.bounds().last.map_or(0, |last| last.index + 1);
             partly.append(&[stored(1, next, 900)]).unwrap();
-            let legal = [account(&twin), account(&partly), account(&tried)];
+            let legal = [contents(&model), contents(&partly), contents(&tried)];
             assert!(legal.contains(&found), "{at:?} {after}: {:?}", found.0);
             let reported = storage.survivor(&mut StdRng::seed_from_u64(after), CrashMode::LoseUnsynced);
             assert_eq!(
-                account(&open_in(&reported)),
+                contents(&open_in(&reported)),
                 found,
                 "{at:?} {after}: what it reports right away is durable"
             );
             log.save_vote(vote(9)).unwrap();
-            let written = account(&log);
+            let written = contents(&log);
             drop(log);
             let survivor = storage.survivor(&mut StdRng::seed_from_u64(after), CrashMode::LoseUnsynced);
-            assert_eq!(account(&open_in(&survivor)), written, "{at:?} {after}");
+            assert_eq!(contents(&open_in(&survivor)), written, "{at:?} {after}");
         }
     }
 }
@@ -221,18 +221,18 @@ proptest! {
     })]
 
     #[test]
-    fn it_does_what_the_plain_twin_does_also_when_opened_again_after_every_step(steps in steps(40)) {
+    fn the_log_matches_the_model_also_across_reopening(steps in steps(40)) {
         let storage = memory();
         let mut log = open_in(&storage);
-        let mut twin = MemoryLog::default();
-        for (step, open_again) in steps {
-            let (did, should) = (play(&mut log, &step), play(&mut twin, &step));
-            prop_assert_eq!(did, should, "{:?}", step);
-            if open_again {
+        let mut model = MemoryLog::default();
+        for (step, reopen) in steps {
+            let actual = run_call(&mut log, &step); let expected = run_call(&mut model, &step);
+            prop_assert_eq!(actual, expected, "{:?}", step);
+            if reopen {
                 drop(log);
                 log = open_in(&storage);
             }
-            prop_assert_eq!(account(&log), account(&twin), "{:?}", step);
+            prop_assert_eq!(contents(&log), contents(&model), "{:?}", step);
         }
     }
 }
@@ -251,32 +251,32 @@ proptest! {
         let dir = tempfile::tempdir().unwrap();
         let mut wal = open_in(&storage);
         let mut sled = SledLog::open(dir.path(), 16 << 20).unwrap();
-        let mut twin = MemoryLog::default();
-        for (step, open_again) in steps {
-            let should = play(&mut twin, &step);
-            prop_assert_eq!(play(&mut wal, &step), should.clone(), "{:?}", step);
-            prop_assert_eq!(play(&mut sled, &step), should, "{:?}", step);
-            if open_again {
+        let mut model = MemoryLog::default();
+        for (step, reopen) in steps {
+            let expected = run_call(&mut model, &step);
+            prop_assert_eq!(run_call(&mut wal, &step), expected.clone(), "{:?}", step);
+            prop_assert_eq!(run_call(&mut sled, &step), expected, "{:?}", step);
+            if reopen {
                 drop((wal, sled));
                 wal = open_in(&storage);
                 sled = SledLog::open(dir.path(), 16 << 20).unwrap();
             }
-            prop_assert_eq!(account(&wal), account(&twin), "{:?}", step);
-            prop_assert_eq!(account(&sled), account(&twin), "{:?}", step);
+            prop_assert_eq!(contents(&wal), contents(&model), "{:?}", step);
+            prop_assert_eq!(contents(&sled), contents(&model), "{:?}", step);
         }
     }
 }
 
-/// A log with one small group after the other in one file; says where each lies.
+/// A log with three small groups in one file, and their offsets.
 fn three_groups() -> (MemoryStorage, Vec<u64>) {
     let storage = memory();
     let mut log = open_in(&storage);
-    let mut places = Vec::new();
+    let mut locations = Vec::new();
     for index in 0..3 {
-        places.push(log.position);
+        locations.push(log.position);
         log.append(&[stored(1, index, 100)]).unwrap();
     }
-    (storage, places)
+    (storage, locations)
 }
 
 fn last_index(storage: &MemoryStorage) -> u64 {
@@ -285,14 +285,14 @@ fn last_index(storage: &MemoryStorage) -> u64 {
 
 #[test]
 fn a_damaged_newest_group_is_restored_from_its_slot_and_the_other_way_round() {
-    let (storage, places) = three_groups();
-    for page in [places[2], 8192, 8192 + 1024] {
+    let (storage, locations) = three_groups();
+    for page in [locations[2], 8192, 8192 + 1024] {
         overwrite(&storage, &path(1), page, &[0; 512]);
         assert_eq!(last_index(&storage), 2, "{page}");
-        // And it is mended.
+        // The group is repaired on disk.
         let whole = storage.open(&path(1)).unwrap();
         let mut bytes = [0; 4];
-        whole.read_exact_at(places[2], &mut bytes).unwrap();
+        whole.read_exact_at(locations[2], &mut bytes).unwrap();
         assert_eq!(&bytes, b"VLWG");
     }
 }
@@ -300,26 +300,26 @@ fn a_damaged_newest_group_is_restored_from_its_slot_and_the_other_way_round() {
 #[test]
 fn the_newest_group_is_the_only_one_that_may_be_missing() {
     // Neither the group nor its slot: it was never acknowledged.
-    let (storage, places) = three_groups();
-    overwrite(&storage, &path(1), places[2], &[0; 512]);
+    let (storage, locations) = three_groups();
+    overwrite(&storage, &path(1), locations[2], &[0; 512]);
     overwrite(&storage, &path(1), 8192 + 1024, &[0; 1024]);
     assert_eq!(last_index(&storage), 1);
-    // Both are there, and wrong: no crash does that.
-    let (storage, places) = three_groups();
-    overwrite(&storage, &path(1), places[2] + 60, &[0xff; 4]);
+    // Both copies are present and corrupt: no crash does that.
+    let (storage, locations) = three_groups();
+    overwrite(&storage, &path(1), locations[2] + 60, &[0xff; 4]);
     overwrite(&storage, &path(1), 8192 + 1024 + 90, &[0xff; 4]);
     assert!(damage_of(&storage).contains("no crash leaves both like that"));
-    // An earlier one that no slot has any more: the later ones speak for it.
-    let (storage, places) = three_groups();
-    overwrite(&storage, &path(1), places[0] + 60, &[0xff; 4]);
+    // An earlier group that is in no slot any more: the later ones prove that it was durable.
+    let (storage, locations) = three_groups();
+    overwrite(&storage, &path(1), locations[0] + 60, &[0xff; 4]);
     assert!(damage_of(&storage).contains("change 1 cannot be read"));
-    // Even where of the later one only its slot is left.
-    overwrite(&storage, &path(1), places[0], &[0; 1536]);
+    // Even if only the later group's slot is left.
+    overwrite(&storage, &path(1), locations[0], &[0; 1536]);
     assert!(damage_of(&storage).contains("as change 3 shows"));
-    // Even where of the later one only its head is left.
-    let (storage, places) = three_groups();
-    overwrite(&storage, &path(1), places[1], &[0; 512]);
-    overwrite(&storage, &path(1), places[2] + 60, &[0xff; 4]);
+    // Even if only the later group's head is left.
+    let (storage, locations) = three_groups();
+    overwrite(&storage, &path(1), locations[1], &[0; 512]);
+    overwrite(&storage, &path(1), locations[2] + 60, &[0xff; 4]);
     overwrite(&storage, &path(1), 8192, &[0; 2048]);
     assert!(damage_of(&storage).contains("as change 3 shows"));
 }
@@ -329,12 +329,12 @@ fn a_group_that_no_slot_holds_is_proved_by_its_slot() {
     let storage = memory();
     let mut log = open_in(&storage);
     log.append(&[stored(1, 0, 10)]).unwrap();
-    let place = log.position;
+    let location = log.position;
     log.append(&[stored(1, 1, 4000)]).unwrap();
     drop(log);
     let mut rng = StdRng::seed_from_u64(1);
     let damaged = storage.survivor(&mut rng, CrashMode::Kill);
-    overwrite(&damaged, &path(1), place + 2000, &[0; 512]);
+    overwrite(&damaged, &path(1), location + 2000, &[0; 512]);
     assert!(damage_of(&damaged).contains("as change 2 shows"));
     // Without the proof it was never acknowledged.
     overwrite(&damaged, &path(1), 8192, &[0; 512]);
@@ -344,7 +344,7 @@ fn a_group_that_no_slot_holds_is_proved_by_its_slot() {
     assert_eq!(last_index(&storage), 1);
 }
 
-/// Fills the first file and goes on in the second.
+/// Fills the first file and continues in the second.
 fn two_files() -> MemoryStorage {
     let storage = memory();
     let mut log = open_in(&storage);
@@ -378,11 +378,11 @@ fn missing_and_foreign_files_are_damage() {
     let both_headers = copy();
     overwrite(&both_headers, &path(2), 0, &[0; 8192]);
     assert!(damage_of(&both_headers).contains("its header cannot be read"));
-    // What the whole directory says of itself is needed only when nothing else is left.
+    // The origin file is needed only when all other files are lost.
     let origin = copy();
     origin.remove(&Path::new(DIR).join(ORIGIN)).unwrap();
-    let whole = account(&open_in(&storage));
-    assert_eq!(account(&open_in(&origin)), whole);
+    let whole = contents(&open_in(&storage));
+    assert_eq!(contents(&open_in(&origin)), whole);
     assert!(origin.exists(&Path::new(DIR).join(ORIGIN)).unwrap(), "it is written again");
     let other = copy();
     origin::write(&other, Path::new(DIR), 43).unwrap();
@@ -390,11 +390,12 @@ fn missing_and_foreign_files_are_damage() {
 }
 
 #[test]
-fn a_file_without_room_to_name_the_next_one_is_damage() {
+fn a_file_without_space_for_a_roll_record_is_damage() {
     let storage = memory();
     let mut log = open_in(&storage);
     log.append(&[stored(1, 0, 300)]).unwrap();
-    let (position, header) = (log.position, log.current().header);
+    let position = log.position;
+    let header = log.current().header;
     drop(log);
     let ends_at = |capacity| {
         let copy = storage.survivor(&mut StdRng::seed_from_u64(1), CrashMode::Kill);
@@ -410,7 +411,7 @@ fn a_file_without_room_to_name_the_next_one_is_damage() {
 }
 
 #[test]
-fn a_newer_format_is_told_from_damage() {
+fn a_newer_format_is_distinguished_from_damage() {
     let storage = two_files();
     let mut page = [0; format::HEADER_BYTES];
     let file = storage.open(&path(2)).unwrap();
@@ -427,37 +428,37 @@ fn a_newer_format_is_told_from_damage() {
 }
 
 #[test]
-fn a_file_that_was_made_and_not_yet_named_is_made_again() {
+fn a_crash_at_any_point_of_a_roll_is_recovered() {
     let storage = memory();
     storage.record();
     let mut log = open_in(&storage);
-    let mut accounts = vec![(storage.operations(), account(&log))];
+    let mut history = vec![(storage.operations(), contents(&log))];
     while log.files.len() < 3 {
         let next = log.bounds().last.map_or(0, |last| last.index + 1);
         log.append(&[stored(1, next, 300)]).unwrap();
-        accounts.push((storage.operations(), account(&log)));
+        history.push((storage.operations(), contents(&log)));
     }
-    // With all that was written until then, whatever moment it is.
-    for operations in accounts[0].0..=storage.operations() {
+    // Kill the process after every operation.
+    for operations in history[0].0..=storage.operations() {
         let mut rng = StdRng::seed_from_u64(7);
         let survivor = storage.at(operations).survivor(&mut rng, CrashMode::Kill);
         let mut log = open_in(&survivor);
-        let at = accounts.iter().rposition(|(done, _)| *done <= operations).unwrap();
-        let found = account(&log);
-        let legal = found == accounts[at].1 || accounts.get(at + 1).is_some_and(|next| found == next.1);
+        let at = history.iter().rposition(|(done, _)| *done <= operations).unwrap();
+        let found = contents(&log);
+        let legal = found == history[at].1 || history.get(at + 1).is_some_and(|next| found == next.1);
         assert!(legal, "after {operations}: {:?}", found.0);
         let next = found.0.last.map_or(0, |last| last.index + 1);
         for index in next..next + 20 {
             log.append(&[stored(1, index, 300)]).unwrap();
         }
-        let written = account(&log);
+        let written = contents(&log);
         drop(log);
-        assert_eq!(account(&open_in(&survivor)), written);
+        assert_eq!(contents(&open_in(&survivor)), written);
     }
 }
 
 #[test]
-fn files_that_came_back_behind_a_gap_are_removed() {
+fn deleted_files_that_reappear_before_a_gap_are_removed() {
     let storage = memory();
     let mut log = open_in(&storage);
     let back = storage.survivor(&mut StdRng::seed_from_u64(1), CrashMode::Kill);
@@ -468,10 +469,10 @@ fn files_that_came_back_behind_a_gap_are_removed() {
         log.append(&[stored(1, index, 300)]).unwrap();
     }
     log.purge_up_to(position(1, 180)).unwrap();
-    let before = account(&log);
+    let before = contents(&log);
     drop(log);
     assert!(!storage.exists(&path(1)).unwrap() && !storage.exists(&path(2)).unwrap());
     storage.create(&path(1)).unwrap().write_at(0, &bytes).unwrap();
-    assert_eq!(account(&open_in(&storage)), before);
+    assert_eq!(contents(&open_in(&storage)), before);
     assert!(!storage.exists(&path(1)).unwrap());
 }

@@ -4,8 +4,8 @@ use rand::RngExt;
 
 use super::*;
 
-/// Opens it, as often as it takes.
-fn open_at_last(storage: &MemoryStorage) -> WalLog {
+/// Opens the log, retrying on I/O errors.
+fn open_with_retries(storage: &MemoryStorage) -> WalLog {
     loop {
         match try_open(storage) {
             Ok(log) => return log,
@@ -15,11 +15,12 @@ fn open_at_last(storage: &MemoryStorage) -> WalLog {
     }
 }
 
-/// Works until something fails; gives what is acknowledged, and what was tried besides.
-fn live(log: &mut WalLog, mut twin: MemoryLog, rng: &mut StdRng) -> [MemoryLog; 2] {
+/// Makes random changes until one fails; returns the acknowledged state, and the state with the failed
+/// change.
+fn run_until_failure(log: &mut WalLog, mut model: MemoryLog, rng: &mut StdRng) -> [MemoryLog; 2] {
     loop {
-        let mut tried = twin.clone();
-        let next = twin.bounds().last.map_or(0, |last| last.index + 1);
+        let mut tried = model.clone();
+        let next = model.bounds().last.map_or(0, |last| last.index + 1);
         let done = match rng.random_range(0..8) {
             0 => {
                 let vote = vote(rng.random_range(1..9));
@@ -30,7 +31,7 @@ fn live(log: &mut WalLog, mut twin: MemoryLog, rng: &mut StdRng) -> [MemoryLog; 
                 tried.purge_up_to(position(1, next - 20)).unwrap();
                 log.purge_up_to(position(1, next - 20))
             }
-            2 if next > 3 && twin.bounds().purged.is_none_or(|purged| purged.index + 3 < next) => {
+            2 if next > 3 && model.bounds().purged.is_none_or(|purged| purged.index + 3 < next) => {
                 tried.truncate_from(next - 2).unwrap();
                 log.truncate_from(next - 2)
             }
@@ -42,22 +43,23 @@ fn live(log: &mut WalLog, mut twin: MemoryLog, rng: &mut StdRng) -> [MemoryLog; 
             }
         };
         match done {
-            Ok(()) => twin = tried,
-            Err(_) => return [twin, tried],
+            Ok(()) => model = tried,
+            Err(_) => return [model, tried],
         }
     }
 }
 
 #[test]
-fn what_it_says_after_any_failures_and_restarts_outlives_a_power_cut() {
+fn the_recovered_state_survives_a_power_cut_after_any_failures_and_restarts() {
     for seed in 0..trials("VLTAVA_RAFT_RESYNC_TRIALS", 200) {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut storage = memory();
         let mut log = open_in(&storage);
-        let mut twin = MemoryLog::default();
+        let mut model = MemoryLog::default();
         for life in 0..8 {
             for at in [FaultPoint::Write, FaultPoint::SyncData] {
-                let (after, times) = (rng.random_range(0..16), rng.random_range(0..4));
+                let after = rng.random_range(0..16);
+                let times = rng.random_range(0..4);
                 let error = std::io::ErrorKind::Other;
                 storage.inject(Fault { at, path: "wal/".into(), after, times, error });
             }
@@ -70,22 +72,22 @@ fn what_it_says_after_any_failures_and_restarts_outlives_a_power_cut() {
                 error: std::io::ErrorKind::Other,
             };
             storage.inject(last);
-            let legal = live(&mut log, twin, &mut rng);
+            let legal = run_until_failure(&mut log, model, &mut rng);
             drop(log);
             if rng.random_bool(0.2) {
-                // Only a start that failed, too, and then the power.
+                // A start that may fail too, then a power cut.
                 let _ = try_open(&storage);
                 let mode = CrashMode::ALL[rng.random_range(1..4)];
                 storage = storage.survivor(&mut rng, mode);
             }
-            log = open_at_last(&storage);
-            let found = account(&log);
-            let Some(known) = legal.into_iter().find(|legal| account(legal) == found) else {
+            log = open_with_retries(&storage);
+            let found = contents(&log);
+            let Some(known) = legal.into_iter().find(|legal| contents(legal) == found) else {
                 panic!("seed {seed}, life {life}: {:?}", found.0)
             };
-            twin = known;
+            model = known;
             let survivor = storage.survivor(&mut StdRng::seed_from_u64(seed), CrashMode::LoseUnsynced);
-            assert_eq!(account(&open_in(&survivor)), found, "seed {seed}, life {life}");
+            assert_eq!(contents(&open_in(&survivor)), found, "seed {seed}, life {life}");
             if rng.random_bool(0.3) {
                 drop(log);
                 storage = survivor;

@@ -1,0 +1,259 @@
+//! The thread that owns the log. Requests arrive through one bounded queue and are executed strictly in
+//! order; queued appends share one sync. It does not depend on openraft: results are returned through
+//! callbacks.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::mpsc::{self, Receiver, Sender};
+use tokio::sync::oneshot;
+use vltava_threads::{JoinHandle, Woken};
+
+use crate::failure::FailureReporter;
+use crate::meta_log::{LogBounds, LogEntry, LogError, MetaLog};
+use crate::space_wait::RETRY_INTERVAL;
+use crate::types::{Position, VoteRecord};
+
+/// A sender waits while the queue is full.
+const QUEUE_CAPACITY: usize = 256;
+/// Queued appends are merged up to this size, so that one sync never covers much more.
+const GROUP_BYTES: usize = 4 << 20;
+/// After this much idle time, a committed position that no other write has saved is written on its own.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(50);
+
+/// An error that several waiters share.
+pub(crate) type SharedError = Arc<LogError>;
+type Responder<T> = oneshot::Sender<Result<T, SharedError>>;
+/// Called once the entries are durable or the log has failed.
+pub(crate) type AppendCallback = Box<dyn FnOnce(Result<(), SharedError>) + Send>;
+
+pub(crate) enum Request {
+    Append(Vec<LogEntry>, AppendCallback),
+    TruncateFrom(u64, Responder<()>),
+    PurgeUpTo(Position, Responder<()>),
+    SaveVote(VoteRecord, Responder<()>),
+    ReadVote(Responder<Option<VoteRecord>>),
+    NoteCommitted(Option<Position>),
+    ReadCommitted(Responder<Option<Position>>),
+    Read(Range<u64>, usize, Responder<Vec<LogEntry>>),
+    Bounds(Responder<LogBounds>),
+}
+
+impl Request {
+    const fn is_read_only(&self) -> bool {
+        matches!(self, Self::Read(..) | Self::Bounds(_) | Self::ReadVote(_) | Self::ReadCommitted(_))
+    }
+}
+
+/// Starts the thread for `log`. It closes the log and exits when the last sender is dropped.
+pub(crate) fn spawn<L: MetaLog>(
+    log: L,
+    failure: FailureReporter,
+) -> std::io::Result<(Sender<Request>, JoinHandle)> {
+    let (sender, requests) = mpsc::channel(QUEUE_CAPACITY);
+    // Only used for receiving with a timeout.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    let log_thread = LogThread { log, requests, deferred: VecDeque::new(), failure, runtime };
+    let run = move || {
+        log_thread.failure.monitor_current_thread();
+        log_thread.run();
+    };
+    let thread = vltava_threads::spawn("raft-log", run)?;
+    Ok((sender, thread))
+}
+
+/// The result of waiting for a request.
+enum NextRequest {
+    Request(Request),
+    /// No request arrived in time.
+    Idle,
+    /// All senders are dropped.
+    Closed,
+}
+
+struct LogThread<L> {
+    log: L,
+    requests: Receiver<Request>,
+    /// Requests that were taken off the queue before their turn, in order.
+    deferred: VecDeque<Request>,
+    failure: FailureReporter,
+    runtime: tokio::runtime::Runtime,
+}
+
+impl<L: MetaLog> LogThread<L> {
+    fn run(mut self) {
+        let mut has_unsaved_commit = false;
+        loop {
+            let next = match self.deferred.pop_front() {
+                Some(request) => NextRequest::Request(request),
+                None => self.next(has_unsaved_commit.then_some(IDLE_TIMEOUT)),
+            };
+            let request = match next {
+                NextRequest::Request(request) => request,
+                NextRequest::Idle => {
+                    has_unsaved_commit = false;
+                    self.save_committed();
+                    continue;
+                }
+                NextRequest::Closed => break,
+            };
+            has_unsaved_commit |= matches!(request, Request::NoteCommitted(_));
+            self.handle(request);
+        }
+        self.save_committed();
+    }
+
+    fn save_committed(&mut self) {
+        match self.log.save_committed() {
+            // It is saved with the next change.
+            Err(LogError::NoRoom) => {}
+            // The next request gets the failure, too.
+            saved => drop(self.report_failure(saved)),
+        }
+    }
+
+    /// Applies a change. On a full disk it retries until there is space, because changes must keep their
+    /// order and openraft treats any error as fatal. Reads are served meanwhile.
+    fn change(&mut self, change: impl Fn(&mut L) -> Result<(), LogError>) -> Result<(), LogError> {
+        let mut has_waited = false;
+        loop {
+            match change(&mut self.log) {
+                Err(LogError::NoRoom) if !self.failure.space_waits().is_given_up() => {}
+                done => {
+                    if has_waited && done.is_ok() {
+                        tracing::info!("the metadata log has room again: changes go on");
+                    }
+                    return done;
+                }
+            }
+            if !has_waited {
+                has_waited = true;
+                tracing::error!(
+                    "the disk of the metadata log is full: no change of metadata is made here until there is room. Delete records \
+                     (vltava topics delete-records), or enlarge the disk"
+                );
+            }
+            self.serve_reads();
+        }
+    }
+
+    /// Serves reads for one retry interval.
+    fn serve_reads(&mut self) {
+        let until = Instant::now() + RETRY_INTERVAL;
+        loop {
+            while let Some(request) = self.deferred.pop_front_if(|first| first.is_read_only()) {
+                self.handle(request);
+            }
+            let left = until.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return;
+            }
+            match self.next(Some(left)) {
+                NextRequest::Request(request) => self.deferred.push_back(request),
+                NextRequest::Idle => return,
+                // The requester of the change is gone as well.
+                NextRequest::Closed => return self.failure.space_waits().give_up(),
+            }
+        }
+    }
+
+    /// Waits for a request, up to `limit` if there is one.
+    fn next(&mut self, limit: Option<Duration>) -> NextRequest {
+        if let Some(simulator) = vltava_threads::simulator() {
+            let requests = &self.requests;
+            let woken = simulator.park(&|| !requests.is_empty() || requests.is_closed(), limit);
+            return match (self.requests.try_recv(), woken) {
+                (Ok(request), _) => NextRequest::Request(request),
+                (Err(TryRecvError::Empty), Woken::TimedOut) => NextRequest::Idle,
+                (Err(_), _) => NextRequest::Closed,
+            };
+        }
+        let next = match limit {
+            None => self.requests.blocking_recv(),
+            Some(limit) => {
+                let runtime = &self.runtime;
+                let requests = &mut self.requests;
+                match runtime.block_on(async { tokio::time::timeout(limit, requests.recv()).await }) {
+                    Ok(next) => next,
+                    Err(_) => return NextRequest::Idle,
+                }
+            }
+        };
+        next.map_or(NextRequest::Closed, NextRequest::Request)
+    }
+
+    fn handle(&mut self, request: Request) {
+        match request {
+            Request::Append(entries, done) => self.append_group(entries, done),
+            Request::TruncateFrom(index, responder) => {
+                let result = self.change(|log| log.truncate_from(index));
+                self.respond(responder, result);
+            }
+            Request::PurgeUpTo(upto, responder) => {
+                let result = self.change(|log| log.purge_up_to(upto));
+                self.respond(responder, result);
+            }
+            Request::SaveVote(vote, responder) => {
+                let result = self.change(|log| log.save_vote(vote));
+                self.respond(responder, result);
+            }
+            Request::ReadVote(responder) => self.respond(responder, Ok(self.log.read_vote())),
+            Request::NoteCommitted(committed) => self.log.note_committed(committed),
+            Request::ReadCommitted(responder) => self.respond(responder, Ok(self.log.read_committed())),
+            Request::Read(range, max_bytes, responder) => {
+                let result = self.log.read(range, max_bytes);
+                self.respond(responder, result);
+            }
+            Request::Bounds(responder) => self.respond(responder, Ok(self.log.bounds())),
+        }
+    }
+
+    /// Appends these entries together with those of the appends queued directly behind them.
+    fn append_group(&mut self, entries: Vec<LogEntry>, done: AppendCallback) {
+        let mut group = entries;
+        let mut callbacks = vec![done];
+        let mut bytes: usize = group.iter().map(|e| e.bytes.len()).sum();
+        while bytes < GROUP_BYTES {
+            match self.deferred.pop_front().map_or_else(|| self.requests.try_recv(), Ok) {
+                Ok(Request::Append(entries, done)) => {
+                    bytes += entries.iter().map(|e| e.bytes.len()).sum::<usize>();
+                    group.extend(entries);
+                    callbacks.push(done);
+                }
+                // A committed position needs no ordering against appends, and must not split every group.
+                Ok(Request::NoteCommitted(committed)) => self.log.note_committed(committed),
+                Ok(other) => {
+                    self.deferred.push_front(other);
+                    break;
+                }
+                Err(_) => break,
+            }
+        }
+        let result = self.change(|log| log.append(&group));
+        let result = self.report_failure(result);
+        for done in callbacks {
+            done(result.clone());
+        }
+    }
+
+    fn respond<T>(&self, responder: Responder<T>, result: Result<T, LogError>) {
+        // The requester may have been cancelled; the change stays.
+        let _ = responder.send(self.report_failure(result));
+    }
+
+    fn report_failure<T>(&self, result: Result<T, LogError>) -> Result<T, SharedError> {
+        result.map_err(|error| {
+            // An abandoned change is not a failure: the store is closing.
+            if !matches!(error, LogError::NoRoom) {
+                self.failure.report(&format!("Raft log: {error}"));
+            }
+            Arc::new(error)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;
