@@ -1,16 +1,16 @@
-//! A log directory: its lock, its identity, how the last process left it, its partitions, and whether it is still in
-//! service.
+//! A log directory: its lock, its identity, how the last process left it, its partitions, and whether it is
+//! still in service.
 //!
 //! | name | content |
 //! |---|---|
 //! | `vltava.lock` | locked while a process uses the directory |
 //! | `vltava.meta` | cluster id, node id, directory id: a checkpoint |
-//! | `clean-shutdown` | the broker epoch of a process that shut down cleanly: a checkpoint, removed first of all at a start |
+//! | `clean-shutdown` | a checkpoint with the broker epoch of a clean shutdown; a start removes it first |
 //! | `journal/` | the journal |
 //! | `journal.damaged/` | the last unreadable journal |
 //! | `reserve/` | space reserved for making space on a full disk |
 //! | `<topic id>-<partition>/` | a partition, by the 32 digits of its topic's id |
-//! | `<topic id>-<partition>/damaged` | marks a damaged replica, with a description of the damage: a checkpoint |
+//! | `<topic id>-<partition>/damaged` | a checkpoint that marks a damaged replica and describes the damage |
 //! | `<topic id>-<partition>.deleted/` | a partition being deleted |
 //!
 //! Knows nothing of the files in a partition's directory.
@@ -96,11 +96,11 @@ impl LogDirectory {
         let Some(lock) = storage.lock(&path.join(LOCK)).map_err(disk("lock"))? else {
             return Err(DirectoryError::InUse { path: path.to_owned() });
         };
-        let identity = identity::establish(&*storage, path, node, cluster, fresh)?;
+        let identity = identity::load_or_create(&*storage, path, node, cluster, fresh)?;
         let last_end = take_clean_mark(&*storage, path).map_err(disk("read"))?;
         for name in storage.list(path).map_err(disk("list"))? {
             if name.strip_suffix(DELETED).and_then(parse_partition).is_some() {
-                remove_if_there(&*storage, &path.join(name)).map_err(disk("finish a deletion in"))?;
+                remove_if_exists(&*storage, &path.join(name)).map_err(disk("finish a deletion in"))?;
             }
         }
         // An earlier process may have created names that it did not sync.
@@ -201,14 +201,15 @@ impl LogDirectory {
     /// On a full disk, the directories created so far stay. After any other error the log directory has to
     /// stop serving, because names that exist count as durable.
     pub fn create_partitions(&self, partitions: impl IntoIterator<Item = TopicPartition>) -> io::Result<()> {
-        let (mut is_new, mut made) = (false, Ok(()));
+        let mut is_new = false;
+        let mut created = Ok(());
         for path in partitions.into_iter().map(|partition| self.partition_path(partition)) {
             // Names that existed at the start were synced then.
             if self.storage.exists(&path)? {
                 continue;
             }
-            made = self.storage.create_dir_all(&path);
-            if made.is_err() {
+            created = self.storage.create_dir_all(&path);
+            if created.is_err() {
                 break;
             }
             is_new = true;
@@ -216,7 +217,7 @@ impl LogDirectory {
         if is_new {
             self.storage.sync_dir(&self.path)?;
         }
-        made
+        created
     }
 
     /// Deletes a partition's directory with its files. See [`Self::delete_partitions`].
@@ -232,35 +233,36 @@ impl LogDirectory {
     /// Submit [`crate::durability::EntryBody::Delete`] to the journal first, or a replay brings the
     /// partitions back.
     pub fn delete_partitions(&self, partitions: &[TopicPartition]) -> (Deleted, io::Result<()>) {
-        let (mut left, mut done) = (Vec::new(), Ok(()));
+        let mut paths = Vec::new();
+        let mut done = Ok(());
         for partition in partitions {
-            match self.put_aside(*partition) {
-                Ok(aside) => left.extend(aside),
+            match self.rename_for_deletion(*partition) {
+                Ok(aside) => paths.extend(aside),
                 Err(error) => done = Err(error),
             }
         }
-        if !left.is_empty()
+        if !paths.is_empty()
             && let Err(error) = self.storage.sync_dir(&self.path)
         {
             done = Err(error);
         }
-        (Deleted { storage: Arc::clone(&self.storage), left }, done)
+        (Deleted { storage: Arc::clone(&self.storage), paths }, done)
     }
 
     /// Renames a partition's directory, if it exists, so that the next start finishes the deletion.
-    fn put_aside(&self, partition: TopicPartition) -> io::Result<Option<PathBuf>> {
+    fn rename_for_deletion(&self, partition: TopicPartition) -> io::Result<Option<PathBuf>> {
         let path = self.partition_path(partition);
         if !self.storage.exists(&path)? {
             return Ok(None);
         }
         let aside = self.path.join(format!("{partition}{DELETED}"));
-        remove_if_there(&*self.storage, &aside)?;
+        remove_if_exists(&*self.storage, &aside)?;
         with_reserve(&*self.storage, &aside, || self.storage.rename(&path, &aside))?;
         Ok(Some(aside))
     }
 
     /// Marks a partition as damaged, durably. The mark lasts until the partition is deleted, or until
-    /// somebody who has restored it removes the file.
+    /// an operator who has restored it removes the file.
     pub fn mark_damaged(&self, partition: TopicPartition, what: &str) -> io::Result<()> {
         let path = self.damage_mark(partition);
         write_checkpoint(&*self.storage, &path, DAMAGED_KIND, DAMAGED_VERSION, what.as_bytes())
@@ -296,11 +298,11 @@ impl LogDirectory {
     /// this was the first.
     pub fn fail(&self, reason: impl Into<String>) -> bool {
         let reason = reason.into();
-        let first = self.offline.set(reason.clone()).is_ok();
-        if first {
+        let is_first = self.offline.set(reason.clone()).is_ok();
+        if is_first {
             tracing::error!(directory = %self.path.display(), reason, "the log directory is offline");
         }
-        first
+        is_first
     }
 
     /// Why the directory is out of service; `None` while it serves.
@@ -313,14 +315,14 @@ impl LogDirectory {
 #[must_use]
 pub struct Deleted {
     storage: Arc<dyn Storage>,
-    left: Vec<PathBuf>,
+    paths: Vec<PathBuf>,
 }
 
 impl Deleted {
     /// Removes the files, which may take long.
     pub fn free(self) -> io::Result<()> {
-        self.left.iter().try_for_each(|dir| match remove_if_there(&*self.storage, dir) {
-            // The partition was created and deleted again meanwhile: whoever did that removes the new files.
+        self.paths.iter().try_for_each(|dir| match remove_if_exists(&*self.storage, dir) {
+            // The partition was created and deleted again meanwhile: that deletion removes the new files.
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
             removed => removed,
         })
@@ -328,7 +330,7 @@ impl Deleted {
 }
 
 /// Removes a directory, also if another thread is removing it.
-fn remove_if_there(storage: &dyn Storage, dir: &Path) -> io::Result<()> {
+fn remove_if_exists(storage: &dyn Storage, dir: &Path) -> io::Result<()> {
     match storage.remove_dir_all(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,

@@ -1,7 +1,7 @@
 //! Identity of a log directory: the file `vltava.meta`.
 //!
-//! Payload of version 1, big-endian: directory id (16), node id (4), whether a cluster is known (1), cluster id (16,
-//! zero when none is). Knows nothing of the directory's other files.
+//! Payload of version 1, big-endian: directory id (16), node id (4), whether a cluster is known (1), cluster
+//! id (16, zero when none is). Knows nothing of the directory's other files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -67,7 +67,7 @@ pub enum DirectoryError {
 }
 
 /// Reads and checks the identity of `dir`; an empty directory gets one, durably.
-pub(super) fn establish(
+pub(super) fn load_or_create(
     storage: &dyn Storage,
     dir: &Path,
     node: NodeId,
@@ -75,7 +75,7 @@ pub(super) fn establish(
     fresh: DirectoryId,
 ) -> Result<Identity, DirectoryError> {
     let Some(identity) = read(storage, dir)? else {
-        refuse_data(storage, dir)?;
+        check_has_no_data(storage, dir)?;
         let identity = Identity { directory: fresh, node, cluster };
         return write(storage, dir, identity).map(|()| identity);
     };
@@ -106,7 +106,7 @@ pub(super) fn bind(
 }
 
 /// Refuses a directory with data but without identity: with a new one, its data would count as lost.
-fn refuse_data(storage: &dyn Storage, dir: &Path) -> Result<(), DirectoryError> {
+fn check_has_no_data(storage: &dyn Storage, dir: &Path) -> Result<(), DirectoryError> {
     let names = storage.list(dir).map_err(|source| DirectoryError::Io {
         action: "list",
         path: dir.to_owned(),

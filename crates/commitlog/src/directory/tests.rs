@@ -59,29 +59,29 @@ fn learns_its_cluster_once() {
 }
 
 #[test]
-fn refuses_what_is_not_its_own_and_says_what_to_do() {
+fn refuses_a_foreign_directory_and_names_the_remedy() {
     let storage = MemoryStorage::new();
     let directory = open(&storage).unwrap();
     directory.mark_clean(BrokerEpoch::new(9)).unwrap();
-    let says = |opened: Result<LogDirectory, DirectoryError>, text: &str| {
+    let fails_with = |opened: Result<LogDirectory, DirectoryError>, text: &str| {
         let error = opened.err().unwrap().to_string();
         assert!(error.contains(text), "{error}");
     };
-    says(open(&storage), "in use by another process");
+    fails_with(open(&storage), "in use by another process");
     drop(directory);
-    says(open_as(&storage, NodeId::new(2), Some(CLUSTER), 5), "correct node.id");
-    says(open_as(&storage, NODE, Some(ClusterId::new(1)), 5), "correct cluster.id");
+    fails_with(open_as(&storage, NodeId::new(2), Some(CLUSTER), 5), "correct node.id");
+    fails_with(open_as(&storage, NODE, Some(ClusterId::new(1)), 5), "correct cluster.id");
     storage.flip_bit(&path().join("vltava.meta"), 20, 1);
-    says(open(&storage), "vltava.meta is damaged");
+    fails_with(open(&storage), "vltava.meta is damaged");
     storage.flip_bit(&path().join("vltava.meta"), 20, 1);
     assert_eq!(
         open(&storage).unwrap().left_cleanly(),
         Some(BrokerEpoch::new(9)),
-        "whoever was refused changed nothing"
+        "a refused open changes nothing"
     );
     storage.remove(&path().join("vltava.meta")).unwrap();
     storage.create_dir_all(&path().join(partition(1, 0).to_string())).unwrap();
-    says(open(&storage), "no vltava.meta");
+    fails_with(open(&storage), "no vltava.meta");
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn a_real_lock_keeps_others_out() {
     assert_eq!(open().unwrap().left_cleanly(), None);
 }
 
-/// The mark says "clean" once: whatever becomes of the start that read it, the next one is told otherwise.
+/// The mark counts once: whatever happens to the start that read it, the next start finds none.
 #[test]
 fn the_mark_of_a_clean_shutdown_is_gone_before_anything_else() {
     let storage = MemoryStorage::recording();
@@ -139,7 +139,7 @@ fn a_mark_that_cannot_be_removed_stops_the_start() {
 }
 
 #[test]
-fn a_damaged_mark_proves_nothing_and_goes() {
+fn a_damaged_mark_proves_nothing_and_is_removed() {
     let storage = MemoryStorage::new();
     open(&storage).unwrap().mark_clean(BrokerEpoch::new(9)).unwrap();
     storage.flip_bit(&path().join("clean-shutdown"), 17, 3);
@@ -187,9 +187,9 @@ fn many_partitions_share_one_sync_and_stay_through_any_crash() {
 fn a_deleted_partition_stays_deleted_through_any_crash() {
     let storage = MemoryStorage::recording();
     let directory = open(&storage).unwrap();
-    let made = directory.create_partition(partition(1, 0)).unwrap();
-    storage.create(&made.join("f")).unwrap().write_at(0, b"x").unwrap();
-    storage.sync_dir(&made).unwrap();
+    let created = directory.create_partition(partition(1, 0)).unwrap();
+    storage.create(&created.join("f")).unwrap().write_at(0, b"x").unwrap();
+    storage.sync_dir(&created).unwrap();
     directory.delete_partition(partition(1, 0)).unwrap();
     directory.delete_partition(partition(1, 0)).unwrap();
     let deleted = storage.operations();
@@ -204,7 +204,8 @@ fn a_deleted_partition_stays_deleted_through_any_crash() {
     }
 }
 
-/// Replicas that move to and fro are deleted again before all bytes of their last stay are freed.
+/// A replica that moves back and forth is deleted again before the files of its previous deletion are
+/// removed.
 #[test]
 fn a_partition_may_be_deleted_again_while_it_is_being_freed() {
     let dir = tempfile::tempdir().unwrap();
@@ -212,8 +213,8 @@ fn a_partition_may_be_deleted_again_while_it_is_being_freed() {
     let directory = LogDirectory::open(storage, dir.path(), NODE, None, DirectoryId::new(5)).unwrap();
     std::thread::scope(|scope| {
         for _ in 0..200 {
-            let made = directory.create_partition(partition(1, 0)).unwrap();
-            (0..50).for_each(|file| std::fs::write(made.join(file.to_string()), "x").unwrap());
+            let created = directory.create_partition(partition(1, 0)).unwrap();
+            (0..50).for_each(|file| std::fs::write(created.join(file.to_string()), "x").unwrap());
             let (deleted, done) = directory.delete_partitions(&[partition(1, 0)]);
             done.unwrap();
             scope.spawn(move || deleted.free().unwrap());

@@ -1,8 +1,9 @@
 //! The journal's committer thread: takes all submitted entries, makes them durable as one group, and reports
 //! that.
 //!
-//! One write and one sync for each group, whatever the number of partitions. Large writes of one partition are not
-//! copied into the journal: its segments are synced, and a frame records that. Knows nothing of how files are prepared.
+//! One write and one sync for each group, whatever the number of partitions. Large writes of one partition
+//! are not copied into the journal: its segments are synced, and a frame records that. Knows nothing of how
+//! files are prepared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -12,14 +13,14 @@ use std::time::{Duration, Instant};
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Offset, TopicPartition};
 
-use super::dirty::{Dirty, add_segment};
+use super::dirty::{DirtySegments, add_segment};
 use super::entry::{EntryBody, JournalEntry};
 use super::error::{Done, JournalError, failed};
 use super::file::JournalFile;
 use super::format::{FILE_HEADER_BYTES, FRAME_HEADER_BYTES};
 use super::group::{GroupBuilder, group_len};
 use super::queue::Reservation;
-use super::shared::{Growth, SealedFile, Shared, Stage, Want};
+use super::shared::{GrowthRequest, JournalShared, SealedFile, SpareDemand, Stage};
 use super::syncer::sync_segment;
 use vltava_storage::StorageFile;
 use vltava_threads::lock;
@@ -34,32 +35,32 @@ pub(super) struct Submission {
 
 /// Writes groups into the current file.
 pub(super) struct Committer {
-    shared: Arc<Shared>,
+    shared: Arc<JournalShared>,
     queue: Receiver<Submission>,
     /// Taken from the queue, but too large for the previous group.
-    held_over: Option<Submission>,
+    deferred: Option<Submission>,
     current: Arc<JournalFile>,
     /// Where the next group begins in the current file.
     pos: u64,
     next_sequence: u64,
     /// Segments that the current file's groups left unsynced.
-    dirty: Dirty,
+    dirty: DirtySegments,
     /// Full files that may not be free yet, oldest first.
     sealed: Vec<Arc<SealedFile>>,
     /// The capacity at which space was last requested.
-    asked_at: Option<u64>,
+    requested_at: Option<u64>,
     builder: GroupBuilder,
     entries: Vec<JournalEntry>,
-    waiting: Vec<(Done, Reservation)>,
+    callbacks: Vec<(Done, Reservation)>,
 }
 
 /// For partitions whose segments were synced with a group: the end of the log to report once the group is
 /// durable.
-type Synced = BTreeMap<TopicPartition, Option<Offset>>;
+type SyncedEnds = BTreeMap<TopicPartition, Option<Offset>>;
 
 impl Committer {
     pub fn new(
-        shared: Arc<Shared>,
+        shared: Arc<JournalShared>,
         queue: Receiver<Submission>,
         current: JournalFile,
         pos: u64,
@@ -68,57 +69,57 @@ impl Committer {
         Self {
             shared,
             queue,
-            held_over: None,
+            deferred: None,
             current: Arc::new(current),
             pos,
             next_sequence,
-            dirty: Dirty::default(),
+            dirty: DirtySegments::default(),
             sealed: Vec::new(),
-            asked_at: None,
+            requested_at: None,
             builder: GroupBuilder::default(),
             entries: Vec::new(),
-            waiting: Vec::new(),
+            callbacks: Vec::new(),
         }
     }
 
     /// Runs until the journal's handle is gone and the queue is empty.
     pub fn run(mut self) {
-        self.ask_ahead();
-        while let Some(first) = self.held_over.take().or_else(|| self.queue.recv().ok()) {
-            self.gather(first);
+        self.request_space();
+        while let Some(first) = self.deferred.take().or_else(|| self.queue.recv().ok()) {
+            self.collect_group(first);
             let outcome = self.shared.check().and_then(|()| self.commit());
             if let Err(error) = &outcome {
                 self.shared.fail(error);
             }
             // Another thread may have failed meanwhile.
             let outcome = outcome.and_then(|()| self.shared.check());
-            for (done, reservation) in self.waiting.drain(..) {
+            for (done, reservation) in self.callbacks.drain(..) {
                 drop(reservation);
                 done(outcome.clone());
             }
             self.entries.clear();
         }
-        if self.shared.room().stage == Stage::Closing && self.shared.check().is_ok() {
+        if self.shared.state().stage == Stage::Closing && self.shared.check().is_ok() {
             self.seal();
         }
     }
 
     /// Collects `first` and the submissions after it, up to the limits of a group.
-    fn gather(&mut self, first: Submission) {
+    fn collect_group(&mut self, first: Submission) {
         let options = &self.shared.options;
         let mut bytes = first.reservation.bytes();
         self.entries.extend(first.entries);
-        self.waiting.push((first.done, first.reservation));
+        self.callbacks.push((first.done, first.reservation));
         while let Ok(Some(next)) = self.queue.try_recv() {
             bytes += next.reservation.bytes();
             if bytes > options.group_bytes_max
                 || self.entries.len() + next.entries.len() > options.group_frames_max()
             {
-                self.held_over = Some(next);
+                self.deferred = Some(next);
                 return;
             }
             self.entries.extend(next.entries);
-            self.waiting.push((next.done, next.reservation));
+            self.callbacks.push((next.done, next.reservation));
         }
     }
 
@@ -128,7 +129,7 @@ impl Committer {
         let (by_segment, payload) = self.plan();
         let synced = self.sync_segments(&by_segment)?;
         let len = group_len(self.entries.len(), payload);
-        self.make_room(len)?;
+        self.ensure_space(len)?;
         let sync = self.write_group(&by_segment)?;
         self.pos += len;
         self.next_sequence += 1;
@@ -138,7 +139,7 @@ impl Committer {
             match &entry.body {
                 EntryBody::Delete | EntryBody::Empty => self.forget(entry.partition),
                 EntryBody::Truncate { .. } => {
-                    self.cut(entry.partition);
+                    self.clear_end(entry.partition);
                     self.dirty.add(entry);
                 }
                 _ if by_segment.contains(&entry.partition) => {}
@@ -147,7 +148,7 @@ impl Committer {
         }
         self.entries = entries;
         if !pieces.is_empty() {
-            self.shared.change(|room| room.pieces.append(&mut pieces));
+            self.shared.change(|state| state.pieces.append(&mut pieces));
         }
         for (partition, end) in synced {
             self.forget(partition);
@@ -156,12 +157,13 @@ impl Committer {
             }
         }
         self.shared.metrics.group(self.entries.len(), len, sync, began.elapsed());
-        self.ask_ahead();
+        self.request_space();
         Ok(())
     }
 
     fn write_group(&mut self, by_segment: &BTreeSet<TopicPartition>) -> Result<Duration, JournalError> {
-        let (current, pos) = (&self.current, self.pos);
+        let current = &self.current;
+        let pos = self.pos;
         self.builder
             .write(self.shared.salt, self.next_sequence, &self.entries, by_segment, |slices| {
                 current.file.write_all_at(pos, slices)
@@ -210,8 +212,8 @@ impl Committer {
 
     /// Syncs everything unsynced of these partitions, in segments of earlier groups, too: the frame will say
     /// that no earlier frame is needed.
-    fn sync_segments(&self, by_segment: &BTreeSet<TopicPartition>) -> Result<Synced, JournalError> {
-        let mut synced = Synced::new();
+    fn sync_segments(&self, by_segment: &BTreeSet<TopicPartition>) -> Result<SyncedEnds, JournalError> {
+        let mut synced = SyncedEnds::new();
         let mut segments = Vec::new();
         for entry in self.entries.iter().filter(|entry| by_segment.contains(&entry.partition)) {
             let end = synced.entry(entry.partition).or_default();
@@ -239,7 +241,7 @@ impl Committer {
 
     /// Adds the segments that earlier groups left unsynced of a partition.
     fn earlier_segments(&self, partition: TopicPartition, segments: &mut Vec<Arc<dyn StorageFile>>) {
-        let mut add = |dirty: &Dirty| {
+        let mut add = |dirty: &DirtySegments| {
             let earlier = dirty.get(partition).into_iter().flat_map(|dirty| &dirty.segments);
             earlier.for_each(|segment| add_segment(segments, segment));
         };
@@ -248,14 +250,14 @@ impl Committer {
     }
 
     /// The segments that groups in earlier files left unsynced.
-    fn earlier(&self) -> impl Iterator<Item = &Mutex<Dirty>> {
+    fn earlier(&self) -> impl Iterator<Item = &Mutex<DirtySegments>> {
         self.sealed.iter().map(|sealed| &sealed.dirty).chain([&self.shared.replayed])
     }
 
     /// Forgets where a truncated log ended according to earlier files, so that this is not reported to the
     /// observer.
-    fn cut(&self, partition: TopicPartition) {
-        self.earlier().for_each(|dirty| lock(dirty).cut(partition));
+    fn clear_end(&self, partition: TopicPartition) {
+        self.earlier().for_each(|dirty| lock(dirty).clear_end(partition));
     }
 
     /// Removes a partition for which nothing has to be synced any more.
@@ -265,7 +267,7 @@ impl Committer {
     }
 
     /// Makes sure that `len` bytes fit at `pos`, if need be in another file.
-    fn make_room(&mut self, len: u64) -> Result<(), JournalError> {
+    fn ensure_space(&mut self, len: u64) -> Result<(), JournalError> {
         let end = self.pos + len;
         if end <= self.current.capacity() {
             return Ok(());
@@ -283,16 +285,16 @@ impl Committer {
     /// Waits until the current file reaches to `end`; returns whether it does.
     fn wait_for_growth(&self, end: u64) -> Result<bool, JournalError> {
         let current = &self.current;
-        self.shared.change(|room| {
-            if !matches!(room.growth, Growth::Refused) {
-                room.growth = Growth::Wanted { file: Arc::clone(current), bytes: end };
+        self.shared.change(|state| {
+            if !matches!(state.growth, GrowthRequest::Refused) {
+                state.growth = GrowthRequest::Wanted { file: Arc::clone(current), bytes: end };
             }
         });
         self.shared.metrics.stalled();
-        self.shared.wait_for(|room| match room.growth {
+        self.shared.wait_for(|state| match state.growth {
             _ if end <= current.capacity() => Some(true),
-            Growth::Refused => Some(false),
-            Growth::Wanted { .. } | Growth::Enough => None,
+            GrowthRequest::Refused => Some(false),
+            GrowthRequest::Wanted { .. } | GrowthRequest::Enough => None,
         })
     }
 
@@ -303,12 +305,12 @@ impl Committer {
             dirty: Mutex::new(mem::take(&mut self.dirty)),
             end_sequence: self.next_sequence,
         });
-        self.shared.change(|room| {
+        self.shared.change(|state| {
             // Files that are not there any more are free.
-            self.sealed.retain(|known| room.sealed.iter().any(|left| Arc::ptr_eq(known, left)));
-            room.sealed.push_back(Arc::clone(&sealed));
-            room.spare = Want::Yes;
-            room.growth = Growth::Enough;
+            self.sealed.retain(|known| state.sealed.iter().any(|left| Arc::ptr_eq(known, left)));
+            state.sealed.push_back(Arc::clone(&sealed));
+            state.spare = SpareDemand::Yes;
+            state.growth = GrowthRequest::Enough;
         });
         self.sealed.push(sealed);
     }
@@ -316,15 +318,15 @@ impl Committer {
     /// Makes the next empty file the current one, and waits for one if need be: this is how a slow disk slows
     /// down its users.
     fn take_spare(&mut self) -> Result<(), JournalError> {
-        self.shared.change(|room| {
-            if room.spares.is_empty() {
-                room.spare = Want::Now;
+        self.shared.change(|state| {
+            if state.spares.is_empty() {
+                state.spare = SpareDemand::Now;
             }
         });
         let mut waits = 0;
         let metrics = &self.shared.metrics;
-        let spare = self.shared.wait_for(|room| {
-            let spare = room.spares.pop_front();
+        let spare = self.shared.wait_for(|state| {
+            let spare = state.spares.pop_front();
             if spare.is_none() {
                 waits += 1;
                 // Counted when the wait begins, so that one without end is visible.
@@ -334,28 +336,28 @@ impl Committer {
             }
             spare
         })?;
-        self.shared.change(|room| room.spare = Want::No);
+        self.shared.change(|state| state.spare = SpareDemand::No);
         self.current = Arc::new(spare);
         self.pos = FILE_HEADER_BYTES;
-        self.asked_at = None;
+        self.requested_at = None;
         Ok(())
     }
 
     /// Requests space before it is needed: in the current file, then in another.
-    fn ask_ahead(&mut self) {
+    fn request_space(&mut self) {
         let options = &self.shared.options;
         let capacity = self.current.capacity();
-        if self.pos + options.ahead_bytes <= capacity || self.asked_at == Some(capacity) {
+        if self.pos + options.ahead_bytes <= capacity || self.requested_at == Some(capacity) {
             return;
         }
-        self.asked_at = Some(capacity);
+        self.requested_at = Some(capacity);
         let bytes = (self.pos + options.ahead_bytes).min(options.file_bytes);
-        self.shared.change(|room| {
-            if bytes > capacity && !matches!(room.growth, Growth::Refused) {
-                room.growth = Growth::Wanted { file: Arc::clone(&self.current), bytes };
+        self.shared.change(|state| {
+            if bytes > capacity && !matches!(state.growth, GrowthRequest::Refused) {
+                state.growth = GrowthRequest::Wanted { file: Arc::clone(&self.current), bytes };
             }
-            if bytes == options.file_bytes && room.spare == Want::No {
-                room.spare = Want::Yes;
+            if bytes == options.file_bytes && state.spare == SpareDemand::No {
+                state.spare = SpareDemand::Yes;
             }
         });
     }

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use vltava_model::{Offset, TopicPartition};
 
-use super::ahead::PIECE_BYTES;
 use super::entry::{EntryBody, JournalEntry};
+use super::write_out::PIECE_BYTES;
 use vltava_storage::StorageFile;
 
 /// The segments that the groups of one journal file left unsynced, by partition.
 #[derive(Default)]
-pub(super) struct Dirty(BTreeMap<TopicPartition, DirtyPartition>);
+pub(super) struct DirtySegments(BTreeMap<TopicPartition, DirtyPartition>);
 
 #[derive(Clone, Default)]
 pub(super) struct DirtyPartition {
@@ -23,10 +23,10 @@ pub(super) struct DirtyPartition {
     /// Without duplicates.
     pub segments: Vec<Arc<dyn StorageFile>>,
     /// Bytes appended since the last piece was written out.
-    held_back: u64,
+    unwritten_bytes: u64,
 }
 
-impl Dirty {
+impl DirtySegments {
     /// Adds the segment of an entry whose batches are in the journal. Returns it if a piece of
     /// [`PIECE_BYTES`] is to be written out.
     pub fn add(&mut self, entry: &JournalEntry) -> Option<Arc<dyn StorageFile>> {
@@ -35,13 +35,13 @@ impl Dirty {
                 let partition = self.0.entry(entry.partition).or_default();
                 partition.end = Some(*end_offset);
                 add_segment(&mut partition.segments, segment);
-                partition.held_back += bytes.len() as u64;
-                if partition.held_back >= PIECE_BYTES {
-                    partition.held_back -= PIECE_BYTES;
+                partition.unwritten_bytes += bytes.len() as u64;
+                if partition.unwritten_bytes >= PIECE_BYTES {
+                    partition.unwritten_bytes -= PIECE_BYTES;
                     return Some(segment.clone());
                 }
             }
-            EntryBody::Truncate { .. } => self.cut(entry.partition),
+            EntryBody::Truncate { .. } => self.clear_end(entry.partition),
             EntryBody::StartOffset { .. } | EntryBody::Delete | EntryBody::Empty | EntryBody::Sync { .. } => {
             }
         }
@@ -50,7 +50,7 @@ impl Dirty {
 
     /// Adds segments that hold, unsynced, the frames that were recovered for the partition.
     pub fn keep(&mut self, partition: TopicPartition, end: Offset, segments: Vec<Arc<dyn StorageFile>>) {
-        self.0.insert(partition, DirtyPartition { end: Some(end), segments, held_back: 0 });
+        self.0.insert(partition, DirtyPartition { end: Some(end), segments, unwritten_bytes: 0 });
     }
 
     pub fn is_empty(&self) -> bool {
@@ -59,7 +59,7 @@ impl Dirty {
 
     /// The log is truncated, so it does not end where it did, though its segments still have to be synced.
     /// Nor does it end exactly at the truncation, if that is within a batch.
-    pub fn cut(&mut self, partition: TopicPartition) {
+    pub fn clear_end(&mut self, partition: TopicPartition) {
         if let Some(partition) = self.0.get_mut(&partition) {
             partition.end = None;
         }

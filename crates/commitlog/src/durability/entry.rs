@@ -40,7 +40,7 @@ pub enum EntryBody {
     StartOffset { to: Offset },
     /// The partition's log is about to be deleted: nothing of it has to be synced or replayed any more.
     Delete,
-    /// The log is about to be emptied, and to begin anew at another offset: as [`Self::Delete`], unless the
+    /// The log is about to be emptied, and to restart at another offset: as [`Self::Delete`], unless the
     /// log has noted that it was emptied in this epoch. The next [`Self::StartOffset`] has the new start.
     Empty,
     /// Everything that this partition has submitted, and everything in `segments`, is to be synced in the

@@ -11,7 +11,7 @@ use super::format::FileHeader;
 use vltava_storage::{Storage, StorageFile};
 use vltava_threads::lock;
 
-/// The ending of a journal file's name; before it stands a number that no other has.
+/// A journal file's name is a unique number with this suffix.
 pub(super) const SUFFIX: &str = ".journal";
 
 /// A journal file during one of its uses.
@@ -26,13 +26,13 @@ pub(super) struct JournalFile {
 }
 
 /// A file with space but no header, which a restart removes.
-pub(super) struct Unfinished {
+pub(super) struct UnfinishedFile {
     path: PathBuf,
     file: Arc<dyn StorageFile>,
     bytes: u64,
 }
 
-impl Unfinished {
+impl UnfinishedFile {
     /// Writes the header and makes the file durable: a file with a header is complete.
     pub fn finish(
         self,
@@ -40,7 +40,7 @@ impl Unfinished {
         dir: &Path,
         header: FileHeader,
     ) -> Result<JournalFile, JournalError> {
-        let made = JournalFile::found(self.path, header, self.file, self.bytes);
+        let made = JournalFile::existing(self.path, header, self.file, self.bytes);
         made.write_header()?;
         storage.sync_dir(dir).map_err(failed("syncing", dir))?;
         Ok(made)
@@ -54,7 +54,7 @@ impl JournalFile {
         dir: &Path,
         number: u64,
         bytes: u64,
-    ) -> Result<Unfinished, JournalError> {
+    ) -> Result<UnfinishedFile, JournalError> {
         let path = dir.join(format!("{number:020}{SUFFIX}"));
         let file = storage.create(&path).map_err(failed("creating", &path))?;
         let zeroed =
@@ -64,11 +64,11 @@ impl JournalFile {
             let _ = storage.remove(&path);
         }
         zeroed.map_err(failed("making room in", &path))?;
-        Ok(Unfinished { path, file, bytes })
+        Ok(UnfinishedFile { path, file, bytes })
     }
 
     /// An existing file with its header.
-    pub fn found(path: PathBuf, header: FileHeader, file: Arc<dyn StorageFile>, len: u64) -> Self {
+    pub fn existing(path: PathBuf, header: FileHeader, file: Arc<dyn StorageFile>, len: u64) -> Self {
         Self { path, header, file, capacity: AtomicU64::new(len), failure: Arc::default() }
     }
 
@@ -89,7 +89,8 @@ impl JournalFile {
     pub fn reuse(&self, header: FileHeader) -> Result<Self, JournalError> {
         assert!(header.generation > self.header.generation && header.floor >= self.header.floor);
         let capacity = AtomicU64::new(self.capacity());
-        let (path, file) = (self.path.clone(), Arc::clone(&self.file));
+        let path = self.path.clone();
+        let file = Arc::clone(&self.file);
         let next = Self { path, header, file, capacity, failure: Arc::clone(&self.failure) };
         next.write_header()?;
         Ok(next)
@@ -123,9 +124,9 @@ mod tests {
 
     use super::*;
 
-    /// The disk says so once; whoever did not hear it had something lost, too.
+    /// The disk reports a failed sync only once, but a concurrent caller has lost data, too.
     #[test]
-    fn a_sync_that_fails_fails_for_all_who_sync_the_file() {
+    fn a_failed_sync_fails_for_every_caller() {
         for _ in 0..20 {
             let storage = MemoryStorage::new();
             let begun = JournalFile::reserve(&storage, Path::new("/"), 1, 9000).unwrap();

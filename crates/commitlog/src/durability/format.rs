@@ -1,21 +1,22 @@
 //! The journal's bytes on disk.
 //!
-//! A file begins with a header block; from [`FILE_HEADER_BYTES`] on, groups follow each other, each beginning on a
-//! sector boundary, so that a write torn within a sector never touches a group that was acknowledged before.
+//! A file begins with a header block; from [`FILE_HEADER_BYTES`] on, groups follow each other, each beginning
+//! on a sector boundary, so that a write torn within a sector never touches a group that was acknowledged
+//! before.
 //!
-//! All integers are big-endian. File header, 36 bytes, the rest of the block zero:
-//! `VJRN`, version (2), zero (2), salt (8), generation (8), floor (8), crc32c of all before (4).
-//! Generations number the uses of files, without gaps; groups with a sequence below the floor are left over from an
-//! earlier use. The salt is the journal's own: bytes that a client sends never look like a group.
+//! All integers are big-endian. File header, 36 bytes, the rest of the block zero: `VJRN`, version (2), zero
+//! (2), salt (8), generation (8), floor (8), crc32c of all before (4). Generations number the uses of files,
+//! without gaps; groups with a sequence below the floor are left over from an earlier use. The salt is the
+//! journal's own: bytes that a client sends never look like a group.
 //!
-//! Group header, 40 bytes: `VJGR`, crc32c of all that follows (4), version (2), zero (2), salt (8), sequence (8),
-//! length of header and frames (4), number of frames (4), zero (4). Sequences number the groups, without gaps, for as
-//! long as the journal lives. A group is written by one write and then synced, one group at a time: so it is whole or
-//! was never acknowledged, and only the newest may be torn.
+//! Group header, 40 bytes: `VJGR`, crc32c of all that follows (4), version (2), zero (2), salt (8), sequence
+//! (8), length of header and frames (4), number of frames (4), zero (4). Sequences number the groups, without
+//! gaps, for as long as the journal lives. A group is written by one write and then synced, one group at a
+//! time: so it is whole or was never acknowledged, and only the newest may be torn.
 //!
-//! Frame, 48 bytes and the batches: kind (1), zero (3), leader epoch (4), topic id (16), partition (4), length of the
-//! batches (4), base offset (8), end offset (8). Kinds: 1 append, 2 synced, 3 truncate, 4 start offset, 5 delete, 6 empty;
-//! 2, 3 and 4 use the end offset alone.
+//! Frame, 48 bytes and the batches: kind (1), zero (3), leader epoch (4), topic id (16), partition (4),
+//! length of the batches (4), base offset (8), end offset (8). Kinds: 1 append, 2 synced, 3 truncate, 4 start
+//! offset, 5 delete, 6 empty; 2, 3 and 4 use the end offset alone.
 //!
 //! Knows nothing of files, threads or recovery's rules.
 
@@ -27,10 +28,9 @@ use super::entry::{RecoveredBody, RecoveredFrame};
 /// Where groups begin, and the unit of their positions.
 pub(super) const SECTOR_BYTES: u64 = 512;
 
-/// The room kept for a file's header.
+/// The space reserved for a file's header.
 pub(super) const FILE_HEADER_BYTES: u64 = 4096;
 
-/// The length of a group's header.
 pub(super) const GROUP_HEADER_BYTES: usize = 40;
 
 /// The length of a frame without its batches.
@@ -46,13 +46,12 @@ pub(super) const GROUP_CRC_FROM: usize = 8;
 
 /// Why bytes from disk can't be used.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Malformed {
+pub(super) enum FormatError {
     Damaged(&'static str),
     /// A later release wrote them.
     Version(u16),
 }
 
-/// The header of a journal file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FileHeader {
     pub salt: u64,
@@ -76,29 +75,28 @@ impl FileHeader {
 
     /// Decodes a file's header; `None` if none was ever written, because the process ended while it created
     /// the file.
-    pub fn decode(file: &[u8]) -> Result<Option<Self>, Malformed> {
+    pub fn decode(file: &[u8]) -> Result<Option<Self>, FormatError> {
         let block = &file[..file.len().min(FILE_HEADER_BYTES as usize)];
         if block.iter().all(|byte| *byte == 0) {
             return Ok(None);
         }
         let Some(header) = block.first_chunk::<FILE_HEADER_USED>() else {
-            return Err(Malformed::Damaged("the file is too short for its header"));
+            return Err(FormatError::Damaged("the file is too short for its header"));
         };
         if !header.starts_with(FILE_MAGIC) {
-            return Err(Malformed::Damaged("not a journal file"));
+            return Err(FormatError::Damaged("not a journal file"));
         }
         if crc32c::crc32c(&header[..32]) != u32_at(header, 32) {
-            return Err(Malformed::Damaged("the checksum of the file's header does not match"));
+            return Err(FormatError::Damaged("the checksum of the file's header does not match"));
         }
         match u16::from_be_bytes([header[4], header[5]]) {
             VERSION => {}
-            other => return Err(Malformed::Version(other)),
+            other => return Err(FormatError::Version(other)),
         }
         Ok(Some(Self { salt: u64_at(header, 8), generation: u64_at(header, 16), floor: u64_at(header, 24) }))
     }
 }
 
-/// The header of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct GroupHeader {
     pub salt: u64,
@@ -124,7 +122,7 @@ impl GroupHeader {
 
     /// Decodes the group at the start of `bytes` and returns its length on disk; `None` if there is none, or
     /// it is torn.
-    pub fn decode(bytes: &[u8], salt: u64) -> Result<Option<(Self, usize)>, Malformed> {
+    pub fn decode(bytes: &[u8], salt: u64) -> Result<Option<(Self, usize)>, FormatError> {
         let Some(header) = bytes.first_chunk::<GROUP_HEADER_BYTES>() else { return Ok(None) };
         if !header.starts_with(GROUP_MAGIC) || u64_at(header, 12) != salt {
             return Ok(None);
@@ -136,7 +134,7 @@ impl GroupHeader {
         }
         match u16::from_be_bytes([header[8], header[9]]) {
             VERSION => {}
-            other => return Err(Malformed::Version(other)),
+            other => return Err(FormatError::Version(other)),
         }
         let group =
             Self { salt, sequence: u64_at(header, 20), length: length as u32, frames: u32_at(header, 32) };
@@ -181,30 +179,30 @@ impl FrameHeader {
 }
 
 /// Reads all frames of a group whose checksum matched.
-pub(super) fn decode_frames(group: &Bytes) -> Result<Vec<(TopicPartition, RecoveredFrame)>, Malformed> {
+pub(super) fn decode_frames(group: &Bytes) -> Result<Vec<(TopicPartition, RecoveredFrame)>, FormatError> {
     let Some(header) = group.first_chunk::<GROUP_HEADER_BYTES>() else {
-        return Err(Malformed::Damaged("a group shorter than its header"));
+        return Err(FormatError::Damaged("a group shorter than its header"));
     };
     let count = u32_at(header, 32) as usize;
     if count > group.len() / FRAME_HEADER_BYTES {
-        return Err(Malformed::Damaged("more frames than fit"));
+        return Err(FormatError::Damaged("more frames than fit"));
     }
     let mut frames = Vec::with_capacity(count);
     let mut at = GROUP_HEADER_BYTES;
     for _ in 0..count {
         let Some(header) = group[at..].first_chunk::<FRAME_HEADER_BYTES>() else {
-            return Err(Malformed::Damaged("a frame shorter than its header"));
+            return Err(FormatError::Damaged("a frame shorter than its header"));
         };
         at += FRAME_HEADER_BYTES;
         let length = u32_at(header, 28) as usize;
         if length > group.len() - at {
-            return Err(Malformed::Damaged("a frame longer than its group"));
+            return Err(FormatError::Damaged("a frame longer than its group"));
         }
         frames.push(decode_frame(header, group.slice(at..at + length))?);
         at += length;
     }
     if at != group.len() {
-        return Err(Malformed::Damaged("bytes after the last frame"));
+        return Err(FormatError::Damaged("bytes after the last frame"));
     }
     Ok(frames)
 }
@@ -212,12 +210,13 @@ pub(super) fn decode_frames(group: &Bytes) -> Result<Vec<(TopicPartition, Recove
 fn decode_frame(
     header: &[u8; FRAME_HEADER_BYTES],
     bytes: Bytes,
-) -> Result<(TopicPartition, RecoveredFrame), Malformed> {
+) -> Result<(TopicPartition, RecoveredFrame), FormatError> {
     let offset = |at| match u64_at(header, at) {
         raw if raw <= Offset::MAX.get() => Ok(Offset::new(raw)),
-        _ => Err(Malformed::Damaged("an offset that cannot be")),
+        _ => Err(FormatError::Damaged("an invalid offset")),
     };
-    let (base_offset, end_offset) = (offset(32)?, offset(40)?);
+    let base_offset = offset(32)?;
+    let end_offset = offset(40)?;
     let body = match header[0] {
         kind if kind == FrameKind::Append as u8 => RecoveredBody::Append { base_offset, end_offset, bytes },
         kind if kind == FrameKind::Synced as u8 => RecoveredBody::Synced { end_offset },
@@ -225,7 +224,7 @@ fn decode_frame(
         kind if kind == FrameKind::StartOffset as u8 => RecoveredBody::StartOffset { to: end_offset },
         kind if kind == FrameKind::Delete as u8 => RecoveredBody::Delete,
         kind if kind == FrameKind::Empty as u8 => RecoveredBody::Empty,
-        _ => return Err(Malformed::Damaged("a frame of an unknown kind")),
+        _ => return Err(FormatError::Damaged("a frame of an unknown kind")),
     };
     let mut topic = [0; 16];
     topic.copy_from_slice(&header[8..24]);
@@ -234,7 +233,7 @@ fn decode_frame(
         PartitionIndex::new(u32_at(header, 24)),
     );
     let leader_epoch = LeaderEpoch::from_wire(u32_at(header, 4).cast_signed());
-    let leader_epoch = leader_epoch.ok_or(Malformed::Damaged("a leader epoch that cannot be"))?;
+    let leader_epoch = leader_epoch.ok_or(FormatError::Damaged("an invalid leader epoch"))?;
     Ok((partition, RecoveredFrame { leader_epoch, body }))
 }
 

@@ -1,7 +1,7 @@
 //! Builds the single write of a group from the submitted entries.
 //!
-//! Small batches are copied next to their frame headers, large ones are written from their own buffers. All buffers are
-//! kept from group to group. Knows nothing of files or of the use of the slices.
+//! Small batches are copied next to their frame headers, large ones are written from their own buffers. All
+//! buffers are kept from group to group. Knows nothing of files or of the use of the slices.
 
 use std::collections::BTreeSet;
 use std::io::IoSlice;

@@ -27,13 +27,13 @@ pub struct JournalMetricsSnapshot {
     pub bytes: u64,
     /// Time spent in the groups' own syncs, in nanoseconds.
     pub sync_nanos: u64,
-    /// How long the newest group took from its first look at the queue to being durable, in nanoseconds.
+    /// How long the newest group took from leaving the queue to being durable, in nanoseconds.
     pub last_group_nanos: u64,
-    /// Syncs of segment files, of any reason.
+    /// Syncs of segment files, for any reason.
     pub segment_syncs: u64,
     /// Journal files whose segments were synced and that were used again.
     pub recycled_files: u64,
-    /// How often a group had to wait for room in the journal.
+    /// How often a group had to wait for space in the journal.
     pub stalls: u64,
 }
 

@@ -2,28 +2,28 @@
 //!
 //! ```text
 //! submit ──▶ queue ──▶ committer: one group = one write + one sync ──▶ done, in the order of submission
-//!                          │ full file           ▲ empty file, room in the current one
+//!                          │ full file           ▲ empty file, space in the current one
 //!                          ▼                     │
 //!                       syncer: the segments     preparer
 //!                       that its groups touched
 //! ```
 //!
 //! Rules that hold for its users:
-//! - Bytes are in the segment (a buffered write) before they are submitted; the segment's name is synced by then.
+//! - Bytes are in the segment (a buffered write) before they are submitted; the segment's name is synced by
+//!   then.
 //! - One partition's entries are submitted in order, by its one writer.
-//! - A log is cut or deleted only while none of its submissions is under way; see [`EntryBody::Truncate`] and
-//!   [`EntryBody::Delete`].
-//! - After a restart every recovered frame is applied, in order, whatever the recovery point says: an append whose
-//!   bytes the segment has already is written again in place (the cache may show what the disk lost), any other cuts
-//!   the log at its base offset first. What was touched is synced, or left to [`Journal::sync_later`], then
-//!   [`Journal::replay_done`] is called: until then no file is used again.
+//! - A log is truncated or deleted only while none of its submissions is in flight; see
+//!   [`EntryBody::Truncate`] and [`EntryBody::Delete`].
+//! - After a restart every recovered frame is applied, in order, whatever the recovery point says: an append
+//!   whose bytes the segment has already is written again in place (the cache may show what the disk lost),
+//!   any other truncates the log at its base offset first. What was touched is synced, or left to
+//!   [`Journal::sync_later`], then [`Journal::replay_done`] is called: until then no file is used again.
 //! - A log that stops submitting its appends (`flush.messages` above 1) submits an [`EntryBody::Sync`] first.
 //!
 //! The first failed write or sync is final, because a second sync would wrongly succeed: everything that
 //! waits and everything later gets that error. The journal waits only for disk space. Knows nothing of logs,
 //! replication or configuration files.
 
-mod ahead;
 mod commit;
 mod dirty;
 mod entry;
@@ -38,6 +38,7 @@ mod queue;
 mod recovery;
 mod shared;
 mod syncer;
+mod write_out;
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -50,7 +51,9 @@ use vltava_threads::{Bell, JoinHandle, lock};
 use commit::{Committer, Submission};
 use error::failed;
 use queue::Admission;
-use shared::{Errand, Growth, Replay, Room, Shared, Stage, SyncRequest, Want};
+use shared::{
+    BackgroundTask, GrowthRequest, JournalShared, JournalState, ReplayStatus, SpareDemand, Stage, SyncRequest,
+};
 use vltava_storage::{Storage, StorageFile};
 
 pub use entry::{EntryBody, JournalEntry, RecoveredBody, RecoveredFrame};
@@ -61,12 +64,12 @@ pub use recovery::RecoveredJournal;
 
 /// A running journal. Dropping it finishes what was submitted; [`Journal::close`] also empties it.
 pub struct Journal {
-    shared: Arc<Shared>,
+    shared: Arc<JournalShared>,
     admission: Arc<Admission>,
     /// `None` while it is being closed.
     queue: Option<Sender<Submission>>,
     committer: Option<JoinHandle>,
-    keepers: Vec<JoinHandle>,
+    background_threads: Vec<JoinHandle>,
 }
 
 impl Journal {
@@ -95,28 +98,28 @@ impl Journal {
         let full =
             resumed.full.into_iter().map(|file| shared::SealedFile::recovered(file, recovered.next_sequence));
         let sealed: VecDeque<_> = full.map(Arc::new).collect();
-        let room = Room {
+        let state = JournalState {
             files: sealed.len() + 1 + resumed.spares.len(),
             sealed,
             spares: resumed.spares.into(),
-            spare: Want::No,
-            growth: Growth::Enough,
-            replay: Replay::Pending,
+            spare: SpareDemand::No,
+            growth: GrowthRequest::Enough,
+            replay: ReplayStatus::Pending,
             stage: Stage::Running,
             syncs: VecDeque::new(),
-            errands: VecDeque::new(),
+            tasks: VecDeque::new(),
             pieces: Vec::new(),
         };
         let salt = resumed.current.header.salt;
         let admission = Arc::new(Admission::new(options.queue_max, options.queue_bytes_max));
-        let shared = Arc::new(Shared::new(
+        let shared = Arc::new(JournalShared::new(
             storage,
             recovered.dir,
             options,
             salt,
             observer,
             resumed.next_generation,
-            room,
+            state,
         ));
         // Bounded by the admission, which counts bytes as well.
         let (queue, receiver) = channel::unbounded(&Bell::new());
@@ -127,11 +130,12 @@ impl Journal {
             resumed.pos,
             recovered.next_sequence,
         );
-        let (preparing, syncing) = (Arc::clone(&shared), Arc::clone(&shared));
+        let preparing = Arc::clone(&shared);
+        let syncing = Arc::clone(&shared);
         let mut journal =
-            Self { shared, admission, queue: Some(queue), committer: None, keepers: Vec::new() };
-        journal.keepers.push(journal.spawn("journal-prepare", move || preparer::run(&preparing))?);
-        journal.keepers.push(journal.spawn("journal-sync", move || syncer::run(&syncing))?);
+            Self { shared, admission, queue: Some(queue), committer: None, background_threads: Vec::new() };
+        journal.background_threads.push(journal.spawn("journal-prepare", move || preparer::run(&preparing))?);
+        journal.background_threads.push(journal.spawn("journal-sync", move || syncer::run(&syncing))?);
         journal.committer = Some(journal.spawn("journal-commit", move || committer.run())?);
         Ok(journal)
     }
@@ -150,7 +154,7 @@ impl Journal {
     /// All recovered frames are in segments that are synced, or were passed to [`Self::sync_later`]. The
     /// journal may reuse the files with the frames once those are synced, too.
     pub fn replay_done(&self) {
-        self.shared.change(|room| room.replay = Replay::Done);
+        self.shared.change(|state| state.replay = ReplayStatus::Done);
     }
 
     /// Submits entries. `done` is called when all of them are on stable storage, or when the journal has
@@ -160,14 +164,14 @@ impl Journal {
     /// [`Refused`] gives everything back; `done` is not called then.
     pub fn submit(&self, entries: Vec<JournalEntry>, done: Done) -> Result<(), Refused> {
         let max = self.shared.options.group_frames_max();
-        let place = if entries.len() > max {
+        let admitted = if entries.len() > max {
             Err(SubmitError::TooManyEntries { entries: entries.len(), max })
         } else {
             let bytes = entries.iter().map(|entry| entry.body.payload().len() as u64).sum();
-            let place = self.admission.reserve(bytes).ok_or(SubmitError::Full);
-            self.shared.check().map_err(SubmitError::from).and(place)
+            let admitted = self.admission.reserve(bytes).ok_or(SubmitError::Full);
+            self.shared.check().map_err(SubmitError::from).and(admitted)
         };
-        let reservation = match place {
+        let reservation = match admitted {
             Ok(reservation) => reservation,
             Err(error) => return Err(Refused { error, entries, done }),
         };
@@ -184,11 +188,11 @@ impl Journal {
     /// `done` is not called then.
     pub fn sync_files(&self, files: Vec<Arc<dyn StorageFile>>, done: Done) -> Result<(), SubmitError> {
         self.shared.check()?;
-        self.shared.change(|room| {
-            if room.syncs.len() >= self.shared.options.queue_max {
+        self.shared.change(|state| {
+            if state.syncs.len() >= self.shared.options.queue_max {
                 return Err(SubmitError::Full);
             }
-            room.syncs.push_back(SyncRequest { files, done });
+            state.syncs.push_back(SyncRequest { files, done });
             Ok(())
         })
     }
@@ -198,13 +202,13 @@ impl Journal {
     ///
     /// # Errors
     /// The task does not run then.
-    pub fn at_leisure(&self, errand: Errand) -> Result<(), SubmitError> {
+    pub fn at_leisure(&self, task: BackgroundTask) -> Result<(), SubmitError> {
         self.shared.check()?;
-        self.shared.change(|room| {
-            if room.errands.len() >= self.shared.options.queue_max {
+        self.shared.change(|state| {
+            if state.tasks.len() >= self.shared.options.queue_max {
                 return Err(SubmitError::Full);
             }
-            room.errands.push_back(errand);
+            state.tasks.push_back(task);
             Ok(())
         })
     }
@@ -237,12 +241,12 @@ impl Journal {
     /// Ends all threads, the committer first, because it may need the others.
     fn end(&mut self, last: Stage) {
         if last == Stage::Emptying {
-            self.shared.change(|room| room.stage = Stage::Closing);
+            self.shared.change(|state| state.stage = Stage::Closing);
         }
         self.queue = None;
         join(self.committer.take());
-        self.shared.change(|room| room.stage = last);
-        self.keepers.drain(..).for_each(|keeper| join(Some(keeper)));
+        self.shared.change(|state| state.stage = last);
+        self.background_threads.drain(..).for_each(|thread| join(Some(thread)));
     }
 }
 

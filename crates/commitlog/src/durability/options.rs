@@ -67,8 +67,11 @@ impl JournalOptions {
     /// Panics when the settings contradict each other.
     pub(super) fn check(&self) {
         assert!(self.first_bytes >= 2 * FILE_HEADER_BYTES, "journal files must begin with at least 8 KiB");
-        assert!(self.file_bytes >= self.first_bytes, "a journal file is smaller than its beginning");
-        assert!(self.files_max >= 2, "a journal needs two files: one is synced away while the other fills");
+        assert!(
+            self.file_bytes >= self.first_bytes,
+            "a journal file's maximum size is below its initial size"
+        );
+        assert!(self.files_max >= 2, "a journal needs two files: one is released while the other fills");
         assert!(self.growth_bytes > 0 && self.group_bytes_max >= FILE_HEADER_BYTES);
     }
 }

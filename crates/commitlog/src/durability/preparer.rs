@@ -10,7 +10,7 @@ use vltava_storage::is_full;
 use super::error::JournalError;
 use super::file::JournalFile;
 use super::format::FileHeader;
-use super::shared::{Growth, Replay, Room, Shared, Stage, Want};
+use super::shared::{GrowthRequest, JournalShared, JournalState, ReplayStatus, SpareDemand, Stage};
 
 enum Job {
     Grow(Arc<JournalFile>),
@@ -18,7 +18,7 @@ enum Job {
 }
 
 /// Runs until the committer has ended.
-pub(super) fn run(shared: &Shared) {
+pub(super) fn run(shared: &JournalShared) {
     while let Some(job) = next_job(shared) {
         let result = match job {
             Job::Grow(file) => grow(shared, &file),
@@ -31,74 +31,76 @@ pub(super) fn run(shared: &Shared) {
 }
 
 /// Waits for something to do; `None` when the committer has ended.
-fn next_job(shared: &Shared) -> Option<Job> {
-    let mut room = shared.room();
+fn next_job(shared: &JournalShared) -> Option<Job> {
+    let mut state = shared.state();
     loop {
-        if matches!(room.stage, Stage::Emptying | Stage::Stopping) {
+        if matches!(state.stage, Stage::Emptying | Stage::Stopping) {
             return None;
         }
         if shared.check().is_ok() {
-            if let Growth::Wanted { file, .. } = &room.growth {
+            if let GrowthRequest::Wanted { file, .. } = &state.growth {
                 return Some(Job::Grow(Arc::clone(file)));
             }
-            if room.spares.is_empty() && room.files < files_max(shared, &room) {
+            if state.spares.is_empty() && state.files < files_max(shared, &state) {
                 return Some(Job::Create);
             }
         }
-        room = shared.wait(room);
+        state = shared.wait(state);
     }
 }
 
 /// How many files there may be. Until the replay is done no file can be reused, and the start itself may have
 /// to submit entries: more files are allowed then, so that it does not wait for itself. Those in excess are
 /// removed once they are free.
-fn files_max(shared: &Shared, room: &Room) -> usize {
-    match (room.spare, room.replay) {
-        (Want::No | Want::OnlyFreed, _) => 0,
-        (Want::Yes, _) | (Want::Now, Replay::Done) => shared.options.files_max,
-        (Want::Now, Replay::Pending) => 2 * shared.options.files_max,
+fn files_max(shared: &JournalShared, state: &JournalState) -> usize {
+    match (state.spare, state.replay) {
+        (SpareDemand::No | SpareDemand::OnlyFreed, _) => 0,
+        (SpareDemand::Yes, _) | (SpareDemand::Now, ReplayStatus::Done) => shared.options.files_max,
+        (SpareDemand::Now, ReplayStatus::Pending) => 2 * shared.options.files_max,
     }
 }
 
 /// Extends the current file by one step. The step is small because the next sync of a group may have to write
 /// it, too.
-fn grow(shared: &Shared, file: &JournalFile) -> Result<(), JournalError> {
+fn grow(shared: &JournalShared, file: &JournalFile) -> Result<(), JournalError> {
     let next = (file.capacity() + shared.options.growth_bytes).min(shared.options.file_bytes);
-    let refused = match file.grow(next) {
+    let is_disk_full = match file.grow(next) {
         Ok(()) => false,
         Err(error) if is_full(&error.source) => true,
         Err(error) => return Err(error),
     };
-    shared.change(|room| match &room.growth {
+    shared.change(|state| match &state.growth {
         // The committer may have switched to another file meanwhile.
-        Growth::Wanted { file: wanted, .. } if !std::ptr::eq(&**wanted, file) => {}
-        Growth::Wanted { .. } if refused => room.growth = Growth::Refused,
-        Growth::Wanted { bytes, .. } if file.capacity() >= (*bytes).min(shared.options.file_bytes) => {
-            room.growth = Growth::Enough;
+        GrowthRequest::Wanted { file: wanted, .. } if !std::ptr::eq(&**wanted, file) => {}
+        GrowthRequest::Wanted { .. } if is_disk_full => state.growth = GrowthRequest::Refused,
+        GrowthRequest::Wanted { bytes, .. } if file.capacity() >= (*bytes).min(shared.options.file_bytes) => {
+            state.growth = GrowthRequest::Enough;
         }
-        Growth::Wanted { .. } | Growth::Enough | Growth::Refused => {}
+        GrowthRequest::Wanted { .. } | GrowthRequest::Enough | GrowthRequest::Refused => {}
     });
     Ok(())
 }
 
 /// Creates another file. On a full disk the committer has to wait until one can be reused.
-fn create(shared: &Shared) -> Result<(), JournalError> {
-    let (storage, dir) = (&*shared.storage, &shared.dir);
-    let begun = match JournalFile::reserve(storage, dir, shared.file_name(), shared.options.first_bytes) {
+fn create(shared: &JournalShared) -> Result<(), JournalError> {
+    let storage = &*shared.storage;
+    let dir = &shared.dir;
+    let unfinished = match JournalFile::reserve(storage, dir, shared.file_name(), shared.options.first_bytes)
+    {
         Err(error) if is_full(&error.source) => {
             tracing::warn!(%error, "no room for another journal file");
-            shared.change(|room| room.spare = Want::OnlyFreed);
+            shared.change(|state| state.spare = SpareDemand::OnlyFreed);
             return Ok(());
         }
-        begun => begun?,
+        unfinished => unfinished?,
     };
     shared.next_generation(|generation| {
         // No group has been written to it, so any floor will do.
         let header = FileHeader { salt: shared.salt, generation, floor: 0 };
-        let file = begun.finish(storage, dir, header)?;
-        shared.change(|room| {
-            room.files += 1;
-            room.spares.push_back(file);
+        let file = unfinished.finish(storage, dir, header)?;
+        shared.change(|state| {
+            state.files += 1;
+            state.spares.push_back(file);
         });
         Ok(())
     })

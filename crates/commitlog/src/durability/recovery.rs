@@ -1,8 +1,8 @@
 //! Reads the journal after a restart, and reports damage instead of guessing.
 //!
-//! Files are read in the order of their generations, groups in the order of their sequences. Only one group is written
-//! at a time, so only the last one may be torn. An unreadable group before a readable one, in the same file or a newer
-//! one, was acknowledged and is lost: that is an error, which names the position.
+//! Files are read in the order of their generations, groups in the order of their sequences. Only one group
+//! is written at a time, so only the last one may be torn. An unreadable group before a readable one, in the
+//! same file or a newer one, was acknowledged and is lost: that is an error, which names the position.
 //!
 //! Reads only: starting the journal is what changes files. Knows nothing of logs.
 
@@ -16,8 +16,8 @@ use vltava_model::TopicPartition;
 
 use super::entry::{RecoveredBody, RecoveredFrame};
 use super::error::{JournalError, RecoverError, corrupt, failed};
-use super::file::{JournalFile, SUFFIX, Unfinished};
-use super::format::{self, FILE_HEADER_BYTES, FileHeader, GroupHeader, Malformed, SECTOR_BYTES};
+use super::file::{JournalFile, SUFFIX, UnfinishedFile};
+use super::format::{self, FILE_HEADER_BYTES, FileHeader, FormatError, GroupHeader, SECTOR_BYTES};
 use vltava_storage::{Storage, StorageFile, create_dir_durably, is_full, with_reserve};
 
 /// A longer file is not one of the journal's.
@@ -37,13 +37,13 @@ pub struct RecoveredJournal {
     /// Files whose creation was interrupted.
     pub(super) unfinished: Vec<PathBuf>,
     /// The last group.
-    pub(super) tail: Option<Tail>,
+    pub(super) last_group: Option<LastGroup>,
     pub(super) next_sequence: u64,
 }
 
 /// The position of the last group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Tail {
+pub(super) struct LastGroup {
     /// The index of its file.
     pub file: usize,
     pub pos: u64,
@@ -58,7 +58,7 @@ pub(super) fn recover(storage: &dyn Storage, dir: &Path) -> Result<RecoveredJour
         dir: dir.to_owned(),
         files: Vec::new(),
         unfinished: Vec::new(),
-        tail: None,
+        last_group: None,
         next_sequence: 0,
     };
     let names = match storage.list(dir) {
@@ -66,7 +66,7 @@ pub(super) fn recover(storage: &dyn Storage, dir: &Path) -> Result<RecoveredJour
         other => other.map_err(failed("listing", dir))?,
     };
     for name in names.iter().filter(|name| name.ends_with(SUFFIX)) {
-        recovered.find(storage, dir.join(name))?;
+        recovered.open_file(storage, dir.join(name))?;
     }
     recovered.files.sort_unstable_by_key(|file| file.header.generation);
     recovered.check_generations()?;
@@ -86,19 +86,19 @@ impl RecoveredJournal {
     }
 
     /// Opens a file and reads its header.
-    fn find(&mut self, storage: &dyn Storage, path: PathBuf) -> Result<(), RecoverError> {
+    fn open_file(&mut self, storage: &dyn Storage, path: PathBuf) -> Result<(), RecoverError> {
         let file = storage.open(&path).map_err(failed("opening", &path))?;
         let len = file.len().map_err(failed("measuring", &path))?;
         if len > FILE_BYTES_MAX {
             return Err(corrupt(&path, FILE_BYTES_MAX, "longer than a journal file can be"));
         }
         let header = read(&*file, &path, 0, len.min(FILE_HEADER_BYTES))?;
-        match FileHeader::decode(&header).map_err(|malformed| refuse(&path, 0, malformed))? {
+        match FileHeader::decode(&header).map_err(|malformed| format_error(&path, 0, malformed))? {
             None => self.unfinished.push(path),
             Some(_) if len < FILE_HEADER_BYTES => return Err(corrupt(&path, len, "the file was cut")),
             Some(header) => {
                 let len = len / SECTOR_BYTES * SECTOR_BYTES;
-                self.files.push(JournalFile::found(path, header, file, len));
+                self.files.push(JournalFile::existing(path, header, file, len));
             }
         }
         Ok(())
@@ -107,7 +107,8 @@ impl RecoveredJournal {
     /// Checks that no file is missing: each use of a file gets the next generation.
     fn check_generations(&self) -> Result<(), RecoverError> {
         for pair in self.files.windows(2) {
-            let (older, newer) = (&pair[0], &pair[1]);
+            let older = &pair[0];
+            let newer = &pair[1];
             if older.header.salt != newer.header.salt {
                 return Err(corrupt(&newer.path, 0, "it belongs to another journal"));
             }
@@ -126,7 +127,8 @@ impl RecoveredJournal {
     /// same for the next file.
     fn read(&mut self, index: usize, expected: Option<u64>) -> Result<Option<u64>, RecoverError> {
         let JournalFile { path, header, file, .. } = &self.files[index];
-        let (path, header) = (path.clone(), *header);
+        let path = path.clone();
+        let header = *header;
         let bytes = read(&**file, &path, 0, self.files[index].capacity())?;
         let mut pos = FILE_HEADER_BYTES;
         let mut next = expected;
@@ -136,16 +138,17 @@ impl RecoveredJournal {
                 break;
             }
             // Files are filled in order: none is empty before one that is not.
-            let empty = self.tail.map_or(0, |tail| tail.file + 1);
+            let empty = self.last_group.map_or(0, |last_group| last_group.file + 1);
             if empty < index {
                 let reason =
                     format!("unreadable, though group {} in a later file is readable", group.sequence);
                 return Err(corrupt(&self.files[empty].path, FILE_HEADER_BYTES, reason));
             }
             let whole = Bytes::copy_from_slice(&bytes[pos as usize..][..group.length as usize]);
-            let frames = format::decode_frames(&whole).map_err(|malformed| refuse(&path, pos, malformed))?;
+            let frames =
+                format::decode_frames(&whole).map_err(|malformed| format_error(&path, pos, malformed))?;
             frames.into_iter().for_each(|(partition, frame)| self.add(partition, frame));
-            self.tail = Some(Tail { file: index, pos, len: len as u64 });
+            self.last_group = Some(LastGroup { file: index, pos, len: len as u64 });
             next = Some(group.sequence + 1);
             pos += len as u64;
         }
@@ -170,8 +173,10 @@ impl RecoveredJournal {
                 && group.sequence >= live_from
             {
                 // Reports the end of the readable part, which may be in an older file.
-                let (path, at) = match self.tail {
-                    Some(tail) if tail.file != index => (&self.files[tail.file].path, tail.pos + tail.len),
+                let (path, at) = match self.last_group {
+                    Some(last_group) if last_group.file != index => {
+                        (&self.files[last_group.file].path, last_group.pos + last_group.len)
+                    }
                     _ => (path, end),
                 };
                 let reason = format!("unreadable, though group {} after it is readable", group.sequence);
@@ -207,7 +212,7 @@ fn group_at(
     path: &Path,
 ) -> Result<Option<(GroupHeader, usize)>, RecoverError> {
     let rest = bytes.get(pos as usize..).unwrap_or_default();
-    GroupHeader::decode(rest, header.salt).map_err(|malformed| refuse(path, pos, malformed))
+    GroupHeader::decode(rest, header.salt).map_err(|malformed| format_error(path, pos, malformed))
 }
 
 fn read(file: &dyn StorageFile, path: &Path, pos: u64, len: u64) -> Result<Vec<u8>, RecoverError> {
@@ -216,15 +221,15 @@ fn read(file: &dyn StorageFile, path: &Path, pos: u64, len: u64) -> Result<Vec<u
     Ok(bytes)
 }
 
-fn refuse(path: &Path, position: u64, malformed: Malformed) -> RecoverError {
+fn format_error(path: &Path, position: u64, malformed: FormatError) -> RecoverError {
     match malformed {
-        Malformed::Damaged(reason) => corrupt(path, position, reason),
-        Malformed::Version(version) => RecoverError::UnsupportedVersion { path: path.to_owned(), version },
+        FormatError::Damaged(reason) => corrupt(path, position, reason),
+        FormatError::Version(version) => RecoverError::UnsupportedVersion { path: path.to_owned(), version },
     }
 }
 
 /// The files of a journal that is ready to be written.
-pub(super) struct Resumed {
+pub(super) struct WritableJournal {
     pub current: JournalFile,
     pub pos: u64,
     pub full: Vec<JournalFile>,
@@ -241,7 +246,7 @@ pub(super) fn resume(
     recovered: &mut RecoveredJournal,
     first_bytes: u64,
     fresh_salt: u64,
-) -> Result<Resumed, RecoverError> {
+) -> Result<WritableJournal, RecoverError> {
     let dir = &recovered.dir;
     create_dir_durably(&**storage, dir).map_err(failed("creating", dir))?;
     for path in &recovered.unfinished {
@@ -251,7 +256,7 @@ pub(super) fn resume(
     let mut files = std::mem::take(&mut recovered.files);
     if files.is_empty() {
         let header = FileHeader { salt: fresh_salt, generation: 1, floor: 0 };
-        files.push(begin(&**storage, dir, first_bytes)?.finish(&**storage, dir, header)?);
+        files.push(create_first_file(&**storage, dir, first_bytes)?.finish(&**storage, dir, header)?);
     }
     for file in files.iter().filter(|file| file.capacity() < first_bytes) {
         match file.grow(first_bytes) {
@@ -260,28 +265,32 @@ pub(super) fn resume(
         }
     }
     let first_bytes = files.iter().map(JournalFile::capacity).min().unwrap_or(first_bytes).min(first_bytes);
-    let (at, pos) = match recovered.tail {
-        Some(tail) => {
-            rewrite(&files[tail.file], tail)?;
-            (tail.file, tail.pos + tail.len)
+    let (at, pos) = match recovered.last_group {
+        Some(last_group) => {
+            rewrite(&files[last_group.file], last_group)?;
+            (last_group.file, last_group.pos + last_group.len)
         }
         None => (0, FILE_HEADER_BYTES),
     };
     // The header of a file without a group may be in the page cache alone, because the process was killed
     // before the sync, or the sync failed. A crash would remove it, and leave a gap before later files. If a
     // file has a group, its header was synced before.
-    let unproven = at + usize::from(recovered.tail.is_some());
+    let unproven = at + usize::from(recovered.last_group.is_some());
     for file in &files[unproven..] {
         file.write_header()?;
     }
     let next_generation = files[files.len() - 1].header.generation + 1;
     let spares = files.split_off(at + 1);
     let current = files.remove(at);
-    Ok(Resumed { current, pos, full: files, spares, next_generation, first_bytes })
+    Ok(WritableJournal { current, pos, full: files, spares, next_generation, first_bytes })
 }
 
 /// Creates the first file; on a full disk a small one.
-fn begin(storage: &dyn Storage, dir: &Path, first_bytes: u64) -> Result<Unfinished, JournalError> {
+fn create_first_file(
+    storage: &dyn Storage,
+    dir: &Path,
+    first_bytes: u64,
+) -> Result<UnfinishedFile, JournalError> {
     match JournalFile::reserve(storage, dir, 1, first_bytes) {
         Err(error) if is_full(&error.source) => {
             let small = first_bytes.min(SMALL_BYTES);
@@ -291,15 +300,15 @@ fn begin(storage: &dyn Storage, dir: &Path, first_bytes: u64) -> Result<Unfinish
             };
             with_reserve(storage, &dir.join(SUFFIX), reserve).map_err(failed("making room in", dir))
         }
-        begun => begun,
+        created => created,
     }
 }
 
 /// Writes the last group again, and syncs it. After a failed sync it may be in the page cache alone, which
 /// considers it clean, so that a sync does nothing. Later groups would then survive without it.
-fn rewrite(file: &JournalFile, tail: Tail) -> Result<(), RecoverError> {
-    let group = read(&*file.file, &file.path, tail.pos, tail.len)?;
-    file.file.write_at(tail.pos, &group).map_err(failed("writing", &file.path))?;
+fn rewrite(file: &JournalFile, last_group: LastGroup) -> Result<(), RecoverError> {
+    let group = read(&*file.file, &file.path, last_group.pos, last_group.len)?;
+    file.file.write_at(last_group.pos, &group).map_err(failed("writing", &file.path))?;
     file.sync()?;
     Ok(())
 }

@@ -1,16 +1,16 @@
 //! State shared by the journal's threads and its handle: the failure, and the files that are not being
 //! written.
 //!
-//! The committer takes empty files and returns full ones. The syncer syncs the segments that the full ones cover and
-//! empties them; the preparer creates more. Each use of a file takes the next generation, and full files are emptied
-//! oldest first, so the generations on disk never have a gap. Knows nothing of groups.
+//! The committer takes empty files and returns full ones. The syncer syncs the segments that the full ones
+//! cover and empties them; the preparer creates more. Each use of a file takes the next generation, and full
+//! files are emptied oldest first, so the generations on disk never have a gap. Knows nothing of groups.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::dirty::Dirty;
+use super::dirty::DirtySegments;
 use super::error::{Done, JournalError, failed};
 use super::file::JournalFile;
 use super::metrics::JournalMetrics;
@@ -18,7 +18,7 @@ use super::options::{JournalObserver, JournalOptions};
 use vltava_storage::{Storage, StorageFile};
 use vltava_threads::{Changed, lock};
 
-pub(super) struct Shared {
+pub(super) struct JournalShared {
     pub storage: Arc<dyn Storage>,
     pub dir: PathBuf,
     pub options: JournalOptions,
@@ -27,43 +27,43 @@ pub(super) struct Shared {
     pub metrics: JournalMetrics,
     /// Segments that hold the recovered frames, unsynced. They are synced before any recovered file is
     /// reused.
-    pub replayed: Mutex<Dirty>,
+    pub replayed: Mutex<DirtySegments>,
     failure: OnceLock<JournalError>,
     /// The generation for the next use of a file. Locked while a header is written, so that headers get to
     /// the disk in order.
     generation: Mutex<u64>,
-    room: Mutex<Room>,
+    state: Mutex<JournalState>,
     changed: Changed,
 }
 
-/// The files that are not being written, and what the threads want from each other.
-pub(super) struct Room {
+/// The files that are not being written, and the threads' requests to each other.
+pub(super) struct JournalState {
     /// Full files by generation; their segments have to be synced.
     pub sealed: VecDeque<Arc<SealedFile>>,
     /// Empty files by generation, ready to be used.
     pub spares: VecDeque<JournalFile>,
-    pub spare: Want,
-    pub growth: Growth,
+    pub spare: SpareDemand,
+    pub growth: GrowthRequest,
     /// How many files there are, including the one that is being written.
     pub files: usize,
-    pub replay: Replay,
+    pub replay: ReplayStatus,
     pub stage: Stage,
     pub syncs: VecDeque<SyncRequest>,
-    pub errands: VecDeque<Errand>,
+    pub tasks: VecDeque<BackgroundTask>,
     /// Segments with a piece to be written out; at most as many as the journal's files have pieces.
     pub pieces: Vec<Arc<dyn StorageFile>>,
 }
 
 pub(super) struct SealedFile {
     pub file: Arc<JournalFile>,
-    pub dirty: Mutex<Dirty>,
+    pub dirty: Mutex<DirtySegments>,
     /// The sequence after that of its last group.
     pub end_sequence: u64,
 }
 
 /// Whether another empty file is needed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Want {
+pub(super) enum SpareDemand {
     No,
     Yes,
     /// A group waits for it.
@@ -73,7 +73,7 @@ pub(super) enum Want {
 }
 
 /// Whether the current file needs more space.
-pub(super) enum Growth {
+pub(super) enum GrowthRequest {
     Enough,
     Wanted {
         file: Arc<JournalFile>,
@@ -85,7 +85,7 @@ pub(super) enum Growth {
 
 /// Whether the recovered frames are in segments that are synced, or will be.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Replay {
+pub(super) enum ReplayStatus {
     Pending,
     Done,
 }
@@ -103,14 +103,14 @@ pub(super) enum Stage {
 }
 
 /// A task that waits for the disk, and is not urgent.
-pub type Errand = Box<dyn FnOnce() + Send>;
+pub type BackgroundTask = Box<dyn FnOnce() + Send>;
 
 pub(super) struct SyncRequest {
     pub files: Vec<Arc<dyn StorageFile>>,
     pub done: Done,
 }
 
-impl Shared {
+impl JournalShared {
     pub fn new(
         storage: Arc<dyn Storage>,
         dir: PathBuf,
@@ -118,7 +118,7 @@ impl Shared {
         salt: u64,
         observer: Arc<dyn JournalObserver>,
         generation: u64,
-        room: Room,
+        state: JournalState,
     ) -> Self {
         Self {
             storage,
@@ -130,7 +130,7 @@ impl Shared {
             replayed: Mutex::default(),
             failure: OnceLock::new(),
             generation: Mutex::new(generation),
-            room: Mutex::new(room),
+            state: Mutex::new(state),
             changed: Changed::default(),
         }
     }
@@ -150,7 +150,7 @@ impl Shared {
             self.observer.failed(error);
         }
         // Locks, so that no thread checks, misses the failure, and then waits.
-        drop(self.room());
+        drop(self.state());
         self.changed.notify_all();
     }
 
@@ -174,34 +174,41 @@ impl Shared {
         *lock(&self.generation)
     }
 
-    pub fn room(&self) -> MutexGuard<'_, Room> {
-        self.room.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn state(&self) -> MutexGuard<'_, JournalState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Changes the state, and wakes the threads that wait for a change.
-    pub fn change<R>(&self, change: impl FnOnce(&mut Room) -> R) -> R {
-        let result = change(&mut self.room());
+    pub fn change<R>(&self, change: impl FnOnce(&mut JournalState) -> R) -> R {
+        let result = change(&mut self.state());
         self.changed.notify_all();
         result
     }
 
     /// Waits for a change of the state.
-    pub fn wait<'a>(&'a self, room: MutexGuard<'a, Room>) -> MutexGuard<'a, Room> {
-        self.changed.wait(&self.room, room, None)
+    pub fn wait<'a>(&'a self, state: MutexGuard<'a, JournalState>) -> MutexGuard<'a, JournalState> {
+        self.changed.wait(&self.state, state, None)
     }
 
-    /// The same, for so long at most.
-    pub fn wait_up_to<'a>(&'a self, room: MutexGuard<'a, Room>, limit: Duration) -> MutexGuard<'a, Room> {
-        self.changed.wait(&self.room, room, Some(limit))
+    /// Like [`Self::wait`], with a timeout.
+    pub fn wait_timeout<'a>(
+        &'a self,
+        state: MutexGuard<'a, JournalState>,
+        limit: Duration,
+    ) -> MutexGuard<'a, JournalState> {
+        self.changed.wait(&self.state, state, Some(limit))
     }
 
     /// Waits until `ready` returns something, the journal fails, or the disk has stalled for too long.
-    pub fn wait_for<R>(&self, mut ready: impl FnMut(&mut Room) -> Option<R>) -> Result<R, JournalError> {
+    pub fn wait_for<R>(
+        &self,
+        mut ready: impl FnMut(&mut JournalState) -> Option<R>,
+    ) -> Result<R, JournalError> {
         let deadline = Instant::now() + self.options.stall_max;
-        let mut room = self.room();
+        let mut state = self.state();
         loop {
             self.check()?;
-            if let Some(result) = ready(&mut room) {
+            if let Some(result) = ready(&mut state) {
                 return Ok(result);
             }
             let left = deadline.saturating_duration_since(Instant::now());
@@ -209,7 +216,7 @@ impl Shared {
                 let error = std::io::Error::new(std::io::ErrorKind::TimedOut, "the disk is too slow");
                 return Err(failed("waiting for room in", &self.dir)(error));
             }
-            room = self.changed.wait(&self.room, room, Some(left));
+            state = self.changed.wait(&self.state, state, Some(left));
         }
     }
 }
@@ -229,21 +236,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_begun_behind_a_use_that_failed_to_begin() {
-        let room = Room {
+    fn no_generation_follows_one_whose_header_failed() {
+        let state = JournalState {
             sealed: VecDeque::new(),
             spares: VecDeque::new(),
-            spare: Want::No,
-            growth: Growth::Enough,
+            spare: SpareDemand::No,
+            growth: GrowthRequest::Enough,
             files: 1,
-            replay: Replay::Done,
+            replay: ReplayStatus::Done,
             stage: Stage::Running,
             syncs: VecDeque::new(),
-            errands: VecDeque::new(),
+            tasks: VecDeque::new(),
             pieces: Vec::new(),
         };
-        let (storage, options) = (Arc::new(MemoryStorage::new()), JournalOptions::default());
-        let shared = Shared::new(storage, PathBuf::from("/"), options, 0, Arc::new(()), 7, room);
+        let storage = Arc::new(MemoryStorage::new());
+        let options = JournalOptions::default();
+        let shared = JournalShared::new(storage, PathBuf::from("/"), options, 0, Arc::new(()), 7, state);
         let mut begun = Vec::new();
         let mut begin = |outcome: Result<(), JournalError>| {
             shared.next_generation(|generation| {

@@ -1,6 +1,6 @@
-//! The journal's background thread for syncs, in this order: files that a caller waits for, other callers' tasks,
-//! pieces of segments that are written out early, data that a start left unsynced, then the segments of full journal
-//! files, oldest first, so that those files can be reused.
+//! The journal's background thread for syncs, in this order: files that a caller waits for, other callers'
+//! tasks, pieces of segments that are written out early, data that a start left unsynced, then the segments
+//! of full journal files, oldest first, so that those files can be reused.
 //!
 //! A sync may take long, so this thread does nothing that the committer needs soon. Knows nothing of groups.
 
@@ -10,35 +10,35 @@ use std::sync::{Arc, Mutex};
 
 use vltava_model::seeded::{SeededBug, seeded};
 
-use super::ahead::{Ahead, write_out, write_pieces};
-use super::dirty::Dirty;
+use super::dirty::DirtySegments;
 use super::error::{JournalError, failed};
 use super::format::FileHeader;
-use super::shared::{Errand, Replay, SealedFile, Shared, Stage, SyncRequest};
+use super::shared::{BackgroundTask, JournalShared, ReplayStatus, SealedFile, Stage, SyncRequest};
+use super::write_out::{WriteOutResult, write_out, write_pieces};
 use vltava_storage::StorageFile;
 use vltava_threads::lock;
 
 /// Whether there was a partition to sync.
-enum Left {
-    Some,
-    Nothing,
+enum SyncProgress {
+    More,
+    Finished,
 }
 
 enum Job {
     Sync(VecDeque<SyncRequest>),
-    Errand(Errand),
+    BackgroundTask(BackgroundTask),
     Pieces(Vec<Arc<dyn StorageFile>>),
     Replayed,
     Release(Arc<SealedFile>),
 }
 
 /// Runs until the journal ends.
-pub(super) fn run(shared: &Shared) {
+pub(super) fn run(shared: &JournalShared) {
     while let Some(job) = next_job(shared) {
         let result = match job {
             Job::Sync(requests) => sync(shared, requests),
-            Job::Errand(errand) => {
-                errand();
+            Job::BackgroundTask(task) => {
+                task();
                 Ok(())
             }
             Job::Pieces(segments) => {
@@ -55,45 +55,45 @@ pub(super) fn run(shared: &Shared) {
 }
 
 /// Waits for a job; `None` when the journal ends.
-fn next_job(shared: &Shared) -> Option<Job> {
-    let mut room = shared.room();
+fn next_job(shared: &JournalShared) -> Option<Job> {
+    let mut state = shared.state();
     loop {
-        if !room.syncs.is_empty() {
+        if !state.syncs.is_empty() {
             // Also after a failure, which is then reported to the callers.
-            return Some(Job::Sync(std::mem::take(&mut room.syncs)));
+            return Some(Job::Sync(std::mem::take(&mut state.syncs)));
         }
         let failed = shared.check().is_err();
         if !failed
-            && room.stage != Stage::Stopping
-            && let Some(errand) = room.errands.pop_front()
+            && state.stage != Stage::Stopping
+            && let Some(task) = state.tasks.pop_front()
         {
-            return Some(Job::Errand(errand));
+            return Some(Job::BackgroundTask(task));
         }
-        if !room.pieces.is_empty() {
-            return Some(Job::Pieces(std::mem::take(&mut room.pieces)));
+        if !state.pieces.is_empty() {
+            return Some(Job::Pieces(std::mem::take(&mut state.pieces)));
         }
-        let next = match room.replay {
-            Replay::Done if failed => None,
-            Replay::Done if !lock(&shared.replayed).is_empty() => Some(Job::Replayed),
-            Replay::Done => room.sealed.front().map(|sealed| Job::Release(Arc::clone(sealed))),
-            Replay::Pending => None,
+        let next = match state.replay {
+            ReplayStatus::Done if failed => None,
+            ReplayStatus::Done if !lock(&shared.replayed).is_empty() => Some(Job::Replayed),
+            ReplayStatus::Done => state.sealed.front().map(|sealed| Job::Release(Arc::clone(sealed))),
+            ReplayStatus::Pending => None,
         };
-        match (room.stage, next) {
+        match (state.stage, next) {
             (Stage::Running | Stage::Closing | Stage::Emptying, Some(job)) => return Some(job),
             (Stage::Stopping, _) | (Stage::Emptying, None) => return None,
-            (Stage::Running | Stage::Closing, None) => room = shared.wait(room),
+            (Stage::Running | Stage::Closing, None) => state = shared.wait(state),
         }
     }
 }
 
 /// Syncs each file once, however many wait for it.
-fn sync(shared: &Shared, requests: VecDeque<SyncRequest>) -> Result<(), JournalError> {
+fn sync(shared: &JournalShared, requests: VecDeque<SyncRequest>) -> Result<(), JournalError> {
     let mut synced: Vec<Arc<dyn StorageFile>> = Vec::new();
     let mut result = Ok(());
     for request in requests {
         for file in request.files {
             if result.is_ok() && !synced.iter().any(|known| Arc::ptr_eq(known, &file)) {
-                result = shared.check().and_then(|()| sync_if_there(shared, &*file));
+                result = shared.check().and_then(|()| sync_unless_deleted(shared, &*file));
                 synced.push(file);
             }
         }
@@ -106,22 +106,22 @@ fn sync(shared: &Shared, requests: VecDeque<SyncRequest>) -> Result<(), JournalE
 }
 
 /// Syncs one partition of a full file; if none is left, makes the file reusable.
-fn release_step(shared: &Shared, sealed: &SealedFile) -> Result<(), JournalError> {
+fn release_step(shared: &JournalShared, sealed: &SealedFile) -> Result<(), JournalError> {
     match sync_one(shared, &sealed.dirty)? {
-        Left::Some => Ok(()),
-        Left::Nothing => recycle(shared, sealed),
+        SyncProgress::More => Ok(()),
+        SyncProgress::Finished => recycle(shared, sealed),
     }
 }
 
 /// Syncs one partition, if one is left.
-fn sync_one(shared: &Shared, dirty: &Mutex<Dirty>) -> Result<Left, JournalError> {
+fn sync_one(shared: &JournalShared, dirty: &Mutex<DirtySegments>) -> Result<SyncProgress, JournalError> {
     let next = lock(dirty).next();
-    let Some((partition, left)) = next else { return Ok(Left::Nothing) };
-    if left.segments.iter().any(|segment| write_out(shared, &**segment) == Ahead::Interrupted) {
-        return Ok(Left::Some);
+    let Some((partition, left)) = next else { return Ok(SyncProgress::Finished) };
+    if left.segments.iter().any(|segment| write_out(shared, &**segment) == WriteOutResult::Interrupted) {
+        return Ok(SyncProgress::More);
     }
     for segment in left.segments.iter().filter(|_| !seeded(SeededBug::RecyclesBeforeSync)) {
-        sync_if_there(shared, &**segment)?;
+        sync_unless_deleted(shared, &**segment)?;
     }
     // Removed only after the sync: until then, a sync of the whole partition has to find it here. If the log
     // was truncated or deleted meanwhile, there is no end to report. The lock is held until after the report,
@@ -132,20 +132,20 @@ fn sync_one(shared: &Shared, dirty: &Mutex<Dirty>) -> Result<Left, JournalError>
     if let Some(end) = end {
         shared.observer.synced(partition, end);
     }
-    Ok(Left::Some)
+    Ok(SyncProgress::More)
 }
 
 /// Empties a full file whose segments are synced, so that it can be reused, or removes it if there are too
 /// many.
-fn recycle(shared: &Shared, sealed: &SealedFile) -> Result<(), JournalError> {
-    let surplus = shared.room().files > shared.options.files_max;
-    if surplus {
+fn recycle(shared: &JournalShared, sealed: &SealedFile) -> Result<(), JournalError> {
+    let is_surplus = shared.state().files > shared.options.files_max;
+    if is_surplus {
         let path = &sealed.file.path;
         shared.storage.remove(path).map_err(failed("removing", path))?;
         shared.storage.sync_dir(&shared.dir).map_err(failed("syncing", &shared.dir))?;
-        shared.change(|room| {
-            room.sealed.pop_front();
-            room.files -= 1;
+        shared.change(|state| {
+            state.sealed.pop_front();
+            state.files -= 1;
         });
         return Ok(());
     }
@@ -153,9 +153,9 @@ fn recycle(shared: &Shared, sealed: &SealedFile) -> Result<(), JournalError> {
         let header = FileHeader { salt: shared.salt, generation, floor: sealed.end_sequence };
         let file = sealed.file.reuse(header)?;
         shared.metrics.file_recycled();
-        shared.change(|room| {
-            room.sealed.pop_front();
-            room.spares.push_back(file);
+        shared.change(|state| {
+            state.sealed.pop_front();
+            state.spares.push_back(file);
         });
         Ok(())
     })
@@ -163,14 +163,14 @@ fn recycle(shared: &Shared, sealed: &SealedFile) -> Result<(), JournalError> {
 
 /// Syncs a segment in the background. If its partition was deleted meanwhile, so is the directory, and
 /// nothing has to be synced.
-fn sync_if_there(shared: &Shared, segment: &dyn StorageFile) -> Result<(), JournalError> {
+fn sync_unless_deleted(shared: &JournalShared, segment: &dyn StorageFile) -> Result<(), JournalError> {
     match sync_segment(shared, segment) {
         Err(error) if error.source.kind() == ErrorKind::NotFound => Ok(()),
         synced => synced,
     }
 }
 
-pub(super) fn sync_segment(shared: &Shared, segment: &dyn StorageFile) -> Result<(), JournalError> {
+pub(super) fn sync_segment(shared: &JournalShared, segment: &dyn StorageFile) -> Result<(), JournalError> {
     shared.metrics.segment_synced();
     segment.sync_data().map_err(failed("syncing a segment for", &shared.dir))
 }

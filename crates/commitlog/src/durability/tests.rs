@@ -1,12 +1,12 @@
 //! The journal from its users' point of view.
 
-mod ahead;
 mod basics;
 mod crash;
 mod damage;
 mod faults;
+mod model_log;
 mod restart;
-mod twin;
+mod write_out;
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
@@ -44,14 +44,14 @@ fn partition(index: u32) -> TopicPartition {
     TopicPartition::new(TopicId::new(7), PartitionIndex::new(index))
 }
 
-/// Remembers what the journal told it.
+/// Records the journal's notifications.
 #[derive(Default)]
-struct Observed {
+struct RecordingObserver {
     synced: Mutex<Vec<(TopicPartition, Offset)>>,
     failed: Mutex<Vec<JournalError>>,
 }
 
-impl JournalObserver for Observed {
+impl JournalObserver for RecordingObserver {
     fn synced(&self, partition: TopicPartition, end: Offset) {
         self.synced.lock().unwrap().push((partition, end));
     }
@@ -74,7 +74,7 @@ fn start_observed(
     Journal::start(Arc::new(storage.clone()), recovered, options, observer).unwrap()
 }
 
-/// Makes `/log`, durably, and a segment file in it.
+/// Creates `/log` and a segment file in it, durably.
 fn segment(storage: &MemoryStorage, name: &str) -> Arc<dyn StorageFile> {
     storage.create_dir_all(Path::new("/log")).unwrap();
     storage.sync_dir(Path::new("/")).unwrap();
@@ -83,7 +83,7 @@ fn segment(storage: &MemoryStorage, name: &str) -> Arc<dyn StorageFile> {
     file
 }
 
-/// An append of one byte a record.
+/// An append with one byte per record.
 fn append(index: u32, base: u64, bytes: Vec<u8>, segment: &Arc<dyn StorageFile>) -> JournalEntry {
     let end_offset = Offset::new(base + bytes.len() as u64);
     let body = EntryBody::Append {
@@ -101,7 +101,7 @@ fn entry(index: u32, body: EntryBody) -> JournalEntry {
 
 type Outcome = Result<(), JournalError>;
 
-/// Submits and gives the place where the outcome will be.
+/// Submits, and returns a receiver for the outcome.
 fn submit(journal: &Journal, entries: Vec<JournalEntry>) -> Result<mpsc::Receiver<Outcome>, SubmitError> {
     let (send, receive) = mpsc::channel();
     let done = Box::new(move |outcome| send.send(outcome).unwrap_or_default());
@@ -113,11 +113,11 @@ fn commit(journal: &Journal, entries: Vec<JournalEntry>) -> Outcome {
     submit(journal, entries).unwrap().recv().unwrap()
 }
 
-/// Waits for a condition, not for ever.
-fn wait_until(mut is_so: impl FnMut() -> bool) {
+/// Waits for a condition; panics after 20 s.
+fn wait_until(mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(20);
-    while !is_so() {
-        assert!(Instant::now() < deadline, "it did not come to that");
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting for the condition");
         std::thread::yield_now();
     }
 }

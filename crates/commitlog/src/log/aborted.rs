@@ -5,9 +5,10 @@
 //! one in the file, and with which checksum, so that recovery can tell whether the file still has all of
 //! them. If not, it takes an older snapshot, and reads the batches after that again.
 //!
-//! Layout of the file, big-endian: magic, version, sum before the first entry, crc32c of all before, continued from the log's identity.
-//! Entry: producer id, first offset, offset of the marker, stable end (8 each), and the sum: crc32c of these, continued from the sum
-//! before. So one sum vouches for all entries up to it.
+//! Layout of the file, big-endian: magic, version, sum before the first entry, crc32c of all before,
+//! continued from the log's identity. Entry: producer id, first offset, offset of the marker, stable end (8
+//! each), and the sum: crc32c of these, continued from the sum before. So one sum vouches for all entries up
+//! to it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -19,7 +20,7 @@ use vltava_model::{Offset, ProducerId, TopicPartition};
 use vltava_storage::replace_file_if_room;
 
 use super::check::CheckSeed;
-use super::home::Home;
+use super::location::LogLocation;
 use super::producers::{EndedTransaction, Producers};
 
 /// The name of the file.
@@ -30,7 +31,7 @@ const HEADER_BYTES: usize = 16;
 const ENTRY_BYTES: usize = 36;
 
 /// How many obsolete entries may stay in the file.
-const GONE_MAX: usize = 1_000;
+const OBSOLETE_MAX: usize = 1_000;
 
 /// A transaction that was aborted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,7 +62,7 @@ impl AbortedBatches {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Entry {
+struct AbortedEntry {
     transaction: AbortedTransaction,
     /// All transactions with records below this had ended by then, so that later entries are about other
     /// records.
@@ -72,45 +73,52 @@ struct Entry {
 
 /// The last transaction in the file, as a producer snapshot states it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Written {
+pub(crate) struct AbortedWatermark {
     /// The offset of its marker.
     pub marker: Offset,
     /// The checksum up to there.
     pub sum: u32,
 }
 
-/// What the file is worth.
+/// The state of the file, compared with the entries in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum File {
+enum FileState {
     /// It is complete up to some entry, and can be appended to.
-    Good,
+    Appendable,
     /// It is missing, or about other transactions: it is replaced when there is something to write.
-    Other,
+    Unusable,
     /// It has transactions whose markers were removed. With these, readers would skip valid records.
-    Wrong,
+    Stale,
 }
 
 /// The aborted transactions of one log.
 #[derive(Clone, Debug)]
-pub(crate) struct Aborted {
+pub(crate) struct AbortedIndex {
     /// Ordered by their markers.
-    entries: VecDeque<Entry>,
+    entries: VecDeque<AbortedEntry>,
     /// The checksum before the first entry.
     before: u32,
     /// How many entries the file has before the first one here.
-    gone: usize,
+    removed: usize,
     /// How many of the entries are in the file.
     saved: usize,
-    file: File,
+    file: FileState,
     /// How often entries were removed.
     removals: u64,
 }
 
-impl Aborted {
+impl AbortedIndex {
     /// For a log without aborted transactions, whatever the file says.
-    pub(crate) fn none(home: &Home) -> Self {
-        let before = seed(home.partition).sum(&[]);
-        Self { entries: VecDeque::new(), before, gone: 0, saved: 0, file: File::Other, removals: 0 }
+    pub(crate) fn none(location: &LogLocation) -> Self {
+        let before = seed(location.partition).sum(&[]);
+        Self {
+            entries: VecDeque::new(),
+            before,
+            removed: 0,
+            saved: 0,
+            file: FileState::Unusable,
+            removals: 0,
+        }
     }
 
     /// Adds a transaction that has ended, if it was aborted. `producers` know the marker already.
@@ -126,7 +134,7 @@ impl Aborted {
     fn push(&mut self, transaction: AbortedTransaction, stable_end: Offset) {
         let before = self.entries.back().map_or(self.before, |last| last.sum);
         let sum = sum(before, &encode(&transaction, stable_end));
-        self.entries.push_back(Entry { transaction, stable_end, sum });
+        self.entries.push_back(AbortedEntry { transaction, stable_end, sum });
     }
 
     pub(crate) const fn removals(&self) -> u64 {
@@ -161,16 +169,16 @@ impl Aborted {
 
     /// Removes the transactions that ended below the new log start.
     pub(crate) fn advance_start(&mut self, start: Offset) {
-        let gone = self.entries.partition_point(|entry| entry.transaction.marker < start);
-        if let Some(last) = gone.checked_sub(1) {
+        let removed = self.entries.partition_point(|entry| entry.transaction.marker < start);
+        if let Some(last) = removed.checked_sub(1) {
             self.before = self.entries[last].sum;
-            self.entries.drain(..gone);
-            if gone > self.saved && self.file == File::Good {
+            self.entries.drain(..removed);
+            if removed > self.saved && self.file == FileState::Appendable {
                 // Entries that were never saved would leave a gap in the file.
-                self.file = File::Other;
+                self.file = FileState::Unusable;
             }
-            self.gone += gone;
-            self.saved = self.saved.saturating_sub(gone);
+            self.removed += removed;
+            self.saved = self.saved.saturating_sub(removed);
             self.removals += 1;
         }
     }
@@ -178,7 +186,7 @@ impl Aborted {
     /// Removes all entries, because the log was emptied.
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
-        (self.saved, self.file) = (0, File::Other);
+        (self.saved, self.file) = (0, FileState::Unusable);
         self.removals += 1;
     }
 
@@ -192,93 +200,96 @@ impl Aborted {
                 self.push(entry.transaction, entry.stable_end);
             }
         }
-        (self.saved, self.file) = (0, File::Wrong);
+        (self.saved, self.file) = (0, FileState::Stale);
         self.removals += 1;
     }
 }
 
 /// The file.
-impl Aborted {
+impl AbortedIndex {
     /// What a producer snapshot has to say about the file, once everything is saved.
-    pub(crate) fn written(&self) -> Option<Written> {
-        self.entries.back().map(|last| Written { marker: last.transaction.marker, sum: last.sum })
+    pub(crate) fn written(&self) -> Option<AbortedWatermark> {
+        self.entries.back().map(|last| AbortedWatermark { marker: last.transaction.marker, sum: last.sum })
     }
 
     /// What is missing in the file; `None` if nothing is.
-    pub(crate) fn unsaved(&self, home: &Home) -> Option<Unsaved> {
-        let is_wanted = match self.file {
-            File::Good => self.saved < self.entries.len(),
-            File::Other => !self.entries.is_empty(),
-            File::Wrong => true,
+    pub(crate) fn unsaved(&self, location: &LogLocation) -> Option<UnsavedEntries> {
+        let needs_write = match self.file {
+            FileState::Appendable => self.saved < self.entries.len(),
+            FileState::Unusable => !self.entries.is_empty(),
+            FileState::Stale => true,
         };
-        if !is_wanted {
+        if !needs_write {
             return None;
         }
-        let has_little_gone = self.gone <= GONE_MAX.max(self.entries.len());
+        let has_few_obsolete = self.removed <= OBSOLETE_MAX.max(self.entries.len());
         let (position, mut bytes, from) = match self.file {
-            File::Good if has_little_gone => {
-                let position = HEADER_BYTES + (self.gone + self.saved) * ENTRY_BYTES;
+            FileState::Appendable if has_few_obsolete => {
+                let position = HEADER_BYTES + (self.removed + self.saved) * ENTRY_BYTES;
                 (Some(position as u64), Vec::new(), self.saved)
             }
-            File::Other => (Some(0), header(home.partition, self.before).to_vec(), 0),
-            File::Good | File::Wrong => (None, header(home.partition, self.before).to_vec(), 0),
+            FileState::Unusable => (Some(0), header(location.partition, self.before).to_vec(), 0),
+            FileState::Appendable | FileState::Stale => {
+                (None, header(location.partition, self.before).to_vec(), 0)
+            }
         };
         for entry in self.entries.range(from..) {
             bytes.extend_from_slice(&encode(&entry.transaction, entry.stable_end));
             bytes.extend_from_slice(&entry.sum.to_be_bytes());
         }
-        Some(Unsaved { position, bytes })
+        Some(UnsavedEntries { position, bytes })
     }
 
     /// The entries were written; nothing has changed since [`Self::unsaved`].
-    pub(crate) fn saved(&mut self, unsaved: &Unsaved) {
+    pub(crate) fn saved(&mut self, unsaved: &UnsavedEntries) {
         self.saved = self.entries.len();
         if unsaved.position.is_none_or(|position| position == 0) {
-            (self.gone, self.file) = (0, File::Good);
+            (self.removed, self.file) = (0, FileState::Appendable);
         }
     }
 }
 
 /// Entries to be written to the file. Readers do not wait meanwhile.
-pub(crate) struct Unsaved {
+pub(crate) struct UnsavedEntries {
     /// Where to write them; `None` if they replace the file durably.
     position: Option<u64>,
     bytes: Vec<u8>,
 }
 
-impl Unsaved {
+impl UnsavedEntries {
     /// Writes them. On a full disk the file is left as it was, or useless.
-    pub(crate) fn write(&self, home: &Home) -> io::Result<()> {
-        let (path, bytes) = (path(home), &self.bytes[..]);
+    pub(crate) fn write(&self, location: &LogLocation) -> io::Result<()> {
+        let path = path(location);
+        let bytes = &self.bytes[..];
         let Some(position) = self.position else {
-            return replace_file_if_room(&*home.storage, &path, &[bytes]);
+            return replace_file_if_room(&*location.storage, &path, &[bytes]);
         };
-        let file = home.storage.create(&path)?;
+        let file = location.storage.create(&path)?;
         file.write_at(position, bytes)?;
         file.set_len(position + bytes.len() as u64)
     }
 }
 
 /// The content of the file when a log is opened.
-pub(crate) struct Found {
+pub(crate) struct AbortedFileContent {
     /// The checksum before the first entry.
     before: u32,
     /// The entries before the first damaged one.
-    entries: Vec<Entry>,
+    entries: Vec<AbortedEntry>,
 }
 
-impl Found {
+impl AbortedFileContent {
     /// Reads the file. A missing or damaged one has no entries.
-    pub(crate) fn read(home: &Home) -> io::Result<Self> {
-        let file = match home.storage.open(&path(home)) {
+    pub(crate) fn read(location: &LogLocation) -> io::Result<Self> {
+        let file = match location.storage.open(&path(location)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(Self::decode(home.partition, &[]));
+                return Ok(Self::decode(location.partition, &[]));
             }
             file => file?,
         };
         let bytes =
             file.read_new(0, usize::try_from(file.len()?).map_err(|_| io::ErrorKind::InvalidData)?)?;
-        Ok(Self::decode(home.partition, &bytes))
+        Ok(Self::decode(location.partition, &bytes))
     }
 
     fn decode(partition: TopicPartition, bytes: &[u8]) -> Self {
@@ -290,8 +301,8 @@ impl Found {
         }
         let mut last = found.before;
         for entry in entries.chunks_exact(ENTRY_BYTES).map_while(decode) {
-            let is_right = sum(last, &encode(&entry.transaction, entry.stable_end)) == entry.sum;
-            if !is_right {
+            let is_valid = sum(last, &encode(&entry.transaction, entry.stable_end)) == entry.sum;
+            if !is_valid {
                 break;
             }
             last = entry.sum;
@@ -302,20 +313,25 @@ impl Found {
 
     /// The transactions of a log that begins at `log_start`, up to the last one that a producer snapshot
     /// names; `None` if the file does not have them all.
-    pub(crate) fn up_to(&self, home: &Home, written: Option<Written>, log_start: Offset) -> Option<Aborted> {
+    pub(crate) fn up_to(
+        &self,
+        location: &LogLocation,
+        written: Option<AbortedWatermark>,
+        log_start: Offset,
+    ) -> Option<AbortedIndex> {
         let Some(written) = written.filter(|written| written.marker >= log_start) else {
-            return Some(Aborted::none(home));
+            return Some(AbortedIndex::none(location));
         };
         let last = self
             .entries
             .iter()
             .position(|entry| entry.transaction.marker == written.marker && entry.sum == written.sum)?;
-        let mut aborted = Aborted {
+        let mut aborted = AbortedIndex {
             entries: self.entries[..=last].iter().copied().collect(),
             before: self.before,
-            gone: 0,
+            removed: 0,
             saved: last + 1,
-            file: File::Good,
+            file: FileState::Appendable,
             removals: 0,
         };
         aborted.advance_start(log_start);
@@ -325,18 +341,18 @@ impl Found {
 
 /// Reads a partition's file for tools: the transactions before the first damaged entry, and how many entries
 /// there are from that one on. `None` if a broker would not use the file.
-pub(crate) fn look_at(partition: TopicPartition, bytes: &[u8]) -> Option<(Vec<AbortedTransaction>, usize)> {
+pub(crate) fn inspect(partition: TopicPartition, bytes: &[u8]) -> Option<(Vec<AbortedTransaction>, usize)> {
     let before = Fields(bytes.get(8..)?).u32()?;
     if bytes.first_chunk() != Some(&header(partition, before)) {
         return None;
     }
-    let entries = Found::decode(partition, bytes).entries;
+    let entries = AbortedFileContent::decode(partition, bytes).entries;
     let damaged = (bytes.len() - HEADER_BYTES).div_ceil(ENTRY_BYTES) - entries.len();
     Some((entries.iter().map(|entry| entry.transaction).collect(), damaged))
 }
 
-fn path(home: &Home) -> PathBuf {
-    home.dir.join(NAME)
+fn path(location: &LogLocation) -> PathBuf {
+    location.dir.join(NAME)
 }
 
 fn seed(partition: TopicPartition) -> CheckSeed {
@@ -363,13 +379,15 @@ fn encode(transaction: &AbortedTransaction, stable_end: Offset) -> [u8; ENTRY_BY
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Option<Entry> {
+fn decode(bytes: &[u8]) -> Option<AbortedEntry> {
     let mut fields = Fields(bytes);
     let producer = ProducerId::new(fields.u64()?);
     let mut offset = || fields.u64().map(Offset::new).filter(|offset| *offset <= Offset::MAX);
-    let (first, marker, stable_end) = (offset()?, offset()?, offset()?);
+    let first = offset()?;
+    let marker = offset()?;
+    let stable_end = offset()?;
     let transaction = AbortedTransaction { producer, first, marker };
-    Some(Entry { transaction, stable_end, sum: fields.u32()? })
+    Some(AbortedEntry { transaction, stable_end, sum: fields.u32()? })
 }
 
 fn sum(before: u32, entry: &[u8]) -> u32 {
@@ -389,8 +407,8 @@ mod tests {
         Offset::new(offset)
     }
 
-    /// The transaction of a producer from `first` to `marker`, the only one then.
-    fn push(aborted: &mut Aborted, producer: u64, first: u64, marker: u64, stable_end: u64) {
+    /// Adds an aborted transaction from `first` to `marker`.
+    fn push(aborted: &mut AbortedIndex, producer: u64, first: u64, marker: u64, stable_end: u64) {
         let transaction =
             AbortedTransaction { producer: ProducerId::new(producer), first: at(first), marker: at(marker) };
         aborted.push(transaction, at(stable_end));
@@ -400,24 +418,24 @@ mod tests {
         found.iter().map(|transaction| transaction.marker.get()).collect()
     }
 
-    fn save(aborted: &mut Aborted, home: &Home) {
-        if let Some(unsaved) = aborted.unsaved(home) {
-            unsaved.write(home).unwrap();
+    fn save(aborted: &mut AbortedIndex, location: &LogLocation) {
+        if let Some(unsaved) = aborted.unsaved(location) {
+            unsaved.write(location).unwrap();
             aborted.saved(&unsaved);
         }
     }
 
-    fn home() -> (MemoryStorage, Home) {
+    fn location() -> (MemoryStorage, LogLocation) {
         let storage = MemoryStorage::new();
-        let home = Home::new(place(Arc::new(storage.clone())), 4096);
-        storage.create_dir_all(&home.dir).unwrap();
-        (storage, home)
+        let location = LogLocation::new(place(Arc::new(storage.clone())), 4096);
+        storage.create_dir_all(&location.dir).unwrap();
+        (storage, location)
     }
 
     #[test]
-    fn those_are_found_that_have_records_in_a_range() {
-        let (_, home) = home();
-        let mut aborted = Aborted::none(&home);
+    fn transactions_with_records_in_a_range_are_found() {
+        let (_, location) = location();
+        let mut aborted = AbortedIndex::none(&location);
         // The second one began first, and a third one was open meanwhile.
         push(&mut aborted, 1, 10, 20, 5);
         push(&mut aborted, 2, 5, 30, 25);
@@ -431,23 +449,24 @@ mod tests {
         assert_eq!((between(41, 50), between(41, 51), between(61, 100)), (vec![], vec![60], vec![]));
     }
 
-    /// What a snapshot that was written now would find again.
-    fn again(home: &Home, aborted: &Aborted, log_start: u64) -> Option<Aborted> {
-        Found::read(home).unwrap().up_to(home, aborted.written(), at(log_start))
+    /// What recovery would load with a snapshot written now.
+    fn reload(location: &LogLocation, aborted: &AbortedIndex, log_start: u64) -> Option<AbortedIndex> {
+        AbortedFileContent::read(location).unwrap().up_to(location, aborted.written(), at(log_start))
     }
 
     #[test]
-    fn the_file_is_believed_up_to_where_a_snapshot_says() {
-        let (storage, home) = home();
-        let mut aborted = Aborted::none(&home);
-        save(&mut aborted, &home);
-        assert!(!storage.exists(&path(&home)).unwrap(), "most logs need none");
-        let (mut first, mut snapshots) = (0, Vec::new());
+    fn the_file_is_trusted_up_to_the_snapshots_checksum() {
+        let (storage, location) = location();
+        let mut aborted = AbortedIndex::none(&location);
+        save(&mut aborted, &location);
+        assert!(!storage.exists(&path(&location)).unwrap(), "most logs need none");
+        let mut first = 0;
+        let mut snapshots = Vec::new();
         for n in 0..4_000u64 {
             push(&mut aborted, n % 3, n * 10, n * 10 + 5, n * 10 + 6);
             if n % 7 == 0 {
-                save(&mut aborted, &home);
-                let found = again(&home, &aborted, first).unwrap();
+                save(&mut aborted, &location);
+                let found = reload(&location, &aborted, first).unwrap();
                 assert_eq!(found.entries, aborted.entries);
                 snapshots.push((aborted.written(), aborted.entries.clone()));
             }
@@ -456,50 +475,58 @@ mod tests {
                 aborted.advance_start(at(first));
             }
         }
-        let bytes = storage.open(&path(&home)).unwrap().len().unwrap();
-        assert!(bytes < 3_500 * 36, "{bytes}: what is gone does not stay for ever");
-        // Older snapshots find what there was then, as far as the log still has it.
-        let found = Found::read(&home).unwrap();
+        let bytes = storage.open(&path(&location)).unwrap().len().unwrap();
+        assert!(bytes < 3_500 * 36, "{bytes}: obsolete entries are dropped");
+        // Older snapshots load the transactions of their time that the log still has.
+        let found = AbortedFileContent::read(&location).unwrap();
         for (written, mut entries) in snapshots {
             entries.retain(|entry| entry.transaction.marker >= at(first));
-            assert_eq!(found.up_to(&home, written, at(first)).unwrap().entries, entries);
+            assert_eq!(found.up_to(&location, written, at(first)).unwrap().entries, entries);
         }
     }
 
     #[test]
-    fn what_was_cut_off_is_not_believed_and_damage_is_noticed() {
-        let (storage, home) = home();
-        let mut aborted = Aborted::none(&home);
+    fn truncated_entries_are_ignored_and_damage_is_detected() {
+        let (storage, location) = location();
+        let mut aborted = AbortedIndex::none(&location);
         (0..4).for_each(|n| push(&mut aborted, n, n * 10, n * 10 + 5, n * 10 + 6));
-        save(&mut aborted, &home);
+        save(&mut aborted, &location);
         let old = aborted.clone();
         aborted.truncate_to(at(20));
-        assert_eq!(again(&home, &aborted, 0).unwrap().entries.len(), 2, "the rest of the file means nothing");
+        assert_eq!(
+            reload(&location, &aborted, 0).unwrap().entries.len(),
+            2,
+            "the rest of the file means nothing"
+        );
         push(&mut aborted, 9, 21, 22, 23);
-        save(&mut aborted, &home);
-        assert_eq!(again(&home, &aborted, 0).unwrap().entries, aborted.entries);
-        assert!(again(&home, &old, 0).is_none());
+        save(&mut aborted, &location);
+        assert_eq!(reload(&location, &aborted, 0).unwrap().entries, aborted.entries);
+        assert!(reload(&location, &old, 0).is_none());
         aborted.forget(&BTreeSet::from([at(5), at(7)]));
-        assert!(again(&home, &aborted, 0).is_none(), "it is written anew");
-        save(&mut aborted, &home);
-        assert_eq!(markers(&again(&home, &aborted, 0).unwrap().between(at(0), at(99))), [15, 22]);
-        let file = storage.open(&path(&home)).unwrap();
+        assert!(reload(&location, &aborted, 0).is_none(), "it is written anew");
+        save(&mut aborted, &location);
+        assert_eq!(markers(&reload(&location, &aborted, 0).unwrap().between(at(0), at(99))), [15, 22]);
+        let file = storage.open(&path(&location)).unwrap();
         let bytes = file.read_new(0, 1_000).unwrap();
-        let look = |bytes: &[u8]| look_at(home.partition, bytes).map(|(found, bad)| (markers(&found), bad));
-        assert_eq!(look(&bytes), Some((vec![15, 22], 0)));
-        assert_eq!(look(&bytes[..bytes.len() - 1]), Some((vec![15], 1)));
-        assert!(look(&bytes[1..]).is_none() && look(&[]).is_none());
+        let decoded =
+            |bytes: &[u8]| inspect(location.partition, bytes).map(|(found, bad)| (markers(&found), bad));
+        assert_eq!(decoded(&bytes), Some((vec![15, 22], 0)));
+        assert_eq!(decoded(&bytes[..bytes.len() - 1]), Some((vec![15], 1)));
+        assert!(decoded(&bytes[1..]).is_none() && decoded(&[]).is_none());
         for bit in 0..bytes.len() * 8 {
-            storage.flip_bit(&path(&home), (bit / 8) as u64, (bit % 8) as u8);
-            assert!(again(&home, &aborted, 0).is_none(), "bit {bit}");
-            storage.flip_bit(&path(&home), (bit / 8) as u64, (bit % 8) as u8);
+            storage.flip_bit(&path(&location), (bit / 8) as u64, (bit % 8) as u8);
+            assert!(reload(&location, &aborted, 0).is_none(), "bit {bit}");
+            storage.flip_bit(&path(&location), (bit / 8) as u64, (bit % 8) as u8);
         }
         for len in 0..bytes.len() {
             file.set_len(len as u64).unwrap();
-            assert!(again(&home, &aborted, 0).is_none());
+            assert!(reload(&location, &aborted, 0).is_none());
         }
-        storage.remove(&path(&home)).unwrap();
-        assert!(again(&home, &aborted, 0).is_none());
-        assert!(again(&home, &aborted, 30).unwrap().entries.is_empty(), "the log has none of them any more");
+        storage.remove(&path(&location)).unwrap();
+        assert!(reload(&location, &aborted, 0).is_none());
+        assert!(
+            reload(&location, &aborted, 30).unwrap().entries.is_empty(),
+            "the log has none of them any more"
+        );
     }
 }

@@ -12,7 +12,7 @@ use super::config::millis;
 use super::damage::SegmentError;
 use super::error::{AppendError, LogError};
 use super::log::Log;
-use super::reader::View;
+use super::reader::LogView;
 use super::segment::Segment;
 use vltava_storage::{StorageFile, is_full, is_out_of_descriptors};
 
@@ -88,11 +88,11 @@ impl Log {
             self.change(Self::roll)?;
         }
         let segment = self.active();
-        let batches = &batches[..self.fitting(&segment, batches)];
-        let room = if self.config.preallocate { self.config.segment_bytes } else { 0 };
-        let files = match segment.append(batches, now_ms, &self.cuts, room) {
+        let batches = &batches[..self.count_fitting(&segment, batches)];
+        let preallocate_bytes = if self.config.preallocate { self.config.segment_bytes } else { 0 };
+        let files = match segment.append(batches, now_ms, &self.truncations, preallocate_bytes) {
             Ok(files) => files,
-            Err(error) => return Err(self.take_back(&segment, error)),
+            Err(error) => return Err(self.handle_append_error(&segment, error)),
         };
         for batch in batches {
             let header = batch.header();
@@ -102,7 +102,7 @@ impl Log {
                 let assigned = self.epochs.assign(epoch, header.base_offset);
                 assert!(assigned.is_ok(), "a newer epoch at the log's end is in order");
             }
-            if let Some(ended) = self.producers.take(batch, now_ms) {
+            if let Some(ended) = self.producers.apply_batch(batch, now_ms) {
                 self.end_transaction(ended);
             }
             self.shared.tail().push(header.base_offset, header.end_offset(), batch.bytes().clone());
@@ -128,7 +128,7 @@ impl Log {
 
     /// How many of the batches fit into the active segment; the first one does. Stops before an invalid one,
     /// which the next call refuses.
-    fn fitting(&self, segment: &Segment, batches: &[Batch]) -> usize {
+    fn count_fitting(&self, segment: &Segment, batches: &[Batch]) -> usize {
         let mut bytes = u64::from(self.active_extent().bytes) + batches[0].bytes().len() as u64;
         let fits = |(before, batch): (&Batch, &Batch)| {
             bytes += batch.bytes().len() as u64;
@@ -142,7 +142,7 @@ impl Log {
 
     /// Handles a failed append. The log stays usable if the disk was full and the partial write can be
     /// undone, and if no file could be opened, because nothing was written then.
-    fn take_back(&mut self, segment: &Segment, error: SegmentError) -> AppendError {
+    fn handle_append_error(&mut self, segment: &Segment, error: SegmentError) -> AppendError {
         if let SegmentError::Io(error) = &error
             && is_out_of_descriptors(error)
         {
@@ -183,8 +183,8 @@ impl Log {
         }
         let view = self.shared.view.load_full();
         let mut segments = view.segments.clone();
-        segments.push(Arc::new(Segment::fresh(self.home.clone(), end)));
-        self.shared.view.store(Arc::new(View { log_start: view.log_start, segments }));
+        segments.push(Arc::new(Segment::fresh(self.location.clone(), end)));
+        self.shared.view.store(Arc::new(LogView { log_start: view.log_start, segments }));
         self.save_producers(end)
     }
 }

@@ -1,19 +1,20 @@
 //! The file `<base>.check`: checksums of the fields that a batch's own checksum leaves out.
 //!
-//! Kafka's batch checksum starts at the attributes, so it does not cover the base offset, the leader epoch and the
-//! partition: a misplaced batch passes it. Beside each `.log` there is a file with a header and one fixed entry for
-//! each batch, whose first checksum covers exactly those. A second checksum covers the entry and its ordinal, so the
-//! file can be trusted without reading the log: it doubles as the dense index from which the sparse ones are rebuilt.
+//! Kafka's batch checksum starts at the attributes, so it does not cover the base offset, the leader epoch
+//! and the partition: a misplaced batch passes it. Beside each `.log` there is a file with a header and one
+//! fixed entry for each batch, whose first checksum covers exactly those. A second checksum covers the entry
+//! and its ordinal, so the file can be trusted without reading the log: it doubles as the dense index from
+//! which the sparse ones are rebuilt.
 //!
-//! Layout, big-endian. Header: magic, version, topic id (16), partition, base offset (8), creation time (8), crc32c of
-//! all before. Truncations: four of 1 + offset (8) and leader epoch, 1 + the newest epoch, or zeroes; checksum. Entry:
-//! last offset relative to the base, position in the `.log`, largest timestamp (8), batch checksum, entry checksum.
-//! Knows nothing of indexes, recovery or open files.
+//! Layout, big-endian. Header: magic, version, topic id (16), partition, base offset (8), creation time (8),
+//! crc32c of all before. Truncations: four of 1 + offset (8) and leader epoch, 1 + the newest epoch, or
+//! zeroes; checksum. Entry: last offset relative to the base, position in the `.log`, largest timestamp (8),
+//! batch checksum, entry checksum. Knows nothing of indexes, recovery or open files.
 
 use vltava_model::batch::BatchHeader;
 use vltava_model::{Offset, TopicPartition};
 
-use super::cuts::{CUTS_BYTES, Cuts};
+use super::truncation_history::{HISTORY_BYTES, TruncationHistory};
 
 const MAGIC: &[u8; 4] = b"VCHK";
 const VERSION: u32 = 1;
@@ -22,7 +23,7 @@ const VERSION: u32 = 1;
 pub(crate) const HEADER_BYTES: usize = 48;
 
 /// The length of the note of recent truncations, which follows the header.
-pub(crate) const NOTE_BYTES: usize = CUTS_BYTES + 4;
+pub(crate) const NOTE_BYTES: usize = HISTORY_BYTES + 4;
 
 /// Where the entries begin.
 pub(crate) const ENTRIES_AT: u64 = (HEADER_BYTES + NOTE_BYTES) as u64;
@@ -30,7 +31,8 @@ pub(crate) const ENTRIES_AT: u64 = (HEADER_BYTES + NOTE_BYTES) as u64;
 /// The length of an entry.
 pub(crate) const ENTRY_BYTES: usize = 24;
 
-/// The checksum of a partition's identity and a segment's base, from which all checksums of that segment continue.
+/// The checksum of a partition's identity and a segment's base, from which all checksums of that segment
+/// continue.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckSeed(u32);
 
@@ -89,18 +91,18 @@ pub(crate) fn newer_version(bytes: &[u8]) -> Option<u32> {
 }
 
 /// Encodes the note of recent truncations.
-pub(crate) fn encode_cuts(seed: CheckSeed, cuts: &Cuts) -> [u8; NOTE_BYTES] {
+pub(crate) fn encode_truncations(seed: CheckSeed, truncations: &TruncationHistory) -> [u8; NOTE_BYTES] {
     let mut bytes = [0u8; NOTE_BYTES];
-    bytes[..CUTS_BYTES].copy_from_slice(&cuts.encode());
-    let sum = seed.sum(&bytes[..CUTS_BYTES]);
-    bytes[CUTS_BYTES..].copy_from_slice(&sum.to_be_bytes());
+    bytes[..HISTORY_BYTES].copy_from_slice(&truncations.encode());
+    let sum = seed.sum(&bytes[..HISTORY_BYTES]);
+    bytes[HISTORY_BYTES..].copy_from_slice(&sum.to_be_bytes());
     bytes
 }
 
 /// Decodes the note of recent truncations; `None` if it is damaged or another segment's.
-pub(crate) fn decode_cuts(seed: CheckSeed, bytes: &[u8]) -> Option<Cuts> {
-    let cuts = Cuts::decode(bytes.first_chunk::<CUTS_BYTES>()?)?;
-    (bytes == encode_cuts(seed, &cuts)).then_some(cuts)
+pub(crate) fn decode_truncations(seed: CheckSeed, bytes: &[u8]) -> Option<TruncationHistory> {
+    let truncations = TruncationHistory::decode(bytes.first_chunk::<HISTORY_BYTES>()?)?;
+    (bytes == encode_truncations(seed, &truncations)).then_some(truncations)
 }
 
 /// The entry of one batch in the check file.
@@ -158,7 +160,7 @@ pub(crate) fn entry_position(ordinal: u32) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::cuts::Cut;
+    use crate::log::truncation_history::Truncation;
     use vltava_model::{LeaderEpoch, PartitionIndex, TopicId};
 
     fn partition(topic: u128, index: u32) -> TopicPartition {
@@ -166,8 +168,9 @@ mod tests {
     }
 
     #[test]
-    fn headers_cuts_and_entries_read_back_and_every_flipped_bit_is_noticed() {
-        let (partition, base) = (partition(7, 3), Offset::new(500));
+    fn headers_truncations_and_entries_read_back_and_every_flipped_bit_is_detected() {
+        let partition = partition(7, 3);
+        let base = Offset::new(500);
         let seed = CheckSeed::new(partition, base);
         let header = encode_header(partition, base, -9);
         assert_eq!(decode_header(&header, partition, base), Some(-9));
@@ -183,16 +186,16 @@ mod tests {
         let sum = crc32c::crc32c(&newer[..44]);
         newer[44..].copy_from_slice(&sum.to_be_bytes());
         assert_eq!(newer_version(&newer), Some(7));
-        let mut cuts = Cuts::default();
+        let mut truncations = TruncationHistory::default();
         for at in [700, 800] {
-            let note = encode_cuts(seed, &cuts);
-            assert_eq!(decode_cuts(seed, &note).as_ref(), Some(&cuts));
+            let note = encode_truncations(seed, &truncations);
+            assert_eq!(decode_truncations(seed, &note).as_ref(), Some(&truncations));
             for bit in 0..NOTE_BYTES * 8 {
                 let mut bad = note;
                 bad[bit / 8] ^= 1 << (bit % 8);
-                assert_eq!(decode_cuts(seed, &bad), None);
+                assert_eq!(decode_truncations(seed, &bad), None);
             }
-            cuts.push(Cut::new(Offset::new(at), LeaderEpoch::new(3)));
+            truncations.push(Truncation::new(Offset::new(at), LeaderEpoch::new(3)));
         }
         let entry = CheckEntry { last: 9, position: 1000, max_timestamp: -1, batch_sum: 0xfeed };
         let bytes = entry.encode(seed, 4);

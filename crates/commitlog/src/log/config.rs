@@ -7,7 +7,8 @@ use std::time::Duration;
 /// The settings of one log; the names are Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogConfig {
-    /// `segment.bytes`: a segment that would grow beyond this is rolled. A single larger batch gets a segment of its own.
+    /// `segment.bytes`: a segment that would grow beyond this is rolled. A single larger batch gets a segment
+    /// of its own.
     pub segment_bytes: u32,
     /// `segment.ms`: a segment whose first append is older than this is rolled by the next append.
     pub segment_ms: Duration,
@@ -15,7 +16,7 @@ pub struct LogConfig {
     pub index_interval_bytes: u32,
     /// `segment.index.bytes`: a segment whose offset index has grown to this is rolled.
     pub segment_index_bytes: u32,
-    /// `preallocate`: whether a segment claims room on the disk for `segment_bytes` when it is begun.
+    /// `preallocate`: whether a segment reserves `segment_bytes` of disk space when it is created.
     pub preallocate: bool,
     /// `file.delete.delay.ms`: how long the files of a deleted segment stay; zero removes them at once.
     pub file_delete_delay: Duration,
@@ -27,7 +28,7 @@ pub struct LogConfig {
     pub timestamp_ahead_max: Duration,
     /// `producer.id.expiration.ms`: how long an idempotent producer is remembered after its last batch.
     pub producer_expiration: Duration,
-    /// The limit for the newest batches that one log keeps in memory: room for several large batches in
+    /// The limit for the newest batches that one log keeps in memory: enough for several large batches in
     /// flight, so that followers read them from there.
     pub tail_bytes_max: usize,
 }

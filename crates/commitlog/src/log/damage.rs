@@ -21,7 +21,7 @@ pub struct Damage {
 }
 
 /// The reason if a checksum matches but the content is invalid.
-pub(crate) const IMPOSSIBLE: &str = "its content is impossible";
+pub(crate) const INVALID_CONTENT: &str = "its content is impossible";
 
 impl Damage {
     /// Damage to a small file that is useful only as a whole.

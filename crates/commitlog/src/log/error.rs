@@ -38,7 +38,7 @@ pub enum LogError {
     /// An I/O error: the log directory is suspect.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Data that the change needs is damaged: this replica has to be copied anew.
+    /// Data that the change needs is damaged: this replica has to be copied again.
     #[error(transparent)]
     Corrupt(#[from] Damage),
     /// There is no space for a small file that has to be written first. Nothing has changed: it may be tried
@@ -58,7 +58,7 @@ impl LogError {
 }
 
 /// Whether a change that can wait had enough disk space; passes on all other errors.
-pub(super) fn if_room(done: Result<(), LogError>) -> Result<bool, LogError> {
+pub(super) fn had_space(done: Result<(), LogError>) -> Result<bool, LogError> {
     match done {
         Err(LogError::NoRoom) => Ok(false),
         done => done.map(|()| true),

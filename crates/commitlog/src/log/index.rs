@@ -1,13 +1,15 @@
 //! Sparse indexes of one segment: from an offset or a timestamp to the batch where a search starts.
 //!
-//! The active segment's index is in memory; a sealed segment's is written as `<base>.index` and `<base>.timeindex` and
-//! read back when first needed. An index is a hint and a copy: readers verify it, and it can be rebuilt from the
-//! `.check` file at any time, so a file that fails its checksum is simply not used.
+//! The active segment's index is in memory; a sealed segment's is written as `<base>.index` and
+//! `<base>.timeindex` and read back when first needed. An index is a hint and a copy: readers verify it, and
+//! it can be rebuilt from the `.check` file at any time, so a file that fails its checksum is simply not
+//! used.
 //!
-//! Both files, big-endian: entries, then a trailer: magic, number of batches and of log bytes covered, (`.timeindex`
-//! only: largest timestamp and last append time,) crc32c of all before, continued from the segment's identity. An
-//! `.index` entry is last offset relative to the base, position, ordinal of the batch; a `.timeindex` entry is largest
-//! timestamp so far, last offset relative to the base, ordinal. Knows nothing of open files.
+//! Both files, big-endian: entries, then a trailer: magic, number of batches and of log bytes covered,
+//! (`.timeindex` only: largest timestamp and last append time,) crc32c of all before, continued from the
+//! segment's identity. An `.index` entry is last offset relative to the base, position, ordinal of the batch;
+//! a `.timeindex` entry is largest timestamp so far, last offset relative to the base, ordinal. Knows nothing
+//! of open files.
 
 use super::check::{CheckEntry, CheckSeed};
 
@@ -89,12 +91,12 @@ impl SparseIndex {
     pub(crate) fn encode_offsets(&self, seed: CheckSeed, coverage: Coverage) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.offset_file_bytes() + OFFSET_TRAILER_BYTES);
         for entry in &self.offsets {
-            for word in [entry.last, entry.position, entry.ordinal] {
-                bytes.extend_from_slice(&word.to_be_bytes());
+            for number in [entry.last, entry.position, entry.ordinal] {
+                bytes.extend_from_slice(&number.to_be_bytes());
             }
         }
         bytes.extend_from_slice(OFFSET_MAGIC);
-        finish(bytes, seed, coverage)
+        append_trailer(bytes, seed, coverage)
     }
 
     pub(crate) fn encode_times(&self, seed: CheckSeed, coverage: Coverage, summary: TimeSummary) -> Vec<u8> {
@@ -107,7 +109,7 @@ impl SparseIndex {
         bytes.extend_from_slice(TIME_MAGIC);
         bytes.extend_from_slice(&summary.max_timestamp.to_be_bytes());
         bytes.extend_from_slice(&summary.last_append_ms.to_be_bytes());
-        finish(bytes, seed, coverage)
+        append_trailer(bytes, seed, coverage)
     }
 
     /// Reads both files of a segment; `None` if either is damaged, inconsistent or covers something else.
@@ -119,18 +121,18 @@ impl SparseIndex {
     }
 
     /// Reads an `.index` file alone, with the coverage that it states.
-    pub(crate) fn look_at_offsets(seed: CheckSeed, bytes: &[u8]) -> Option<(Coverage, Vec<OffsetEntry>)> {
-        let coverage = claimed(bytes)?;
+    pub(crate) fn inspect_offsets(seed: CheckSeed, bytes: &[u8]) -> Option<(Coverage, Vec<OffsetEntry>)> {
+        let coverage = stated_coverage(bytes)?;
         let index = Self { offsets: offset_entries(seed, coverage, bytes)?, times: Vec::new() };
         index.is_in_order(coverage).then_some((coverage, index.offsets))
     }
 
     /// Reads a `.timeindex` file alone, with the coverage that it states.
-    pub(crate) fn look_at_times(
+    pub(crate) fn inspect_times(
         seed: CheckSeed,
         bytes: &[u8],
     ) -> Option<(Coverage, Vec<TimeEntry>, TimeSummary)> {
-        let coverage = claimed(bytes)?;
+        let coverage = stated_coverage(bytes)?;
         let (times, summary) = time_entries(seed, coverage, bytes)?;
         let index = Self { offsets: Vec::new(), times };
         index.is_in_order(coverage).then_some((coverage, index.times, summary))
@@ -159,18 +161,21 @@ pub(crate) fn decode_summary(seed: CheckSeed, coverage: Coverage, times: &[u8]) 
 
 fn offset_entries(seed: CheckSeed, coverage: Coverage, bytes: &[u8]) -> Option<Vec<OffsetEntry>> {
     let (entries, rest) =
-        checked(seed, coverage, bytes)?.strip_suffix(OFFSET_MAGIC)?.as_chunks::<OFFSET_ENTRY_BYTES>();
-    let entries =
-        entries.iter().map(|e| OffsetEntry { last: word(e, 0), position: word(e, 4), ordinal: word(e, 8) });
+        strip_trailer(seed, coverage, bytes)?.strip_suffix(OFFSET_MAGIC)?.as_chunks::<OFFSET_ENTRY_BYTES>();
+    let entries = entries.iter().map(|e| OffsetEntry {
+        last: u32_at(e, 0),
+        position: u32_at(e, 4),
+        ordinal: u32_at(e, 8),
+    });
     rest.is_empty().then(|| entries.collect())
 }
 
 fn time_entries(seed: CheckSeed, coverage: Coverage, bytes: &[u8]) -> Option<(Vec<TimeEntry>, TimeSummary)> {
     let (entries, summary) = split_times(seed, coverage, bytes)?;
     let entries = entries.iter().map(|e| TimeEntry {
-        max_timestamp: long(e, 0),
-        last: word(e, 8),
-        ordinal: word(e, 12),
+        max_timestamp: i64_at(e, 0),
+        last: u32_at(e, 8),
+        ordinal: u32_at(e, 12),
     });
     Some((entries.collect(), summary))
 }
@@ -178,14 +183,14 @@ fn time_entries(seed: CheckSeed, coverage: Coverage, bytes: &[u8]) -> Option<(Ve
 type TimeChunks<'a> = &'a [[u8; TIME_ENTRY_BYTES]];
 
 fn split_times(seed: CheckSeed, coverage: Coverage, bytes: &[u8]) -> Option<(TimeChunks<'_>, TimeSummary)> {
-    let bytes = checked(seed, coverage, bytes)?;
+    let bytes = strip_trailer(seed, coverage, bytes)?;
     let (bytes, tail) = bytes.split_at_checked(bytes.len().checked_sub(16)?)?;
     let (entries, rest) = bytes.strip_suffix(TIME_MAGIC)?.as_chunks::<TIME_ENTRY_BYTES>();
-    let summary = TimeSummary { max_timestamp: long(tail, 0), last_append_ms: long(tail, 8) };
+    let summary = TimeSummary { max_timestamp: i64_at(tail, 0), last_append_ms: i64_at(tail, 8) };
     rest.is_empty().then_some((entries, summary))
 }
 
-fn finish(mut bytes: Vec<u8>, seed: CheckSeed, coverage: Coverage) -> Vec<u8> {
+fn append_trailer(mut bytes: Vec<u8>, seed: CheckSeed, coverage: Coverage) -> Vec<u8> {
     bytes.extend_from_slice(&coverage.batches.to_be_bytes());
     bytes.extend_from_slice(&coverage.bytes.to_be_bytes());
     let sum = seed.sum(&bytes);
@@ -194,27 +199,27 @@ fn finish(mut bytes: Vec<u8>, seed: CheckSeed, coverage: Coverage) -> Vec<u8> {
 }
 
 /// The coverage that an index file states, unchecked.
-fn claimed(bytes: &[u8]) -> Option<Coverage> {
+fn stated_coverage(bytes: &[u8]) -> Option<Coverage> {
     let (_, tail) = bytes.split_last_chunk::<12>()?;
-    Some(Coverage { batches: word(tail, 0), bytes: word(tail, 4) })
+    Some(Coverage { batches: u32_at(tail, 0), bytes: u32_at(tail, 4) })
 }
 
-/// Cuts off what [`finish`] appended, after checking it.
-fn checked(seed: CheckSeed, coverage: Coverage, bytes: &[u8]) -> Option<&[u8]> {
+/// Cuts off what [`append_trailer`] appended, after checking it.
+fn strip_trailer(seed: CheckSeed, coverage: Coverage, bytes: &[u8]) -> Option<&[u8]> {
     let (body, sum) = bytes.split_at_checked(bytes.len().checked_sub(4)?)?;
     let (content, covered) = body.split_at_checked(body.len().checked_sub(8)?)?;
-    let fits = seed.sum(body) == word(sum, 0)
-        && word(covered, 0) == coverage.batches
-        && word(covered, 4) == coverage.bytes;
+    let fits = seed.sum(body) == u32_at(sum, 0)
+        && u32_at(covered, 0) == coverage.batches
+        && u32_at(covered, 4) == coverage.bytes;
     fits.then_some(content)
 }
 
-fn word(bytes: &[u8], at: usize) -> u32 {
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
 }
 
-fn long(bytes: &[u8], at: usize) -> i64 {
-    i64::from(word(bytes, at) as i32) << 32 | i64::from(word(bytes, at + 4))
+fn i64_at(bytes: &[u8], at: usize) -> i64 {
+    i64::from(u32_at(bytes, at) as i32) << 32 | i64::from(u32_at(bytes, at + 4))
 }
 
 #[cfg(test)]
@@ -261,10 +266,11 @@ mod tests {
 
     #[test]
     fn files_read_back_and_every_flipped_bit_is_noticed() {
-        let (index, coverage) = (sample(), Coverage { batches: 50, bytes: 5000 });
+        let index = sample();
+        let coverage = Coverage { batches: 50, bytes: 5000 };
         let summary = TimeSummary { max_timestamp: -5, last_append_ms: 77 };
-        let (offsets, times) =
-            (index.encode_offsets(seed(), coverage), index.encode_times(seed(), coverage, summary));
+        let offsets = index.encode_offsets(seed(), coverage);
+        let times = index.encode_times(seed(), coverage, summary);
         assert_eq!(SparseIndex::decode(seed(), coverage, &offsets, &times), Some(index));
         assert_eq!(decode_summary(seed(), coverage, &times), Some(summary));
         assert_eq!(

@@ -92,14 +92,15 @@ impl SegmentPlace {
             .ok_or("its header is damaged, or another segment's")?;
         let damage = bytes
             .get(HEADER_BYTES..ENTRIES_AT as usize)
-            .and_then(|note| check::decode_cuts(self.seed(), note))
+            .and_then(|note| check::decode_truncations(self.seed(), note))
             .is_none()
             .then(|| "its note of where the log was cut does not match its checksum".to_owned());
         let entries = bytes.get(ENTRIES_AT as usize..).unwrap_or_default();
         let mut entries = (0..)
             .zip(entries.chunks(ENTRY_BYTES))
             .map(|(ordinal, entry)| CheckEntry::decode(self.seed(), ordinal, entry).ok_or(ordinal));
-        let (mut batches, mut bad) = (Vec::new(), None);
+        let mut batches = Vec::new();
+        let mut bad = None;
         for entry in entries.by_ref() {
             match entry {
                 Err(ordinal) => {
@@ -114,15 +115,21 @@ impl SegmentPlace {
                 }),
             }
         }
-        let goes_on = bad.is_some() && entries.any(|entry| entry.is_ok());
-        let within =
-            bad.filter(|_| goes_on).map(|ordinal| format!("entry {ordinal} does not match its checksum"));
-        Ok(CheckFile { created_ms, batches, damage: damage.or(within), torn_from: bad.filter(|_| !goes_on) })
+        let has_later_entries = bad.is_some() && entries.any(|entry| entry.is_ok());
+        let within = bad
+            .filter(|_| has_later_entries)
+            .map(|ordinal| format!("entry {ordinal} does not match its checksum"));
+        Ok(CheckFile {
+            created_ms,
+            batches,
+            damage: damage.or(within),
+            torn_from: bad.filter(|_| !has_later_entries),
+        })
     }
 
     /// Reads an `.index` file; `None` when a broker would not use it.
     pub fn offset_index(self, bytes: &[u8]) -> Option<IndexFile> {
-        let (Coverage { batches, bytes }, entries) = SparseIndex::look_at_offsets(self.seed(), bytes)?;
+        let (Coverage { batches, bytes }, entries) = SparseIndex::inspect_offsets(self.seed(), bytes)?;
         let entries = entries.into_iter().map(|entry| IndexedBatch {
             ordinal: entry.ordinal,
             last_offset: self.offset(entry.last),
@@ -140,7 +147,7 @@ impl SegmentPlace {
 
     /// Reads a `.timeindex` file; `None` when a broker would not use it.
     pub fn time_index(self, bytes: &[u8]) -> Option<IndexFile> {
-        let (Coverage { batches, bytes }, entries, summary) = SparseIndex::look_at_times(self.seed(), bytes)?;
+        let (Coverage { batches, bytes }, entries, summary) = SparseIndex::inspect_times(self.seed(), bytes)?;
         let entries = entries.into_iter().map(|entry| IndexedBatch {
             ordinal: entry.ordinal,
             last_offset: self.offset(entry.last),
@@ -174,7 +181,7 @@ pub struct AbortedFile {
 impl AbortedFile {
     /// Reads the file of `partition`; `None` when a broker would not use it.
     pub fn read(partition: TopicPartition, bytes: &[u8]) -> Option<Self> {
-        let (transactions, damaged) = aborted::look_at(partition, bytes)?;
+        let (transactions, damaged) = aborted::inspect(partition, bytes)?;
         Some(Self { transactions, damaged })
     }
 }
@@ -184,14 +191,14 @@ mod tests {
     use vltava_model::{PartitionIndex, TopicId};
 
     use super::*;
-    use crate::log::cuts::Cuts;
+    use crate::log::truncation_history::TruncationHistory;
 
     #[test]
-    fn a_torn_end_is_told_from_damage() {
+    fn a_torn_end_is_distinguished_from_damage() {
         let partition = TopicPartition::new(TopicId::new(7), PartitionIndex::new(1));
         let place = SegmentPlace { partition, base: Offset::new(100) };
         let mut bytes = check::encode_header(partition, place.base, 5).to_vec();
-        bytes.extend(check::encode_cuts(place.seed(), &Cuts::default()));
+        bytes.extend(check::encode_truncations(place.seed(), &TruncationHistory::default()));
         for ordinal in 0..3 {
             let entry =
                 CheckEntry { last: ordinal, position: ordinal * 70, max_timestamp: 9, batch_sum: ordinal };
@@ -214,10 +221,10 @@ mod tests {
         assert!(read_on == 1 && torn.is_none() && damage.unwrap().contains("entry 1"));
         assert!(read(&with_flip(HEADER_BYTES)).2.unwrap().contains("cut"));
         assert!(place.check_file(&with_flip(9)).is_err());
-        for rubbish in [&b""[..], &[0; 200], b"VCHK"] {
-            assert!(place.check_file(rubbish).is_err());
-            assert!(place.offset_index(rubbish).is_none() && place.time_index(rubbish).is_none());
-            assert!(place.producers(rubbish).is_none());
+        for garbage in [&b""[..], &[0; 200], b"VCHK"] {
+            assert!(place.check_file(garbage).is_err());
+            assert!(place.offset_index(garbage).is_none() && place.time_index(garbage).is_none());
+            assert!(place.producers(garbage).is_none());
         }
     }
 }

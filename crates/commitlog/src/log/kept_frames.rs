@@ -1,9 +1,9 @@
 //! The journal's frames for a log that could not be opened, in a checkpoint beside it named `kept-frames`:
 //! the journal reuses its files, and the log may be restored later.
 //!
-//! Payload, big-endian, for each frame: kind (1: 1 append, 2 synced, 3 truncate, 4 start offset, 5 delete, 6 empty),
-//! leader epoch (4), base offset (8, append only), end offset or target (8), length n of the batches (4), batches (n).
-//! Knows nothing of the frames' meaning.
+//! Payload, big-endian, for each frame: kind (1: 1 append, 2 synced, 3 truncate, 4 start offset, 5 delete, 6
+//! empty), leader epoch (4), base offset (8, append only), end offset or target (8), length n of the batches
+//! (4), batches (n). Knows nothing of the frames' meaning.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,9 +15,9 @@ use vltava_storage::checkpoint::{
     CheckpointError, CheckpointKind, PAYLOAD_BYTES_MAX, read_checkpoint, remove_checkpoint, write_checkpoint,
 };
 
-use super::damage::{Damage, IMPOSSIBLE};
+use super::damage::{Damage, INVALID_CONTENT};
 use super::error::too_new;
-use super::home::Home;
+use super::location::LogLocation;
 use super::recovery::RecoveryError;
 use crate::durability::{RecoveredBody, RecoveredFrame};
 
@@ -50,23 +50,23 @@ pub fn keep_frames(storage: &dyn Storage, dir: &Path, frames: &[RecoveredFrame])
     write_checkpoint(storage, &path, KIND, VERSION, &payload)
 }
 
-pub(crate) fn load(home: &Home) -> Result<Vec<RecoveredFrame>, RecoveryError> {
-    let Some(kept) = home.checkpoint(NAME, KIND, VERSION)? else { return Ok(Vec::new()) };
+pub(crate) fn load(location: &LogLocation) -> Result<Vec<RecoveredFrame>, RecoveryError> {
+    let Some(kept) = location.checkpoint(NAME, KIND, VERSION)? else { return Ok(Vec::new()) };
     let mut rest = Bytes::from(kept.payload);
     let mut frames = Vec::new();
     while rest.has_remaining() {
-        frames.push(decode(&mut rest).ok_or_else(|| Damage::of_file(path(home), IMPOSSIBLE))?);
+        frames.push(decode(&mut rest).ok_or_else(|| Damage::of_file(path(location), INVALID_CONTENT))?);
     }
     Ok(frames)
 }
 
 /// Removes the kept frames durably, once the segments hold them and are synced.
-pub(crate) fn forget(home: &Home) -> io::Result<()> {
-    remove_checkpoint(&*home.storage, &path(home)).map(drop)
+pub(crate) fn forget(location: &LogLocation) -> io::Result<()> {
+    remove_checkpoint(&*location.storage, &path(location)).map(drop)
 }
 
-fn path(home: &Home) -> PathBuf {
-    home.dir.join(NAME)
+fn path(location: &LogLocation) -> PathBuf {
+    location.dir.join(NAME)
 }
 
 fn encode(frame: &RecoveredFrame, out: &mut Vec<u8>) {
@@ -94,7 +94,8 @@ fn decode(rest: &mut Bytes) -> Option<RecoveredFrame> {
     }
     let kind = rest.get_u8();
     let leader_epoch = LeaderEpoch::from_wire(rest.get_i32())?;
-    let (base_offset, to) = (Offset::new(rest.get_u64()), Offset::new(rest.get_u64()));
+    let base_offset = Offset::new(rest.get_u64());
+    let to = Offset::new(rest.get_u64());
     let length = rest.get_u32() as usize;
     if length > rest.len() || base_offset > Offset::MAX || to > Offset::MAX {
         return None;
@@ -152,10 +153,10 @@ mod tests {
         assert_eq!(decode(&mut Bytes::from_static(&[9; FRAME_BYTES])), None);
     }
 
-    /// A log with a damaged sealed part that was never synced to its end: what only the journal had is there when it is
-    /// restored, though the journal has forgotten it.
+    /// A log with a damaged sealed segment and an unsynced tail: once it is restored, it has the records that
+    /// were only in the journal, although the journal has dropped them.
     #[test]
-    fn a_log_that_was_damaged_when_it_was_opened_is_restored_with_what_the_journal_had() {
+    fn a_restored_log_gets_the_frames_that_were_kept_while_it_was_damaged() {
         let storage = MemoryStorage::new();
         let config = || LogConfig { segment_bytes: 200, ..LogConfig::default() };
         let dir = place(Arc::new(storage.clone())).dir;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{LeaderEpoch, Offset};
 
-use super::home::{Home, IDENTITY_BYTES};
+use super::location::{IDENTITY_BYTES, LogLocation};
 use vltava_storage::checkpoint::{
     Checkpoint, CheckpointError, CheckpointKind, read_checkpoint, write_checkpoint,
 };
@@ -24,69 +24,71 @@ const VERSION: u16 = 2;
 const VERSION_WITHOUT_IDENTITY: u16 = 1;
 const ENTRY_BYTES: usize = 12;
 
-fn path(home: &Home) -> PathBuf {
-    home.dir.join(NAME)
+fn path(location: &LogLocation) -> PathBuf {
+    location.dir.join(NAME)
 }
 
 /// The leader epochs of a log at one moment, to be saved by another thread than the log's, because that takes
 /// two syncs.
 pub struct UnsavedEpochs {
-    home: Arc<Home>,
+    location: Arc<LogLocation>,
     epochs: LeaderEpochs,
-    /// The value of [`Home::epochs_written`] at that moment.
+    /// The value of [`LogLocation::epochs_written`] at that moment.
     written: u64,
 }
 
 impl UnsavedEpochs {
-    pub(super) fn new(home: Arc<Home>, epochs: LeaderEpochs) -> Self {
-        let written = *lock(&home.epochs_written);
-        Self { home, epochs, written }
+    pub(super) fn new(location: Arc<LogLocation>, epochs: LeaderEpochs) -> Self {
+        let written = *lock(&location.epochs_written);
+        Self { location, epochs, written }
     }
 
     /// Saves them durably. Does nothing if the log has written the file itself since, or is closed.
     pub fn save(&self) -> io::Result<()> {
-        let written = lock(&self.home.epochs_written);
-        if *written == self.written { replace(&self.home, &self.epochs) } else { Ok(()) }
+        let written = lock(&self.location.epochs_written);
+        if *written == self.written { replace(&self.location, &self.epochs) } else { Ok(()) }
     }
 
     /// The saved epochs; `None` if the log has written the file itself since.
     pub(super) fn into_saved(self) -> Option<LeaderEpochs> {
-        let is_last = *lock(&self.home.epochs_written) == self.written;
+        let is_last = *lock(&self.location.epochs_written) == self.written;
         is_last.then_some(self.epochs)
     }
 }
 
 /// Replaces the file, durably. Older epochs that another thread was to save are dropped.
-pub(crate) fn write(home: &Home, epochs: &LeaderEpochs) -> io::Result<()> {
-    let mut written = lock(&home.epochs_written);
+pub(crate) fn write(location: &LogLocation, epochs: &LeaderEpochs) -> io::Result<()> {
+    let mut written = lock(&location.epochs_written);
     *written += 1;
-    replace(home, epochs)
+    replace(location, epochs)
 }
 
 /// Stops other threads from writing the file, when the log's owner closes it.
-pub(super) fn leave(home: &Home) {
-    *lock(&home.epochs_written) += 1;
+pub(super) fn stop_background_saves(location: &LogLocation) {
+    *lock(&location.epochs_written) += 1;
 }
 
-fn replace(home: &Home, epochs: &LeaderEpochs) -> io::Result<()> {
+fn replace(location: &LogLocation, epochs: &LeaderEpochs) -> io::Result<()> {
     let mut payload = Vec::with_capacity(epochs.entries().len() * ENTRY_BYTES + IDENTITY_BYTES);
     for (epoch, start) in epochs.entries() {
         payload.extend_from_slice(&epoch.get().to_be_bytes());
         payload.extend_from_slice(&start.get().to_be_bytes());
     }
-    payload.extend_from_slice(&home.identity());
-    home.sync_name()?;
-    write_checkpoint(&*home.storage, &path(home), KIND, VERSION, &payload)
+    payload.extend_from_slice(&location.identity());
+    location.sync_name()?;
+    write_checkpoint(&*location.storage, &path(location), KIND, VERSION, &payload)
 }
 
 /// Reads the file; `None` when it is missing or cannot be trusted.
-pub(crate) fn read(home: &Home) -> io::Result<Option<LeaderEpochs>> {
-    match read_checkpoint(&*home.storage, &path(home), KIND) {
+pub(crate) fn read(location: &LogLocation) -> io::Result<Option<LeaderEpochs>> {
+    match read_checkpoint(&*location.storage, &path(location), KIND) {
         Ok(None) | Err(CheckpointError::Corrupt { .. }) => Ok(None),
         Ok(Some(Checkpoint { version: VERSION_WITHOUT_IDENTITY, payload })) => Ok(decode(&payload)),
         Ok(Some(Checkpoint { version: VERSION, payload })) => {
             let whole = payload.split_last_chunk::<IDENTITY_BYTES>();
-            Ok(whole.filter(|(_, whose)| **whose == home.identity()).and_then(|(epochs, _)| decode(epochs)))
+            Ok(whole
+                .filter(|(_, identity)| **identity == location.identity())
+                .and_then(|(epochs, _)| decode(epochs)))
         }
         Ok(Some(_)) => Ok(None),
         Err(CheckpointError::Io { source, .. }) => Err(source),

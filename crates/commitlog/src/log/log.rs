@@ -1,6 +1,6 @@
 //! A log for its owner: opening, its state, syncing, closing.
 //!
-//! Appending is in `append`, truncation in `cut`, the deletion of old segments in `retention`.
+//! Appending is in `append`, truncation in `truncate`, the deletion of old segments in `retention`.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,22 +10,22 @@ use std::sync::Arc;
 use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{LeaderEpoch, Offset, TopicPartition};
 
-use super::aborted::Written;
-use super::compaction::Progress;
+use super::aborted::AbortedWatermark;
+use super::compaction::CompactionProgress;
 use super::config::{LogConfig, millis};
-use super::cuts::Cuts;
-use super::error::{LogError, if_room};
-use super::home::{FileKind, Home};
+use super::error::{LogError, had_space};
 use super::kept_frames;
 use super::leader_epoch_file::{self, UnsavedEpochs};
+use super::location::{FileKind, LogLocation};
 use super::producer_snapshot;
 use super::producers::{EndedTransaction, Producers};
-use super::reader::{LogReader, Shared, View};
+use super::reader::{LogReader, LogShared, LogView};
 use super::recovery::{RecoveryError, RecoveryInput, RecoveryReport, recover};
-use super::retention::Leaving;
-use super::segment::{Extent, Segment, remove_if_there};
+use super::retention::PendingDeletion;
+use super::segment::{Extent, Segment, remove_if_exists};
 use super::state_file::{self, LogState};
 use super::tail::{Tail, TailBudget};
+use super::truncation_history::TruncationHistory;
 use vltava_storage::{FilePool, StorageFile, is_full};
 
 /// The location of a log, and what it shares with other logs.
@@ -51,14 +51,14 @@ pub struct SyncPoint {
     /// Then pass this to [`Log::advance_recovery_point`].
     pub up_to: Offset,
     /// The number of truncations before it: a later one makes it void.
-    pub(crate) cut_count: u64,
+    pub(crate) truncation_count: u64,
 }
 
 /// One partition's log, as its only writer sees it.
 pub struct Log {
-    pub(super) home: Arc<Home>,
+    pub(super) location: Arc<LogLocation>,
     pub(super) config: LogConfig,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<LogShared>,
     pub(super) epochs: LeaderEpochs,
     /// The content of the epochs' file; `None` while another thread may be writing it.
     saved_epochs: Option<LeaderEpochs>,
@@ -71,14 +71,14 @@ pub struct Log {
     pub(super) good_snapshot: Option<Offset>,
     pub(super) state: LogState,
     /// Segments below the log start whose files still exist, oldest first.
-    pub(super) leaving: Vec<Leaving>,
+    pub(super) pending_deletions: Vec<PendingDeletion>,
     pub(super) recovery_point: Offset,
-    pub(super) compaction: Progress,
+    pub(super) compaction: CompactionProgress,
     /// Recent truncations, to be noted in new `.check` files.
-    pub(super) cuts: Cuts,
+    pub(super) truncations: TruncationHistory,
     /// How often the recovery point has advanced since the last truncation.
-    pub(super) advances_since_cut: u32,
-    pub(super) cut_count: u64,
+    pub(super) advances_since_truncation: u32,
+    pub(super) truncation_count: u64,
     /// Whether frames of the journal are still kept beside the log, which holds them but is not synced.
     has_kept_frames: bool,
     pub(super) is_failed: bool,
@@ -94,31 +94,31 @@ impl Log {
     /// log is damaged and may be restored later, keep the frames beside it ([`super::keep_frames`]).
     pub fn open(place: LogPlace, config: LogConfig, input: RecoveryInput) -> Result<Self, RecoveryError> {
         let tail = Tail::new(place.tail_budget.clone(), config.tail_bytes_max);
-        let home = Arc::new(Home::new(place, config.index_interval_bytes));
-        let kept = kept_frames::load(&home)?;
+        let location = Arc::new(LogLocation::new(place, config.index_interval_bytes));
+        let kept = kept_frames::load(&location)?;
         let has_kept_frames = !kept.is_empty();
-        let found = recover(&home, &config, input.behind(kept))?;
-        let view = View { log_start: found.state.log_start, segments: found.segments };
+        let recovered = recover(&location, &config, input.with_earlier_frames(kept))?;
+        let view = LogView { log_start: recovered.state.log_start, segments: recovered.segments };
         Ok(Self {
-            shared: Shared::new(home.clone(), view, tail, (found.compaction, found.aborted)),
-            home,
+            shared: LogShared::new(location.clone(), view, tail, (recovered.compaction, recovered.aborted)),
+            location,
             config,
-            epochs: found.epochs,
-            saved_epochs: Some(found.saved_epochs),
-            producers: found.producers,
+            epochs: recovered.epochs,
+            saved_epochs: Some(recovered.saved_epochs),
+            producers: recovered.producers,
             ended: VecDeque::new(),
-            snapshots: found.snapshots,
-            good_snapshot: found.good_snapshot,
-            state: found.state,
-            leaving: Vec::new(),
-            recovery_point: found.recovery_point,
-            compaction: found.compaction,
-            cuts: found.cuts,
-            advances_since_cut: 0,
-            cut_count: 0,
+            snapshots: recovered.snapshots,
+            good_snapshot: recovered.good_snapshot,
+            state: recovered.state,
+            pending_deletions: Vec::new(),
+            recovery_point: recovered.recovery_point,
+            compaction: recovered.compaction,
+            truncations: recovered.truncations,
+            advances_since_truncation: 0,
+            truncation_count: 0,
             has_kept_frames,
             is_failed: false,
-            report: found.report,
+            report: recovered.report,
         })
     }
 
@@ -128,7 +128,7 @@ impl Log {
     }
 
     pub fn partition(&self) -> TopicPartition {
-        self.home.partition
+        self.location.partition
     }
 
     pub fn recovery_report(&self) -> &RecoveryReport {
@@ -283,13 +283,17 @@ impl Log {
                     files.push(segment.files()?);
                 }
             }
-            Ok(SyncPoint { files, up_to: view.active().extent()?.end, cut_count: log.cut_count })
+            Ok(SyncPoint {
+                files,
+                up_to: view.active().extent()?.end,
+                truncation_count: log.truncation_count,
+            })
         })
     }
 
     /// Advances the recovery point after `point` was synced; ignored if the log was truncated since.
     pub fn synced(&mut self, point: &SyncPoint) -> Result<(), LogError> {
-        if point.cut_count != self.cut_count {
+        if point.truncation_count != self.truncation_count {
             return Ok(());
         }
         self.advance_recovery_point(point.up_to)
@@ -304,18 +308,18 @@ impl Log {
         self.change(|log| {
             let end = log.log_end();
             let to = to.min(end);
-            if to > log.recovery_point && if_room(log.save_epochs(to))? {
+            if to > log.recovery_point && had_space(log.save_epochs(to))? {
                 log.recovery_point = to;
             }
             if log.has_kept_frames && to == end {
-                kept_frames::forget(&log.home)?;
+                kept_frames::forget(&log.location)?;
                 log.has_kept_frames = false;
             }
             // A log that never had a record needs no snapshot: there may be very many such logs.
             if log.good_snapshot != Some(end) && end > Offset::ZERO {
                 log.save_producers(end)?;
             }
-            log.forget_cut()
+            log.forget_truncations()
         })
     }
 
@@ -330,7 +334,7 @@ impl Log {
     /// [`Self::epochs_saved`] afterwards; one at a time.
     pub fn epochs_to_save(&mut self) -> UnsavedEpochs {
         self.saved_epochs = None;
-        UnsavedEpochs::new(self.home.clone(), self.epochs.clone())
+        UnsavedEpochs::new(self.location.clone(), self.epochs.clone())
     }
 
     /// Takes back what another thread has saved.
@@ -353,7 +357,7 @@ impl Log {
     /// space.
     pub(super) fn save_epochs(&mut self, to: Offset) -> Result<(), LogError> {
         if self.has_unsaved_epochs(to) {
-            leader_epoch_file::write(&self.home, &self.epochs).map_err(LogError::replacing)?;
+            leader_epoch_file::write(&self.location, &self.epochs).map_err(LogError::replacing)?;
             self.saved_epochs = Some(self.epochs.clone());
         }
         Ok(())
@@ -362,11 +366,11 @@ impl Log {
     /// Writes a producer snapshot of the log's end, and removes snapshots that recovery does not need. A full
     /// disk is no error: a snapshot only saves time.
     pub(super) fn save_producers(&mut self, end: Offset) -> Result<(), LogError> {
-        let write = |aborted| producer_snapshot::write(&self.home, end, &self.producers, aborted);
+        let write = |aborted| producer_snapshot::write(&self.location, end, &self.producers, aborted);
         match self.save_aborted().and_then(write) {
             Err(error) if is_full(&error) => {
                 // A partial snapshot must not stay.
-                remove_if_there(&self.home, end, FileKind::Snapshot)?;
+                remove_if_exists(&self.location, end, FileKind::Snapshot)?;
                 self.snapshots.pop_if(|last| *last == end);
                 self.good_snapshot = self.good_snapshot.filter(|good| *good != end);
                 return Ok(());
@@ -386,17 +390,17 @@ impl Log {
             self.snapshots.iter().partition(|offset| keep(offset));
         self.snapshots = kept;
         for offset in dropped {
-            self.home.storage.remove(&self.home.path(offset, FileKind::Snapshot))?;
+            self.location.storage.remove(&self.location.path(offset, FileKind::Snapshot))?;
         }
         Ok(())
     }
 
     /// Writes the aborted transactions that are missing in their file, and returns up to where it is
     /// complete.
-    pub(super) fn save_aborted(&self) -> io::Result<Option<Written>> {
-        let unsaved = self.shared.aborted().unsaved(&self.home);
+    pub(super) fn save_aborted(&self) -> io::Result<Option<AbortedWatermark>> {
+        let unsaved = self.shared.aborted().unsaved(&self.location);
         if let Some(unsaved) = unsaved {
-            unsaved.write(&self.home)?;
+            unsaved.write(&self.location)?;
             self.shared.aborted().saved(&unsaved);
         }
         Ok(self.shared.aborted().written())
@@ -405,36 +409,36 @@ impl Log {
     /// Whether a saved recovery point may be older than a truncation. If so, [`Self::recovery_point`] has to
     /// be saved before it moves again.
     pub fn remembers_cuts(&self) -> bool {
-        !self.cuts.is_empty()
+        !self.truncations.is_empty()
     }
 
     /// The owner has saved `point`. If that is still the recovery point, no saved one is older than the last
     /// truncation. Recovery may trust it then, though an idle log may remember the truncation for long.
     pub fn recovery_point_saved(&mut self, point: Offset) -> Result<(), LogError> {
-        let mut cuts = self.cuts.clone();
-        if point != self.recovery_point || !cuts.claims_followed() {
+        let mut truncations = self.truncations.clone();
+        if point != self.recovery_point || !truncations.mark_point_newer() {
             return Ok(());
         }
         self.change(|log| {
-            if !log.state.cuts.is_empty() && !log.active().is_on_disk() {
-                let state = LogState { cuts: cuts.clone(), ..log.state.clone() };
-                if !if_room(log.write_state(state))? {
+            if !log.state.truncations.is_empty() && !log.active().is_on_disk() {
+                let state = LogState { truncations: truncations.clone(), ..log.state.clone() };
+                if !had_space(log.write_state(state))? {
                     return Ok(());
                 }
             }
-            log.cuts = cuts;
-            Ok(log.active().note_cuts(&log.cuts)?)
+            log.truncations = truncations;
+            Ok(log.active().write_truncations(&log.truncations)?)
         })
     }
 
     /// The owner could not save the recovery point: one from before a truncation may stay for longer.
     pub fn recovery_point_unsaved(&mut self) {
-        self.advances_since_cut = 0;
+        self.advances_since_truncation = 0;
     }
 
     /// Replaces the state file. May fail for lack of space.
     pub(super) fn write_state(&mut self, state: LogState) -> Result<(), LogError> {
-        state_file::write(&self.home, &state).map_err(LogError::replacing)?;
+        state_file::write(&self.location, &state).map_err(LogError::replacing)?;
         self.state = state;
         Ok(())
     }
@@ -442,23 +446,23 @@ impl Log {
     /// Forgets truncations once no saved recovery point can be older: at the second advance, because the
     /// owner has saved the first one by then. Without disk space they are remembered for longer, which does
     /// no harm.
-    fn forget_cut(&mut self) -> Result<(), LogError> {
-        if self.cuts.is_empty() {
+    fn forget_truncations(&mut self) -> Result<(), LogError> {
+        if self.truncations.is_empty() {
             return Ok(());
         }
-        self.advances_since_cut = self.advances_since_cut.saturating_add(1);
-        if self.advances_since_cut < 2 {
+        self.advances_since_truncation = self.advances_since_truncation.saturating_add(1);
+        if self.advances_since_truncation < 2 {
             return Ok(());
         }
-        if !self.state.cuts.is_empty() {
+        if !self.state.truncations.is_empty() {
             let mut state = self.state.clone();
-            state.cuts.clear();
-            if !if_room(self.write_state(state))? {
+            state.truncations.clear();
+            if !had_space(self.write_state(state))? {
                 return Ok(());
             }
         }
-        self.cuts.clear();
-        Ok(self.active().note_cuts(&self.cuts)?)
+        self.truncations.clear();
+        Ok(self.active().write_truncations(&self.truncations)?)
     }
 
     /// Syncs everything and saves what makes the next opening cheap. Returns the recovery point, which is the
@@ -485,7 +489,7 @@ impl Drop for Log {
     /// Stops other threads from saving this log's epochs: another log may use the directory next.
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            leader_epoch_file::leave(&self.home);
+            leader_epoch_file::stop_background_saves(&self.location);
         }
     }
 }

@@ -1,34 +1,41 @@
 //! One partition's log on one disk.
 //!
-//! A [`Log`] has one writer, its owner; any number of [`LogReader`]s read it meanwhile. Appends are buffered writes: what
-//! makes them durable is the journal, or syncing what [`Log::sync_point`] gives.
+//! A [`Log`] has one writer, its owner; any number of [`LogReader`]s read it concurrently. Appends are
+//! buffered writes, made durable by the journal or by syncing the files of [`Log::sync_point`].
 //!
-//! Files of a log's directory, as Kafka names them: `<base>.log` the batches, `<base>.index` and `<base>.timeindex` sparse
-//! indexes, `<offset>.snapshot` producer state, `leader-epoch-checkpoint`; and, Kafka has no such, `<base>.check` with
-//! the checksums that a batch's own leaves out, `log-state` with the log's start, and `aborted-transactions`.
+//! A log's directory has Kafka's files: `<base>.log` with the batches, the sparse indexes `<base>.index` and
+//! `<base>.timeindex`, `<offset>.snapshot` with producer state, and `leader-epoch-checkpoint`. It also has
+//! files that Kafka lacks: `<base>.check` with checksums of the fields that a batch's own checksum omits,
+//! `log-state` with the log start, and `aborted-transactions`.
 //!
-//! - `log`, `append`, `cut`, `retention`: the writer.  - `compaction`: the last record of each key.  - `reader`, `tail`: reading.
-//! - `recovery`, `replay`, `scan`: opening.
-//! - `segment`, `check`, `index`, `home`: files.  - `producers`, `producer_snapshot`: idempotence, open transactions.
-//! - `aborted`: aborted transactions.
-//! - `inspect`: side files for people who look at a disk.  - `leader_epoch_file`, `state_file`, `kept_frames`: checkpoints.  - `cuts`: what recovery must know of truncations.  - `config`, `damage`, `error`: shared shapes.
+//! | modules | contents |
+//! |---|---|
+//! | `log`, `append`, `truncate`, `retention` | the writer |
+//! | `compaction` | keeps the last record of each key |
+//! | `reader`, `tail` | reading |
+//! | `recovery`, `replay`, `scan` | opening |
+//! | `segment`, `check`, `index`, `location` | files |
+//! | `producers`, `producer_snapshot` | idempotence and open transactions |
+//! | `aborted` | aborted transactions |
+//! | `leader_epoch_file`, `state_file`, `kept_frames` | checkpoints |
+//! | `truncation_history` | what recovery must know of truncations |
+//! | `inspect` | decodes side files for tools |
+//! | `config`, `damage`, `error` | shared types |
 //!
-//! Knows nothing of replication: which offsets are committed, and who leads, is told by the owner.
+//! Knows nothing of replication: the owner says which offsets are committed, and who leads.
 
 mod aborted;
 mod append;
 mod check;
 mod compaction;
 mod config;
-mod cut;
-mod cuts;
 mod damage;
 mod error;
-mod home;
 mod index;
 mod inspect;
 mod kept_frames;
 mod leader_epoch_file;
+mod location;
 #[expect(clippy::module_inception, reason = "the module is named after the type that it is about")]
 mod log;
 mod producer_snapshot;
@@ -41,11 +48,13 @@ mod scan;
 mod segment;
 mod state_file;
 mod tail;
+mod truncate;
+mod truncation_history;
 
 pub use aborted::{AbortedBatches, AbortedTransaction};
 pub use append::{Appended, AppendedRun};
 pub use compaction::{
-    CompactError, Compacted, CompactionSettings, CompactionStats, Compactor, Dirt, Step as CompactionStep,
+    CompactError, Compacted, CompactionSettings, CompactionStats, CompactionStep, Compactor, Dirt,
 };
 pub use config::LogConfig;
 pub use damage::Damage;

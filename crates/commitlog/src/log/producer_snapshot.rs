@@ -1,9 +1,9 @@
 //! Producer state as a file, `<offset>.snapshot`: the state after all batches below that offset.
 //!
-//! Derived from the log: a damaged or missing one costs a longer scan, nothing else, so it is written without syncing.
-//! Layout, big-endian: magic, version, offset (8), number of producers; per producer id (8), epoch (2), time of the
-//! last append (8), number of batches (1), per batch base and last sequence (4 each), base and last offset (8 each),
-//! timestamp (8); crc32c of all before, continued from the partition's identity.
+//! Derived from the log: a damaged or missing one costs a longer scan, nothing else, so it is written without
+//! syncing. Layout, big-endian: magic, version, offset (8), number of producers; per producer id (8), epoch
+//! (2), time of the last append (8), number of batches (1), per batch base and last sequence (4 each), base
+//! and last offset (8 each), timestamp (8); crc32c of all before, continued from the partition's identity.
 //!
 //! Version 2 is written if there is something about transactions. It adds, after each producer's batches, 1 +
 //! the first offset of its open transaction (8), 1 + the offset of its last marker (8) and that marker's
@@ -15,9 +15,9 @@ use std::io::{self, IoSlice};
 use vltava_model::fields::Fields;
 use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
-use super::aborted::Written;
+use super::aborted::AbortedWatermark;
 use super::check::CheckSeed;
-use super::home::{FileKind, Home};
+use super::location::{FileKind, LogLocation};
 use super::producers::{LastMarker, ProducedBatch, ProducerState, Producers, REMEMBERED_BATCHES};
 
 const MAGIC: &[u8; 4] = b"VPRD";
@@ -26,13 +26,13 @@ const VERSION_WITH_TRANSACTIONS: u32 = 2;
 
 /// The content of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Snapshot {
+pub(crate) struct ProducerSnapshot {
     pub producers: Producers,
     /// The last transaction in the file of aborted transactions; `None` if there are none.
-    pub aborted: Option<Written>,
+    pub aborted: Option<AbortedWatermark>,
 }
 
-impl Snapshot {
+impl ProducerSnapshot {
     /// Adapts the state to a log that begins at `log_start` and is compacted up to `compacted_to`. `None` if
     /// a transaction is open that began in the compacted part: it had ended by then, and its marker may be
     /// gone, so that only the batches tell.
@@ -40,12 +40,17 @@ impl Snapshot {
         if offset < log_start {
             self.producers.begin_at(log_start);
         }
-        let is_right = self.producers.first_open().is_none_or(|first| first >= compacted_to);
-        is_right.then_some(self)
+        let is_valid = self.producers.first_open().is_none_or(|first| first >= compacted_to);
+        is_valid.then_some(self)
     }
 }
 
-fn encode(seed: CheckSeed, offset: Offset, producers: &Producers, aborted: Option<Written>) -> Vec<u8> {
+fn encode(
+    seed: CheckSeed,
+    offset: Offset,
+    producers: &Producers,
+    aborted: Option<AbortedWatermark>,
+) -> Vec<u8> {
     // Release 0.1.0 reads only the first version.
     let is_plain = |state: &ProducerState| state.open_from.is_none() && state.marker.is_none();
     let version = match aborted.is_none() && producers.iter().all(|(_, state)| is_plain(state)) {
@@ -87,7 +92,7 @@ fn encode(seed: CheckSeed, offset: Offset, producers: &Producers, aborted: Optio
 }
 
 /// Decodes a snapshot; `None` if it is damaged, or of another log or offset.
-pub(crate) fn decode(seed: CheckSeed, offset: Offset, bytes: &[u8]) -> Option<Snapshot> {
+pub(crate) fn decode(seed: CheckSeed, offset: Offset, bytes: &[u8]) -> Option<ProducerSnapshot> {
     let (body, sum) = bytes.split_last_chunk::<4>()?;
     if seed.sum(body).to_be_bytes() != *sum {
         return None;
@@ -110,13 +115,13 @@ pub(crate) fn decode(seed: CheckSeed, offset: Offset, bytes: &[u8]) -> Option<Sn
         let id = ProducerId::new(fields.u64()?);
         let epoch = ProducerEpoch::new(fields.u16()?);
         let last_append_ms = fields.i64()?;
-        let [many] = fields.take()?;
-        if usize::from(many) > REMEMBERED_BATCHES {
+        let [count] = fields.take()?;
+        if usize::from(count) > REMEMBERED_BATCHES {
             return None;
         }
         let batches = Default::default();
         let mut state = ProducerState { epoch, batches, last_append_ms, open_from: None, marker: None };
-        for _ in 0..many {
+        for _ in 0..count {
             state.batches.push_back(ProducedBatch {
                 base_sequence: Sequence::new(fields.u32()?),
                 last_sequence: Sequence::new(fields.u32()?),
@@ -127,42 +132,44 @@ pub(crate) fn decode(seed: CheckSeed, offset: Offset, bytes: &[u8]) -> Option<Sn
         }
         if has_transactions {
             state.open_from = or_none(fields.u64()?);
-            let (marker, coordinator_epoch) = (or_none(fields.u64()?), LeaderEpoch::new(fields.u32()?));
+            let marker = or_none(fields.u64()?);
+            let coordinator_epoch = LeaderEpoch::new(fields.u32()?);
             state.marker = marker.map(|offset| LastMarker { offset, coordinator_epoch });
         }
         producers.restore(id, state);
     }
     let mut aborted = None;
     if has_transactions {
-        let (marker, sum) = (or_none(fields.u64()?), fields.u32()?);
-        aborted = marker.map(|marker| Written { marker, sum });
+        let marker = or_none(fields.u64()?);
+        let sum = fields.u32()?;
+        aborted = marker.map(|marker| AbortedWatermark { marker, sum });
     }
-    fields.0.is_empty().then_some(Snapshot { producers, aborted })
+    fields.0.is_empty().then_some(ProducerSnapshot { producers, aborted })
 }
 
 /// Writes the state after all batches below `offset`, without syncing it.
 pub(crate) fn write(
-    home: &Home,
+    location: &LogLocation,
     offset: Offset,
     producers: &Producers,
-    aborted: Option<Written>,
+    aborted: Option<AbortedWatermark>,
 ) -> io::Result<()> {
-    let bytes = encode(CheckSeed::new(home.partition, offset), offset, producers, aborted);
-    let file = home.storage.create(&home.path(offset, FileKind::Snapshot))?;
+    let bytes = encode(CheckSeed::new(location.partition, offset), offset, producers, aborted);
+    let file = location.storage.create(&location.path(offset, FileKind::Snapshot))?;
     file.write_all_at(0, &[IoSlice::new(&bytes)])?;
     file.set_len(bytes.len() as u64)
 }
 
 /// Reads a snapshot; `None` when it is missing or damaged.
-pub(crate) fn read(home: &Home, offset: Offset) -> io::Result<Option<Snapshot>> {
-    let file = match home.storage.open(&home.path(offset, FileKind::Snapshot)) {
+pub(crate) fn read(location: &LogLocation, offset: Offset) -> io::Result<Option<ProducerSnapshot>> {
+    let file = match location.storage.open(&location.path(offset, FileKind::Snapshot)) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
     let mut bytes = vec![0; usize::try_from(file.len()?).map_err(|_| io::ErrorKind::InvalidData)?];
     let read = file.read_at(0, &mut bytes)?;
-    Ok(decode(CheckSeed::new(home.partition, offset), offset, &bytes[..read]))
+    Ok(decode(CheckSeed::new(location.partition, offset), offset, &bytes[..read]))
 }
 
 #[cfg(test)]
@@ -171,7 +178,7 @@ mod tests {
     use vltava_model::{PartitionIndex, TopicId, TopicPartition};
 
     #[test]
-    fn a_snapshot_reads_back_and_every_flipped_bit_or_cut_is_noticed() {
+    fn a_snapshot_reads_back_and_every_flipped_bit_or_truncation_is_detected() {
         [false, true].into_iter().for_each(reads_back_and_notices_damage);
     }
 
@@ -198,10 +205,10 @@ mod tests {
             };
             producers.restore(ProducerId::new(id), state);
         }
-        let aborted = transactions.then_some(Written { marker: Offset::new(3), sum: 77 });
+        let aborted = transactions.then_some(AbortedWatermark { marker: Offset::new(3), sum: 77 });
         let bytes = encode(seed, Offset::new(9), &producers, aborted);
         assert_eq!(bytes[7], if transactions { 2 } else { 1 }, "release 0.1.0 reads what it can");
-        assert_eq!(decode(seed, Offset::new(9), &bytes), Some(Snapshot { producers, aborted }));
+        assert_eq!(decode(seed, Offset::new(9), &bytes), Some(ProducerSnapshot { producers, aborted }));
         assert_eq!(decode(seed, Offset::new(8), &bytes), None);
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes.clone();

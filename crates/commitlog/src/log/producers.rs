@@ -14,14 +14,14 @@ pub const REMEMBERED_BATCHES: usize = 5;
 
 /// How many idle producers are remembered, each by its newest batch: those that wrote last. There may be many
 /// partitions, and each start of a client makes a new producer.
-pub const SILENT_PRODUCERS_MAX: usize = 50;
+pub const IDLE_PRODUCERS_MAX: usize = 50;
 
 /// What the leader has to do with a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProducerCheck {
     /// It comes next, or is not from an idempotent producer: append it.
     Append,
-    /// It is in the log already: answer with its position.
+    /// It is in the log already: respond with its position.
     Duplicate { base_offset: Offset, last_offset: Offset, timestamp_ms: i64 },
     /// Batches before it are missing, or it is older than what is remembered. The two can't be told apart: an
     /// old batch may have been refused while a later one, of a producer not yet known, was accepted.
@@ -112,8 +112,8 @@ impl Producers {
     }
 
     /// As [`Self::check`], for a producer that may begin a transaction. Its first batch is accepted only if
-    /// the coordinator has said that the partition is part of the transaction; `joined_at` is where the log
-    /// ended when it was asked. If a marker was written since, the answer may be about the previous
+    /// the coordinator has confirmed that the partition is part of the transaction; `joined_at` is the log
+    /// end at the time of that request. If a marker was written since, the response may be about the previous
     /// transaction.
     pub fn check_joined(&self, header: &BatchHeader, joined_at: Option<Offset>) -> ProducerCheck {
         let Some(stamp) = header.producer() else { return ProducerCheck::Append };
@@ -137,7 +137,7 @@ impl Producers {
             _ => ProducerCheck::OutOfOrder { expected: None },
         };
         match check {
-            ProducerCheck::Append if !state.takes(header, stamp.epoch, joined_at) => {
+            ProducerCheck::Append if !state.fits_transaction(header, stamp.epoch, joined_at) => {
                 ProducerCheck::WrongTransaction
             }
             check => check,
@@ -177,7 +177,7 @@ impl Producers {
         }
         Some(match self.by_id.get(&stamp.id) {
             Some(state) if stamp.epoch < state.epoch => ProducerCheck::Fenced { current: state.epoch },
-            Some(state) if !state.takes(header, stamp.epoch, Some(joined_at)) => {
+            Some(state) if !state.fits_transaction(header, stamp.epoch, Some(joined_at)) => {
                 ProducerCheck::WrongTransaction
             }
             _ => ProducerCheck::Append,
@@ -212,12 +212,12 @@ impl Producers {
     }
 
     /// Updates the state with an appended batch. Returns the transaction that it ends, if it is a marker.
-    pub(crate) fn take(&mut self, batch: &Batch, append_ms: i64) -> Option<EndedTransaction> {
+    pub(crate) fn apply_batch(&mut self, batch: &Batch, append_ms: i64) -> Option<EndedTransaction> {
         let header = batch.header();
         match header.author {
             Author::Unnamed => None,
             Author::Producer(stamp) => {
-                self.produced(header, stamp, append_ms);
+                self.record_batch(header, stamp, append_ms);
                 None
             }
             Author::Coordinator { .. } => self.end(&batch.end_marker()?, header.last_offset(), append_ms),
@@ -226,10 +226,10 @@ impl Producers {
 
     /// Updates the state with an appended batch.
     pub fn update(&mut self, batch: &Batch, append_ms: i64) {
-        self.take(batch, append_ms);
+        self.apply_batch(batch, append_ms);
     }
 
-    fn produced(&mut self, header: &BatchHeader, stamp: ProducerStamp, append_ms: i64) {
+    fn record_batch(&mut self, header: &BatchHeader, stamp: ProducerStamp, append_ms: i64) {
         let state = self.by_id.entry(stamp.id).or_insert_with(|| ProducerState::new(stamp.epoch));
         if stamp.epoch != state.epoch
             && let Some(first) = state.open_from.take()
@@ -284,10 +284,10 @@ impl Producers {
 
     /// Forgets all but the newest batch of producers that last wrote at or before `oldest_ms` and have no
     /// open transaction: nothing of them is in flight, and they may continue only after that batch. If there
-    /// are more than [`SILENT_PRODUCERS_MAX`], those that have been idle for longest are forgotten
+    /// are more than [`IDLE_PRODUCERS_MAX`], those that have been idle for longest are forgotten
     /// altogether.
     pub fn expire(&mut self, oldest_ms: i64) {
-        let mut silent = Vec::new();
+        let mut idle = Vec::new();
         self.by_id.retain(|id, state| {
             if state.last_append_ms > oldest_ms || state.open_from.is_some() {
                 return true;
@@ -295,13 +295,13 @@ impl Producers {
             // A producer with only a marker begins at 0, like a new one.
             let Some(newest) = state.batches.pop_back() else { return false };
             state.batches = VecDeque::from([newest]);
-            silent.push((state.last_append_ms, *id));
+            idle.push((state.last_append_ms, *id));
             true
         });
-        if silent.len() > SILENT_PRODUCERS_MAX {
-            let forgotten = silent.len() - SILENT_PRODUCERS_MAX;
-            silent.select_nth_unstable(forgotten);
-            for (_, id) in &silent[..forgotten] {
+        if idle.len() > IDLE_PRODUCERS_MAX {
+            let forgotten = idle.len() - IDLE_PRODUCERS_MAX;
+            idle.select_nth_unstable(forgotten);
+            for (_, id) in &idle[..forgotten] {
                 self.by_id.remove(id);
             }
         }
@@ -349,7 +349,7 @@ impl ProducerState {
         }
     }
 
-    /// Notes an append in `epoch`. Sequence numbers begin anew in each epoch.
+    /// Notes an append in `epoch`. Sequence numbers restart in each epoch.
     fn begin(&mut self, epoch: ProducerEpoch, append_ms: i64) {
         if self.epoch != epoch {
             self.epoch = epoch;
@@ -359,7 +359,12 @@ impl ProducerState {
     }
 
     /// Whether the producer's next batch fits its transaction.
-    fn takes(&self, header: &BatchHeader, epoch: ProducerEpoch, joined_at: Option<Offset>) -> bool {
+    fn fits_transaction(
+        &self,
+        header: &BatchHeader,
+        epoch: ProducerEpoch,
+        joined_at: Option<Offset>,
+    ) -> bool {
         match (self.open_from, header.is_transactional) {
             (None, false) => true,
             (Some(_), false) => false,

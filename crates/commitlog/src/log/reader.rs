@@ -1,8 +1,8 @@
 //! Reads a log from any thread, while its only writer appends, truncates, rolls and deletes.
 //!
-//! A reader takes one consistent view (log start and list of segments) and, within a segment, one consistent extent. A
-//! truncation waits for active readers and blocks new ones; nothing else does. Every batch is verified before it is
-//! returned. The caller limits reads to committed offsets and the right epoch.
+//! A reader takes one consistent view (log start and list of segments) and, within a segment, one consistent
+//! extent. A truncation waits for active readers and blocks new ones; nothing else does. Every batch is
+//! verified before it is returned. The caller limits reads to committed offsets and the right epoch.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
@@ -12,21 +12,21 @@ use bytes::Bytes;
 use vltava_model::batch::{Batch, BatchError, BatchHeader};
 use vltava_model::{LeaderEpoch, Offset, TopicPartition};
 
-use super::aborted::{Aborted, AbortedTransaction};
-use super::compaction::Progress;
+use super::aborted::{AbortedIndex, AbortedTransaction};
+use super::compaction::CompactionProgress;
 use super::damage::{Damage, SegmentError};
-use super::home::{FileKind, Home};
+use super::location::{FileKind, LogLocation};
 use super::segment::{Segment, Span};
 use super::tail::Tail;
 
 /// The log start and the segments at one moment.
-pub(crate) struct View {
+pub(crate) struct LogView {
     pub log_start: Offset,
     /// At least one; the last one is active.
     pub segments: Vec<Arc<Segment>>,
 }
 
-impl View {
+impl LogView {
     pub(crate) fn active(&self) -> &Arc<Segment> {
         &self.segments[self.segments.len() - 1]
     }
@@ -38,26 +38,26 @@ impl View {
 }
 
 /// State shared by the writer and all readers of a log.
-pub(crate) struct Shared {
-    pub home: Arc<Home>,
-    pub view: ArcSwap<View>,
+pub(crate) struct LogShared {
+    pub location: Arc<LogLocation>,
+    pub view: ArcSwap<LogView>,
     /// Locked for reading while segment files are read, for writing while one is truncated.
     pub gate: RwLock<()>,
     tail: Mutex<Tail>,
     /// How far the log is compacted.
-    pub compaction: Mutex<Progress>,
-    aborted: Mutex<Aborted>,
+    pub compaction: Mutex<CompactionProgress>,
+    aborted: Mutex<AbortedIndex>,
 }
 
-impl Shared {
+impl LogShared {
     pub(crate) fn new(
-        home: Arc<Home>,
-        view: View,
+        location: Arc<LogLocation>,
+        view: LogView,
         tail: Tail,
-        (compaction, aborted): (Progress, Aborted),
+        (compaction, aborted): (CompactionProgress, AbortedIndex),
     ) -> Arc<Self> {
         Arc::new(Self {
-            home,
+            location,
             view: ArcSwap::from_pointee(view),
             gate: RwLock::new(()),
             tail: Mutex::new(tail),
@@ -67,7 +67,7 @@ impl Shared {
     }
 
     /// The aborted transactions. The lock is never held during disk access.
-    pub(crate) fn aborted(&self) -> MutexGuard<'_, Aborted> {
+    pub(crate) fn aborted(&self) -> MutexGuard<'_, AbortedIndex> {
         self.aborted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -145,16 +145,16 @@ impl From<SegmentError> for ReadError {
 /// Reads one log; cheap to clone. What was readable when the log was closed stays readable.
 #[derive(Clone)]
 pub struct LogReader {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<LogShared>,
 }
 
 impl LogReader {
-    pub(crate) const fn new(shared: Arc<Shared>) -> Self {
+    pub(crate) const fn new(shared: Arc<LogShared>) -> Self {
         Self { shared }
     }
 
     pub fn partition(&self) -> TopicPartition {
-        self.shared.home.partition
+        self.shared.location.partition
     }
 
     /// Whether both read the same opening of a log.
@@ -383,7 +383,8 @@ fn first_record(
     for record in batch.records().map_err(damage)? {
         let record = record.map_err(damage)?;
         if record.timestamp_ms >= timestamp_ms && record.offset >= from {
-            let (offset, timestamp_ms) = (record.offset, record.timestamp_ms);
+            let offset = record.offset;
+            let timestamp_ms = record.timestamp_ms;
             return Ok(Some(TimestampHit {
                 offset,
                 timestamp_ms,

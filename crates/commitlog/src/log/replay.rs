@@ -1,20 +1,20 @@
 //! Turns the journal's frames for one log into a plan that recovery carries out on the segments.
 //!
-//! Pure: frames in, plan out. A truncation may reach the segments before or after its frame is written; nothing is
-//! appended between the two. The record of recent truncations shows which of them a crash prevented. Knows nothing of
-//! files.
+//! Pure: frames in, plan out. A truncation may reach the segments before or after its frame is written;
+//! nothing is appended between the two. The record of recent truncations shows which of them a crash
+//! prevented. Knows nothing of files.
 
 use bytes::Bytes;
 use vltava_model::batch::{Batch, BatchError};
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{LeaderEpoch, Offset};
 
-use super::cuts::{Cut, Cuts};
+use super::truncation_history::{Truncation, TruncationHistory};
 use crate::durability::{RecoveredBody, RecoveredFrame};
 
 /// What the segments must hold when recovery is done.
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub(crate) struct ReplayPlan {
     /// Batches that must be in the log, by offset. Recovery writes those that the segments lack.
     pub batches: Vec<Batch>,
     /// Below this, the segments were synced: what is missing there is damage.
@@ -24,41 +24,43 @@ pub(crate) struct Plan {
     /// The log was deleted, and nothing came after.
     pub is_deleted: bool,
     /// A truncation that a crash prevented.
-    pub cut: Option<Cut>,
+    pub truncation: Option<Truncation>,
     /// The epoch of the newest truncation that is known to be done.
     done: Option<LeaderEpoch>,
 }
 
-impl Plan {
-    /// Goes through the frames in order. Each of `cuts` applies before the first frame of its epoch, because
-    /// the frames that recorded them may be missing.
+impl ReplayPlan {
+    /// Goes through the frames in order. Each of `truncations` applies before the first frame of its epoch,
+    /// because the frames that recorded them may be missing.
     ///
     /// # Errors
     /// If a frame that passed the journal's checks does not hold whole batches.
-    pub(crate) fn of(frames: &[RecoveredFrame], cuts: &Cuts) -> Result<Self, BatchError> {
-        let mut plan = Self { done: cuts.newest(), ..Self::default() };
-        let mut cuts = cuts.iter().peekable();
+    pub(crate) fn of(frames: &[RecoveredFrame], truncations: &TruncationHistory) -> Result<Self, BatchError> {
+        let mut plan = Self { done: truncations.newest(), ..Self::default() };
+        let mut truncations = truncations.iter().peekable();
         for frame in frames {
-            while let Some(cut) = cuts.next_if(|cut| cut.epoch <= frame.leader_epoch) {
-                plan.truncate(cut.at);
+            while let Some(truncation) =
+                truncations.next_if(|truncation| truncation.epoch <= frame.leader_epoch)
+            {
+                plan.truncate(truncation.at);
             }
-            plan.take(frame)?;
+            plan.apply_frame(frame)?;
         }
-        cuts.for_each(|cut| plan.truncate(cut.at));
+        truncations.for_each(|truncation| plan.truncate(truncation.at));
         if let Some(start) = plan.start {
             plan.batches.retain(|batch| batch.header().end_offset() > start);
         }
         Ok(plan)
     }
 
-    fn take(&mut self, frame: &RecoveredFrame) -> Result<(), BatchError> {
+    fn apply_frame(&mut self, frame: &RecoveredFrame) -> Result<(), BatchError> {
         match &frame.body {
             RecoveredBody::Append { base_offset, bytes, .. } => self.append(*base_offset, bytes.clone())?,
             RecoveredBody::Synced { end_offset } => {
                 self.batches.clear();
                 self.durable = Some(*end_offset);
                 self.is_deleted = false;
-                self.cut = None;
+                self.truncation = None;
             }
             RecoveredBody::Truncate { to } => {
                 let durable = self.durable;
@@ -69,8 +71,8 @@ impl Plan {
                 // If the log has noted a truncation of that epoch or a newer one, this one is done, and later
                 // frames come after it.
                 if Some(frame.leader_epoch) > self.done {
-                    let at = self.cut.map_or(*to, |cut| cut.at.min(*to));
-                    self.cut = Some(Cut::new(at, frame.leader_epoch));
+                    let at = self.truncation.map_or(*to, |truncation| truncation.at.min(*to));
+                    self.truncation = Some(Truncation::new(at, frame.leader_epoch));
                 }
             }
             RecoveredBody::StartOffset { to } => {
@@ -94,7 +96,7 @@ impl Plan {
         self.truncate(base);
         self.batches.extend(batches);
         self.is_deleted = false;
-        self.cut = None;
+        self.truncation = None;
         Ok(())
     }
 
@@ -111,10 +113,10 @@ mod tests {
     use super::*;
     use crate::log::testing::batch_at;
 
-    fn plan(bodies: &[RecoveredBody]) -> Plan {
+    fn plan(bodies: &[RecoveredBody]) -> ReplayPlan {
         let frame =
             |body: &RecoveredBody| RecoveredFrame { leader_epoch: LeaderEpoch::new(1), body: body.clone() };
-        Plan::of(&bodies.iter().map(frame).collect::<Vec<_>>(), &Cuts::default()).unwrap()
+        ReplayPlan::of(&bodies.iter().map(frame).collect::<Vec<_>>(), &TruncationHistory::default()).unwrap()
     }
 
     fn append(base: u64, records: u32) -> RecoveredBody {
@@ -126,7 +128,7 @@ mod tests {
         }
     }
 
-    fn bases(plan: &Plan) -> Vec<u64> {
+    fn bases(plan: &ReplayPlan) -> Vec<u64> {
         plan.batches.iter().map(|batch| batch.header().base_offset.get()).collect()
     }
 
@@ -135,37 +137,44 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_voids_what_was_appended_before_it_only() {
+    fn a_truncation_drops_only_earlier_appends() {
         let frames = [append(10, 5), append(15, 5), RecoveredBody::Truncate { to: to(15) }, append(15, 2)];
         assert_eq!(bases(&plan(&frames)), [10, 15]);
         let frames = [append(10, 5), append(15, 5), RecoveredBody::Truncate { to: to(12) }];
-        assert_eq!(bases(&plan(&frames)), [0u64; 0], "a batch is cut whole");
+        assert_eq!(bases(&plan(&frames)), [0u64; 0], "a batch is truncated whole");
     }
 
     #[test]
-    fn what_was_synced_needs_no_frames_and_a_truncation_voids_it() {
+    fn synced_batches_need_no_frames_and_a_truncation_resets_the_synced_end() {
         let synced = RecoveredBody::Synced { end_offset: to(20) };
         let found = plan(&[append(10, 5), append(15, 5), synced.clone(), append(20, 1)]);
         assert_eq!((bases(&found), found.durable), (vec![20], Some(to(20))));
-        let cut = |at| plan(&[synced.clone(), RecoveredBody::Truncate { to: to(at) }]).durable;
-        assert_eq!((cut(20), cut(17)), (Some(to(20)), None), "a batch is cut whole, wherever it began");
+        let truncation = |at| plan(&[synced.clone(), RecoveredBody::Truncate { to: to(at) }]).durable;
+        assert_eq!(
+            (truncation(20), truncation(17)),
+            (Some(to(20)), None),
+            "a batch is truncated whole, wherever it began"
+        );
     }
 
     #[test]
-    fn a_cut_that_is_not_noted_is_still_to_be_done() {
+    fn a_truncation_that_the_log_has_not_recorded_is_pending() {
         let frames = [append(10, 5), RecoveredBody::Truncate { to: to(15) }];
-        assert_eq!(plan(&frames).cut.map(|cut| cut.at), Some(to(15)));
+        assert_eq!(plan(&frames).truncation.map(|truncation| truncation.at), Some(to(15)));
         let frames = [append(10, 5), RecoveredBody::Truncate { to: to(15) }, append(15, 1)];
-        assert_eq!(plan(&frames).cut, None);
+        assert_eq!(plan(&frames).truncation, None);
         let frame = RecoveredFrame {
             leader_epoch: LeaderEpoch::new(3),
             body: RecoveredBody::Truncate { to: to(15) },
         };
         for (noted, expected) in [(2, Some(to(15))), (3, None), (4, None)] {
-            let mut cuts = Cuts::default();
-            cuts.done_in(LeaderEpoch::new(noted));
+            let mut truncations = TruncationHistory::default();
+            truncations.record_epoch(LeaderEpoch::new(noted));
             assert_eq!(
-                Plan::of(std::slice::from_ref(&frame), &cuts).unwrap().cut.map(|cut| cut.at),
+                ReplayPlan::of(std::slice::from_ref(&frame), &truncations)
+                    .unwrap()
+                    .truncation
+                    .map(|truncation| truncation.at),
                 expected
             );
         }
@@ -190,25 +199,25 @@ mod tests {
         let frame = |epoch, body| RecoveredFrame { leader_epoch: LeaderEpoch::new(epoch), body };
         let frames = [frame(2, append(10, 5)), frame(3, RecoveredBody::Empty)];
         for (noted, is_to_be_done) in [(None, true), (Some(2), true), (Some(3), false), (Some(4), false)] {
-            let mut cuts = Cuts::default();
-            noted.into_iter().for_each(|epoch| cuts.done_in(LeaderEpoch::new(epoch)));
-            let plan = Plan::of(&frames, &cuts).unwrap();
+            let mut truncations = TruncationHistory::default();
+            noted.into_iter().for_each(|epoch| truncations.record_epoch(LeaderEpoch::new(epoch)));
+            let plan = ReplayPlan::of(&frames, &truncations).unwrap();
             assert!(plan.batches.is_empty());
             assert_eq!(plan.is_deleted, is_to_be_done, "{noted:?}");
         }
     }
 
     #[test]
-    fn a_cut_voids_frames_of_older_epochs_when_its_own_frame_is_missing() {
+    fn a_truncation_drops_frames_of_older_epochs_when_its_own_frame_is_missing() {
         let frame = |epoch, body| RecoveredFrame { leader_epoch: LeaderEpoch::new(epoch), body };
-        let mut cuts = Cuts::default();
-        cuts.push(Cut::new(to(12), LeaderEpoch::new(3)));
+        let mut truncations = TruncationHistory::default();
+        truncations.push(Truncation::new(to(12), LeaderEpoch::new(3)));
         let old = [frame(1, append(10, 2)), frame(2, append(12, 3))];
-        assert_eq!(bases(&Plan::of(&old, &cuts).unwrap()), [10]);
+        assert_eq!(bases(&ReplayPlan::of(&old, &truncations).unwrap()), [10]);
         let newer = [frame(1, append(12, 3)), frame(3, append(12, 1)), frame(3, append(13, 1))];
-        assert_eq!(bases(&Plan::of(&newer, &cuts).unwrap()), [12, 13]);
+        assert_eq!(bases(&ReplayPlan::of(&newer, &truncations).unwrap()), [12, 13]);
         let synced = [frame(2, RecoveredBody::Synced { end_offset: to(20) })];
-        assert_eq!(Plan::of(&synced, &cuts).unwrap().durable, Some(to(12)));
+        assert_eq!(ReplayPlan::of(&synced, &truncations).unwrap().durable, Some(to(12)));
     }
 
     #[test]

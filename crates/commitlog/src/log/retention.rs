@@ -60,7 +60,7 @@ pub struct DeletedSegment {
 }
 
 /// A deleted segment whose files still exist.
-pub(super) struct Leaving {
+pub(super) struct PendingDeletion {
     pub(super) segment: Arc<Segment>,
     /// When the delay before the removal of its files began.
     since: Option<Duration>,
@@ -109,7 +109,8 @@ impl Log {
     /// Where the newest segments begin that have at least `bytes` together; the log start if all have less.
     pub fn start_of_newest(&self, bytes: u64) -> Result<Offset, LogError> {
         let view = self.shared.view.load_full();
-        let (mut surplus, mut start) = (self.size_bytes()?.saturating_sub(bytes), view.log_start);
+        let mut surplus = self.size_bytes()?.saturating_sub(bytes);
+        let mut start = view.log_start;
         for pair in view.segments.windows(2) {
             let bytes = u64::from(pair[0].extent()?.bytes);
             if bytes > surplus {
@@ -131,15 +132,15 @@ impl Log {
             self.roll()?;
         }
         let view = self.shared.view.load_full();
-        let (gone, kept) = view.segments.split_at(deleted.len());
+        let (expired_segments, kept) = view.segments.split_at(deleted.len());
         self.set_log_start(kept[0].base().max(self.state.log_start), kept.to_vec())?;
-        let gone = gone.iter().filter(|segment| segment.is_on_disk());
-        self.leaving.extend(gone.map(|segment| {
+        let expired_segments = expired_segments.iter().filter(|segment| segment.is_on_disk());
+        self.pending_deletions.extend(expired_segments.map(|segment| {
             segment.release();
-            Leaving { segment: segment.clone(), since: None }
+            PendingDeletion { segment: segment.clone(), since: None }
         }));
         if self.config.file_delete_delay.is_zero() {
-            self.remove_leaving(self.leaving.len())?;
+            self.remove_pending(self.pending_deletions.len())?;
         }
         Ok(deleted)
     }
@@ -151,22 +152,23 @@ impl Log {
         let delay = self.config.file_delete_delay;
         let due = match now {
             Some(now) => {
-                let waited = |leaving: &mut Leaving| now.saturating_sub(*leaving.since.get_or_insert(now));
-                let waits: Vec<Duration> = self.leaving.iter_mut().map(waited).collect();
+                let waited =
+                    |deletion: &mut PendingDeletion| now.saturating_sub(*deletion.since.get_or_insert(now));
+                let waits: Vec<Duration> = self.pending_deletions.iter_mut().map(waited).collect();
                 waits.into_iter().take_while(|waited| *waited >= delay).count()
             }
-            None => self.leaving.len(),
+            None => self.pending_deletions.len(),
         };
-        if due == 0 { Ok(()) } else { self.change(|log| log.remove_leaving(due)) }
+        if due == 0 { Ok(()) } else { self.change(|log| log.remove_pending(due)) }
     }
 
     /// Removes the files of the oldest deleted segments.
-    fn remove_leaving(&mut self, many: usize) -> Result<(), LogError> {
+    fn remove_pending(&mut self, count: usize) -> Result<(), LogError> {
         self.wait_for_readers();
-        for leaving in self.leaving.drain(..many) {
-            leaving.segment.remove()?;
+        for deletion in self.pending_deletions.drain(..count) {
+            deletion.segment.remove()?;
         }
-        Ok(self.home.storage.sync_dir(&self.home.dir)?)
+        Ok(self.location.storage.sync_dir(&self.location.dir)?)
     }
 
     fn expired(&self, due: Due, high_watermark: Offset) -> Result<Vec<DeletedSegment>, LogError> {
@@ -206,7 +208,7 @@ impl Log {
 fn is_expired(segment: &Arc<Segment>, config: &LogConfig, due: Due) -> Result<bool, LogError> {
     let (Some(retention), Due::SizeAndTime { now_ms }) = (config.retention_ms, due) else { return Ok(false) };
     let appended_ms = segment.extent()?.last_append_ms;
-    let believable_ms = appended_ms.saturating_add(millis(config.timestamp_ahead_max));
-    let newest_ms = segment.max_timestamp()?.min(believable_ms).max(appended_ms);
+    let plausible_ms = appended_ms.saturating_add(millis(config.timestamp_ahead_max));
+    let newest_ms = segment.max_timestamp()?.min(plausible_ms).max(appended_ms);
     Ok(newest_ms < now_ms.saturating_sub(millis(retention)))
 }

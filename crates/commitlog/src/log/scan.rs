@@ -15,7 +15,7 @@ const CHUNK_BYTES: u64 = 1 << 20;
 
 /// What a scanner finds at its position.
 #[derive(Debug, Clone)]
-pub(crate) enum Scanned {
+pub(crate) enum ScanItem {
     /// A batch with a correct checksum.
     Batch(Batch),
     End,
@@ -77,23 +77,23 @@ impl Scanner {
     }
 
     /// Reads what is at the position, without moving on.
-    pub(crate) fn peek(&mut self) -> io::Result<Scanned> {
+    pub(crate) fn peek(&mut self) -> io::Result<ScanItem> {
         let header = self.peek_bytes(HEADER_BYTES as u64)?;
         if header.is_empty() {
-            return Ok(Scanned::End);
+            return Ok(ScanItem::End);
         }
         let header = match BatchHeader::peek(&header) {
             Ok(Some(header)) => header,
-            Ok(None) => return Ok(Scanned::Bad("the file ends within a batch's header")),
-            Err(_) => return Ok(Scanned::Bad("there is no batch")),
+            Ok(None) => return Ok(ScanItem::Bad("the file ends within a batch's header")),
+            Err(_) => return Ok(ScanItem::Bad("there is no batch")),
         };
         if header.length as u64 > self.file_len - self.position {
-            return Ok(Scanned::Bad("the file ends within a batch"));
+            return Ok(ScanItem::Bad("the file ends within a batch"));
         }
         let bytes = self.peek_bytes(header.length as u64)?;
         Ok(match Batch::parse(bytes) {
-            Ok(batch) => Scanned::Batch(batch),
-            Err(_) => Scanned::Bad("the batch's checksum or form is wrong"),
+            Ok(batch) => ScanItem::Batch(batch),
+            Err(_) => ScanItem::Bad("the batch's checksum or form is wrong"),
         })
     }
 }

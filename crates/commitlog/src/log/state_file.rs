@@ -1,18 +1,18 @@
-//! The state of a log that its segments can't show, as a checkpoint named `log-state`: the log start, and whether the
-//! log was being emptied.
+//! The state of a log that its segments can't show, as a checkpoint named `log-state`: the log start, and
+//! whether the log was being emptied.
 //!
-//! A log that never moved its start has no such file. Payload, big-endian: log start (8), phase (1), the recent
-//! truncations; since version 2 also topic id (16) and partition (4).
+//! A log that never moved its start has no such file. Payload, big-endian: log start (8), phase (1), the
+//! recent truncations; since version 2 also topic id (16) and partition (4).
 
 use std::io;
 use std::path::PathBuf;
 
 use vltava_model::Offset;
 
-use super::cuts::{CUTS_BYTES, Cuts};
-use super::damage::{Damage, IMPOSSIBLE};
-use super::home::{Home, IDENTITY_BYTES};
+use super::damage::{Damage, INVALID_CONTENT};
+use super::location::{IDENTITY_BYTES, LogLocation};
 use super::recovery::RecoveryError;
+use super::truncation_history::{HISTORY_BYTES, TruncationHistory};
 use vltava_storage::checkpoint::{CheckpointKind, write_checkpoint};
 
 const NAME: &str = "log-state";
@@ -26,7 +26,7 @@ const VERSION_WITHOUT_IDENTITY: u16 = 1;
 pub(crate) enum Phase {
     #[default]
     Normal,
-    /// The log is being emptied: all segments are to be removed, and the log begins anew at its start.
+    /// The log is being emptied: all segments are to be removed, and the log restarts at its start.
     Emptying,
 }
 
@@ -35,38 +35,38 @@ pub(crate) enum Phase {
 pub(crate) struct LogState {
     pub log_start: Offset,
     /// Recent truncations, noted here when the segment that notes them may be removed.
-    pub cuts: Cuts,
+    pub truncations: TruncationHistory,
     pub phase: Phase,
 }
 
-fn path(home: &Home) -> PathBuf {
-    home.dir.join(NAME)
+fn path(location: &LogLocation) -> PathBuf {
+    location.dir.join(NAME)
 }
 
 /// Replaces the file, durably.
-pub(crate) fn write(home: &Home, state: &LogState) -> io::Result<()> {
-    let mut payload = Vec::with_capacity(9 + CUTS_BYTES + IDENTITY_BYTES);
+pub(crate) fn write(location: &LogLocation, state: &LogState) -> io::Result<()> {
+    let mut payload = Vec::with_capacity(9 + HISTORY_BYTES + IDENTITY_BYTES);
     payload.extend_from_slice(&state.log_start.get().to_be_bytes());
     payload.push(match state.phase {
         Phase::Normal => 0,
         Phase::Emptying => 1,
     });
-    payload.extend_from_slice(&state.cuts.encode());
-    payload.extend_from_slice(&home.identity());
-    home.sync_name()?;
-    write_checkpoint(&*home.storage, &path(home), KIND, VERSION, &payload)
+    payload.extend_from_slice(&state.truncations.encode());
+    payload.extend_from_slice(&location.identity());
+    location.sync_name()?;
+    write_checkpoint(&*location.storage, &path(location), KIND, VERSION, &payload)
 }
 
 /// Reads the file; a log without one begins at 0.
-pub(crate) fn read(home: &Home) -> Result<Option<LogState>, RecoveryError> {
-    let Some(checkpoint) = home.checkpoint(NAME, KIND, VERSION)? else { return Ok(None) };
-    let damaged = |reason| Damage::of_file(path(home), reason);
+pub(crate) fn read(location: &LogLocation) -> Result<Option<LogState>, RecoveryError> {
+    let Some(checkpoint) = location.checkpoint(NAME, KIND, VERSION)? else { return Ok(None) };
+    let damaged = |reason| Damage::of_file(path(location), reason);
     let content = match checkpoint.version {
         VERSION_WITHOUT_IDENTITY => &checkpoint.payload[..],
-        VERSION => home.own_content(&checkpoint.payload).map_err(damaged)?,
+        VERSION => location.strip_identity(&checkpoint.payload).map_err(damaged)?,
         _ => return Err(damaged("its version is not known").into()),
     };
-    decode(content).map(Some).ok_or_else(|| damaged(IMPOSSIBLE).into())
+    decode(content).map(Some).ok_or_else(|| damaged(INVALID_CONTENT).into())
 }
 
 fn decode(payload: &[u8]) -> Option<LogState> {
@@ -77,6 +77,6 @@ fn decode(payload: &[u8]) -> Option<LogState> {
         1 => Phase::Emptying,
         _ => return None,
     };
-    let cuts = Cuts::decode(rest[1..].try_into().ok()?)?;
-    (log_start <= Offset::MAX).then_some(LogState { log_start, cuts, phase })
+    let truncations = TruncationHistory::decode(rest[1..].try_into().ok()?)?;
+    (log_start <= Offset::MAX).then_some(LogState { log_start, truncations, phase })
 }

@@ -44,12 +44,12 @@ impl TailBudget {
         self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
-    fn give_back(&self, bytes: usize) {
+    fn release(&self, bytes: usize) {
         self.left.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 
-struct Entry {
+struct TailEntry {
     base: Offset,
     end: Offset,
     bytes: Bytes,
@@ -60,7 +60,7 @@ pub(crate) struct Tail {
     budget: TailBudget,
     bytes_max: usize,
     bytes: usize,
-    entries: VecDeque<Entry>,
+    entries: VecDeque<TailEntry>,
 }
 
 impl Tail {
@@ -70,7 +70,7 @@ impl Tail {
 
     pub(crate) fn set_bytes_max(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
-        self.make_room(0, bytes_max);
+        self.evict_for(0, bytes_max);
     }
 
     /// Adds the batch just appended. If it does not fit even without the older ones, nothing is kept.
@@ -79,7 +79,7 @@ impl Tail {
             self.clear();
         }
         let share = self.budget.share(self.bytes_max);
-        self.make_room(bytes.len(), share);
+        self.evict_for(bytes.len(), share);
         while !self.budget.take(bytes.len()) {
             if !self.drop_oldest() {
                 return;
@@ -87,11 +87,11 @@ impl Tail {
         }
         // The newest batch may exceed the share, up to the log's own maximum.
         if self.bytes + bytes.len() > share.max(self.bytes_max.min(bytes.len())) {
-            self.budget.give_back(bytes.len());
+            self.budget.release(bytes.len());
             return;
         }
         self.bytes += bytes.len();
-        self.entries.push_back(Entry { base, end, bytes });
+        self.entries.push_back(TailEntry { base, end, bytes });
     }
 
     /// Everything below `end` is committed, so no follower in sync reads it: drops most of it, but not the
@@ -110,7 +110,7 @@ impl Tail {
         }
     }
 
-    fn make_room(&mut self, bytes: usize, max: usize) {
+    fn evict_for(&mut self, bytes: usize, max: usize) {
         while self.bytes + bytes > max && self.drop_oldest() {}
     }
 
@@ -120,9 +120,9 @@ impl Tail {
         true
     }
 
-    fn forget(&mut self, entry: &Entry) {
+    fn forget(&mut self, entry: &TailEntry) {
         self.bytes -= entry.bytes.len();
-        self.budget.give_back(entry.bytes.len());
+        self.budget.release(entry.bytes.len());
     }
 
     pub(crate) fn clear(&mut self) {
@@ -150,16 +150,17 @@ impl Tail {
             return None;
         }
         let at = self.entries.partition_point(|entry| entry.end <= from);
-        let (mut len, mut many) = (0, 0);
+        let mut len = 0;
+        let mut count = 0;
         for entry in self.entries.range(at..) {
-            if entry.end > limit || (many > 0 && len + entry.bytes.len() > bytes_max) {
+            if entry.end > limit || (count > 0 && len + entry.bytes.len() > bytes_max) {
                 break;
             }
             len += entry.bytes.len();
-            many += 1;
+            count += 1;
         }
-        let last = self.entries.range(at..at + many).next_back()?;
-        let batches = self.entries.range(at..at + many).map(|entry| entry.bytes.clone()).collect();
+        let last = self.entries.range(at..at + count).next_back()?;
+        let batches = self.entries.range(at..at + count).map(|entry| entry.bytes.clone()).collect();
         Some((batches, self.entries[at].base, last.end))
     }
 }
@@ -226,13 +227,13 @@ mod tests {
     }
 
     #[test]
-    fn where_many_keep_much_each_keeps_less() {
+    fn each_tail_keeps_less_when_memory_is_scarce() {
         let budget = TailBudget::new(1000);
         let mut hot: Vec<Tail> = (0..4).map(|_| Tail::new(budget.clone(), 400)).collect();
         for base in (0..100).step_by(10) {
             hot.iter_mut().for_each(|tail| push(tail, base, 50));
         }
-        // All have what they may when memory is scarce, and there is some for another.
+        // Each has its share although memory is scarce, and some is left for another log.
         assert!(hot.iter().all(|tail| tail.read(at(95), 1, at(100)).is_some()));
         assert!(budget.left() >= 400, "{} are left", budget.left());
         let mut late = Tail::new(budget.clone(), 400);
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_is_committed_little_is_kept_but_the_last_batch_always() {
+    fn committed_batches_are_evicted_except_the_last() {
         let budget = TailBudget::new(100 * COMMITTED_DIVISOR);
         let mut tail = Tail::new(budget.clone(), 25 * COMMITTED_DIVISOR);
         for base in (0..50).step_by(10) {
@@ -264,7 +265,8 @@ mod tests {
     #[test]
     fn a_spent_budget_keeps_nothing() {
         let budget = TailBudget::new(100);
-        let (mut one, mut two) = (Tail::new(budget.clone(), 100), Tail::new(budget.clone(), 100));
+        let mut one = Tail::new(budget.clone(), 100);
+        let mut two = Tail::new(budget.clone(), 100);
         push(&mut one, 0, 80);
         push(&mut two, 0, 40);
         assert!(two.read(at(0), 1, at(10)).is_none());

@@ -19,7 +19,7 @@ pub(crate) fn batch_at(base: u64, epoch: u32, records: u32) -> Batch {
     positioned(builder, base, epoch)
 }
 
-/// What a builder holds, at `base`.
+/// The builder's batch, at `base`.
 pub(crate) fn positioned(builder: BatchBuilder, base: u64, epoch: u32) -> Batch {
     Batch::parse(builder.build()).unwrap().with_position(Offset::new(base), LeaderEpoch::new(epoch))
 }
@@ -29,7 +29,7 @@ pub(crate) fn place(storage: Arc<dyn Storage>) -> LogPlace {
     place_with(storage, 1000)
 }
 
-/// The same, with so few files open at once.
+/// Like [`place`], with a limit on open files.
 pub(crate) fn place_with(storage: Arc<dyn Storage>, open_files: usize) -> LogPlace {
     LogPlace {
         files: FilePool::new(storage, open_files, std::thread::sleep),

@@ -22,7 +22,7 @@ fn ranges(frames: &[RecoveredFrame]) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn what_was_done_survives_with_every_field() {
+fn committed_entries_survive_with_every_field() {
     let storage = MemoryStorage::new();
     let file = segment(&storage, "a");
     let journal = start(&storage, tiny());
@@ -53,7 +53,7 @@ fn what_was_done_survives_with_every_field() {
 }
 
 #[test]
-fn what_gathers_during_a_sync_becomes_one_group() {
+fn submissions_during_a_sync_become_one_group() {
     let storage = MemoryStorage::new();
     let file = segment(&storage, "a");
     let journal = start(&storage, tiny());
@@ -71,9 +71,9 @@ fn what_gathers_during_a_sync_becomes_one_group() {
     assert_eq!(after.groups - before.groups, 2, "the one that was held back, and all others");
 }
 
-/// Holds the committer in the sync of a group.
+/// Blocks the committer in the sync of a group.
 fn pause_commit(storage: &MemoryStorage, journal: &Journal, file: &Arc<dyn StorageFile>) -> PausedSyncs {
-    // The room ahead is there after this; nothing but a group's sync can then be held back.
+    // After this the file has grown, so the only sync that can block is a group's.
     commit(journal, vec![append(99, 0, vec![1], file)]).unwrap();
     std::thread::sleep(Duration::from_millis(30));
     let paused = storage.pause_syncs("journal");
@@ -147,9 +147,11 @@ fn a_submission_of_too_many_entries_is_given_back() {
 #[test]
 fn a_large_append_syncs_its_partition_and_leaves_a_frame_that_says_so() {
     let storage = MemoryStorage::new();
-    let (old, new, other) = (segment(&storage, "old"), segment(&storage, "new"), segment(&storage, "other"));
-    let observed = Arc::new(Observed::default());
-    let journal = start_observed(&storage, tiny(), observed.clone());
+    let old = segment(&storage, "old");
+    let new = segment(&storage, "new");
+    let other = segment(&storage, "other");
+    let observer = Arc::new(RecordingObserver::default());
+    let journal = start_observed(&storage, tiny(), observer.clone());
     old.write_at(0, &[1; 10]).unwrap();
     commit(&journal, vec![append(1, 0, vec![1; 10], &old)]).unwrap();
     new.write_at(0, &[2; 5000]).unwrap();
@@ -166,14 +168,16 @@ fn a_large_append_syncs_its_partition_and_leaves_a_frame_that_says_so() {
     assert_eq!(ranges(&found.take(partition(2))), [(0, 10)]);
     let len = |name: &str| survivor.open(&Path::new("/log").join(name)).unwrap().len().unwrap();
     assert_eq!((len("old"), len("new"), len("other")), (10, 5000, 0));
-    assert_eq!(*observed.synced.lock().unwrap(), [(partition(1), Offset::new(5010))]);
+    assert_eq!(*observer.synced.lock().unwrap(), [(partition(1), Offset::new(5010))]);
 }
 
-/// The frame says that nothing before it is needed: not even what is being synced just now.
+/// The frame declares all earlier ones obsolete, including those whose segments are being synced right now.
 #[test]
-fn a_large_append_waits_for_what_is_being_synced() {
+fn a_large_append_waits_for_background_syncs_of_its_partition() {
     let storage = MemoryStorage::new();
-    let (old, new, other) = (segment(&storage, "old"), segment(&storage, "new"), segment(&storage, "other"));
+    let old = segment(&storage, "old");
+    let new = segment(&storage, "new");
+    let other = segment(&storage, "other");
     let journal = start(&storage, tiny());
     journal.replay_done();
     let paused = storage.pause_syncs("old");
@@ -191,7 +195,8 @@ fn a_large_append_waits_for_what_is_being_synced() {
 #[test]
 fn a_log_that_leaves_the_journal_voids_its_frames() {
     let storage = MemoryStorage::new();
-    let (submitted, unseen) = (segment(&storage, "submitted"), segment(&storage, "unseen"));
+    let submitted = segment(&storage, "submitted");
+    let unseen = segment(&storage, "unseen");
     let journal = start(&storage, tiny());
     submitted.write_at(0, &[1; 10]).unwrap();
     commit(&journal, vec![append(1, 0, vec![1; 10], &submitted)]).unwrap();
@@ -210,8 +215,8 @@ fn a_log_that_leaves_the_journal_voids_its_frames() {
 fn files_are_used_again_only_when_their_segments_are_synced() {
     let storage = MemoryStorage::new();
     let file = segment(&storage, "a");
-    let observed = Arc::new(Observed::default());
-    let journal = start_observed(&storage, tiny(), observed.clone());
+    let observer = Arc::new(RecordingObserver::default());
+    let journal = start_observed(&storage, tiny(), observer.clone());
     journal.replay_done();
     for i in 0..200 {
         file.write_at(i * 1000, &[i as u8; 1000]).unwrap();
@@ -220,7 +225,7 @@ fn files_are_used_again_only_when_their_segments_are_synced() {
     assert!(journal.metrics().recycled_files >= 5, "{:?}", journal.metrics());
     assert!(storage.list(&dir()).unwrap().len() <= 3);
     // Taken first: the journal goes on syncing meanwhile.
-    let synced = observed.synced.lock().unwrap().clone();
+    let synced = observer.synced.lock().unwrap().clone();
     let survivor = storage.survivor(&mut StdRng::seed_from_u64(0), CrashMode::LoseUnsynced);
     let in_segment = survivor.open(Path::new("/log/a")).unwrap().len().unwrap();
     let in_journal = ranges(&Journal::recover(&survivor, &dir()).unwrap().take(partition(1)));
@@ -232,14 +237,15 @@ fn files_are_used_again_only_when_their_segments_are_synced() {
     );
 }
 
-/// What a full file says of a log's end may be cut off, or be of a log that is gone, by the time its segments are synced.
+/// By the time that a full file's segments are synced, the log may have been truncated or deleted.
 #[test]
-fn a_sync_that_a_cut_overtakes_tells_of_no_end_that_is_gone() {
+fn no_stale_end_is_reported_after_a_truncation_or_deletion() {
     for body in [EntryBody::Truncate { to: Offset::new(4) }, EntryBody::Delete] {
         let storage = MemoryStorage::new();
-        let (file, other) = (segment(&storage, "slow-one"), segment(&storage, "b"));
-        let observed = Arc::new(Observed::default());
-        let journal = start_observed(&storage, tiny(), observed.clone());
+        let file = segment(&storage, "slow-one");
+        let other = segment(&storage, "b");
+        let observer = Arc::new(RecordingObserver::default());
+        let journal = start_observed(&storage, tiny(), observer.clone());
         journal.replay_done();
         let paused = storage.pause_syncs("slow-one");
         commit(&journal, vec![append(1, 0, vec![1; 10], &file)]).unwrap();
@@ -250,24 +256,24 @@ fn a_sync_that_a_cut_overtakes_tells_of_no_end_that_is_gone() {
         commit(&journal, vec![entry(1, body)]).unwrap();
         drop(paused);
         journal.close().unwrap();
-        let synced = observed.synced.lock().unwrap().clone();
+        let synced = observer.synced.lock().unwrap().clone();
         assert!(synced.iter().all(|(of, _)| *of == partition(2)) && !synced.is_empty(), "{synced:?}");
     }
 }
 
-/// The batch that the cut goes through goes as a whole: where it is, the log does not end.
+/// A batch that spans the truncation point is removed whole, so the log does not end at that point.
 #[test]
-fn a_cut_is_no_end_that_is_told() {
+fn a_truncation_point_is_not_reported_as_a_synced_end() {
     let storage = MemoryStorage::new();
     let file = segment(&storage, "a");
-    let observed = Arc::new(Observed::default());
-    let journal = start_observed(&storage, tiny(), observed.clone());
+    let observer = Arc::new(RecordingObserver::default());
+    let journal = start_observed(&storage, tiny(), observer.clone());
     journal.replay_done();
     commit(&journal, vec![append(1, 0, vec![1; 10], &file)]).unwrap();
     commit(&journal, vec![entry(1, EntryBody::Truncate { to: Offset::new(7) })]).unwrap();
     commit(&journal, vec![append(2, 0, vec![1; 10], &file)]).unwrap();
     journal.close().unwrap();
-    assert_eq!(*observed.synced.lock().unwrap(), [(partition(2), Offset::new(10))]);
+    assert_eq!(*observer.synced.lock().unwrap(), [(partition(2), Offset::new(10))]);
 }
 
 #[test]
@@ -281,9 +287,10 @@ fn no_file_is_used_again_before_the_replay_is_done() {
     assert!(storage.list(&dir()).unwrap().len() == 6);
 }
 
-/// A start may have to say something to a journal that a crash left full: that nothing but its end would free it is no excuse.
+/// A start may have to submit entries to a journal that a crash left full, although only the end of the
+/// replay frees its files.
 #[test]
-fn a_full_journal_has_room_before_the_replay_is_done_and_gives_it_back() {
+fn a_full_journal_grows_during_the_replay_and_shrinks_after_it() {
     let (storage, paths) = super::damage::three_files();
     let journal = start(&storage, tiny());
     let file = segment(&storage, "b");
@@ -344,7 +351,7 @@ fn a_dropped_journal_finishes_what_was_submitted() {
 }
 
 #[test]
-fn syncs_files_that_it_does_not_know() {
+fn syncs_files_that_were_never_submitted() {
     let storage = MemoryStorage::new();
     let files: Vec<_> = (0..3).map(|i| segment(&storage, &format!("{i}"))).collect();
     let journal = start(&storage, tiny());
@@ -359,7 +366,7 @@ fn syncs_files_that_it_does_not_know() {
 }
 
 #[test]
-fn fewer_files_than_before_are_fine() {
+fn the_file_limit_can_be_lowered() {
     let storage = MemoryStorage::new();
     let file = segment(&storage, "a");
     let fill = |files_max, replay_done_at| {

@@ -1,10 +1,10 @@
-//! Crashes at every point, in every way: acknowledged changes are there, in order, followed by nothing but started
-//! ones.
+//! Crashes at every point, in every way: acknowledged changes are there, in order, followed by nothing but
+//! started ones.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::twin::Twin;
+use super::model_log::ModelLog;
 use super::*;
 use vltava_storage::CrashMode;
 
@@ -17,48 +17,49 @@ fn fresh() -> MemoryStorage {
     storage
 }
 
-/// Reads the journal and applies it; says what the logs then hold.
-fn recover(storage: &MemoryStorage) -> (RecoveredJournal, Vec<Twin>) {
+/// Recovers the journal, and replays it into the logs.
+fn recover(storage: &MemoryStorage) -> (RecoveredJournal, Vec<ModelLog>) {
     let mut recovered = Journal::recover(storage, &dir()).unwrap();
-    let twins =
-        (0..PARTITIONS).map(|index| Twin::open(storage, index, &recovered.take(partition(index)))).collect();
-    (recovered, twins)
+    let models = (0..PARTITIONS)
+        .map(|index| ModelLog::open(storage, index, &recovered.take(partition(index))))
+        .collect();
+    (recovered, models)
 }
 
-/// What a process did, from its start to its end.
-struct Life {
-    /// What it found.
+/// One run of a process.
+struct ProcessRun {
+    /// The logs' content at its start.
     before: Vec<Vec<u32>>,
-    /// How many operations it took to make that durable.
+    /// The number of storage operations that its recovery took.
     recovered: usize,
-    twins: Vec<Twin>,
+    models: Vec<ModelLog>,
 }
 
-/// Random appends, small and large, and truncations, with more or less of them under way at once.
-fn live(storage: &MemoryStorage, rng: &mut StdRng, steps: usize) -> Life {
+/// Runs random appends, small and large, and truncations, with a varying number in flight.
+fn run_process(storage: &MemoryStorage, rng: &mut StdRng, steps: usize) -> ProcessRun {
     storage.record();
-    let (found, mut twins) = recover(storage);
-    let before = twins.iter().map(|twin| twin.cells.clone()).collect();
+    let (found, mut models) = recover(storage);
+    let before = models.iter().map(|model| model.cells.clone()).collect();
     let journal = Journal::start(Arc::new(storage.clone()), found, tiny(), Arc::new(())).unwrap();
-    twins.iter().for_each(Twin::sync);
+    models.iter().for_each(ModelLog::sync);
     let recovered = storage.operations();
     let replay_done_at = rng.random_range(0..steps / 4);
     for step in 0..steps {
         if step == replay_done_at {
             journal.replay_done();
         }
-        let twin = &mut twins[rng.random_range(0..PARTITIONS) as usize];
+        let model = &mut models[rng.random_range(0..PARTITIONS) as usize];
         match rng.random_range(0..20) {
-            0 if !twin.cells.is_empty() => {
+            0 if !model.cells.is_empty() => {
                 flush(&journal);
-                twin.truncate(rng.random_range(0..twin.cells.len() as u64), &journal);
+                model.truncate(rng.random_range(0..model.cells.len() as u64), &journal);
             }
             1..6 => flush(&journal),
             kind => {
                 let count = if kind == 6 { rng.random_range(180..400) } else { rng.random_range(1..80) };
-                let (mut entries, done) = twin.append(count);
+                let (mut entries, done) = model.append(count);
                 if rng.random_bool(0.2) {
-                    // Changes that come with others' in one submission.
+                    // Mix in another partition's change.
                     entries.push(entry(90, EntryBody::StartOffset { to: Offset::new(step as u64) }));
                 }
                 journal.submit(entries, done).unwrap();
@@ -70,72 +71,73 @@ fn live(storage: &MemoryStorage, rng: &mut StdRng, steps: usize) -> Life {
     } else {
         drop(journal)
     }
-    Life { before, recovered, twins }
+    ProcessRun { before, recovered, models }
 }
 
-impl Life {
-    /// Says what is wrong with `found` after this life ended at `operations`.
-    fn check(&self, operations: usize, found: &[Twin]) -> Result<(), String> {
-        let mut logs = self.twins.iter().zip(&self.before).zip(found);
-        logs.try_for_each(|((twin, before), found)| twin.check(before, operations, &found.cells))
+impl ProcessRun {
+    /// Checks `found` against a crash of this run after `operations`.
+    fn check(&self, operations: usize, found: &[ModelLog]) -> Result<(), String> {
+        let mut logs = self.models.iter().zip(&self.before).zip(found);
+        logs.try_for_each(|((model, before), found)| model.check(before, operations, &found.cells))
     }
 }
 
-/// Waits for all that is under way.
+/// Waits for all submissions in flight.
 fn flush(journal: &Journal) {
     commit(journal, vec![]).unwrap();
 }
 
 #[test]
-fn nothing_promised_is_lost_wherever_it_crashes() {
+fn nothing_acknowledged_is_lost_at_any_crash_point() {
     let storage = fresh();
-    let life = live(&storage, &mut StdRng::seed_from_u64(1), 90);
+    let run = run_process(&storage, &mut StdRng::seed_from_u64(1), 90);
     for operations in 0..=storage.operations() {
         for mode in CrashMode::ALL {
             let survivor =
                 storage.at(operations).survivor(&mut StdRng::seed_from_u64(operations as u64), mode);
-            if let Err(wrong) = life.check(operations, &recover(&survivor).1) {
+            if let Err(wrong) = run.check(operations, &recover(&survivor).1) {
                 panic!("after {operations} operations, {mode:?}: {wrong}");
             }
         }
     }
 }
 
-/// One life after the other on the same disk, each ended by a crash, some while it still recovered from the last.
+/// Consecutive runs on the same disk, each ended by a crash, some during recovery.
 #[test]
-fn nothing_promised_is_lost_in_a_storm_of_crashes() {
+fn nothing_acknowledged_is_lost_in_repeated_crashes() {
     for seed in 0..6 {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut storage = fresh();
-        // The last life that got beyond its recovery, and where it ended: what it did not promise is settled only when
-        // a later one has recovered.
-        let mut last: Option<(Life, usize)> = None;
+        // The last run that completed its recovery, and where it crashed: its unacknowledged changes are
+        // settled only once a later run has recovered.
+        let mut last: Option<(ProcessRun, usize)> = None;
         for number in 0..12 {
-            let life = live(&storage, &mut rng, 60);
+            let run = run_process(&storage, &mut rng, 60);
             let mut end = (0, storage.clone());
             for _ in 0..6 {
-                let operations = crash_point(&mut rng, life.recovered, storage.operations());
-                let (mode, crash) = (CrashMode::ALL[rng.random_range(0..4)], rng.random());
+                let operations = crash_point(&mut rng, run.recovered, storage.operations());
+                let mode = CrashMode::ALL[rng.random_range(0..4)];
+                let crash = rng.random();
                 let survive = || storage.at(operations).survivor(&mut StdRng::seed_from_u64(crash), mode);
                 let found = recover(&survive()).1;
                 let verdict = match &last {
-                    Some((last, end)) if operations < life.recovered => last.check(*end, &found),
-                    _ => life.check(operations, &found),
+                    Some((last, end)) if operations < run.recovered => last.check(*end, &found),
+                    _ => run.check(operations, &found),
                 };
                 if let Err(wrong) = verdict {
-                    panic!("seed {seed}, life {number}, after {operations} operations, {mode:?}: {wrong}");
+                    panic!("seed {seed}, run {number}, after {operations} operations, {mode:?}: {wrong}");
                 }
                 end = (operations, survive());
             }
-            if end.0 >= life.recovered {
-                last = Some((life, end.0));
+            if end.0 >= run.recovered {
+                last = Some((run, end.0));
             }
             storage = end.1;
         }
     }
 }
 
-/// Any point of a life, its recovery often enough.
+/// A random crash point, often within recovery.
 fn crash_point(rng: &mut StdRng, recovered: usize, total: usize) -> usize {
     if rng.random_bool(0.3) { rng.random_range(0..=recovered) } else { rng.random_range(0..=total) }
 }

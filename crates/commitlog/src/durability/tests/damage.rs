@@ -54,7 +54,7 @@ fn a_torn_last_group_is_left_out() {
     let file = storage.open(&path).unwrap();
     file.write_at(last, &[0; SECTOR_BYTES as usize]).unwrap();
     assert_eq!(frames(&storage).unwrap() as u64, GROUPS - 1);
-    // And the journal goes on in its place.
+    // The journal continues at its position.
     let journal = start(&storage, tiny());
     let segment = segment(&storage, "a");
     commit(&journal, vec![append(1, 5, vec![1; 10], &segment)]).unwrap();
@@ -110,7 +110,7 @@ fn a_damaged_beginning_of_a_later_file_is_an_error() {
     storage.flip_bit(&paths[1], FILE_HEADER_BYTES + 100, 1);
     assert!(matches!(frames(&storage), Err(RecoverError::Corrupt { .. })));
     storage.flip_bit(&paths[1], FILE_HEADER_BYTES + 100, 1);
-    // All of a file's groups gone, and its header there.
+    // All groups of a file are lost, but its header is intact.
     let file = storage.open(&paths[1]).unwrap();
     let len = file.len().unwrap() - FILE_HEADER_BYTES;
     let mut saved = vec![0; len as usize];
@@ -155,7 +155,7 @@ fn a_later_format_is_refused_by_its_version() {
 }
 
 #[test]
-fn an_unfinished_file_is_cleared_away() {
+fn an_unfinished_file_is_removed() {
     let (storage, _) = filled();
     storage.create(&dir().join("00000000000000000002.journal")).unwrap().set_len(9000).unwrap();
     storage.create(&dir().join("notes.txt")).unwrap();
@@ -164,7 +164,7 @@ fn an_unfinished_file_is_cleared_away() {
     assert_eq!(storage.list(&dir()).unwrap(), ["00000000000000000001.journal", "notes.txt"]);
 }
 
-/// Whatever a producer sends, it is never taken for a group: it does not know the salt.
+/// A producer's bytes are never mistaken for a group, because it does not know the salt.
 #[test]
 fn payload_that_looks_like_a_group_is_payload() {
     let (other, path) = filled();

@@ -12,12 +12,12 @@ fn fault(at: FaultPoint, path: &str, after: u64) -> Fault {
     Fault { at, path: path.into(), after, times: 1, error: ErrorKind::Other }
 }
 
-/// One failure, once; the disk then claims to be well again. Nothing is done after it, and nothing before is lost.
-fn fails_for_good(fault: Fault, large: bool) {
+/// Injects one transient failure: nothing succeeds after it, and nothing from before it is lost.
+fn check_failure_is_final(fault: Fault, large: bool) {
     let storage = MemoryStorage::new();
     let file = segment(&storage, "segment");
-    let observed = Arc::new(Observed::default());
-    let journal = start_observed(&storage, tiny(), observed.clone());
+    let observer = Arc::new(RecordingObserver::default());
+    let journal = start_observed(&storage, tiny(), observer.clone());
     journal.replay_done();
     let text = format!("{fault:?}");
     storage.inject(fault);
@@ -36,9 +36,9 @@ fn fails_for_good(fault: Fault, large: bool) {
     assert!(matches!(journal.sync_files(vec![], Box::new(|_| ())), Err(SubmitError::Failed(_))));
     let failure = journal.failure().unwrap().to_string();
     assert!(journal.close().is_err());
-    // Asked only now: the failure holds for all before the observer is told of it.
-    let told: Vec<_> = observed.failed.lock().unwrap().iter().map(ToString::to_string).collect();
-    assert_eq!(told, [failure], "{text}");
+    // Checked only now: callers see the failure before the observer is notified.
+    let reported: Vec<_> = observer.failed.lock().unwrap().iter().map(ToString::to_string).collect();
+    assert_eq!(reported, [failure], "{text}");
 
     let survivor = storage.survivor(&mut StdRng::seed_from_u64(1), CrashMode::Kill);
     let found = Journal::recover(&survivor, &dir()).unwrap().take(partition(1)).len();
@@ -52,21 +52,21 @@ fn fails_for_good(fault: Fault, large: bool) {
 #[test]
 fn any_failed_write_or_sync_of_the_journal_is_final() {
     for after in [0, 1, 7, 40] {
-        fails_for_good(fault(FaultPoint::Write, "journal/", after), false);
-        fails_for_good(fault(FaultPoint::SyncData, "journal/", after), false);
+        check_failure_is_final(fault(FaultPoint::Write, "journal/", after), false);
+        check_failure_is_final(fault(FaultPoint::SyncData, "journal/", after), false);
     }
-    fails_for_good(fault(FaultPoint::Name, "journal/", 0), false);
-    fails_for_good(fault(FaultPoint::SyncDir, "/log/journal", 0), false);
+    check_failure_is_final(fault(FaultPoint::Name, "journal/", 0), false);
+    check_failure_is_final(fault(FaultPoint::SyncDir, "/log/journal", 0), false);
 }
 
 #[test]
 fn a_failed_sync_of_a_segment_is_final() {
-    fails_for_good(fault(FaultPoint::SyncData, "segment", 0), false);
-    fails_for_good(fault(FaultPoint::SyncData, "segment", 2), true);
+    check_failure_is_final(fault(FaultPoint::SyncData, "segment", 0), false);
+    check_failure_is_final(fault(FaultPoint::SyncData, "segment", 2), true);
 }
 
 #[test]
-fn a_failed_sync_for_someone_else_is_final() {
+fn a_failed_background_sync_is_final() {
     let storage = MemoryStorage::new();
     let file = segment(&storage, "relaxed");
     let journal = start(&storage, tiny());
@@ -100,7 +100,7 @@ fn a_file_that_was_deleted_meanwhile_is_no_failure() {
 }
 
 #[test]
-fn everyone_who_waits_is_told_of_the_failure() {
+fn every_pending_submission_gets_the_failure() {
     let storage = MemoryStorage::new();
     let file = segment(&storage, "a");
     let journal = start(&storage, tiny());
@@ -119,25 +119,26 @@ fn everyone_who_waits_is_told_of_the_failure() {
 }
 
 #[test]
-fn a_failure_beside_a_group_fails_the_group() {
+fn a_concurrent_failure_fails_the_group() {
     let storage = MemoryStorage::new();
-    let (file, relaxed) = (segment(&storage, "a"), segment(&storage, "relaxed"));
+    let file = segment(&storage, "a");
+    let relaxed = segment(&storage, "relaxed");
     let journal = start(&storage, tiny());
     commit(&journal, vec![append(1, 0, vec![1], &file)]).unwrap();
     std::thread::sleep(Duration::from_millis(30));
     let paused = storage.pause_syncs("journal");
-    let beside = submit(&journal, vec![append(1, 1, vec![1], &file)]).unwrap();
+    let concurrent = submit(&journal, vec![append(1, 1, vec![1], &file)]).unwrap();
     paused.wait_until_blocked();
     storage.inject(fault(FaultPoint::SyncData, "relaxed", 0));
     let (send, receive) = mpsc::channel();
     journal.sync_files(vec![relaxed], Box::new(move |outcome| send.send(outcome).unwrap())).unwrap();
     assert!(receive.recv().unwrap().is_err());
     drop(paused);
-    assert!(beside.recv().unwrap().is_err());
+    assert!(concurrent.recv().unwrap().is_err());
 }
 
-/// A group that was written and whose sync failed may be in the cache alone. What is written after a restart must not
-/// outlive it, or the journal would have a hole.
+/// A group whose sync failed may be in the page cache only. Groups written after a restart must not outlive
+/// it, or the journal would have a gap.
 #[test]
 fn a_group_of_a_failed_sync_leaves_no_hole_after_a_restart() {
     let storage = MemoryStorage::new();
@@ -155,11 +156,11 @@ fn a_group_of_a_failed_sync_leaves_no_hole_after_a_restart() {
     assert_eq!(Journal::recover(&survivor, &dir()).unwrap().take(partition(1)).len(), 3);
 }
 
-/// The power fails behind a process that finished what the one before it left; nothing that it believed may be missing.
-fn finished_and_crashed(storage: &MemoryStorage, text: &str) {
+/// Restarts, closes the journal, and cuts the power: the journal must still be readable.
+fn restart_and_cut_power(storage: &MemoryStorage, text: &str) {
     let journal = start(storage, tiny());
     journal.replay_done();
-    // Each full file is begun anew.
+    // This reuses each full file.
     journal.close().unwrap();
     let survivor = storage.survivor(&mut StdRng::seed_from_u64(1), CrashMode::LoseUnsynced);
     if let Err(error) = Journal::recover(&survivor, &dir()) {
@@ -168,7 +169,7 @@ fn finished_and_crashed(storage: &MemoryStorage, text: &str) {
 }
 
 #[test]
-fn headers_that_only_the_page_cache_knows_leave_no_gap() {
+fn headers_that_are_only_in_the_page_cache_leave_no_gap() {
     let (storage, _) = super::damage::three_files();
     storage.record();
     let journal = start(&storage, tiny());
@@ -176,7 +177,7 @@ fn headers_that_only_the_page_cache_knows_leave_no_gap() {
     journal.close().unwrap();
     for operations in 0..=storage.operations() {
         let killed = storage.at(operations);
-        finished_and_crashed(&killed, &format!("killed after {operations} of {}", storage.operations()));
+        restart_and_cut_power(&killed, &format!("killed after {operations} of {}", storage.operations()));
     }
 }
 
@@ -188,9 +189,9 @@ fn headers_whose_sync_failed_leave_no_gap() {
         storage.inject(fault(FaultPoint::SyncData, "journal", after));
         journal.replay_done();
         let closed = journal.close();
-        assert!(closed.is_err() || after > 1, "full files are begun anew");
+        assert!(closed.is_err() || after > 1, "full files are reused");
         storage.heal();
-        finished_and_crashed(&storage, &format!("sync {after} failed"));
+        restart_and_cut_power(&storage, &format!("sync {after} failed"));
     }
 }
 
@@ -208,7 +209,7 @@ fn a_full_disk_stops_growth_and_nothing_else() {
     }
     assert!(journal.metrics().recycled_files > 10);
     storage.set_capacity(None);
-    // Another file is made beside the commits, when one is wanted next.
+    // Another file is created in the background when one is next needed.
     let deadline = Instant::now() + Duration::from_secs(20);
     for i in 300.. {
         commit(&journal, vec![append(1, i, vec![1; 1000], &file)]).unwrap();

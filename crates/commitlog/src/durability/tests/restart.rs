@@ -5,8 +5,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use vltava_storage::CrashMode;
 
-/// Where a segment has the first ten bytes of partition 1, of which only the journal's frame is known to be on stable storage,
-/// and a process has just started.
+/// A process that has just started, with ten bytes of partition 1 that are durable only in the journal.
 fn restarted(observer: Arc<dyn JournalObserver>) -> (MemoryStorage, Journal) {
     let storage = MemoryStorage::new();
     let file = segment(&storage, "slow-one");
@@ -37,11 +36,11 @@ fn fill(storage: &MemoryStorage, journal: &Journal) {
 }
 
 #[test]
-fn frames_stay_until_what_a_start_left_is_synced() {
-    let observed = Arc::new(Observed::default());
-    let (storage, journal) = restarted(observed.clone());
+fn frames_stay_until_replayed_segments_are_synced() {
+    let observer = Arc::new(RecordingObserver::default());
+    let (storage, journal) = restarted(observer.clone());
     let paused = storage.pause_syncs("slow-one");
-    // Before the replay is done: full files wait to be given free when it is.
+    // Before the replay is done, so that full files wait to be released.
     fill(&storage, &journal);
     journal.replay_done();
     paused.wait_until_blocked();
@@ -49,7 +48,7 @@ fn frames_stay_until_what_a_start_left_is_synced() {
     drop(paused);
     journal.close().unwrap();
     assert_eq!(after_power_cut(&storage), (10, false));
-    assert_eq!(observed.synced.lock().unwrap()[0], (partition(1), Offset::new(10)));
+    assert_eq!(observer.synced.lock().unwrap()[0], (partition(1), Offset::new(10)));
 }
 
 #[test]
@@ -61,23 +60,23 @@ fn a_journal_that_is_closed_in_the_midst_of_a_replay_keeps_its_frames() {
 }
 
 #[test]
-fn no_end_is_told_that_a_cut_or_a_deletion_has_overtaken() {
+fn no_stale_end_of_a_replay_is_reported_after_a_truncation_or_deletion() {
     for body in [EntryBody::Truncate { to: Offset::new(4) }, EntryBody::Delete] {
-        let observed = Arc::new(Observed::default());
-        let (storage, journal) = restarted(observed.clone());
+        let observer = Arc::new(RecordingObserver::default());
+        let (storage, journal) = restarted(observer.clone());
         let paused = storage.pause_syncs("slow-one");
         journal.replay_done();
         paused.wait_until_blocked();
         commit(&journal, vec![entry(1, body)]).unwrap();
         drop(paused);
         journal.close().unwrap();
-        assert!(observed.synced.lock().unwrap().is_empty());
+        assert!(observer.synced.lock().unwrap().is_empty());
     }
 }
 
-/// A frame that says that all is synced makes those before it void, also those of before the start.
+/// A `Synced` frame makes all earlier frames obsolete, including those from before the start.
 #[test]
-fn a_sync_of_all_covers_what_a_start_left() {
+fn a_synced_frame_covers_replayed_segments() {
     let (storage, journal) = restarted(Arc::new(()));
     let next = segment(&storage, "next");
     commit(&journal, vec![append(1, 10, vec![1; 4000], &next)]).unwrap();

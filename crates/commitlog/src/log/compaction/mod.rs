@@ -1,8 +1,8 @@
 //! Log compaction: keeps the last record of each key, and removes those before it.
 //!
 //! Records of aborted transactions are removed, too, and batches of committed ones become ordinary batches. A
-//! transaction marker stays as long as a tombstone, so that whoever has read the records before sees the
-//! outcome. Open transactions are not touched.
+//! transaction marker stays as long as a tombstone, so that a consumer that has read the earlier records sees
+//! the outcome. Open transactions are not touched.
 //!
 //! Records keep their offsets, and batches still cover all offsets: if those before a batch are removed, it
 //! begins earlier, and has fewer records than offsets. So nothing else has to know of compaction.
@@ -10,37 +10,40 @@
 //! ```text
 //! Compactor (any thread, a step at a time)      Log (its owner)
 //!   reads what is new: where is each key last?
-//!   writes a group of segments anew, synced ──▶ install: notes it durably, renames, swaps the view
+//!   rewrites a group of segments and syncs  ──▶ install: notes it durably, renames, swaps the view
 //!   …                                           a restart finishes what was noted
 //! ```
 //!
-//! - `pass`: the steps.  - `keys`: where each key is last.  - `output`: the new segment.  - `state`: how far it is, on disk.
+//! - `pass`: the steps of a pass.
+//! - `offset_map`: the last offset of each key.
+//! - `output`: the new segment.
+//! - `state`: the progress, on disk.
 //!
 //! The caller decides when to compact, up to which offset, and what time it is.
 
-mod keys;
+mod offset_map;
 mod output;
 mod pass;
 mod state;
 #[cfg(test)]
 mod tests;
 
-pub use pass::{CompactError, CompactionSettings, CompactionStats, Compactor, Step};
-pub(crate) use state::{NAME, Progress, read, remove, write};
+pub use pass::{CompactError, CompactionSettings, CompactionStats, CompactionStep, Compactor};
+pub(crate) use state::{CompactionProgress, NAME, read, remove, write};
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use vltava_model::Offset;
 
-use self::output::Staged;
+use self::output::StagedSegment;
 use super::aborted::AbortedBatches;
-use super::cuts::Cuts;
 use super::error::LogError;
-use super::home::FileKind;
+use super::location::FileKind;
 use super::log::Log;
-use super::reader::{LogReader, ReadError, View};
+use super::reader::{LogReader, LogView, ReadError};
 use super::segment::{Segment, remove_files};
+use super::truncation_history::TruncationHistory;
 
 /// The part of a log that can be compacted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,8 +79,11 @@ impl LogReader {
     pub fn dirt(&self, limit: Offset, appended_before: Option<i64>) -> Result<Dirt, ReadError> {
         let _gate = self.shared.enter();
         let view = self.shared.view.load();
-        let Progress { clean_to, tombstones_due_ms, .. } = *vltava_threads::lock(&self.shared.compaction);
-        let (mut clean_bytes, mut dirty_bytes, mut oldest_ms) = (0, 0, None);
+        let CompactionProgress { clean_to, tombstones_due_ms, .. } =
+            *vltava_threads::lock(&self.shared.compaction);
+        let mut clean_bytes = 0;
+        let mut dirty_bytes = 0;
+        let mut oldest_ms = None;
         let mut end = view.segments[0].base();
         for pair in view.segments.windows(2).take_while(|pair| pair[1].base() <= limit) {
             let extent = pair[0].extent()?;
@@ -99,15 +105,15 @@ impl LogReader {
 /// A result of a [`Compactor`], for [`Log::install`].
 pub struct Compacted {
     /// The log's progress when this was made. It must still be the same at the installation.
-    before: Progress,
-    after: Progress,
-    cuts: Cuts,
-    cut_count: u64,
+    before: CompactionProgress,
+    after: CompactionProgress,
+    truncations: TruncationHistory,
+    truncation_count: u64,
     replacement: Option<Replacement>,
 }
 
 struct Replacement {
-    staged: Staged,
+    staged: StagedSegment,
     sources: Vec<Arc<Segment>>,
     /// The offsets of removed transaction markers.
     markers: BTreeSet<Offset>,
@@ -140,7 +146,7 @@ impl Log {
             self.reader(),
             (sealed.iter().map(|pair| pair[0].clone()).collect(), end),
             (self.producers.iter().filter_map(newest).collect(), AbortedBatches::new(&aborted)),
-            (self.compaction, self.cuts.clone(), self.cut_count),
+            (self.compaction, self.truncations.clone(), self.truncation_count),
             (self.config.segment_bytes, settings),
             self.recovery_point,
         )
@@ -153,12 +159,15 @@ impl Log {
     }
 
     fn install_checked(&mut self, compacted: Compacted) -> Result<bool, LogError> {
-        let Compacted { before, after, cuts, cut_count, replacement } = compacted;
-        if before != self.compaction || cut_count != self.cut_count || cuts != self.cuts {
+        let Compacted { before, after, truncations, truncation_count, replacement } = compacted;
+        if before != self.compaction
+            || truncation_count != self.truncation_count
+            || truncations != self.truncations
+        {
             return Ok(false);
         }
         let Some(mut replacement) = replacement else {
-            self.note_progress(after)?;
+            self.save_progress(after)?;
             return Ok(true);
         };
         let view = self.shared.view.load_full();
@@ -166,10 +175,13 @@ impl Log {
         let found = view.segments.iter().position(|segment| Arc::ptr_eq(segment, &sources[0]));
         // Retention may have deleted the first ones.
         let Some(at) = found else { return Ok(false) };
-        let behind = at + sources.len();
-        let are_there = view.segments.len() > behind
-            && view.segments[at..behind].iter().zip(sources).all(|(one, other)| Arc::ptr_eq(one, other));
-        if !are_there {
+        let after_sources = at + sources.len();
+        let are_present = view.segments.len() > after_sources
+            && view.segments[at..after_sources]
+                .iter()
+                .zip(sources)
+                .all(|(one, other)| Arc::ptr_eq(one, other));
+        if !are_present {
             return Ok(false);
         }
         if !replacement.markers.is_empty() {
@@ -180,14 +192,15 @@ impl Log {
             self.save_aborted().map_err(LogError::replacing)?;
         }
         // From here on, a restart completes the replacement.
-        self.note_progress(after)?;
-        let Staged { home: staged, base, extent, is_installed } = &mut replacement.staged;
+        self.save_progress(after)?;
+        let StagedSegment { location: staged, base, extent, is_installed } = &mut replacement.staged;
         *is_installed = true;
         for kind in FileKind::SEGMENT {
-            let (from, to) = (staged.path(*base, kind), self.home.path(*base, kind));
-            self.home.with_reserve(|| self.home.storage.rename(&from, &to))?;
+            let from = staged.path(*base, kind);
+            let to = self.location.path(*base, kind);
+            self.location.with_reserve(|| self.location.storage.rename(&from, &to))?;
         }
-        let segment = Segment::installed(self.home.clone(), *base, *extent);
+        let segment = Segment::installed(self.location.clone(), *base, *extent);
         // The clock may have been corrected meanwhile, and with it the times of appends.
         let appended = sources.iter().filter_map(|source| Some(source.extent().ok()?.last_append_ms)).max();
         if appended.is_some_and(|at_ms| segment.restamp(at_ms)) {
@@ -195,13 +208,13 @@ impl Log {
         }
         let mut segments = view.segments[..at].to_vec();
         segments.push(Arc::new(segment));
-        segments.extend_from_slice(&view.segments[behind..]);
-        self.shared.view.store(Arc::new(View { log_start: view.log_start, segments }));
+        segments.extend_from_slice(&view.segments[after_sources..]);
+        self.shared.view.store(Arc::new(LogView { log_start: view.log_start, segments }));
         // Removed records must not be read from memory, either.
         self.shared.tail().release_below(extent.end);
         // Readers keep them open.
-        for gone in &sources[1..] {
-            remove_files(&self.home, gone.base())?;
+        for replaced_segment in &sources[1..] {
+            remove_files(&self.location, replaced_segment.base())?;
         }
         if !replacement.markers.is_empty() {
             // Earlier snapshots refer to the earlier file of aborted transactions.
@@ -211,38 +224,38 @@ impl Log {
     }
 
     /// Saves the progress. May fail for lack of space.
-    fn note_progress(&mut self, progress: Progress) -> Result<(), LogError> {
-        write(&self.home, &progress).map_err(LogError::replacing)?;
+    fn save_progress(&mut self, progress: CompactionProgress) -> Result<(), LogError> {
+        write(&self.location, &progress).map_err(LogError::replacing)?;
         self.set_compaction(progress);
         Ok(())
     }
 
-    fn set_compaction(&mut self, progress: Progress) {
+    fn set_compaction(&mut self, progress: CompactionProgress) {
         self.compaction = progress;
         *vltava_threads::lock(&self.shared.compaction) = progress;
     }
 
     /// Whether the log is compacted beyond `end`.
-    pub(super) fn is_compacted_behind(&self, end: Offset) -> bool {
+    pub(super) fn is_compacted_past(&self, end: Offset) -> bool {
         end < self.compaction.synced_to.max(self.compaction.clean_to)
     }
 
     /// To be called before the log is truncated to `end`: what is appended there later is neither compacted
     /// nor synced. May fail for lack of space.
-    pub(super) fn cut_compaction(&mut self, end: Offset) -> Result<(), LogError> {
-        if !self.is_compacted_behind(end) {
+    pub(super) fn truncate_compaction(&mut self, end: Offset) -> Result<(), LogError> {
+        if !self.is_compacted_past(end) {
             return Ok(());
         }
         // The new progress does not name the last replaced segments, so their removal has to be durable.
-        self.home.storage.sync_dir(&self.home.dir)?;
-        self.note_progress(self.compaction.cut(end))
+        self.location.storage.sync_dir(&self.location.dir)?;
+        self.save_progress(self.compaction.truncated_to(end))
     }
 
     /// To be called while the log is emptied.
     pub(super) fn forget_compaction(&mut self) -> Result<(), LogError> {
-        if self.compaction != Progress::default() {
-            remove(&self.home)?;
-            self.set_compaction(Progress::default());
+        if self.compaction != CompactionProgress::default() {
+            remove(&self.location)?;
+            self.set_compaction(CompactionProgress::default());
         }
         Ok(())
     }

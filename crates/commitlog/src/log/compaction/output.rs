@@ -9,20 +9,20 @@ use vltava_model::batch::{Batch, BatchError, MAX_BATCH_BYTES, RecordView, Thinne
 use vltava_model::{LeaderEpoch, Offset};
 use vltava_storage::StorageFile;
 
-use crate::log::cuts::Cuts;
 use crate::log::damage::SegmentError;
-use crate::log::home::{FileKind, Home};
+use crate::log::location::{FileKind, LogLocation};
 use crate::log::segment::{Extent, Segment, remove_files};
+use crate::log::truncation_history::TruncationHistory;
 
 /// The approximate size of a write. Concurrent appends do not wait longer than that for the disk.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// A compacted segment that is being written.
-pub(super) struct Output {
-    home: Arc<Home>,
+pub(super) struct SegmentWriter {
+    location: Arc<LogLocation>,
     segment: Segment,
     created_ms: i64,
-    cuts: Cuts,
+    truncations: TruncationHistory,
     /// The offset after the last batch.
     next: Offset,
     /// The leader epoch of the last batch that was visited, and so of the offsets left out after `next`.
@@ -33,16 +33,22 @@ pub(super) struct Output {
     is_kept: bool,
 }
 
-impl Output {
+impl SegmentWriter {
     /// Begins a segment at `base` that counts as created at `created_ms`.
-    pub(super) fn new(home: Arc<Home>, base: Offset, created_ms: i64, cuts: Cuts) -> Self {
-        let segment = Segment::fresh(home.clone(), base);
-        let (pending, epoch) = (Vec::new(), None);
+    pub(super) fn new(
+        location: Arc<LogLocation>,
+        base: Offset,
+        created_ms: i64,
+        truncations: TruncationHistory,
+    ) -> Self {
+        let segment = Segment::fresh(location.clone(), base);
+        let pending = Vec::new();
+        let epoch = None;
         Self {
-            home,
+            location,
             segment,
             created_ms,
-            cuts,
+            truncations,
             next: base,
             epoch,
             pending,
@@ -63,7 +69,7 @@ impl Output {
 
     /// Adds a batch as it is.
     pub(super) fn keep(&mut self, batch: &Batch) -> Result<(), SegmentError> {
-        self.reach(batch)?;
+        self.close_epoch(batch)?;
         if self.next < batch.header().base_offset {
             self.fill(batch.header().base_offset)?;
         }
@@ -79,7 +85,7 @@ impl Output {
         keeps_producer: bool,
         mut keeps: impl FnMut(RecordView<'_>) -> bool,
     ) -> Result<Result<(), BatchError>, SegmentError> {
-        self.reach(batch)?;
+        self.close_epoch(batch)?;
         let own_base = batch.header().base_offset;
         let mut base = if keeps_producer { own_base } else { self.next };
         let mut thin = batch.thin(Thinned { base, keeps_producer, delete_horizon_ms }, &mut keeps);
@@ -108,7 +114,7 @@ impl Output {
     /// the offsets left out before, so that each epoch begins where it did. Likewise below the log start: the
     /// log's first batch must not begin earlier than it did, because the leader has told followers to begin
     /// there.
-    fn reach(&mut self, batch: &Batch) -> Result<(), SegmentError> {
+    fn close_epoch(&mut self, batch: &Batch) -> Result<(), SegmentError> {
         let header = batch.header();
         if self.epoch != header.leader_epoch && self.next < header.base_offset {
             self.epoch = self.epoch.or(header.leader_epoch);
@@ -132,7 +138,7 @@ impl Output {
 
     fn write(&mut self) -> Result<(), SegmentError> {
         if !self.pending.is_empty() {
-            let files = self.segment.append(&self.pending, self.created_ms, &self.cuts, 0)?;
+            let files = self.segment.append(&self.pending, self.created_ms, &self.truncations, 0)?;
             // Keeps the final sync short, so that it delays others less.
             files.write_out(self.pending_bytes as u64);
             self.pending.clear();
@@ -142,7 +148,7 @@ impl Output {
     }
 
     /// Ends the segment at `end`, and syncs it with its names.
-    pub(super) fn finish(mut self, end: Offset, last_append_ms: i64) -> Result<Staged, SegmentError> {
+    pub(super) fn finish(mut self, end: Offset, last_append_ms: i64) -> Result<StagedSegment, SegmentError> {
         if self.next < end {
             self.fill(end)?;
         }
@@ -151,44 +157,45 @@ impl Output {
         self.segment.write_indexes()?;
         // Only the time index has the time of the last append. Without it the creation time of the oldest
         // source would count, and retention would delete the segment too early.
-        let times = self.home.path(self.segment.base(), FileKind::TimeIndex);
-        self.home.storage.open(&times)?.sync_data()?;
+        let times = self.location.path(self.segment.base(), FileKind::TimeIndex);
+        self.location.storage.open(&times)?.sync_data()?;
         self.segment.files()?.sync_data()?;
-        let (base, extent) = (self.segment.base(), self.segment.extent()?);
+        let base = self.segment.base();
+        let extent = self.segment.extent()?;
         assert_eq!(extent.end, end, "a segment takes the place of others when it ends where they did");
         self.is_kept = true;
-        Ok(Staged { home: self.home.clone(), base, extent, is_installed: false })
+        Ok(StagedSegment { location: self.location.clone(), base, extent, is_installed: false })
     }
 }
 
-impl Drop for Output {
+impl Drop for SegmentWriter {
     fn drop(&mut self) {
         if !self.is_kept {
-            give_up(&self.home, self.segment.base());
+            remove_staged_files(&self.location, self.segment.base());
         }
     }
 }
 
 /// A compacted segment that is ready to replace others.
-pub(super) struct Staged {
-    pub(super) home: Arc<Home>,
+pub(super) struct StagedSegment {
+    pub(super) location: Arc<LogLocation>,
     pub(super) base: Offset,
     pub(super) extent: Extent,
     /// Whether its files have their final names.
     pub(super) is_installed: bool,
 }
 
-impl Drop for Staged {
+impl Drop for StagedSegment {
     fn drop(&mut self) {
         if !self.is_installed {
-            give_up(&self.home, self.base);
+            remove_staged_files(&self.location, self.base);
         }
     }
 }
 
 /// Removes the temporary files. The next start removes what stays.
-fn give_up(home: &Home, base: Offset) {
-    if let Err(error) = remove_files(home, base) {
-        tracing::debug!(log = %home.dir.display(), %error, "an unfinished segment stays until the next start");
+fn remove_staged_files(location: &LogLocation, base: Offset) {
+    if let Err(error) = remove_files(location, base) {
+        tracing::debug!(log = %location.dir.display(), %error, "an unfinished segment stays until the next start");
     }
 }

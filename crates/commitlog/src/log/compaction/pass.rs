@@ -14,18 +14,18 @@ use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Offset, ProducerId};
 use vltava_storage::StorageFile;
 
-use super::keys::Keys;
-use super::output::Output;
-use super::state::{NEVER_MS, Progress};
+use super::offset_map::OffsetMap;
+use super::output::SegmentWriter;
+use super::state::{CompactionProgress, NEVER_MS};
 use super::{Compacted, Replacement};
 use crate::log::aborted::AbortedBatches;
 use crate::log::check::ENTRY_BYTES;
 use crate::log::config::millis;
-use crate::log::cuts::Cuts;
 use crate::log::damage::SegmentError;
-use crate::log::home::FileKind;
+use crate::log::location::FileKind;
 use crate::log::reader::{LogReader, ReadBatches, ReadError};
 use crate::log::segment::{Extent, Segment};
+use crate::log::truncation_history::TruncationHistory;
 
 /// The approximate size of a read. Concurrent appends do not wait longer than that for the disk, or for a
 /// processor.
@@ -85,7 +85,7 @@ pub enum CompactError {
 }
 
 /// The result of a step.
-pub enum Step {
+pub enum CompactionStep {
     /// There is more to do.
     More,
     /// This has to be installed before the next step.
@@ -105,23 +105,23 @@ pub struct Compactor {
     /// Everything below this was on stable storage when the pass began.
     synced_to: Offset,
     /// How many bytes may be written before some are freed.
-    room: Box<dyn Fn() -> u64 + Send>,
+    free_space: Box<dyn Fn() -> u64 + Send>,
     /// The last batch of every producer. It stays, even without records, so that a replica copied from this
     /// log knows the producer. So does a marker that is the only trace of a producer's epoch.
     producers: BTreeMap<ProducerId, Offset>,
     aborted: AbortedBatches,
-    progress: Progress,
-    cuts: Cuts,
-    cut_count: u64,
+    progress: CompactionProgress,
+    truncations: TruncationHistory,
+    truncation_count: u64,
     segment_bytes: u32,
     settings: CompactionSettings,
-    keys: Keys,
-    phase: Phase,
+    keys: OffsetMap,
+    phase: PassPhase,
     tombstones_due_ms: i64,
     stats: CompactionStats,
 }
 
-enum Phase {
+enum PassPhase {
     Beginning {
         next: Offset,
         end: Offset,
@@ -134,7 +134,7 @@ enum Phase {
     /// Writes the records that stay, of all below `end`.
     Writing {
         end: Offset,
-        group: Option<Box<Group>>,
+        group: Option<Box<SegmentGroup>>,
     },
     Ending {
         end: Offset,
@@ -143,8 +143,8 @@ enum Phase {
 }
 
 /// Segments that become one.
-struct Group {
-    output: Output,
+struct SegmentGroup {
+    output: SegmentWriter,
     sources: Vec<Arc<Segment>>,
     next: Offset,
     bytes: u64,
@@ -161,7 +161,7 @@ impl Compactor {
         reader: LogReader,
         (segments, end): (Vec<Arc<Segment>>, Offset),
         (producers, aborted): (BTreeMap<ProducerId, Offset>, AbortedBatches),
-        (progress, cuts, cut_count): (Progress, Cuts, u64),
+        (progress, truncations, truncation_count): (CompactionProgress, TruncationHistory, u64),
         (segment_bytes, settings): (u32, CompactionSettings),
         synced_to: Offset,
     ) -> Self {
@@ -171,18 +171,18 @@ impl Compactor {
         let tombstones_below = settings.tombstones_below.min(progress.clean_to);
         let settings = CompactionSettings { tombstones_below, ..settings };
         Self {
-            keys: Keys::with_room(0),
-            phase: if segments.is_empty() { Phase::Over } else { Phase::Beginning { next, end } },
+            keys: OffsetMap::with_capacity(0),
+            phase: if segments.is_empty() { PassPhase::Over } else { PassPhase::Beginning { next, end } },
             reader,
             segments: segments.into(),
             replaced: Vec::new(),
             synced_to,
-            room: Box::new(|| u64::MAX),
+            free_space: Box::new(|| u64::MAX),
             producers,
             aborted,
             progress,
-            cuts,
-            cut_count,
+            truncations,
+            truncation_count,
             segment_bytes,
             settings,
             tombstones_due_ms: NEVER_MS,
@@ -190,64 +190,65 @@ impl Compactor {
         }
     }
 
-    /// Limits the disk space for the pass: `room` returns how many bytes it may use at the moment. A segment
-    /// is rewritten only if there is space for all of it. If the space runs out, the unfinished segment is
-    /// given up.
-    pub fn limit_room(&mut self, room: impl Fn() -> u64 + Send + 'static) {
-        self.room = Box::new(room);
+    /// Limits the disk space for the pass: `free_space` returns how many bytes it may use at the moment. A
+    /// segment is rewritten only if there is space for all of it. If the space runs out, the unfinished
+    /// segment is given up.
+    pub fn limit_room(&mut self, free_space: impl Fn() -> u64 + Send + 'static) {
+        self.free_space = Box::new(free_space);
     }
 
     /// Does the next step, and also returns how many bytes it has read and written.
     ///
     /// # Errors
     /// After an error the pass is over.
-    pub fn step(&mut self) -> Result<(Step, usize), CompactError> {
+    pub fn step(&mut self) -> Result<(CompactionStep, usize), CompactError> {
         self.replaced.clear();
-        match std::mem::replace(&mut self.phase, Phase::Over) {
-            Phase::Beginning { next, end } => {
+        match std::mem::replace(&mut self.phase, PassPhase::Over) {
+            PassPhase::Beginning { next, end } => {
                 // This comes first, so that nothing is read in vain.
-                self.check_room().map_err(|error| self.or_changed(error, &[]))?;
+                self.check_space().map_err(|error| self.classify_error(error, &[]))?;
                 // A log has no more keys than offsets.
-                let most = usize::try_from(end.since(next)).unwrap_or(usize::MAX);
-                self.keys = Keys::with_room(most.min(Keys::fit(self.settings.buffer_bytes)));
-                self.learn(next, end)
+                let max = usize::try_from(end.since(next)).unwrap_or(usize::MAX);
+                self.keys =
+                    OffsetMap::with_capacity(max.min(OffsetMap::capacity_for(self.settings.buffer_bytes)));
+                self.build_map(next, end)
             }
-            Phase::Reading { next, end } => self.learn(next, end),
-            Phase::Writing { end, group } => {
+            PassPhase::Reading { next, end } => self.build_map(next, end),
+            PassPhase::Writing { end, group } => {
                 let sources = group.as_ref().map_or_else(Vec::new, |group| group.sources.clone());
-                self.write(end, group).map_err(|error| self.or_changed(error, &sources))
+                self.write(end, group).map_err(|error| self.classify_error(error, &sources))
             }
-            Phase::Ending { end } => {
-                let after = Progress {
+            PassPhase::Ending { end } => {
+                let after = CompactionProgress {
                     clean_to: self.progress.clean_to.max(end),
                     tombstones_due_ms: self.tombstones_due_ms,
                     ..self.progress
                 };
                 Ok((self.ready(after, None), 0))
             }
-            Phase::Over => Ok((Step::Done(self.stats), 0)),
+            PassPhase::Over => Ok((CompactionStep::Done(self.stats), 0)),
         }
     }
 
     /// Tells damage from change: if a segment is not part of the log any more, its files are gone or
     /// another's, which looks like damage. Checks `sources` and all segments still to come.
-    fn or_changed(&self, error: CompactError, sources: &[Arc<Segment>]) -> CompactError {
+    fn classify_error(&self, error: CompactError, sources: &[Arc<Segment>]) -> CompactError {
         let view = self.reader.shared.view.load();
-        let is_there = |segment: &Arc<Segment>| {
+        let is_present = |segment: &Arc<Segment>| {
             view.position_of(segment.base()).is_some_and(|at| Arc::ptr_eq(&view.segments[at], segment))
         };
         match error {
-            CompactError::Read(_) if !sources.iter().chain(&self.segments).all(is_there) => {
+            CompactError::Read(_) if !sources.iter().chain(&self.segments).all(is_present) => {
                 CompactError::Changed
             }
             error => error,
         }
     }
 
-    fn check_room(&self) -> Result<(), CompactError> {
-        let room = (self.room)();
+    fn check_space(&self) -> Result<(), CompactError> {
+        let free_space = (self.free_space)();
         for segment in &self.segments {
-            if space(&segment.extent().map_err(ReadError::from)?) > room {
+            if copy_size(&segment.extent().map_err(ReadError::from)?) > free_space {
                 return Err(CompactError::NoRoom);
             }
         }
@@ -272,35 +273,36 @@ impl Compactor {
         CompactError::Read(ReadError::Corrupt(damage))
     }
 
-    fn learn(&mut self, next: Offset, end: Offset) -> Result<(Step, usize), CompactError> {
+    fn build_map(&mut self, next: Offset, end: Offset) -> Result<(CompactionStep, usize), CompactError> {
         if next >= end {
-            self.phase = Phase::Writing { end, group: None };
-            return Ok((Step::More, 0));
+            self.phase = PassPhase::Writing { end, group: None };
+            return Ok((CompactionStep::More, 0));
         }
         let (batches, read) = self.read(next, end)?;
         for batch in &batches {
             let is_first = batch.header().base_offset <= self.progress.clean_to.max(self.reader.log_start());
-            if !self.learn_batch(batch)? {
+            if !self.map_batch(batch)? {
                 if is_first {
                     // One batch must always fit, or the pass would never advance.
-                    self.keys = Keys::with_room(batch.header().record_count as usize);
-                    self.learn_batch(batch)?;
+                    self.keys = OffsetMap::with_capacity(batch.header().record_count as usize);
+                    self.map_batch(batch)?;
                 }
                 let known = if is_first { batch.header().end_offset() } else { batch.header().base_offset };
-                self.phase = Phase::Writing { end: known, group: None };
-                return Ok((Step::More, read.bytes.len()));
+                self.phase = PassPhase::Writing { end: known, group: None };
+                return Ok((CompactionStep::More, read.bytes.len()));
             }
         }
-        self.phase = Phase::Reading { next: read.end, end };
-        Ok((Step::More, read.bytes.len()))
+        self.phase = PassPhase::Reading { next: read.end, end };
+        Ok((CompactionStep::More, read.bytes.len()))
     }
 
-    /// Notes a batch's keys; false if there is no room for all of them. Those that were noted stay valid.
-    fn learn_batch(&mut self, batch: &Batch) -> Result<bool, CompactError> {
+    /// Notes a batch's keys; false if the map cannot take all of them. Those that were noted stay valid.
+    fn map_batch(&mut self, batch: &Batch) -> Result<bool, CompactError> {
         if batch.header().is_control || self.aborted.has(batch.header()) {
             return Ok(true);
         }
-        let (keys, mut fits) = (&mut self.keys, true);
+        let keys = &mut self.keys;
+        let mut fits = true;
         let visited = batch.visit(|record| {
             fits = fits && record.key.is_none_or(|key| keys.put(key, record.offset).is_ok());
         });
@@ -308,17 +310,21 @@ impl Compactor {
         Ok(fits)
     }
 
-    fn write(&mut self, end: Offset, group: Option<Box<Group>>) -> Result<(Step, usize), CompactError> {
+    fn write(
+        &mut self,
+        end: Offset,
+        group: Option<Box<SegmentGroup>>,
+    ) -> Result<(CompactionStep, usize), CompactError> {
         let next = self.segments.front().filter(|next| next.base() < end).cloned();
         let Some(mut group) = group else {
             let Some(first) = next else {
-                self.phase = Phase::Ending { end };
-                return Ok((Step::More, 0));
+                self.phase = PassPhase::Ending { end };
+                return Ok((CompactionStep::More, 0));
             };
             let extent = first.extent().map_err(ReadError::from)?;
             // Segments below the log start are deleted by retention.
             let group = if extent.end > self.reader.log_start() {
-                if space(&extent) > (self.room)() {
+                if copy_size(&extent) > (self.free_space)() {
                     return Err(CompactError::NoRoom);
                 }
                 Some(Box::new(self.begin_group(first, &extent)))
@@ -326,10 +332,10 @@ impl Compactor {
                 None
             };
             self.segments.pop_front();
-            self.phase = Phase::Writing { end, group };
-            return Ok((Step::More, 0));
+            self.phase = PassPhase::Writing { end, group };
+            return Ok((CompactionStep::More, 0));
         };
-        if (self.room)() == 0 {
+        if (self.free_space)() == 0 {
             return Err(CompactError::NoRoom);
         }
         let last = &group.sources[group.sources.len() - 1];
@@ -348,8 +354,8 @@ impl Compactor {
             }
             group.next = read.end;
             let bytes = read.bytes.len() + (group.output.bytes() - before) as usize;
-            self.phase = Phase::Writing { end, group: Some(group) };
-            return Ok((Step::More, bytes));
+            self.phase = PassPhase::Writing { end, group: Some(group) };
+            return Ok((CompactionStep::More, bytes));
         }
         if let Some(next) = next
             && self.fits(&group, &next).map_err(ReadError::from)?
@@ -357,18 +363,18 @@ impl Compactor {
             group.bytes += u64::from(next.extent().map_err(ReadError::from)?.bytes);
             group.sources.push(next);
             self.segments.pop_front();
-            self.phase = Phase::Writing { end, group: Some(group) };
-            return Ok((Step::More, 0));
+            self.phase = PassPhase::Writing { end, group: Some(group) };
+            return Ok((CompactionStep::More, 0));
         }
-        self.phase = Phase::Writing { end, group: None };
+        self.phase = PassPhase::Writing { end, group: None };
         self.end_group(*group, source_end)
     }
 
-    fn begin_group(&self, first: Arc<Segment>, extent: &Extent) -> Group {
-        let home = self.reader.shared.home.staged(self.progress.generation + 1);
+    fn begin_group(&self, first: Arc<Segment>, extent: &Extent) -> SegmentGroup {
+        let location = self.reader.shared.location.staged(self.progress.generation + 1);
         let next = first.base().max(self.reader.log_start());
-        Group {
-            output: Output::new(home, first.base(), extent.created_ms, self.cuts.clone()),
+        SegmentGroup {
+            output: SegmentWriter::new(location, first.base(), extent.created_ms, self.truncations.clone()),
             sources: vec![first],
             next,
             bytes: u64::from(extent.bytes),
@@ -379,42 +385,51 @@ impl Compactor {
     }
 
     /// Whether a segment can join a group, even if all of its records stay.
-    fn fits(&self, group: &Group, next: &Segment) -> Result<bool, SegmentError> {
+    fn fits(&self, group: &SegmentGroup, next: &Segment) -> Result<bool, SegmentError> {
         let extent = next.extent()?;
         let bytes = u64::from(extent.bytes);
-        let most = u64::from(self.segment_bytes);
+        let max = u64::from(self.segment_bytes);
         Ok(group.sources.len() < GROUP_SEGMENTS
-            && group.output.bytes() + bytes <= most
-            && group.bytes + bytes <= most.max(GROUP_BYTES)
+            && group.output.bytes() + bytes <= max
+            && group.bytes + bytes <= max.max(GROUP_BYTES)
             && extent.end.since(group.sources[0].base()) <= RELATIVE_MAX
-            && space(&extent) <= (self.room)())
+            && copy_size(&extent) <= (self.free_space)())
     }
 
-    fn write_batch(&mut self, group: &mut Group, batch: &Batch, end: Offset) -> Result<(), CompactError> {
+    fn write_batch(
+        &mut self,
+        group: &mut SegmentGroup,
+        batch: &Batch,
+        end: Offset,
+    ) -> Result<(), CompactError> {
         let header = batch.header();
         if header.is_control {
             return self.write_control(group, batch);
         }
         let is_aborted = self.aborted.has(header);
-        let (keys, log_start, now_ms) = (&self.keys, self.reader.log_start(), self.settings.now_ms);
+        let keys = &self.keys;
+        let log_start = self.reader.log_start();
+        let now_ms = self.settings.now_ms;
         let horizon = batch.delete_horizon_ms();
         let tombstones_below = self.settings.tombstones_below;
         let has_old_tombstones = horizon.is_some_and(|due| now_ms.is_some_and(|now| due <= now));
-        let may_go = |offset| {
+        let is_removable = |offset| {
             (has_old_tombstones && offset < tombstones_below) || seeded(SeededBug::DropsTombstonesAtOnce)
         };
         let is_last = |last: Offset, offset| last <= offset && !seeded(SeededBug::CompactsLastValues);
         let keeps = |record: RecordView<'_>| {
             // Records beyond the map of keys are left to the next pass.
-            let holds = record.offset >= end
+            let is_live = record.offset >= end
                 || (record.offset >= log_start
-                    && !(record.is_tombstone && may_go(record.offset))
+                    && !(record.is_tombstone && is_removable(record.offset))
                     && record
                         .key
                         .is_some_and(|key| keys.last(key).is_none_or(|last| is_last(last, record.offset))));
-            holds && !is_aborted
+            is_live && !is_aborted
         };
-        let (mut removed, mut has_tombstones, mut held) = (0, false, self.stats.held_tombstone);
+        let mut removed = 0;
+        let mut has_tombstones = false;
+        let mut held = self.stats.held_tombstone;
         let visited = batch.visit(|record| {
             if !keeps(record) {
                 removed += 1;
@@ -440,16 +455,17 @@ impl Compactor {
         let follows = group.output.end() == header.base_offset;
         // The transaction has ended. A replica that copies this batch may get the next ones from a replica
         // without the marker.
-        let was_part = header.is_transactional;
-        if removed == 0 && new_horizon.is_none() && follows && !is_left_over && !was_part {
-            return group.output.keep(batch).map_err(writing);
+        let was_transactional = header.is_transactional;
+        if removed == 0 && new_horizon.is_none() && follows && !is_left_over && !was_transactional {
+            return group.output.keep(batch).map_err(write_error);
         }
         group.removed += removed;
         // A batch that never had a producer may have to be written again at the same place, which is not
         // worth a new segment.
-        let is_change = new_horizon.is_some() || was_part || (is_left_over && header.producer().is_some());
+        let is_change =
+            new_horizon.is_some() || was_transactional || (is_left_over && header.producer().is_some());
         group.changes += removed + u64::from(is_change);
-        let written = group.output.thin(batch, new_horizon, keeps_producer, keeps).map_err(writing)?;
+        let written = group.output.thin(batch, new_horizon, keeps_producer, keeps).map_err(write_error)?;
         written.map_err(|error| self.malformed(header.base_offset, &error))
     }
 
@@ -459,8 +475,10 @@ impl Compactor {
     }
 
     /// Writes a control batch or leaves it out: see the module `compaction`.
-    fn write_control(&mut self, group: &mut Group, batch: &Batch) -> Result<(), CompactError> {
-        let (header, horizon, now_ms) = (batch.header(), batch.delete_horizon_ms(), self.settings.now_ms);
+    fn write_control(&mut self, group: &mut SegmentGroup, batch: &Batch) -> Result<(), CompactError> {
+        let header = batch.header();
+        let horizon = batch.delete_horizon_ms();
+        let now_ms = self.settings.now_ms;
         let is_needed = batch.end_marker().is_none() || self.is_newest(header);
         let is_old = horizon.is_some_and(|due| now_ms.is_some_and(|now| due <= now));
         // If records before it were removed, the batch may begin long before its own record.
@@ -479,29 +497,33 @@ impl Compactor {
             self.tombstones_due_ms = self.tombstones_due_ms.min(horizon.or(new_horizon).unwrap_or(i64::MIN));
         }
         if !is_removed && new_horizon.is_none() && group.output.end() == header.base_offset {
-            return group.output.keep(batch).map_err(writing);
+            return group.output.keep(batch).map_err(write_error);
         }
         group.changes += u64::from(is_removed || new_horizon.is_some());
-        let written = group.output.thin(batch, new_horizon, false, |_| !is_removed).map_err(writing)?;
+        let written = group.output.thin(batch, new_horizon, false, |_| !is_removed).map_err(write_error)?;
         written.map_err(|error| self.malformed(header.base_offset, &error))
     }
 
-    fn end_group(&mut self, group: Group, end: Offset) -> Result<(Step, usize), CompactError> {
-        let Group { output, sources, bytes, changes, removed, markers, next: _ } = group;
+    fn end_group(
+        &mut self,
+        group: SegmentGroup,
+        end: Offset,
+    ) -> Result<(CompactionStep, usize), CompactError> {
+        let SegmentGroup { output, sources, bytes, changes, removed, markers, next: _ } = group;
         let mut last_append_ms = i64::MIN;
         for source in &sources {
             let extent = source.extent().map_err(ReadError::from)?;
             // Unchanged segments are synced too, because the journal's frames for them will not be replayed.
             // A sync that has nothing to write still delays others, so it is left out if possible.
             if extent.end > self.synced_to {
-                source.files().and_then(|files| Ok(files.sync_data()?)).map_err(writing)?;
+                source.files().and_then(|files| Ok(files.sync_data()?)).map_err(write_error)?;
             }
             last_append_ms = last_append_ms.max(extent.last_append_ms);
         }
         if changes == 0 && sources.len() == 1 {
-            return Ok((Step::More, 0));
+            return Ok((CompactionStep::More, 0));
         }
-        let staged = output.finish(end, last_append_ms).map_err(writing)?;
+        let staged = output.finish(end, last_append_ms).map_err(write_error)?;
         let base = staged.base;
         self.stats.removed_records += removed;
         self.stats.bytes_before += bytes;
@@ -515,7 +537,7 @@ impl Compactor {
             }
         }
         self.replaced.clone_from(&replacement.sources);
-        let after = Progress {
+        let after = CompactionProgress {
             generation: self.progress.generation + 1,
             synced_to: self.progress.synced_to.max(end),
             replaced: Some((base, end)),
@@ -524,19 +546,26 @@ impl Compactor {
         Ok((self.ready(after, Some(replacement)), 0))
     }
 
-    fn ready(&mut self, after: Progress, replacement: Option<Replacement>) -> Step {
+    fn ready(&mut self, after: CompactionProgress, replacement: Option<Replacement>) -> CompactionStep {
         let before = std::mem::replace(&mut self.progress, after);
-        let (cuts, cut_count) = (self.cuts.clone(), self.cut_count);
-        Step::Ready(Box::new(Compacted { before, after, cuts, cut_count, replacement }))
+        let truncations = self.truncations.clone();
+        let truncation_count = self.truncation_count;
+        CompactionStep::Ready(Box::new(Compacted {
+            before,
+            after,
+            truncations,
+            truncation_count,
+            replacement,
+        }))
     }
 }
 
 /// The disk space that a copy of a segment needs at most.
-fn space(extent: &Extent) -> u64 {
+fn copy_size(extent: &Extent) -> u64 {
     u64::from(extent.bytes) + u64::from(extent.batches) * ENTRY_BYTES as u64
 }
 
-fn writing(error: SegmentError) -> CompactError {
+fn write_error(error: SegmentError) -> CompactError {
     match error {
         SegmentError::Damaged(damage) => CompactError::Read(ReadError::Corrupt(damage)),
         SegmentError::Io(error) => CompactError::Write(error),

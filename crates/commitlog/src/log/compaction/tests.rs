@@ -1,4 +1,4 @@
-//! What compaction leaves is what the keys need, readable every way there is, and after a crash at any moment.
+//! Compaction keeps the last record of each key, readable by every method, and after a crash at any moment.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -59,17 +59,19 @@ fn compact(log: &mut Log, settings: CompactionSettings) -> CompactionStats {
     let mut compactor = log.compactor(log.log_end(), settings);
     loop {
         match compactor.step().unwrap().0 {
-            Step::More => {}
-            Step::Ready(compacted) => assert!(log.install(*compacted).unwrap()),
-            Step::Done(stats) => return stats,
+            CompactionStep::More => {}
+            CompactionStep::Ready(compacted) => assert!(log.install(*compacted).unwrap()),
+            CompactionStep::Done(stats) => return stats,
         }
     }
 }
 
-/// All batches, which follow on each other.
+/// All batches; checks that they have no gaps.
 fn batches(log: &Log) -> Vec<Batch> {
-    let (reader, end) = (log.reader(), log.log_end());
-    let (mut next, mut all) = (log.log_start(), Vec::<Batch>::new());
+    let reader = log.reader();
+    let end = log.log_end();
+    let mut next = log.log_start();
+    let mut all = Vec::<Batch>::new();
     while next < end {
         let read = reader.read(next, 200, end).unwrap();
         assert!(read.end > next, "nothing is read at {next}");
@@ -93,7 +95,7 @@ fn records(log: &Log) -> Vec<Record> {
 
 type Values = BTreeMap<String, Option<String>>;
 
-/// What each key has in the end.
+/// The final value of each key.
 fn values(records: &[Record]) -> Values {
     let text = |bytes: &bytes::Bytes| String::from_utf8(bytes.to_vec()).unwrap();
     let pair = |record: &Record| (text(record.key.as_ref().unwrap()), record.value.as_ref().map(text));
@@ -113,20 +115,22 @@ fn scanned_epochs(log: &Log) -> LeaderEpochs {
 fn the_last_record_of_each_key_stays_where_it_was() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage, RecoveryInput::default());
-    let (keys, mut all) = (["a", "b", "c"], Vec::new());
+    let keys = ["a", "b", "c"];
+    let mut all = Vec::new();
     for n in 0..200u32 {
         let value = format!("{n}");
         let batch =
             append(&mut log, 1 + n / 90, &[(keys[n as usize % 3], Some(&value)), ("same", Some("s"))]);
         all.extend(batch.records().unwrap().map(Result::unwrap));
     }
-    let (before, epochs) = (log.size_bytes().unwrap(), log.epochs().clone());
+    let before = log.size_bytes().unwrap();
+    let epochs = log.epochs().clone();
     let sealed = log.active().base();
     let stats = compact(&mut log, settings(0));
     let left = records(&log);
     let last =
         |record: &Record| !all.iter().any(|later| later.offset > record.offset && later.key == record.key);
-    // Also what the active segment replaces: that is not looked at.
+    // Records that only the active segment supersedes stay, because compaction does not read it.
     let is_last = |record: &Record| {
         last(record)
             || all
@@ -151,7 +155,7 @@ fn the_last_record_of_each_key_stays_where_it_was() {
             .max_by_key(|record| (record.timestamp_ms, std::cmp::Reverse(record.offset)))
             .map(|record| record.offset)
     );
-    // There is nothing left to be done, and a restart finds it so.
+    // Nothing is left to compact, also after a restart.
     let dirt = |log: &Log| log.reader().dirt(log.log_end(), None).unwrap();
     assert_eq!(dirt(&log).dirty_bytes, 0);
     assert_eq!(compact(&mut log, settings(0)).removed_records, 0);
@@ -190,7 +194,7 @@ fn a_log_with_more_keys_than_memory_takes_several_passes() {
 }
 
 #[test]
-fn tombstones_go_when_readers_had_time_to_see_them() {
+fn tombstones_are_removed_after_the_delete_retention() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage, RecoveryInput::default());
     append(&mut log, 1, &[("gone", Some("v")), ("stays", Some("v"))]);
@@ -200,7 +204,7 @@ fn tombstones_go_when_readers_had_time_to_see_them() {
     let keys = |log: &Log| values(&records(log)).into_keys().collect::<Vec<_>>();
     let due = |log: &Log| log.reader().dirt(log.log_end(), None).unwrap().tombstones_due_ms;
     assert_eq!(due(&log), i64::MAX);
-    // While the time is in doubt, it is not known from when on they wait.
+    // While the clock is not trusted, the delete horizon cannot be set.
     compact(&mut log, CompactionSettings { now_ms: None, ..settings(0) });
     assert_eq!((records(&log).len(), due(&log)), (3, i64::MIN));
     for now_ms in [10, HOUR_MS, HOUR_MS + 9] {
@@ -233,9 +237,9 @@ fn tombstones_stay_that_other_replicas_need() {
     }
 }
 
-/// A disk that is nearly full is not filled, and has its room back during the pass.
+/// Compaction does not fill a nearly full disk, and gives up if space runs out during the pass.
 #[test]
-fn no_more_room_is_taken_than_there_is() {
+fn compaction_uses_no_more_space_than_is_free() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage, RecoveryInput::default());
     (0..60).for_each(|n| drop(append(&mut log, 1, &[(&format!("key {}", n % 9), Some("v"))])));
@@ -247,9 +251,9 @@ fn no_more_room_is_taken_than_there_is() {
         compactor.limit_room(move || room);
         let ended = loop {
             match compactor.step() {
-                Ok((Step::More, _)) => {}
-                Ok((Step::Ready(compacted), _)) => assert!(log.install(*compacted).unwrap()),
-                Ok((Step::Done(_), _)) => break Ok(()),
+                Ok((CompactionStep::More, _)) => {}
+                Ok((CompactionStep::Ready(compacted), _)) => assert!(log.install(*compacted).unwrap()),
+                Ok((CompactionStep::Done(_), _)) => break Ok(()),
                 Err(error) => break Err(error),
             }
         };
@@ -258,16 +262,16 @@ fn no_more_room_is_taken_than_there_is() {
         assert_eq!(records(&log).len() < before.len(), room == enough);
     }
     // It fills up while a segment is written.
-    let asked = std::sync::atomic::AtomicU32::new(0);
+    let calls = std::sync::atomic::AtomicU32::new(0);
     (0..60).for_each(|_| drop(append(&mut log, 1, &[("k", Some("v"))])));
     let mut compactor = log.compactor(log.log_end(), settings(0));
     compactor.limit_room(move || {
-        if asked.fetch_add(1, std::sync::atomic::Ordering::Relaxed) < 4 { enough } else { 0 }
+        if calls.fetch_add(1, std::sync::atomic::Ordering::Relaxed) < 4 { enough } else { 0 }
     });
     let ended = (0..1_000).find_map(|_| compactor.step().err());
     assert!(matches!(ended, Some(CompactError::NoRoom)), "{ended:?}");
     drop(compactor);
-    assert!(storage.files_in(&log.home.dir, |name| name.contains("compacted-")).unwrap().is_empty());
+    assert!(storage.files_in(&log.location.dir, |name| name.contains("compacted-")).unwrap().is_empty());
 }
 
 #[test]
@@ -283,7 +287,7 @@ fn a_timestamp_far_from_the_delete_horizon_is_no_damage() {
     assert_eq!(records(&log).iter().map(|record| record.timestamp_ms).collect::<Vec<_>>(), [i64::MIN, 1_001]);
 }
 
-/// What a replica that is copied from a compacted log knows of producers.
+/// A replica that is copied from a compacted log must know its producers.
 #[test]
 fn the_newest_batch_of_every_producer_is_still_known() {
     let storage = MemoryStorage::new();
@@ -316,7 +320,7 @@ fn the_newest_batch_of_every_producer_is_still_known() {
 }
 
 #[test]
-fn a_batch_that_was_left_for_its_producer_goes_when_that_has_written_more() {
+fn a_producers_empty_batch_is_removed_once_it_writes_again() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage, RecoveryInput::default());
     for sequence in 0..10 {
@@ -336,7 +340,7 @@ fn a_batch_that_was_left_for_its_producer_goes_when_that_has_written_more() {
 }
 
 /// A record of a transaction of producer 1.
-fn append_part(log: &mut Log, sequence: u32, key: &str) {
+fn append_transactional(log: &mut Log, sequence: u32, key: &str) {
     let mut builder = BatchBuilder::new(Compression::None).transactional(ProducerStamp {
         id: ProducerId::new(1),
         epoch: ProducerEpoch::new(0),
@@ -347,22 +351,24 @@ fn append_part(log: &mut Log, sequence: u32, key: &str) {
 }
 
 /// The transaction of producer 1 ends, and everything is committed.
-fn append_end(log: &mut Log, result: TransactionResult) {
-    let (producer, epoch) = (ProducerId::new(1), ProducerEpoch::new(0));
+fn append_marker(log: &mut Log, result: TransactionResult) {
+    let producer = ProducerId::new(1);
+    let epoch = ProducerEpoch::new(0);
     let marker = EndMarker { producer, epoch, result, coordinator_epoch: LeaderEpoch::new(1) };
     let end = log.log_end();
     log.append(&marker.to_batch(7).with_position(end, LeaderEpoch::new(1)), 5).unwrap();
     log.commit(end.next());
 }
 
-/// Who copies them may go on with a replica that has the marker no more. The next abort would make them void.
+/// A follower that copies them may continue from a replica that no longer has the marker; the next abort
+/// would then cover them.
 #[test]
 fn records_of_a_committed_transaction_need_no_marker_once_they_are_compacted() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage, RecoveryInput::default());
     for sequence in 0..3 {
-        append_part(&mut log, sequence, &format!("key {sequence}"));
-        append_end(&mut log, TransactionResult::Commit);
+        append_transactional(&mut log, sequence, &format!("key {sequence}"));
+        append_marker(&mut log, TransactionResult::Commit);
     }
     log.roll().unwrap();
     append(&mut log, 1, &[("other", Some("v"))]);
@@ -378,12 +384,12 @@ fn markers_stay_that_other_replicas_need() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage, RecoveryInput::default());
     append(&mut log, 1, &[("k", Some("v"))]);
-    append_part(&mut log, 0, "aborted");
-    append_end(&mut log, TransactionResult::Abort);
+    append_transactional(&mut log, 0, "aborted");
+    append_marker(&mut log, TransactionResult::Abort);
     log.roll().unwrap();
-    append_part(&mut log, 1, "later");
-    append_end(&mut log, TransactionResult::Commit);
-    // The marker's batch begins at 1 from now on, where the record was that it made void.
+    append_transactional(&mut log, 1, "later");
+    append_marker(&mut log, TransactionResult::Commit);
+    // The marker's batch now begins at 1, where the aborted record was.
     compact(&mut log, settings(0));
     for (below, held, left) in [(2, Some(2), 2), (3, None, 1)] {
         let needed = CompactionSettings { tombstones_below: Offset::new(below), ..settings(HOUR_MS) };
@@ -393,7 +399,7 @@ fn markers_stay_that_other_replicas_need() {
     }
 }
 
-/// A follower that did not compact, or ends where this log has no batch that does.
+/// The follower has not compacted, so its log may end inside a batch of this log.
 #[test]
 fn a_follower_gets_what_it_lacks_wherever_its_log_ends() {
     let storage = MemoryStorage::new();
@@ -402,9 +408,12 @@ fn a_follower_gets_what_it_lacks_wherever_its_log_ends() {
         append(&mut log, 1, &[(if n % 20 == 0 { "rare" } else { "often" }, Some("v")), ("often", Some("v"))]);
     }
     compact(&mut log, settings(0));
-    let (all, reader, end) = (records(&log), log.reader(), log.log_end());
+    let all = records(&log);
+    let reader = log.reader();
+    let end = log.log_end();
     for from in 0..end.get() {
-        let (mut next, mut copied) = (Offset::new(from), Vec::new());
+        let mut next = Offset::new(from);
+        let mut copied = Vec::new();
         while next < end {
             let read = reader.read_behind(next, next, 150, end).unwrap();
             for batch in Batch::split(read.bytes, usize::MAX).unwrap() {
@@ -435,7 +444,7 @@ fn the_batch_that_holds_the_logs_start_begins_where_it_did() {
 }
 
 #[test]
-fn what_was_made_for_another_log_takes_no_place() {
+fn a_result_is_not_installed_after_the_log_changed() {
     let fill = |log: &mut Log| (0..60).for_each(|_| drop(append(log, 1, &[("k", Some("v"))])));
     let changes: [fn(&mut Log); 3] = [
         |log| {
@@ -453,7 +462,7 @@ fn what_was_made_for_another_log_takes_no_place() {
         fill(&mut log);
         let mut compactor = log.compactor(log.log_end(), settings(0));
         let compacted = loop {
-            if let Step::Ready(compacted) = compactor.step().unwrap().0 {
+            if let CompactionStep::Ready(compacted) = compactor.step().unwrap().0 {
                 break compacted;
             }
         };
@@ -461,12 +470,12 @@ fn what_was_made_for_another_log_takes_no_place() {
         let before = records(&log);
         assert!(!log.install(*compacted).unwrap(), "change {which}");
         assert_eq!(records(&log), before);
-        let names = storage.files_in(&log.home.dir, |name| name.contains("compacted-")).unwrap();
+        let names = storage.files_in(&log.location.dir, |name| name.contains("compacted-")).unwrap();
         assert!(names.is_empty(), "change {which}: {names:?}");
     }
 }
 
-/// A pass whose log is no longer what it was ends. It takes nothing for damage, and never goes round in a circle.
+/// A pass ends when its log changes. It never mistakes the change for damage, and never loops.
 #[test]
 fn a_log_may_change_at_any_moment_of_a_pass() {
     let fill = |log: &mut Log, epoch: u32, records: &[(&str, Option<&str>)]| {
@@ -497,9 +506,9 @@ fn a_log_may_change_at_any_moment_of_a_pass() {
                     fill(&mut log, 2, &[("k", Some("v")), ("l", Some("v")), ("m", None)]);
                 }
                 match compactor.step() {
-                    Ok((Step::More, _)) => false,
-                    Ok((Step::Ready(compacted), _)) => !log.install(*compacted).unwrap(),
-                    Ok((Step::Done(_), _)) => true,
+                    Ok((CompactionStep::More, _)) => false,
+                    Ok((CompactionStep::Ready(compacted), _)) => !log.install(*compacted).unwrap(),
+                    Ok((CompactionStep::Done(_), _)) => true,
                     Err(CompactError::Changed | CompactError::Read(ReadError::OutOfRange { .. })) => true,
                     Err(error) => panic!("change {which} at step {change_at}: {error}"),
                 }
@@ -526,15 +535,16 @@ fn old_segments_can_be_read_while_others_take_their_place() {
     assert!(log.shared.view.load().segments.len() < old.segments.len());
 }
 
-/// A life with compactions, cuts and appends on a disk that remembers all of it, crashed behind every change, in every way.
+/// Records a run with compactions, truncations and appends, then crashes it after every operation.
 #[test]
 fn a_crash_at_any_moment_loses_nothing() {
     for seed in 0..2 {
         let mut rng = StdRng::seed_from_u64(seed);
         let storage = MemoryStorage::recording();
         let mut log = open(&storage, RecoveryInput::default());
-        let (mut frames, mut epoch) = (Vec::new(), 1);
-        // After so many changes of the disk: the frames that the journal has by then, and what keys have.
+        let mut frames = Vec::new();
+        let mut epoch = 1;
+        // By operation count: the journal's frames at that point, and the keys' values.
         let mut states: Vec<(usize, Vec<RecoveredFrame>, Values, Offset)> = Vec::new();
         let state = |log: &Log, frames: &[RecoveredFrame]| {
             (storage.operations(), frames.to_vec(), values(&records(log)), log.log_end())
@@ -544,12 +554,13 @@ fn a_crash_at_any_moment_loses_nothing() {
                 let key = format!("key {}", rng.random_range(0..5));
                 let value = rng.random_bool(0.8).then_some("value");
                 let batch = append(&mut log, epoch, &[(&key, value), ("same", Some("v"))]);
-                let (base_offset, end_offset) = (batch.header().base_offset, batch.header().end_offset());
+                let base_offset = batch.header().base_offset;
+                let end_offset = batch.header().end_offset();
                 let body = RecoveredBody::Append { base_offset, end_offset, bytes: batch.into_bytes() };
                 frames.push(RecoveredFrame { leader_epoch: LeaderEpoch::new(epoch), body });
             }
             states.push(state(&log, &frames));
-            // No time passes: tombstones stay, so that what keys have does not change.
+            // No time passes, so tombstones stay and the keys' values do not change.
             compact(&mut log, settings(0));
             states.push(state(&log, &frames));
             if round == 2 {
@@ -560,7 +571,7 @@ fn a_crash_at_any_moment_loses_nothing() {
                 let cut_from = storage.operations();
                 log.truncate_to(to, LeaderEpoch::new(epoch), 5).unwrap();
                 let after = state(&log, &frames);
-                // In between, it is neither the one nor the other.
+                // During the truncation, the log is in neither state.
                 states.push((cut_from, after.1.clone(), after.2.clone(), after.3));
                 states.push(after);
             }
@@ -582,7 +593,7 @@ fn a_crash_at_any_moment_loses_nothing() {
             };
             let place = place(Arc::new(survivor.clone()));
             let log = Log::open(place, config(), input()).unwrap_or_else(|error| panic!("{what}: {error}"));
-            // What came after the last note is there or not.
+            // Appends after the last recorded state may or may not be there.
             assert!(log.log_end() >= *end, "{what}: it ends at {}, not {end}", log.log_end());
             if log.log_end() == *end {
                 assert_eq!(&values(&records(&log)), expected, "{what}");
@@ -596,10 +607,10 @@ fn a_crash_at_any_moment_loses_nothing() {
     }
 }
 
-/// A cut goes through a batch that covers more than it, and the journal has only some of the batches that were there before. A crash comes
-/// while the log is cut, and another one while the next start cuts it.
+/// A truncation falls inside a merged batch, and the journal has only some of the original batches. One crash
+/// interrupts the truncation, another one the next start that completes it.
 #[test]
-fn a_cut_through_a_merged_batch_may_be_interrupted_again_and_again() {
+fn a_truncation_inside_a_merged_batch_survives_repeated_crashes() {
     let storage = MemoryStorage::recording();
     storage.create_dir_all(Path::new("/logs")).unwrap();
     storage.sync_dir(Path::new("/")).unwrap();
@@ -608,11 +619,12 @@ fn a_cut_through_a_merged_batch_may_be_interrupted_again_and_again() {
     let mut frames = Vec::new();
     while log.log_end() < Offset::new(60) {
         let batch = append(&mut log, 1, &[("k", Some("v"))]);
-        let (base_offset, end_offset) = (batch.header().base_offset, batch.header().end_offset());
+        let base_offset = batch.header().base_offset;
+        let end_offset = batch.header().end_offset();
         let body = RecoveredBody::Append { base_offset, end_offset, bytes: batch.into_bytes() };
         frames.push(RecoveredFrame { leader_epoch: LeaderEpoch::new(1), body });
     }
-    // What stays of the segments fits into one only when they are shorter.
+    // The remaining segments fit into one only after they have shrunk.
     for _ in 0..3 {
         compact(&mut log, settings(0));
     }

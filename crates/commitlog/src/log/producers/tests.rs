@@ -31,7 +31,8 @@ fn the_last_five_batches_are_duplicates_and_all_else_is_out_of_order() {
         producers.update(&batch, 5);
     }
     for n in 3..8u32 {
-        let (base, last) = (Offset::new(u64::from(n) * 100), Offset::new(u64::from(n) * 100 + 9));
+        let base = Offset::new(u64::from(n) * 100);
+        let last = Offset::new(u64::from(n) * 100 + 9);
         let expected = ProducerCheck::Duplicate { base_offset: base, last_offset: last, timestamp_ms: 1 };
         assert_eq!(producers.check(&header(1, 0, n * 10, 10, 0)), expected);
     }
@@ -76,7 +77,7 @@ fn sequences_wrap_at_two_to_the_31() {
     assert!(matches!(producers.check(across.header()), ProducerCheck::Duplicate { .. }));
 }
 
-/// Whatever is said of a batch behind pending ones is what the log says once it has them.
+/// The check of a batch after pending ones equals its check once they are appended.
 #[test]
 fn pending_batches_count_as_appended() {
     let mut producers = Producers::new();
@@ -84,17 +85,17 @@ fn pending_batches_count_as_appended() {
     let pending = [batch(2, 0, 0, 2, 3), batch(1, 1, 3, 2, 5)];
     let mut after = producers.clone();
     pending.iter().for_each(|batch| after.update(batch, 5));
-    let mut told = 0;
+    let mut decided = 0;
     for (id, epoch, sequence) in
         (1..4).flat_map(|id| (0..3).flat_map(move |e| (0..7).map(move |s| (id, e, s))))
     {
         let next = header(id, epoch, sequence, 2, 7);
         if let Some(check) = producers.check_behind(&pending, &next, None) {
             assert_eq!(check, after.check(&next), "producer {id}, epoch {epoch}, sequence {sequence}");
-            told += 1;
+            decided += 1;
         }
     }
-    assert_eq!(told, 2 + 3 * 7, "the next ones of both, and all of a producer that has nothing pending");
+    assert_eq!(decided, 2 + 3 * 7, "the next ones of both, and all of a producer that has nothing pending");
     assert_eq!(
         producers.check_behind(&pending, &header(1, 1, 3, 2, 7), None),
         None,
@@ -103,7 +104,7 @@ fn pending_batches_count_as_appended() {
 }
 
 #[test]
-fn a_silent_producer_can_go_on_with_its_next_batch_only() {
+fn an_idle_producer_can_continue_with_its_next_batch_only() {
     let mut producers = Producers::new();
     for n in 0..3 {
         producers.update(&batch(1, 0, n, 1, u64::from(n)), 100);
@@ -126,9 +127,9 @@ fn a_silent_producer_can_go_on_with_its_next_batch_only() {
 }
 
 #[test]
-fn those_are_forgotten_that_have_been_silent_for_longest() {
+fn the_longest_idle_producers_are_forgotten() {
     let mut producers = Producers::new();
-    let all = SILENT_PRODUCERS_MAX as u64 + 2;
+    let all = IDLE_PRODUCERS_MAX as u64 + 2;
     for id in 0..all {
         // The lower the id, the later it wrote.
         producers.update(&batch(id, 0, 0, 1, id), 1_000 - id as i64);
@@ -158,7 +159,7 @@ fn stamp(id: u64, epoch: u16, sequence: u32) -> ProducerStamp {
 }
 
 /// One record of a transaction of producer 1.
-fn part(epoch: u16, sequence: u32, base: u64) -> Batch {
+fn transactional_batch(epoch: u16, sequence: u32, base: u64) -> Batch {
     let mut builder = BatchBuilder::new(Compression::None).transactional(stamp(1, epoch, sequence));
     builder.append(1, None, None, &[]).unwrap();
     builder.build_batch().with_position(Offset::new(base), LeaderEpoch::ZERO)
@@ -180,26 +181,27 @@ fn written(marker: EndMarker, base: u64) -> Batch {
 const APPEND: Option<ProducerCheck> = Some(ProducerCheck::Append);
 
 #[test]
-fn a_transaction_begins_only_where_the_coordinator_has_said_so_since_the_last_one_ended() {
+fn a_transaction_begins_only_if_verified_after_the_last_marker() {
     let mut producers = Producers::new();
     let at = |offset| Some(Offset::new(offset));
     let check = |producers: &Producers, batch: &Batch, joined_at| {
         producers.check_behind(&[], batch.header(), joined_at)
     };
     let wrong = Some(ProducerCheck::WrongTransaction);
-    let first = part(0, 0, 10);
+    let first = transactional_batch(0, 0, 10);
     assert_eq!((check(&producers, &first, None), check(&producers, &first, at(10))), (wrong, APPEND));
     producers.update(&first, 5);
-    assert_eq!(check(&producers, &part(0, 1, 11), None), APPEND, "it is open");
+    assert_eq!(check(&producers, &transactional_batch(0, 1, 11), None), APPEND, "it is open");
     assert_eq!(check(&producers, &batch(1, 0, 1, 1, 11), None), wrong, "a record outside of it");
     assert_eq!(producers.first_open(), at(10));
-    let ended = producers.take(&written(marker(0, 3), 12), 5).unwrap();
+    let ended = producers.apply_batch(&written(marker(0, 3), 12), 5).unwrap();
     assert_eq!((ended.first, ended.marker, producers.first_open()), (Offset::new(10), Offset::new(12), None));
-    // The coordinator was asked before the marker came: it may have spoken of the transaction that it ends.
-    let late = part(0, 1, 13);
+    // The coordinator was asked before the marker arrived, so its response may be about the transaction that
+    // the marker ends.
+    let late = transactional_batch(0, 1, 13);
     assert_eq!((check(&producers, &late, None), check(&producers, &late, at(12))), (wrong, wrong));
     assert_eq!(check(&producers, &late, at(13)), APPEND);
-    // So it is where the partition knew nothing of the transaction when it ended.
+    // The same holds if the partition had no record of the transaction when it ended.
     producers.update(&written(marker(0, 3), 13), 5);
     assert_eq!(check(&producers, &late, at(13)), wrong);
 }
@@ -209,7 +211,7 @@ fn with_raised_epochs_a_late_batch_is_fenced_and_a_late_marker_ends_nothing() {
     let mut producers = Producers::new();
     let check = |producers: &Producers, marker: EndMarker, rule| producers.check_marker(&[], &marker, rule);
     let fenced = |epoch| Some(ProducerCheck::Fenced { current: ProducerEpoch::new(epoch) });
-    producers.update(&part(4, 0, 0), 5);
+    producers.update(&transactional_batch(4, 0, 0), 5);
     assert_eq!(
         check(&producers, marker(4, 3), EpochRule::Raised),
         fenced(4),
@@ -219,23 +221,29 @@ fn with_raised_epochs_a_late_batch_is_fenced_and_a_late_marker_ends_nothing() {
     assert_eq!(check(&producers, marker(3, 3), EpochRule::Kept), fenced(4));
     assert_eq!(check(&producers, marker(5, 3), EpochRule::Raised), APPEND);
     producers.update(&written(marker(5, 3), 1), 5);
-    assert_eq!(check(&producers, marker(5, 3), EpochRule::Raised), APPEND, "the answer to it was lost");
+    assert_eq!(check(&producers, marker(5, 3), EpochRule::Raised), APPEND, "a retry after a lost response");
     assert_eq!(check(&producers, marker(6, 2), EpochRule::Raised), Some(ProducerCheck::CoordinatorFenced));
     let joined_at = Some(Offset::new(9));
-    let late = producers.check_joined(part(4, 1, 2).header(), joined_at);
+    let late = producers.check_joined(transactional_batch(4, 1, 2).header(), joined_at);
     assert_eq!(late, ProducerCheck::Fenced { current: ProducerEpoch::new(5) });
-    assert_eq!(producers.check_joined(part(5, 0, 2).header(), joined_at), ProducerCheck::Append);
+    assert_eq!(
+        producers.check_joined(transactional_batch(5, 0, 2).header(), joined_at),
+        ProducerCheck::Append
+    );
 }
 
 #[test]
 fn markers_and_batches_of_one_producer_wait_for_each_other() {
     let producers = Producers::new();
-    let pending = [part(0, 0, 0)];
-    assert_eq!(producers.check_behind(&pending, part(0, 1, 1).header(), None), APPEND);
+    let pending = [transactional_batch(0, 0, 0)];
+    assert_eq!(producers.check_behind(&pending, transactional_batch(0, 1, 1).header(), None), APPEND);
     assert_eq!(producers.check_behind(&pending, batch(1, 0, 1, 1, 1).header(), None), None);
     assert_eq!(producers.check_marker(&pending, &marker(0, 3), EpochRule::Kept), None);
     let pending = [written(marker(0, 3), 0)];
-    assert_eq!(producers.check_behind(&pending, part(0, 0, 1).header(), Some(Offset::ZERO)), None);
+    assert_eq!(
+        producers.check_behind(&pending, transactional_batch(0, 0, 1).header(), Some(Offset::ZERO)),
+        None
+    );
     assert_eq!(producers.check_marker(&pending, &marker(0, 3), EpochRule::Kept), None);
 }
 
@@ -243,18 +251,18 @@ fn markers_and_batches_of_one_producer_wait_for_each_other() {
 fn offsets_of_a_transaction_are_not_numbered_and_fenced_like_all_its_batches() {
     let mut producers = Producers::new();
     let check = |producers: &Producers, epoch, joined_at| {
-        producers.check_offsets(&[], part(epoch, 0, 9).header(), Offset::new(joined_at))
+        producers.check_offsets(&[], transactional_batch(epoch, 0, 9).header(), Offset::new(joined_at))
     };
     assert_eq!(check(&producers, 3, 0), APPEND);
-    producers.update(&part(3, 0, 0), 5);
+    producers.update(&transactional_batch(3, 0, 0), 5);
     assert_eq!(check(&producers, 3, 0), APPEND, "a second commit is no repeated one");
     assert_eq!(
         check(&producers, 4, 1),
         Some(ProducerCheck::WrongTransaction),
         "that of epoch 3 has yet to end"
     );
-    let pending = [part(3, 0, 1)];
-    assert_eq!(producers.check_offsets(&pending, part(3, 0, 2).header(), Offset::ZERO), None);
+    let pending = [transactional_batch(3, 0, 1)];
+    assert_eq!(producers.check_offsets(&pending, transactional_batch(3, 0, 2).header(), Offset::ZERO), None);
     producers.update(&written(marker(4, 3), 1), 5);
     assert_eq!(check(&producers, 3, 2), Some(ProducerCheck::Fenced { current: ProducerEpoch::new(4) }));
     assert_eq!(
@@ -268,16 +276,16 @@ fn offsets_of_a_transaction_are_not_numbered_and_fenced_like_all_its_batches() {
 #[test]
 fn a_producer_with_an_open_transaction_is_not_forgotten() {
     let mut producers = Producers::new();
-    producers.update(&part(0, 0, 0), 100);
+    producers.update(&transactional_batch(0, 0, 0), 100);
     producers.update(&batch(2, 0, 0, 1, 1), 100);
     for id in 3..100 {
         producers.update(&batch(id, 0, 0, 1, id), 200);
     }
     producers.expire(1_000);
     assert_eq!(producers.first_open(), Some(Offset::ZERO));
-    assert_eq!(producers.check(part(0, 1, 100).header()), ProducerCheck::Append);
+    assert_eq!(producers.check(transactional_batch(0, 1, 100).header()), ProducerCheck::Append);
     producers.update(&written(marker(0, 3), 100), 100);
     producers.expire(1_000);
-    assert_eq!((producers.len(), producers.first_open()), (SILENT_PRODUCERS_MAX, None));
-    assert_eq!(producers.check(part(0, 1, 100).header()), ProducerCheck::Unknown);
+    assert_eq!((producers.len(), producers.first_open()), (IDLE_PRODUCERS_MAX, None));
+    assert_eq!(producers.check(transactional_batch(0, 1, 100).header()), ProducerCheck::Unknown);
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use vltava_model::Offset;
 
 use crate::log::check::{self, CheckSeed};
-use crate::log::compaction::{self, Progress};
-use crate::log::cuts::Cuts;
-use crate::log::home::{FileKind, Home, parse_staged};
+use crate::log::compaction::{self, CompactionProgress};
+use crate::log::location::{FileKind, LogLocation, parse_staged};
 use crate::log::segment::{Segment, remove_files};
+use crate::log::truncation_history::TruncationHistory;
 
 /// The content of a log's directory.
 pub(crate) struct Inventory {
@@ -27,10 +27,13 @@ pub(crate) struct Inventory {
 }
 
 impl Inventory {
-    pub(crate) fn of(home: &Home) -> io::Result<Self> {
-        let (mut bases, mut snapshots, mut others) = (Vec::new(), Vec::new(), BTreeSet::new());
-        let (mut is_compacted, mut staged) = (false, Vec::new());
-        for name in home.storage.list(&home.dir)? {
+    pub(crate) fn of(location: &LogLocation) -> io::Result<Self> {
+        let mut bases = Vec::new();
+        let mut snapshots = Vec::new();
+        let mut others = BTreeSet::new();
+        let mut is_compacted = false;
+        let mut staged = Vec::new();
+        for name in location.storage.list(&location.dir)? {
             match FileKind::parse(&name) {
                 Some((base, FileKind::Log)) => bases.push(base),
                 Some((offset, FileKind::Snapshot)) => snapshots.push(offset),
@@ -48,17 +51,23 @@ impl Inventory {
 
     /// Finishes the replacement of segments that `progress` names, if a crash has interrupted it, and removes
     /// all other temporary files.
-    pub(crate) fn finish_replacing(&mut self, home: &Home, progress: &Progress) -> io::Result<()> {
+    pub(crate) fn finish_replacing(
+        &mut self,
+        location: &LogLocation,
+        progress: &CompactionProgress,
+    ) -> io::Result<()> {
         let is_due = |name: &str| {
             let (name, generation) = parse_staged(name)?;
             let (base, _) = FileKind::parse(name)?;
             (progress.generation == generation && progress.replaced.is_some_and(|(from, _)| from == base))
-                .then(|| home.dir.join(name))
+                .then(|| location.dir.join(name))
         };
         for name in &self.staged {
             match is_due(name) {
-                Some(path) => home.with_reserve(|| home.storage.rename(&home.dir.join(name), &path))?,
-                None => match home.storage.remove(&home.dir.join(name)) {
+                Some(path) => {
+                    location.with_reserve(|| location.storage.rename(&location.dir.join(name), &path))?
+                }
+                None => match location.storage.remove(&location.dir.join(name)) {
                     // A compaction of a log that was here before may end only now, and removes its own files.
                     Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                     _ => {}
@@ -67,24 +76,24 @@ impl Inventory {
         }
         let is_replaced =
             |offset: &Offset| progress.replaced.is_some_and(|(from, to)| from < *offset && *offset < to);
-        let gone: Vec<Offset> = self.bases.iter().copied().filter(is_replaced).collect();
-        for base in &gone {
-            remove_files(home, *base)?;
+        let replaced: Vec<Offset> = self.bases.iter().copied().filter(is_replaced).collect();
+        for base in &replaced {
+            remove_files(location, *base)?;
         }
-        if !self.staged.is_empty() || !gone.is_empty() {
-            home.storage.sync_dir(&home.dir)?;
-            *self = Self::of(home)?;
+        if !self.staged.is_empty() || !replaced.is_empty() {
+            location.storage.sync_dir(&location.dir)?;
+            *self = Self::of(location)?;
         }
         Ok(())
     }
 
     /// Removes all segments and snapshots, the last ones first.
-    pub(crate) fn remove_all(&mut self, home: &Home) -> io::Result<()> {
+    pub(crate) fn remove_all(&mut self, location: &LogLocation) -> io::Result<()> {
         for base in self.bases.drain(..).rev() {
-            super::remove_segment(home, base)?;
+            super::remove_segment(location, base)?;
         }
         for offset in self.snapshots.drain(..) {
-            home.storage.remove(&home.path(offset, FileKind::Snapshot))?;
+            location.storage.remove(&location.path(offset, FileKind::Snapshot))?;
         }
         Ok(())
     }
@@ -95,10 +104,10 @@ impl Inventory {
     }
 
     /// Removes the segments that lie wholly below the log start, whose deletion was interrupted.
-    pub(crate) fn remove_below(&mut self, home: &Home, log_start: Offset) -> io::Result<()> {
+    pub(crate) fn remove_below(&mut self, location: &LogLocation, log_start: Offset) -> io::Result<()> {
         let keep_from = self.bases.partition_point(|base| *base <= log_start).saturating_sub(1);
         for base in self.bases.drain(..keep_from) {
-            remove_files(home, base)?;
+            remove_files(location, base)?;
         }
         Ok(())
     }
@@ -106,16 +115,16 @@ impl Inventory {
     /// The recent truncations, according to the `.check` file of the last segment. If that was never written
     /// completely, the one before has them too. `.check` files after the last segment may be what is left of
     /// it, or of a segment that was removed by a truncation: what they note is also true.
-    pub(crate) fn last_cuts(&self, home: &Home) -> io::Result<Cuts> {
+    pub(crate) fn last_truncations(&self, location: &LogLocation) -> io::Result<TruncationHistory> {
         let last = self.bases.last().copied();
-        let mut known = Cuts::default();
-        let sides = self.others.iter().filter(|(_, suffix)| *suffix == FileKind::Check.suffix());
-        for base in sides.map(|(base, _)| *base).filter(|base| Some(*base) > last) {
-            known = known.merge(&cuts_of(home, base)?.unwrap_or_default());
+        let mut known = TruncationHistory::default();
+        let check_files = self.others.iter().filter(|(_, suffix)| *suffix == FileKind::Check.suffix());
+        for base in check_files.map(|(base, _)| *base).filter(|base| Some(*base) > last) {
+            known = known.merge(&read_truncations(location, base)?.unwrap_or_default());
         }
         for base in self.bases.iter().rev().filter(|base| self.has(**base, FileKind::Check)) {
-            if let Some(cuts) = cuts_of(home, *base)? {
-                return Ok(known.merge(&cuts));
+            if let Some(truncations) = read_truncations(location, *base)? {
+                return Ok(known.merge(&truncations));
             }
         }
         Ok(known)
@@ -130,7 +139,7 @@ impl Inventory {
     /// of some damage, and stays.
     pub(crate) fn remove_left_over(
         &mut self,
-        home: &Home,
+        location: &LogLocation,
         segments: &[Arc<Segment>],
         scanned_from: Offset,
     ) -> io::Result<()> {
@@ -139,7 +148,7 @@ impl Inventory {
             let is_known = segments.binary_search_by_key(base, |segment| segment.base()).is_ok();
             let is_index = *suffix != FileKind::Check.suffix();
             if (!is_known && *base >= scanned_from) || (is_index && Some(*base) == active) {
-                match home.storage.remove(&home.dir.join(format!("{:020}{suffix}", base.get()))) {
+                match location.storage.remove(&location.dir.join(format!("{:020}{suffix}", base.get()))) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                     _ => {}
                 }
@@ -147,16 +156,16 @@ impl Inventory {
         }
         let keep = self.snapshots.partition_point(|offset| *offset <= scanned_from);
         for offset in self.snapshots.drain(keep..) {
-            home.storage.remove(&home.path(offset, FileKind::Snapshot))?;
+            location.storage.remove(&location.path(offset, FileKind::Snapshot))?;
         }
         Ok(())
     }
 }
 
 /// The truncations that a segment's `.check` file notes, if the note is intact.
-fn cuts_of(home: &Home, base: Offset) -> io::Result<Option<Cuts>> {
-    let file = home.storage.open(&home.path(base, FileKind::Check))?;
+fn read_truncations(location: &LogLocation, base: Offset) -> io::Result<Option<TruncationHistory>> {
+    let file = location.storage.open(&location.path(base, FileKind::Check))?;
     let mut bytes = [0u8; check::NOTE_BYTES];
     let read = file.read_at(check::HEADER_BYTES as u64, &mut bytes)?;
-    Ok(check::decode_cuts(CheckSeed::new(home.partition, base), &bytes[..read]))
+    Ok(check::decode_truncations(CheckSeed::new(location.partition, base), &bytes[..read]))
 }

@@ -1,18 +1,21 @@
 //! Recovery of a log when it is opened: verifies what may be torn, and applies the journal's frames.
 //!
-//! There are three ranges. Below the recovery point everything must be there: damage is an error, never silently
-//! truncated. Data in a journal frame must be there too, and is written if it is missing. After that, all consecutive
-//! intact batches stay, and the first other bytes end the log. Sealed segments below the recovery point are not even
-//! opened.
+//! There are three ranges. Below the recovery point everything must be there: damage is an error, never
+//! silently truncated. Data in a journal frame must be there too, and is written if it is missing. After
+//! that, all consecutive intact batches stay, and the first other bytes end the log. Sealed segments below
+//! the recovery point are not even opened.
 //!
 //! On a full disk it uses the reserved space. If that is not enough it fails with the disk's error, and can
 //! be tried again, as after a crash.
 //!
-//! - `inventory`: the files of a log's directory.  - `walk`: goes through the batches from the recovery point on.
-//! - this file: where recovery starts, and the log's state afterwards. Knows nothing of leaders and followers.
+//! - `inventory`: the files of a log's directory.
+//! - `scan`: verifies the batches from the recovery point on.
+//! - this file: where recovery starts, and the log's state afterwards.
+//!
+//! Knows nothing of leaders and followers.
 
 mod inventory;
-mod walk;
+mod scan;
 
 use std::io;
 use std::sync::Arc;
@@ -21,20 +24,20 @@ use vltava_model::epochs::LeaderEpochs;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{LeaderEpoch, Offset};
 
-use super::aborted::{Aborted, Found};
-use super::compaction::{self, Progress};
+use super::aborted::{AbortedFileContent, AbortedIndex};
+use super::compaction::{self, CompactionProgress};
 use super::config::LogConfig;
-use super::cuts::{Cut, Cuts};
 use super::damage::{Damage, SegmentError};
-use super::home::{FileKind, Home};
+use super::location::{FileKind, LogLocation};
 use super::producers::Producers;
-use super::replay::Plan;
+use super::replay::ReplayPlan;
 use super::segment::{Segment, remove_files};
 use super::state_file::{self, LogState, Phase};
+use super::truncation_history::{Truncation, TruncationHistory};
 use super::{leader_epoch_file, producer_snapshot};
 use crate::durability::RecoveredFrame;
 use inventory::Inventory;
-use walk::{Known, Proven, TornEnd, Walk};
+use scan::{RecoveryScan, ScanInput, SyncedRange, TornEndPolicy};
 
 /// What the owner knows about a log that it opens.
 #[derive(Debug, Clone, Default)]
@@ -53,7 +56,7 @@ pub struct RecoveryInput {
 
 impl RecoveryInput {
     /// Adds frames that come before the journal's.
-    pub(crate) fn behind(mut self, mut earlier: Vec<RecoveredFrame>) -> Self {
+    pub(crate) fn with_earlier_frames(mut self, mut earlier: Vec<RecoveredFrame>) -> Self {
         if !earlier.is_empty() {
             earlier.append(&mut self.frames);
             self.frames = earlier;
@@ -90,7 +93,7 @@ pub struct RecoveryReport {
 /// Why a log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
-    /// Something durable is missing or wrong: this replica has to be copied anew.
+    /// Something durable is missing or wrong: this replica has to be copied again.
     #[error(transparent)]
     Corrupt(#[from] Damage),
     /// An I/O error: the whole log directory is suspect.
@@ -108,7 +111,7 @@ impl From<SegmentError> for RecoveryError {
 }
 
 /// A log after recovery.
-pub(crate) struct Recovered {
+pub(crate) struct RecoveredLog {
     pub state: LogState,
     /// At least one; the last one is the active one.
     pub segments: Vec<Arc<Segment>>,
@@ -116,55 +119,58 @@ pub(crate) struct Recovered {
     /// The content of the epochs' file.
     pub saved_epochs: LeaderEpochs,
     pub producers: Producers,
-    pub aborted: Aborted,
+    pub aborted: AbortedIndex,
     /// The offsets of the producer snapshots on disk, ascending.
     pub snapshots: Vec<Offset>,
     /// The newest one that was read successfully.
     pub good_snapshot: Option<Offset>,
     pub recovery_point: Offset,
-    pub compaction: Progress,
+    pub compaction: CompactionProgress,
     /// Recent truncations.
-    pub cuts: Cuts,
+    pub truncations: TruncationHistory,
     pub report: RecoveryReport,
 }
 
 pub(crate) fn recover(
-    home: &Arc<Home>,
+    location: &Arc<LogLocation>,
     config: &LogConfig,
     input: RecoveryInput,
-) -> Result<Recovered, RecoveryError> {
-    let mut inventory = match Inventory::of(home) {
+) -> Result<RecoveredLog, RecoveryError> {
+    let mut inventory = match Inventory::of(location) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            home.with_reserve(|| home.storage.create_dir_all(&home.dir))?;
-            Inventory::of(home)?
+            location.with_reserve(|| location.storage.create_dir_all(&location.dir))?;
+            Inventory::of(location)?
         }
         found => found?,
     };
-    let mut compaction = if inventory.is_compacted { compaction::read(home)? } else { Progress::default() };
-    inventory.finish_replacing(home, &compaction)?;
-    let state = state_file::read(home)?;
+    let mut compaction =
+        if inventory.is_compacted { compaction::read(location)? } else { CompactionProgress::default() };
+    inventory.finish_replacing(location, &compaction)?;
+    let state = state_file::read(location)?;
     if state.is_some() && !input.clean {
         // A process that was killed before it synced the name of this file has left it in the page cache
         // alone.
-        home.storage.sync_dir(&home.dir)?;
+        location.storage.sync_dir(&location.dir)?;
     }
     let mut state = state.unwrap_or_default();
-    let mut cuts = inventory.last_cuts(home)?.merge(&state.cuts);
-    let mut plan = Plan::of(&input.frames, &cuts).map_err(|_| frame_damage(home))?;
+    let mut truncations = inventory.last_truncations(location)?.merge(&state.truncations);
+    let mut plan = ReplayPlan::of(&input.frames, &truncations).map_err(|_| frame_damage(location))?;
     plan.batches.retain(|_| !seeded(SeededBug::IgnoresJournalFrames));
     let is_void = plan.is_deleted || state.phase == Phase::Emptying;
     if is_void {
         if inventory.is_compacted {
-            compaction::remove(home)?;
-            compaction = Progress::default();
+            compaction::remove(location)?;
+            compaction = CompactionProgress::default();
         }
-        empty(home, &mut inventory, &mut state, plan.is_deleted)?;
+        empty(location, &mut inventory, &mut state, plan.is_deleted)?;
     }
     if compaction.synced_to > Offset::ZERO {
         // The compacted segments are synced up to there. The journal's frames would bring back what was
         // removed.
         plan.batches.retain(|batch| batch.header().end_offset() > compaction.synced_to);
-        let synced_to = plan.cut.map_or(compaction.synced_to, |cut| cut.at.min(compaction.synced_to));
+        let synced_to = plan
+            .truncation
+            .map_or(compaction.synced_to, |truncation| truncation.at.min(compaction.synced_to));
         plan.durable = plan.durable.max(Some(synced_to));
     }
     plan.batches.retain(|batch| batch.header().end_offset() > state.log_start);
@@ -172,56 +178,62 @@ pub(crate) fn recover(
     if is_later || inventory.has_below(state.log_start) {
         // The journal's frames, and the segment that notes the truncations, will not be there for ever.
         let log_start = state.log_start.max(plan.start.unwrap_or_default());
-        let known = LogState { log_start, cuts: cuts.clone(), phase: state.phase };
+        let known = LogState { log_start, truncations: truncations.clone(), phase: state.phase };
         // On a full disk, nothing is written without need.
         if known != state {
             state = known;
-            state_file::write(home, &state)?;
+            state_file::write(location, &state)?;
         }
     }
-    inventory.remove_below(home, state.log_start)?;
+    inventory.remove_below(location, state.log_start)?;
 
     let recovery_point = match input.recovery_point {
         // After a clean shutdown the recovery point is newer than any truncation.
-        Some(claimed) if input.clean && plan.cut.is_none() => Some(claimed),
-        claimed => claimed.map(|claimed| cuts.limit(claimed)),
+        Some(saved_point) if input.clean && plan.truncation.is_none() => Some(saved_point),
+        saved_point => saved_point.map(|saved_point| truncations.limit(saved_point)),
     };
     let recovery_point = recovery_point.filter(|_| !is_void);
-    let recovery_point = recovery_point.map(|point| plan.cut.map_or(point, |cut| point.min(cut.at)));
+    let recovery_point =
+        recovery_point.map(|point| plan.truncation.map_or(point, |truncation| point.min(truncation.at)));
     // If it is not known, sealed segments count as synced: damage in them must not be truncated silently.
     let trusted = recovery_point.or(inventory.bases.last().copied()).max(plan.durable);
     let proven = match input.clean && input.frames.is_empty() {
-        true => Proven::All,
-        false => Proven::Below(recovery_point.max(plan.durable).unwrap_or_default()),
+        true => SyncedRange::All,
+        false => SyncedRange::Below(recovery_point.max(plan.durable).unwrap_or_default()),
     };
     let range = (state.log_start, compaction.compacted_to());
-    let saved = Saved::load(home, &inventory, range, (recovery_point, input.scan), &plan)?;
-    let known = Known {
+    let saved = CheckpointedState::load(location, &inventory, range, (recovery_point, input.scan), &plan)?;
+    let scan_input = ScanInput {
         trusted: trusted.unwrap_or_default(),
         proven,
-        state: LogState { cuts: cuts.clone(), ..state.clone() },
-        torn_end: if input.recovery_point.is_none() && !is_void { TornEnd::IsDamage } else { TornEnd::IsCut },
+        state: LogState { truncations: truncations.clone(), ..state.clone() },
+        torn_end: if input.recovery_point.is_none() && !is_void {
+            TornEndPolicy::ReportDamage
+        } else {
+            TornEndPolicy::Truncate
+        },
         segment_bytes: config.segment_bytes,
         now_ms: input.now_ms,
     };
-    let mut walk = Walk::new(home.clone(), known, saved.epochs, (saved.producers, saved.aborted));
-    walk.begin(&inventory.bases, saved.scan_from)?;
-    walk.apply(plan.batches)?;
-    let outcome = walk.finish(plan.cut.map(|cut| cut.at), |end| {
-        if let Some(cut) = plan.cut {
-            cuts.push(Cut::new(end, cut.epoch));
-            state.cuts = cuts.clone();
-            state_file::write(home, &state)?;
+    let mut recovery_scan =
+        RecoveryScan::new(location.clone(), scan_input, saved.epochs, (saved.producers, saved.aborted));
+    recovery_scan.begin(&inventory.bases, saved.scan_from)?;
+    recovery_scan.apply(plan.batches)?;
+    let outcome = recovery_scan.finish(plan.truncation.map(|truncation| truncation.at), |end| {
+        if let Some(truncation) = plan.truncation {
+            truncations.push(Truncation::new(end, truncation.epoch));
+            state.truncations = truncations.clone();
+            state_file::write(location, &state)?;
         }
-        cut_compaction(home, &mut compaction, end)
+        truncate_compaction(location, &mut compaction, end)
     })?;
-    cut_compaction(home, &mut compaction, outcome.end)?;
-    if let Some(cut) = plan.cut {
-        cuts.push(Cut::new(outcome.end.min(cut.at), cut.epoch));
-        state.cuts = cuts.clone();
-        state_file::write(home, &state)?;
+    truncate_compaction(location, &mut compaction, outcome.end)?;
+    if let Some(truncation) = plan.truncation {
+        truncations.push(Truncation::new(outcome.end.min(truncation.at), truncation.epoch));
+        state.truncations = truncations.clone();
+        state_file::write(location, &state)?;
     } else if outcome.is_noted {
-        state.cuts = cuts.clone();
+        state.truncations = truncations.clone();
     }
 
     let mut epochs = outcome.epochs;
@@ -233,8 +245,8 @@ pub(crate) fn recover(
         let _ = epochs.assign(epoch, start);
     }
     epochs.advance_start(state.log_start);
-    inventory.remove_left_over(home, &outcome.segments, saved.scan_from)?;
-    Ok(Recovered {
+    inventory.remove_left_over(location, &outcome.segments, saved.scan_from)?;
+    Ok(RecoveredLog {
         state,
         segments: outcome.segments,
         saved_epochs: saved.on_disk.unwrap_or_default(),
@@ -245,51 +257,55 @@ pub(crate) fn recover(
         good_snapshot: saved.snapshot,
         recovery_point: recovery_point.unwrap_or_default().min(outcome.end),
         compaction,
-        cuts,
+        truncations,
         report: outcome.report,
     })
 }
 
 /// Reduces the compaction's progress to `end`, if the log ends there.
-fn cut_compaction(home: &Home, compaction: &mut Progress, end: Offset) -> io::Result<()> {
+fn truncate_compaction(
+    location: &LogLocation,
+    compaction: &mut CompactionProgress,
+    end: Offset,
+) -> io::Result<()> {
     if end < compaction.synced_to.max(compaction.clean_to) {
-        *compaction = compaction.cut(end);
+        *compaction = compaction.truncated_to(end);
         // The new progress does not name the last replaced segments, so their removal has to be durable.
-        home.storage.sync_dir(&home.dir)?;
-        compaction::write(home, compaction)?;
+        location.storage.sync_dir(&location.dir)?;
+        compaction::write(location, compaction)?;
     }
     Ok(())
 }
 
-fn frame_damage(home: &Home) -> Damage {
-    Damage::of_file(home.dir.clone(), "a frame of the journal holds no whole batches")
+fn frame_damage(location: &LogLocation) -> Damage {
+    Damage::of_file(location.dir.clone(), "a frame of the journal holds no whole batches")
 }
 
 /// Finishes [`super::Log::delete_all_and_start_at`], or does the same for a deleted log.
 fn empty(
-    home: &Home,
+    location: &LogLocation,
     inventory: &mut Inventory,
     state: &mut LogState,
     is_deleted: bool,
 ) -> Result<(), RecoveryError> {
-    inventory.remove_all(home)?;
+    inventory.remove_all(location)?;
     // The epochs of removed records must not be compared with those of new ones.
-    if leader_epoch_file::read(home)?.is_some_and(|saved| !saved.entries().is_empty()) {
-        leader_epoch_file::write(home, &LeaderEpochs::new())?;
+    if leader_epoch_file::read(location)?.is_some_and(|saved| !saved.entries().is_empty()) {
+        leader_epoch_file::write(location, &LeaderEpochs::new())?;
     }
     if is_deleted {
         *state = LogState::default();
     }
     state.phase = Phase::Normal;
-    Ok(state_file::write(home, state)?)
+    Ok(state_file::write(location, state)?)
 }
 
 /// The state in checkpoints, and from where on the batches have to be read.
-struct Saved {
+struct CheckpointedState {
     scan_from: Offset,
     epochs: LeaderEpochs,
     producers: Producers,
-    aborted: Aborted,
+    aborted: AbortedIndex,
     /// The snapshot from which the producers and the aborted transactions are.
     snapshot: Option<Offset>,
     /// The newest epoch, if it begins at the recovery point.
@@ -297,15 +313,15 @@ struct Saved {
     on_disk: Option<LeaderEpochs>,
 }
 
-impl Saved {
+impl CheckpointedState {
     fn load(
-        home: &Home,
+        location: &LogLocation,
         inventory: &Inventory,
         (log_start, compacted_to): (Offset, Offset),
         (recovery_point, scan): (Option<Offset>, Scan),
-        plan: &Plan,
+        plan: &ReplayPlan,
     ) -> Result<Self, RecoveryError> {
-        let on_disk = leader_epoch_file::read(home)?;
+        let on_disk = leader_epoch_file::read(location)?;
         let mut epochs = on_disk.clone().unwrap_or_default();
         let at_end = epochs.entries().last().copied().filter(|(_, start)| Some(*start) == recovery_point);
         let first_base =
@@ -313,7 +329,7 @@ impl Saved {
         let first_frame = plan.batches.first().map(|batch| batch.header().base_offset);
         let limit = recovery_point.filter(|point| *point >= log_start && scan == Scan::Needed);
         let limit = limit.map(|point| first_frame.map_or(point, |first| point.min(first)));
-        let newest = |limit| newest_snapshot(home, inventory, limit, (log_start, compacted_to));
+        let newest = |limit| newest_snapshot(location, inventory, limit, (log_start, compacted_to));
         if let Some(limit) = limit
             && let Some((snapshot, producers, aborted)) = newest(limit)?
         {
@@ -330,7 +346,7 @@ impl Saved {
         }
         let (snapshot, producers, aborted) = match newest(first_base)? {
             Some((snapshot, producers, aborted)) => (Some(snapshot), producers, aborted),
-            None => (None, Producers::new(), Aborted::none(home)),
+            None => (None, Producers::new(), AbortedIndex::none(location)),
         };
         let epochs = LeaderEpochs::new();
         Ok(Self { scan_from: first_base, epochs, producers, aborted, snapshot, at_end, on_disk })
@@ -341,37 +357,37 @@ impl Saved {
 /// not usable if it is damaged, if the file of aborted transactions is not complete up to it, or if it does
 /// not know how a transaction ended.
 fn newest_snapshot(
-    home: &Home,
+    location: &LogLocation,
     inventory: &Inventory,
     limit: Offset,
     (log_start, compacted_to): (Offset, Offset),
-) -> io::Result<Option<(Offset, Producers, Aborted)>> {
+) -> io::Result<Option<(Offset, Producers, AbortedIndex)>> {
     let mut found = None;
     for offset in inventory.snapshots.iter().rev().filter(|offset| **offset <= limit) {
-        let snapshot = producer_snapshot::read(home, *offset)?;
+        let snapshot = producer_snapshot::read(location, *offset)?;
         let Some(snapshot) = snapshot.and_then(|it| it.of_log(*offset, log_start, compacted_to)) else {
             continue;
         };
         if snapshot.aborted.is_none() {
-            return Ok(Some((*offset, snapshot.producers, Aborted::none(home))));
+            return Ok(Some((*offset, snapshot.producers, AbortedIndex::none(location))));
         }
         let found = match &mut found {
             Some(found) => found,
-            None => found.insert(Found::read(home)?),
+            None => found.insert(AbortedFileContent::read(location)?),
         };
-        if let Some(aborted) = found.up_to(home, snapshot.aborted, log_start) {
+        if let Some(aborted) = found.up_to(location, snapshot.aborted, log_start) {
             return Ok(Some((*offset, snapshot.producers, aborted)));
         }
     }
     Ok(None)
 }
 
-fn log_file(home: &Home, base: Offset) -> std::path::PathBuf {
-    home.path(base, FileKind::Log)
+fn log_file(location: &LogLocation, base: Offset) -> std::path::PathBuf {
+    location.path(base, FileKind::Log)
 }
 
 /// Removes a segment that does not belong to the log, durably at once, so that a crash leaves no gap.
-fn remove_segment(home: &Home, base: Offset) -> io::Result<()> {
-    remove_files(home, base)?;
-    home.storage.sync_dir(&home.dir)
+fn remove_segment(location: &LogLocation, base: Offset) -> io::Result<()> {
+    remove_files(location, base)?;
+    location.storage.sync_dir(&location.dir)
 }

@@ -10,8 +10,8 @@ use vltava_model::Offset;
 use vltava_model::seeded::{SeededBug, seeded};
 
 use crate::log::check::{self, CheckSeed};
-use crate::log::cuts::Cuts;
-use crate::log::home::{FileKind, Home};
+use crate::log::location::{FileKind, LogLocation};
+use crate::log::truncation_history::TruncationHistory;
 use vltava_storage::{PooledFile, StorageFile};
 
 /// The `.log` and the `.check` file of a segment. As a [`StorageFile`] it is the `.log`, but a sync makes
@@ -20,48 +20,48 @@ use vltava_storage::{PooledFile, StorageFile};
 pub(crate) struct SegmentFiles {
     pub log: Arc<PooledFile>,
     pub check: Arc<PooledFile>,
-    home: Arc<Home>,
+    location: Arc<LogLocation>,
     names_synced: Arc<AtomicBool>,
 }
 
 impl SegmentFiles {
     /// Opens the files of a segment.
     pub(crate) fn open(
-        home: &Arc<Home>,
+        location: &Arc<LogLocation>,
         base: Offset,
         names_synced: Arc<AtomicBool>,
     ) -> io::Result<Arc<Self>> {
-        let log = home.files.open(&home.path(base, FileKind::Log))?;
-        let check = home.files.open(&home.path(base, FileKind::Check))?;
-        Ok(Arc::new(Self { log, check, home: home.clone(), names_synced }))
+        let log = location.files.open(&location.path(base, FileKind::Log))?;
+        let check = location.files.open(&location.path(base, FileKind::Check))?;
+        Ok(Arc::new(Self { log, check, location: location.clone(), names_synced }))
     }
 
     /// Opens them for recovery, which can rebuild a missing `.check` file.
-    pub(crate) fn open_or_create(home: &Arc<Home>, base: Offset) -> io::Result<Arc<Self>> {
-        let log = home.files.create_patiently(&home.path(base, FileKind::Log))?;
-        let check = home.files.create_patiently(&home.path(base, FileKind::Check))?;
-        Ok(Arc::new(Self { log, check, home: home.clone(), names_synced: Arc::default() }))
+    pub(crate) fn open_or_create(location: &Arc<LogLocation>, base: Offset) -> io::Result<Arc<Self>> {
+        let log = location.files.create_patiently(&location.path(base, FileKind::Log))?;
+        let check = location.files.create_patiently(&location.path(base, FileKind::Check))?;
+        Ok(Arc::new(Self { log, check, location: location.clone(), names_synced: Arc::default() }))
     }
 
     /// Creates the files of an empty segment, without what a crash left under their names. If no file can be
     /// opened, it may be tried again.
     pub(crate) fn create(
-        home: &Arc<Home>,
+        location: &Arc<LogLocation>,
         base: Offset,
         created_ms: i64,
-        cuts: &Cuts,
+        truncations: &TruncationHistory,
         names_synced: Arc<AtomicBool>,
     ) -> io::Result<Arc<Self>> {
         names_synced.store(false, Ordering::Release);
-        let log = home.files.create(&home.path(base, FileKind::Log))?;
-        let check = home.files.create(&home.path(base, FileKind::Check))?;
-        let files = Self { log, check, home: home.clone(), names_synced };
+        let log = location.files.create(&location.path(base, FileKind::Log))?;
+        let check = location.files.create(&location.path(base, FileKind::Check))?;
+        let files = Self { log, check, location: location.clone(), names_synced };
         for file in [&files.log, &files.check] {
             if !file.is_empty()? {
                 file.set_len(0)?;
             }
         }
-        files.write_header(base, created_ms, cuts)?;
+        files.write_header(base, created_ms, truncations)?;
         Ok(Arc::new(files))
     }
 
@@ -73,14 +73,19 @@ impl SegmentFiles {
 
     /// Makes a change that is necessary even on a full disk, with the reserved space if need be.
     pub(crate) fn with_reserve<T>(&self, act: impl Fn(&Self) -> io::Result<T>) -> io::Result<T> {
-        self.home.with_reserve(|| act(self))
+        self.location.with_reserve(|| act(self))
     }
 
     /// Writes the header of the `.check` file and the note of recent truncations.
-    pub(crate) fn write_header(&self, base: Offset, created_ms: i64, cuts: &Cuts) -> io::Result<()> {
-        let partition = self.home.partition;
+    pub(crate) fn write_header(
+        &self,
+        base: Offset,
+        created_ms: i64,
+        truncations: &TruncationHistory,
+    ) -> io::Result<()> {
+        let partition = self.location.partition;
         let header = check::encode_header(partition, base, created_ms);
-        let note = check::encode_cuts(CheckSeed::new(partition, base), cuts);
+        let note = check::encode_truncations(CheckSeed::new(partition, base), truncations);
         self.check.write_all_at(0, &[IoSlice::new(&header), IoSlice::new(&note)])
     }
 
@@ -114,8 +119,8 @@ impl StorageFile for SegmentFiles {
 
     fn sync_data(&self) -> io::Result<()> {
         if !self.names_synced.load(Ordering::Acquire) && !seeded(SeededBug::ForgetsNewNames) {
-            self.home.storage.sync_dir(&self.home.dir)?;
-            self.home.sync_name()?;
+            self.location.storage.sync_dir(&self.location.dir)?;
+            self.location.sync_name()?;
             self.names_synced.store(true, Ordering::Release);
         }
         self.check.sync_data()?;
@@ -132,16 +137,16 @@ impl StorageFile for SegmentFiles {
 }
 
 /// Removes the files of the segment that begins at `base`.
-pub(crate) fn remove_files(home: &Home, base: Offset) -> io::Result<()> {
+pub(crate) fn remove_files(location: &LogLocation, base: Offset) -> io::Result<()> {
     // The `.log` last: without it, recovery knows that the others are left over.
     for kind in FileKind::SEGMENT.into_iter().rev() {
-        remove_if_there(home, base, kind)?;
+        remove_if_exists(location, base, kind)?;
     }
     Ok(())
 }
 
-pub(crate) fn remove_if_there(home: &Home, base: Offset, kind: FileKind) -> io::Result<()> {
-    match home.storage.remove(&home.path(base, kind)) {
+pub(crate) fn remove_if_exists(location: &LogLocation, base: Offset, kind: FileKind) -> io::Result<()> {
+    match location.storage.remove(&location.path(base, kind)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }

@@ -11,8 +11,8 @@ use vltava_storage::StorageFile;
 use super::Segment;
 use crate::log::check::CheckEntry;
 use crate::log::damage::SegmentError;
-use crate::log::home::FileKind;
 use crate::log::index::SparseIndex;
+use crate::log::location::FileKind;
 use crate::log::segment::Extent;
 
 /// Consecutive batches of one segment.
@@ -26,7 +26,7 @@ pub(crate) struct Span {
 }
 
 /// Where a search for a batch begins.
-struct Floor {
+struct SearchStart {
     ordinal: u32,
     /// The entry before that one.
     before: Option<CheckEntry>,
@@ -34,20 +34,23 @@ struct Floor {
 }
 
 /// A loaded index that covers the first `batches` batches.
-struct Loaded {
+struct LoadedIndex {
     index: SparseIndex,
     max_timestamp: i64,
     batches: u32,
 }
 
 impl Segment {
-    /// Runs `look` on the index, loading it if need be, with the extent that belongs to it.
-    pub(super) fn with_index<R>(&self, look: impl Fn(&SparseIndex, Extent) -> R) -> Result<R, SegmentError> {
+    /// Runs `lookup` on the index, loading it if need be, with the extent that belongs to it.
+    pub(super) fn with_index<R>(
+        &self,
+        lookup: impl Fn(&SparseIndex, Extent) -> R,
+    ) -> Result<R, SegmentError> {
         let extent = self.extent()?;
         {
             let state = self.read_state();
             if let (Some(index), Some(extent)) = (&state.index, state.extent) {
-                return Ok(look(index, extent));
+                return Ok(lookup(index, extent));
             }
         }
         let mut loaded = self.load_index(extent)?;
@@ -56,17 +59,17 @@ impl Segment {
             let extent = state.extent.expect("an extent that is known stays known");
             if let Some(index) = &state.index {
                 // Another thread has loaded it.
-                return Ok(look(index, extent));
+                return Ok(lookup(index, extent));
             }
             if loaded.batches == extent.batches {
                 let extent = Extent { max_timestamp: Some(loaded.max_timestamp), ..extent };
                 state.extent = Some(extent);
-                return Ok(look(state.index.insert(loaded.index), extent));
+                return Ok(lookup(state.index.insert(loaded.index), extent));
             }
             drop(state);
             // The segment has grown meanwhile. It is not truncated while it has readers.
-            assert!(loaded.batches < extent.batches, "a segment was cut while its index was read");
-            self.load_further(&mut loaded, extent.batches)?;
+            assert!(loaded.batches < extent.batches, "a segment was truncated while its index was read");
+            self.extend_index(&mut loaded, extent.batches)?;
         }
     }
 
@@ -85,7 +88,7 @@ impl Segment {
             return self.max_timestamp();
         }
         let mut latest = -1;
-        self.each_entry(&*self.files()?, 0, extent.batches, |_, entry| {
+        self.for_each_entry(&*self.files()?, 0, extent.batches, |_, entry| {
             let is_below = self.end_of(&entry) <= end;
             if is_below {
                 latest = latest.max(entry.max_timestamp);
@@ -96,24 +99,25 @@ impl Segment {
     }
 
     /// Loads the index, or builds it from the `.check` file. No lock is held meanwhile: see [`Self::files`].
-    fn load_index(&self, extent: Extent) -> Result<Loaded, SegmentError> {
-        let (offsets, times) = (self.read_whole(FileKind::OffsetIndex), self.read_whole(FileKind::TimeIndex));
+    fn load_index(&self, extent: Extent) -> Result<LoadedIndex, SegmentError> {
+        let offsets = self.read_whole(FileKind::OffsetIndex);
+        let times = self.read_whole(FileKind::TimeIndex);
         if let (Ok(offsets), Ok(times), Some(max_timestamp)) = (offsets, times, extent.max_timestamp)
             && let Some(index) = SparseIndex::decode(self.seed, extent.coverage(), &offsets, &times)
         {
-            return Ok(Loaded { index, max_timestamp, batches: extent.batches });
+            return Ok(LoadedIndex { index, max_timestamp, batches: extent.batches });
         }
-        let mut loaded = Loaded { index: SparseIndex::default(), max_timestamp: -1, batches: 0 };
-        self.load_further(&mut loaded, extent.batches)?;
+        let mut loaded = LoadedIndex { index: SparseIndex::default(), max_timestamp: -1, batches: 0 };
+        self.extend_index(&mut loaded, extent.batches)?;
         Ok(loaded)
     }
 
     /// Extends an index up to so many batches.
-    fn load_further(&self, loaded: &mut Loaded, batches: u32) -> Result<(), SegmentError> {
-        let Loaded { index, max_timestamp, .. } = loaded;
-        self.each_entry(&*self.files()?, loaded.batches, batches, |ordinal, entry| {
+    fn extend_index(&self, loaded: &mut LoadedIndex, batches: u32) -> Result<(), SegmentError> {
+        let LoadedIndex { index, max_timestamp, .. } = loaded;
+        self.for_each_entry(&*self.files()?, loaded.batches, batches, |ordinal, entry| {
             *max_timestamp = (*max_timestamp).max(entry.max_timestamp);
-            index.add(ordinal, &entry, *max_timestamp, self.home.index_interval_bytes);
+            index.add(ordinal, &entry, *max_timestamp, self.location.index_interval_bytes);
             true
         })?;
         loaded.batches = batches;
@@ -121,7 +125,7 @@ impl Segment {
     }
 
     /// Where, according to the index, the search for the batch with the offset `relative` to the base begins.
-    fn floor(&self, relative: u32) -> Result<Floor, SegmentError> {
+    fn floor(&self, relative: u32) -> Result<SearchStart, SegmentError> {
         let (ordinal, extent) = self.with_index(|index, extent| (index.floor_offset(relative), extent))?;
         let before = match ordinal.checked_sub(1) {
             Some(before) => Some(self.read_entry(&*self.files()?, before)?),
@@ -131,15 +135,16 @@ impl Segment {
             let offset = Offset::new(self.base.get() + u64::from(relative));
             return Err(self.damage(FileKind::OffsetIndex, 0, offset, "it leads past this offset").into());
         }
-        Ok(Floor { ordinal, before, extent })
+        Ok(SearchStart { ordinal, before, extent })
     }
 
-    /// The ordinal of the batch that holds `offset`, or of the next one; the number of batches when there is none.
+    /// The ordinal of the batch that holds `offset`, or of the next one; the number of batches when there is
+    /// none.
     pub(crate) fn ordinal_of(&self, offset: Offset) -> Result<u32, SegmentError> {
         let relative = u32::try_from(offset.since(self.base)).unwrap_or(u32::MAX);
-        let Floor { ordinal: from, extent, .. } = self.floor(relative)?;
+        let SearchStart { ordinal: from, extent, .. } = self.floor(relative)?;
         let mut found = extent.batches;
-        self.each_entry(&*self.files()?, from, extent.batches, |ordinal, entry| {
+        self.for_each_entry(&*self.files()?, from, extent.batches, |ordinal, entry| {
             if entry.last >= relative {
                 found = ordinal;
             }
@@ -159,7 +164,7 @@ impl Segment {
         let relative = u32::try_from(from.since(self.base)).unwrap_or(u32::MAX);
         let floor = self.floor(relative)?;
         let limit = limit.min(floor.extent.end);
-        let span = self.locate_behind(floor, relative, bytes_max, limit)?;
+        let span = self.locate_from(floor, relative, bytes_max, limit)?;
         if span.as_ref().is_some_and(|span| span.first > from) {
             return Err(self
                 .damage(FileKind::Log, 0, from, "the batch that holds this offset is missing")
@@ -168,18 +173,18 @@ impl Segment {
         Ok(span)
     }
 
-    fn locate_behind(
+    fn locate_from(
         &self,
-        floor: Floor,
+        floor: SearchStart,
         relative: u32,
         bytes_max: usize,
         limit: Offset,
     ) -> Result<Option<Span>, SegmentError> {
-        let Floor { ordinal, before: mut previous, extent } = floor;
+        let SearchStart { ordinal, before: mut previous, extent } = floor;
         let mut first = self.base;
         let mut entries: Vec<CheckEntry> = Vec::new();
         let mut stop = extent.bytes;
-        self.each_entry(&*self.files()?, ordinal, extent.batches, |_, entry| {
+        self.for_each_entry(&*self.files()?, ordinal, extent.batches, |_, entry| {
             if let Some(start) = entries.first() {
                 // The batch before this one ends here.
                 if (entry.position - start.position) as usize >= bytes_max || self.end_of(&entry) > limit {
@@ -205,7 +210,8 @@ impl Segment {
             entries.pop();
         }
         let (Some(start), Some(last)) = (entries.first(), entries.last()) else { return Ok(None) };
-        let (position, end) = (start.position, self.end_of(last));
+        let position = start.position;
+        let end = self.end_of(last);
         if stop <= last.position {
             return Err(self.damage(FileKind::Check, 0, first, "an entry lies beyond the log's end").into());
         }
@@ -275,7 +281,7 @@ impl Segment {
             }
         }
         let mut found = None;
-        self.each_entry(&files, floor, extent.batches, |_, entry| {
+        self.for_each_entry(&files, floor, extent.batches, |_, entry| {
             if entry.max_timestamp >= timestamp && self.end_of(&entry) > from {
                 found = Some(first);
                 return false;

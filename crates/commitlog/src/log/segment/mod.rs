@@ -1,11 +1,13 @@
 //! One segment of a log: consecutive whole batches from a base offset on, with `.check` file and indexes.
 //!
-//! Written by one thread, read by many. Readers see one `Extent`, published under a short lock after the bytes are
-//! written; the file's own length is never queried while the segment is in use. Files are opened when first needed;
-//! their pool closes them again. Positional reads, never a memory map. Knows nothing of other segments, epochs or
-//! producers.
+//! Written by one thread, read by many. Readers see one `Extent`, published under a short lock after the
+//! bytes are written; the file's own length is never queried while the segment is in use. Files are opened
+//! when first needed; their pool closes them again. Positional reads, never a memory map. Knows nothing of
+//! other segments, epochs or producers.
 //!
-//! - `files`: the files and their sync.  - `lookup`: finding and reading.  - `write`: for the log's only writer.
+//! - `files`: the files and their sync.
+//! - `lookup`: finding and reading batches.
+//! - `write`: changes, for the log's only writer.
 
 mod files;
 mod lookup;
@@ -19,14 +21,14 @@ use vltava_model::Offset;
 use vltava_model::batch::{BatchHeader, HEADER_BYTES as BATCH_HEADER_BYTES};
 use vltava_storage::StorageFile;
 
-pub(crate) use files::{SegmentFiles, remove_files, remove_if_there};
+pub(crate) use files::{SegmentFiles, remove_files, remove_if_exists};
 pub(crate) use lookup::Span;
 
 use super::check::{self, CheckEntry, CheckSeed, ENTRY_BYTES};
 use super::damage::{Damage, SegmentError};
 use super::error::too_new;
-use super::home::{FileKind, Home};
 use super::index::{Coverage, SparseIndex, decode_summary};
+use super::location::{FileKind, LogLocation};
 
 /// How many check entries the first read of a lookup gets.
 const LOOKUP_ENTRIES: u32 = 128;
@@ -56,68 +58,93 @@ impl Extent {
     }
 }
 
-struct State {
+struct SegmentState {
     /// `None` until a sealed segment is first used.
     extent: Option<Extent>,
     /// `None` until it is needed. If there is an index, the extent's largest timestamp is known.
     index: Option<SparseIndex>,
     /// Whether the files were created.
-    on_disk: bool,
+    is_on_disk: bool,
 }
 
 pub(crate) struct Segment {
-    home: Arc<Home>,
+    location: Arc<LogLocation>,
     base: Offset,
     seed: CheckSeed,
     files: Mutex<Option<Arc<SegmentFiles>>>,
     names_synced: Arc<AtomicBool>,
-    state: RwLock<State>,
+    state: RwLock<SegmentState>,
     /// Where a sealed segment that was found on disk has to end.
-    must_end: Option<Offset>,
+    expected_end: Option<Offset>,
     /// Its open files, while others are about to take their names.
     pinned: Mutex<Vec<Arc<dyn StorageFile>>>,
 }
 
 impl Segment {
-    fn with(home: Arc<Home>, base: Offset, state: State, synced: bool, must_end: Option<Offset>) -> Self {
+    fn with(
+        location: Arc<LogLocation>,
+        base: Offset,
+        state: SegmentState,
+        synced: bool,
+        expected_end: Option<Offset>,
+    ) -> Self {
         Self {
-            seed: CheckSeed::new(home.partition, base),
-            home,
+            seed: CheckSeed::new(location.partition, base),
+            location,
             base,
             files: Mutex::new(None),
             names_synced: Arc::new(AtomicBool::new(synced)),
             state: RwLock::new(state),
-            must_end,
+            expected_end,
             pinned: Mutex::default(),
         }
     }
 
     /// A new segment, whose files the first append creates.
-    pub(crate) fn fresh(home: Arc<Home>, base: Offset) -> Self {
-        let state =
-            State { extent: Some(Extent::empty(base)), index: Some(SparseIndex::default()), on_disk: false };
-        Self::with(home, base, state, false, None)
+    pub(crate) fn fresh(location: Arc<LogLocation>, base: Offset) -> Self {
+        let state = SegmentState {
+            extent: Some(Extent::empty(base)),
+            index: Some(SparseIndex::default()),
+            is_on_disk: false,
+        };
+        Self::with(location, base, state, false, None)
     }
 
     /// A segment below the recovery point, which is opened when it is first used.
-    pub(crate) fn sealed(home: Arc<Home>, base: Offset, end: Offset) -> Self {
-        Self::with(home, base, State { extent: None, index: None, on_disk: true }, true, Some(end))
+    pub(crate) fn sealed(location: Arc<LogLocation>, base: Offset, end: Offset) -> Self {
+        Self::with(
+            location,
+            base,
+            SegmentState { extent: None, index: None, is_on_disk: true },
+            true,
+            Some(end),
+        )
     }
 
     /// A segment that recovery has checked.
-    pub(crate) fn recovered(home: Arc<Home>, base: Offset, extent: Extent, files: Arc<SegmentFiles>) -> Self {
+    pub(crate) fn recovered(
+        location: Arc<LogLocation>,
+        base: Offset,
+        extent: Extent,
+        files: Arc<SegmentFiles>,
+    ) -> Self {
         let index = (extent.batches == 0).then(SparseIndex::default);
-        let mut segment =
-            Self::with(home, base, State { extent: Some(extent), index, on_disk: true }, false, None);
+        let mut segment = Self::with(
+            location,
+            base,
+            SegmentState { extent: Some(extent), index, is_on_disk: true },
+            false,
+            None,
+        );
         segment.names_synced = files.names_synced();
         segment.files = Mutex::new(Some(files));
         segment
     }
 
     /// A compacted segment whose files have just got their final names.
-    pub(crate) fn installed(home: Arc<Home>, base: Offset, extent: Extent) -> Self {
-        let state = State { extent: Some(extent), index: None, on_disk: true };
-        Self::with(home, base, state, true, Some(extent.end))
+    pub(crate) fn installed(location: Arc<LogLocation>, base: Offset, extent: Extent) -> Self {
+        let state = SegmentState { extent: Some(extent), index: None, is_on_disk: true };
+        Self::with(location, base, state, true, Some(extent.end))
     }
 
     /// Keeps the files open for readers while other files take their names: the pool would open those.
@@ -137,7 +164,7 @@ impl Segment {
     /// Removes the files, which no reader uses any more. The journal may sync them for long yet, but their
     /// space is free at once.
     pub(crate) fn remove(&self) -> io::Result<()> {
-        remove_files(&self.home, self.base)?;
+        remove_files(&self.location, self.base)?;
         if let Some(files) = &*self.lock_files() {
             files.log.abandon();
             files.check.abandon();
@@ -155,7 +182,7 @@ impl Segment {
 
     /// Whether it has files; an active segment without a batch may not.
     pub(crate) fn is_on_disk(&self) -> bool {
-        self.read_state().on_disk
+        self.read_state().is_on_disk
     }
 
     /// Describes damage in one of this segment's files.
@@ -166,14 +193,14 @@ impl Segment {
         offset: Offset,
         reason: &'static str,
     ) -> Damage {
-        Damage { file: self.home.path(self.base, kind), position, offset, reason }
+        Damage { file: self.location.path(self.base, kind), position, offset, reason }
     }
 
-    fn read_state(&self) -> RwLockReadGuard<'_, State> {
+    fn read_state(&self) -> RwLockReadGuard<'_, SegmentState> {
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write_state(&self) -> RwLockWriteGuard<'_, State> {
+    fn write_state(&self) -> RwLockWriteGuard<'_, SegmentState> {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -187,9 +214,9 @@ impl Segment {
         if let Some(files) = &*self.lock_files() {
             return Ok(files.clone());
         }
-        let files = match SegmentFiles::open(&self.home, self.base, self.names_synced.clone()) {
+        let files = match SegmentFiles::open(&self.location, self.base, self.names_synced.clone()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let has_log = self.home.storage.exists(&self.home.path(self.base, FileKind::Log))?;
+                let has_log = self.location.storage.exists(&self.location.path(self.base, FileKind::Log))?;
                 let missing = if has_log { FileKind::Check } else { FileKind::Log };
                 return Err(self.damage(missing, 0, self.base, "the file is missing").into());
             }
@@ -202,7 +229,7 @@ impl Segment {
     pub(crate) fn release(&self) {
         let is_pinned = !self.pinned().is_empty();
         let mut state = self.write_state();
-        if state.on_disk && !is_pinned {
+        if state.is_on_disk && !is_pinned {
             state.index = None;
         }
     }
@@ -218,13 +245,14 @@ impl Segment {
 
     fn load_extent(&self) -> Result<Extent, SegmentError> {
         let files = self.files()?;
-        let (log_len, check_len) = (files.log.len()?, files.check.len()?);
+        let log_len = files.log.len()?;
+        let check_len = files.check.len()?;
         let mut header = [0u8; check::HEADER_BYTES];
         let read = files.check.read_at(0, &mut header)?;
         if let Some(version) = check::newer_version(&header[..read]) {
-            return Err(too_new(&self.home.path(self.base, FileKind::Check), version).into());
+            return Err(too_new(&self.location.path(self.base, FileKind::Check), version).into());
         }
-        let created_ms = check::decode_header(&header[..read], self.home.partition, self.base)
+        let created_ms = check::decode_header(&header[..read], self.location.partition, self.base)
             .ok_or_else(|| self.damage(FileKind::Check, 0, self.base, "the header is not this segment's"))?;
         let batches = check_len.saturating_sub(check::ENTRIES_AT) / ENTRY_BYTES as u64;
         let whole =
@@ -244,7 +272,7 @@ impl Segment {
             return Err(self.damage(FileKind::Log, position, header.base_offset, reason).into());
         }
         let end = header.end_offset();
-        if self.must_end.is_some_and(|must_end| must_end != end) {
+        if self.expected_end.is_some_and(|expected_end| expected_end != end) {
             return Err(self.damage(FileKind::Log, log_len, end, "the next segment begins elsewhere").into());
         }
         let coverage = Coverage { batches, bytes };
@@ -261,7 +289,7 @@ impl Segment {
     }
 
     fn read_whole(&self, kind: FileKind) -> io::Result<Vec<u8>> {
-        let file = self.home.storage.open(&self.home.path(self.base, kind))?;
+        let file = self.location.storage.open(&self.location.path(self.base, kind))?;
         let mut bytes = vec![0; usize::try_from(file.len()?).map_err(|_| io::ErrorKind::InvalidData)?];
         let read = file.read_at(0, &mut bytes)?;
         bytes.truncate(read);
@@ -271,7 +299,7 @@ impl Segment {
     /// Reads the entry of one batch.
     pub(crate) fn read_entry(&self, files: &SegmentFiles, ordinal: u32) -> Result<CheckEntry, SegmentError> {
         let mut found = None;
-        self.each_entry(files, ordinal, ordinal + 1, |_, entry| {
+        self.for_each_entry(files, ordinal, ordinal + 1, |_, entry| {
             found = Some(entry);
             true
         })?;
@@ -283,7 +311,7 @@ impl Segment {
     }
 
     /// Visits the entries `from..to`, verifying each and their order, until `visit` returns false.
-    pub(crate) fn each_entry(
+    pub(crate) fn for_each_entry(
         &self,
         files: &SegmentFiles,
         from: u32,
@@ -293,8 +321,8 @@ impl Segment {
         let mut previous: Option<CheckEntry> = None;
         let mut next = from;
         while next < to {
-            let many = (to - next).min(if next == from { LOOKUP_ENTRIES } else { 16 * LOOKUP_ENTRIES });
-            let mut bytes = vec![0; many as usize * ENTRY_BYTES];
+            let count = (to - next).min(if next == from { LOOKUP_ENTRIES } else { 16 * LOOKUP_ENTRIES });
+            let mut bytes = vec![0; count as usize * ENTRY_BYTES];
             let read = files.check.read_at(check::entry_position(next), &mut bytes)?;
             for (at, chunk) in bytes.chunks_exact(ENTRY_BYTES).enumerate() {
                 let ordinal = next + at as u32;
@@ -311,7 +339,7 @@ impl Segment {
                     return Ok(());
                 }
             }
-            next += many;
+            next += count;
         }
         Ok(())
     }

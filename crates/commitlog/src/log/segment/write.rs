@@ -8,13 +8,13 @@ use std::sync::Arc;
 use vltava_model::batch::Batch;
 use vltava_model::{LeaderEpoch, Offset};
 
-use super::files::{SegmentFiles, remove_files, remove_if_there};
-use super::{Extent, Segment, State};
+use super::files::{SegmentFiles, remove_files, remove_if_exists};
+use super::{Extent, Segment, SegmentState};
 use crate::log::check::{self, CheckEntry, ENTRY_BYTES};
-use crate::log::cuts::{Cut, Cuts};
 use crate::log::damage::SegmentError;
-use crate::log::home::FileKind;
 use crate::log::index::{SparseIndex, TimeSummary};
+use crate::log::location::FileKind;
+use crate::log::truncation_history::{Truncation, TruncationHistory};
 use vltava_storage::StorageFile;
 
 impl Segment {
@@ -22,18 +22,23 @@ impl Segment {
     /// their entries in the `.check` file.
     ///
     /// After an error readers see no change; if no file could be opened, nothing was written. A new `.check`
-    /// file notes `cuts`, and a new segment gets `room` bytes of preallocated space.
+    /// file notes `truncations`, and a new segment gets `preallocate_bytes` of preallocated space.
     pub(crate) fn append(
         &self,
         batches: &[Batch],
         now_ms: i64,
-        cuts: &Cuts,
-        room: u32,
+        truncations: &TruncationHistory,
+        preallocate_bytes: u32,
     ) -> Result<Arc<SegmentFiles>, SegmentError> {
         let extent = self.extent()?;
-        let files = if self.read_state().on_disk { self.files()? } else { self.begin(now_ms, cuts, room)? };
+        let files = if self.read_state().is_on_disk {
+            self.files()?
+        } else {
+            self.begin(now_ms, truncations, preallocate_bytes)?
+        };
         files.ready()?;
-        let (mut bytes, mut end) = (extent.bytes, extent.end);
+        let mut bytes = extent.bytes;
+        let mut end = extent.end;
         let mut slices = Vec::with_capacity(batches.len());
         let mut entries = Vec::with_capacity(batches.len());
         let mut encoded = Vec::with_capacity(batches.len() * ENTRY_BYTES);
@@ -53,7 +58,7 @@ impl Segment {
         for (ordinal, (batch, entry)) in (extent.batches..).zip(batches.iter().zip(&entries)) {
             max_timestamp = max_timestamp.map(|max| max.max(batch.header().max_timestamp));
             if let (Some(index), Some(max_timestamp)) = (&mut state.index, max_timestamp) {
-                index.add(ordinal, entry, max_timestamp, self.home.index_interval_bytes);
+                index.add(ordinal, entry, max_timestamp, self.location.index_interval_bytes);
             }
         }
         state.extent = Some(Extent {
@@ -67,25 +72,31 @@ impl Segment {
         Ok(files)
     }
 
-    fn begin(&self, now_ms: i64, cuts: &Cuts, room: u32) -> io::Result<Arc<SegmentFiles>> {
-        let files = SegmentFiles::create(&self.home, self.base, now_ms, cuts, self.names_synced.clone())?;
-        if room > 0 {
-            files.log.reserve(room.into())?;
+    fn begin(
+        &self,
+        now_ms: i64,
+        truncations: &TruncationHistory,
+        preallocate_bytes: u32,
+    ) -> io::Result<Arc<SegmentFiles>> {
+        let files =
+            SegmentFiles::create(&self.location, self.base, now_ms, truncations, self.names_synced.clone())?;
+        if preallocate_bytes > 0 {
+            files.log.reserve(preallocate_bytes.into())?;
         }
         *self.lock_files() = Some(files.clone());
-        self.write_state().on_disk = true;
+        self.write_state().is_on_disk = true;
         Ok(files)
     }
 
     /// Removes what a failed append may have written, and files that it has created.
     pub(crate) fn undo_append(&self) -> Result<(), SegmentError> {
         let extent = self.extent()?;
-        if self.read_state().on_disk {
+        if self.read_state().is_on_disk {
             let files = self.files()?;
             files.log.set_len(u64::from(extent.bytes))?;
             files.check.set_len(check::entry_position(extent.batches))?;
         } else {
-            remove_files(&self.home, self.base)?;
+            remove_files(&self.location, self.base)?;
         }
         Ok(())
     }
@@ -98,7 +109,7 @@ impl Segment {
     pub(crate) fn truncate(
         &self,
         batches: u32,
-        cuts: &mut Cuts,
+        truncations: &mut TruncationHistory,
         epoch: LeaderEpoch,
         now_ms: i64,
     ) -> Result<Offset, SegmentError> {
@@ -111,8 +122,8 @@ impl Segment {
         };
         let end = self.end_after(batches)?;
         self.remove_indexes()?;
-        cuts.push(Cut::new(end, epoch));
-        self.note_cuts(cuts)?;
+        truncations.push(Truncation::new(end, epoch));
+        self.write_truncations(truncations)?;
         files.check.sync_data()?;
         files.log.set_len(u64::from(position))?;
         files.check.set_len(check::entry_position(batches))?;
@@ -120,10 +131,10 @@ impl Segment {
         let kept =
             Extent { batches, bytes: position, end, max_timestamp: None, last_append_ms: now_ms, ..extent };
         let is_empty = batches == 0;
-        *self.write_state() = State {
+        *self.write_state() = SegmentState {
             extent: Some(Extent { max_timestamp: is_empty.then_some(-1), ..kept }),
             index: is_empty.then(SparseIndex::default),
-            on_disk: true,
+            is_on_disk: true,
         };
         Ok(end)
     }
@@ -138,9 +149,9 @@ impl Segment {
     }
 
     /// Writes the recent truncations into the `.check` file, without syncing.
-    pub(crate) fn note_cuts(&self, cuts: &Cuts) -> Result<(), SegmentError> {
-        if self.read_state().on_disk {
-            let note = check::encode_cuts(self.seed, cuts);
+    pub(crate) fn write_truncations(&self, truncations: &TruncationHistory) -> Result<(), SegmentError> {
+        if self.read_state().is_on_disk {
+            let note = check::encode_truncations(self.seed, truncations);
             self.files()?.check.write_all_at(check::HEADER_BYTES as u64, &[IoSlice::new(&note)])?;
         }
         Ok(())
@@ -175,7 +186,7 @@ impl Segment {
             )
         })?;
         for (kind, bytes) in [(FileKind::OffsetIndex, offsets), (FileKind::TimeIndex, times)] {
-            let file = self.home.storage.create(&self.home.path(self.base, kind))?;
+            let file = self.location.storage.create(&self.location.path(self.base, kind))?;
             file.write_all_at(0, &[IoSlice::new(&bytes)])?;
             file.set_len(bytes.len() as u64)?;
         }
@@ -185,7 +196,7 @@ impl Segment {
     /// Removes the index files; what they hold can be rebuilt.
     pub(crate) fn remove_indexes(&self) -> io::Result<()> {
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
-            remove_if_there(&self.home, self.base, kind)?;
+            remove_if_exists(&self.location, self.base, kind)?;
         }
         Ok(())
     }

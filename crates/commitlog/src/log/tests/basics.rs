@@ -1,4 +1,4 @@
-//! One behaviour a test.
+//! One behaviour of the log in each test.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -47,8 +47,10 @@ fn sync(log: &mut Log) {
 }
 
 fn all(log: &Log) -> Vec<Batch> {
-    let (reader, end) = (log.reader(), log.log_end());
-    let (mut next, mut batches) = (log.log_start(), Vec::new());
+    let reader = log.reader();
+    let end = log.log_end();
+    let mut next = log.log_start();
+    let mut batches = Vec::new();
     while next < end {
         let read = reader.read(next, 1, end).unwrap();
         batches.extend(Batch::split(read.bytes, usize::MAX).unwrap());
@@ -62,13 +64,14 @@ fn files(storage: &MemoryStorage, suffix: &str) -> usize {
 }
 
 #[test]
-fn what_is_appended_is_read_back_across_segments() {
+fn appended_batches_are_read_back_across_segments() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage);
     assert_eq!(files(&storage, ""), 0, "an empty log has no files");
     fill(&mut log, 40, 1);
     assert!(files(&storage, ".log") > 5);
-    let (reader, end) = (log.reader(), log.log_end());
+    let reader = log.reader();
+    let end = log.log_end();
     assert_eq!(end, at(120));
     for from in 0..120 {
         let read = reader.read(at(from), 1, end).unwrap();
@@ -93,16 +96,19 @@ fn what_is_appended_is_read_back_across_segments() {
     assert!(reader.read_tail(at(100), 1, end).is_none());
 }
 
-/// Whatever goes into one write, the files are the same, and so is what the log knows.
+/// However batches are grouped into writes, the files and the log's state are the same.
 #[test]
 fn batches_appended_in_runs_are_as_those_appended_one_by_one() {
-    let (one_by_one, in_runs) = (MemoryStorage::new(), MemoryStorage::new());
-    let (mut log, mut other) = (open(&one_by_one), open(&in_runs));
+    let one_by_one = MemoryStorage::new();
+    let in_runs = MemoryStorage::new();
+    let mut log = open(&one_by_one);
+    let mut other = open(&in_runs);
     let batches: Vec<_> = (0..40).map(|n| batch_at(3 * n, 1 + n as u32 / 15, 3)).collect();
     for batch in &batches {
         log.append(batch, 7).unwrap();
     }
-    let (mut rest, mut runs) = (&batches[..], 0);
+    let mut rest = &batches[..];
+    let mut runs = 0;
     while !rest.is_empty() {
         let run = other.append_run(&rest[..rest.len().min(7)], 7).unwrap();
         assert!(
@@ -115,7 +121,8 @@ fn batches_appended_in_runs_are_as_those_appended_one_by_one() {
     assert!(files(&in_runs, ".log") > 5 && runs < 20, "{runs} runs");
     assert_eq!((log.log_end(), log.epochs()), (other.log_end(), other.epochs()));
     assert_eq!(all(&log), all(&other));
-    let (first, second) = (log.close_clean().unwrap(), other.close_clean().unwrap());
+    let first = log.close_clean().unwrap();
+    let second = other.close_clean().unwrap();
     assert_eq!(first, second);
     for name in one_by_one.list(Path::new(DIR)).unwrap() {
         let path = Path::new(DIR).join(name);
@@ -128,7 +135,8 @@ fn batches_appended_in_runs_are_as_those_appended_one_by_one() {
 #[test]
 fn a_run_ends_before_a_batch_that_may_not_follow() {
     let mut log = open(&MemoryStorage::new());
-    let (gap, old) = (batch_at(7, 5, 1), batch_at(6, 4, 1));
+    let gap = batch_at(7, 5, 1);
+    let old = batch_at(6, 4, 1);
     for wrong in [gap, old] {
         let base = log.log_end().get();
         let run = log.append_run(&[batch_at(base, 5, 3), wrong.clone()], 0).unwrap();
@@ -156,7 +164,8 @@ fn a_clean_log_opens_without_reading_its_batches() {
     let mut log = open(&storage);
     fill(&mut log, 30, 1);
     log.assign_epoch(LeaderEpoch::new(9), at(90));
-    let (epochs, producers) = (log.epochs().clone(), log.producers().clone());
+    let epochs = log.epochs().clone();
+    let producers = log.producers().clone();
     let point = log.close_clean().unwrap();
     assert_eq!(point, at(90));
     let input =
@@ -208,34 +217,34 @@ fn truncation_takes_whole_batches_and_what_comes_after_them() {
 }
 
 #[test]
-fn a_cut_below_what_was_said_to_be_synced_is_believed_after_a_crash() {
+fn a_truncation_below_the_saved_recovery_point_survives_a_crash() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage);
     fill(&mut log, 20, 1);
     sync(&mut log);
-    let claimed = log.recovery_point();
+    let saved_point = log.recovery_point();
     log.truncate_to(at(30), LeaderEpoch::new(9), 1).unwrap();
     drop(log);
-    let input = RecoveryInput { recovery_point: Some(claimed), now_ms: 1, ..RecoveryInput::default() };
+    let input = RecoveryInput { recovery_point: Some(saved_point), now_ms: 1, ..RecoveryInput::default() };
     let mut log = open_with(&storage, small(), input);
     assert_eq!((log.log_end(), log.recovery_point()), (at(30), at(30)));
-    // Once newer claims have replaced the old one, a missing tail is damage again.
+    // Once newer recovery points have replaced the old one, a missing tail is damage again.
     fill(&mut log, 5, 2);
     sync(&mut log);
     sync(&mut log);
-    let claimed = log.recovery_point();
+    let saved_point = log.recovery_point();
     let last =
         storage.list(Path::new(DIR)).unwrap().into_iter().rfind(|name| name.ends_with(".log")).unwrap();
     drop(log);
     let file = storage.open(&Path::new(DIR).join(last)).unwrap();
     file.set_len(file.len().unwrap() - 1).unwrap();
-    let input = RecoveryInput { recovery_point: Some(claimed), now_ms: 1, ..RecoveryInput::default() };
+    let input = RecoveryInput { recovery_point: Some(saved_point), now_ms: 1, ..RecoveryInput::default() };
     let opened = Log::open(place(Arc::new(storage)), small(), input);
     assert!(matches!(opened, Err(RecoveryError::Corrupt(_))));
 }
 
 #[test]
-fn the_start_moves_durably_and_segments_below_go() {
+fn the_log_start_moves_durably_and_segments_below_it_are_deleted() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage);
     fill(&mut log, 40, 1);
@@ -276,7 +285,7 @@ fn files_of_deleted_segments_stay_for_a_while() {
     assert_eq!(files(&storage, ".log"), before - first);
     log.remove_deleted(seconds(190)).unwrap();
     assert_eq!(files(&storage, ".log"), before - first - second);
-    // A log that begins anew, further below, finds nothing of theirs.
+    // A log that restarts at a lower offset must not find their files.
     delete_below(&mut log, 110);
     log.delete_all_and_start_at(at(3), LeaderEpoch::new(2)).unwrap();
     assert_eq!(files(&storage, ".log"), 0);
@@ -291,7 +300,7 @@ fn deleted_segments_are_closed_though_the_journal_is_to_sync_them() {
     let mut log = open(&storage);
     fill(&mut log, 40, 1);
     let journal = log.sync_point().unwrap().files;
-    let open_files = |log: &Log| log.home.files.metrics().open as usize;
+    let open_files = |log: &Log| log.location.files.metrics().open as usize;
     assert_eq!(open_files(&log), 2 * journal.len());
     log.advance_log_start(at(50)).unwrap();
     let deleted = log.retention(Due::BelowStart, at(120)).unwrap().len();
@@ -324,7 +333,8 @@ fn retention_by_size_and_time_stops_at_the_high_watermark() {
 
 #[test]
 fn absurd_timestamps_neither_pin_nor_empty_a_log() {
-    let (hour, hour_ms) = (Duration::from_secs(3600), 3_600_000);
+    let hour = Duration::from_secs(3600);
+    let hour_ms = 3_600_000;
     let config = LogConfig { retention_ms: Some(hour), timestamp_ahead_max: hour, ..small() };
     let mut log = open_with(&MemoryStorage::new(), config, RecoveryInput::default());
     for timestamp in [0, i64::MAX / 2] {
@@ -341,7 +351,7 @@ fn absurd_timestamps_neither_pin_nor_empty_a_log() {
         );
         assert!(log.log_start() <= base);
         log.retention(Due::SizeAndTime { now_ms: 12 * hour_ms + 1 }, end).unwrap();
-        assert_eq!(log.log_start(), end, "future timestamps are not believed");
+        assert_eq!(log.log_start(), end, "future timestamps are capped");
     }
 }
 
@@ -351,13 +361,13 @@ fn a_log_can_be_emptied_and_begin_elsewhere() {
     let mut log = open(&storage);
     fill(&mut log, 20, 1);
     sync(&mut log);
-    let claimed = log.recovery_point();
+    let saved_point = log.recovery_point();
     log.delete_all_and_start_at(at(500), LeaderEpoch::new(9)).unwrap();
     assert_eq!((log.log_start(), log.log_end()), (at(500), at(500)));
     assert_eq!(log.epochs().latest(), None);
     fill(&mut log, 3, 7);
     drop(log);
-    let input = RecoveryInput { recovery_point: Some(claimed), now_ms: 1, ..RecoveryInput::default() };
+    let input = RecoveryInput { recovery_point: Some(saved_point), now_ms: 1, ..RecoveryInput::default() };
     let mut log = open_with(&storage, small(), input);
     assert_eq!((log.log_start(), log.log_end()), (at(500), at(509)));
     assert_eq!(log.epochs().entries(), [(LeaderEpoch::new(7), at(500))]);
@@ -373,7 +383,7 @@ fn a_log_can_be_emptied_and_begin_elsewhere() {
         },
     };
     let input = RecoveryInput {
-        recovery_point: Some(claimed),
+        recovery_point: Some(saved_point),
         now_ms: 1,
         frames: vec![frame],
         ..RecoveryInput::default()
@@ -383,24 +393,24 @@ fn a_log_can_be_emptied_and_begin_elsewhere() {
 }
 
 #[test]
-fn epochs_of_before_a_log_was_emptied_are_not_believed_after_a_crash() {
+fn epochs_from_before_a_log_was_emptied_are_ignored_after_a_crash() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage);
     fill(&mut log, 20, 60);
     sync(&mut log);
     log.delete_all_and_start_at(at(500), LeaderEpoch::new(70)).unwrap();
     sync(&mut log);
-    let claimed = log.recovery_point();
+    let saved_point = log.recovery_point();
     fill(&mut log, 3, 49);
     drop(log);
-    let input = RecoveryInput { recovery_point: Some(claimed), now_ms: 1, ..RecoveryInput::default() };
+    let input = RecoveryInput { recovery_point: Some(saved_point), now_ms: 1, ..RecoveryInput::default() };
     let log = open_with(&storage, small(), input);
     assert_eq!((log.log_start(), log.log_end()), (at(500), at(509)));
     assert_eq!(log.epochs().entries(), [(LeaderEpoch::new(49), at(500))]);
 }
 
 #[test]
-fn a_recovery_point_waits_for_no_disk_when_somebody_else_has_saved_the_epochs() {
+fn the_recovery_point_advances_without_a_sync_after_a_background_save_of_epochs() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage);
     fill(&mut log, 2, 1);
@@ -419,9 +429,10 @@ fn a_recovery_point_waits_for_no_disk_when_somebody_else_has_saved_the_epochs() 
 }
 
 #[test]
-fn epochs_that_somebody_else_is_to_save_do_not_overtake_what_the_log_does_meanwhile() {
-    let entries = |storage: &MemoryStorage, claimed| {
-        let input = RecoveryInput { recovery_point: Some(claimed), now_ms: 1, ..RecoveryInput::default() };
+fn a_background_save_of_epochs_does_not_overwrite_newer_ones() {
+    let entries = |storage: &MemoryStorage, saved_point| {
+        let input =
+            RecoveryInput { recovery_point: Some(saved_point), now_ms: 1, ..RecoveryInput::default() };
         open_with(storage, small(), input).epochs().entries().to_vec()
     };
     let storage = MemoryStorage::new();
@@ -429,20 +440,21 @@ fn epochs_that_somebody_else_is_to_save_do_not_overtake_what_the_log_does_meanwh
     fill(&mut log, 2, 1);
     fill(&mut log, 2, 2);
     let epochs = log.epochs_to_save();
-    // The second epoch is cut off, and the first one goes on.
+    // The second epoch is truncated, and the first one continues.
     log.truncate_to(at(6), LeaderEpoch::new(3), 5).unwrap();
-    // Twice, since what is claimed is believed from then on.
+    // Twice, because only then is the recovery point trusted.
     for _ in 0..2 {
         fill(&mut log, 2, 1);
         sync(&mut log);
     }
     epochs.save().unwrap();
     log.epochs_saved(epochs);
-    let (claimed, late) = (log.recovery_point(), log.epochs_to_save());
+    let saved_point = log.recovery_point();
+    let late = log.epochs_to_save();
     drop(log);
-    assert_eq!(claimed, at(18));
-    assert_eq!(entries(&storage, claimed), [(LeaderEpoch::new(1), at(0))]);
-    // Nor what comes to lie in the place of a log that is gone.
+    assert_eq!(saved_point, at(18));
+    assert_eq!(entries(&storage, saved_point), [(LeaderEpoch::new(1), at(0))]);
+    // Nor do they overwrite the file of a new log in the same directory.
     storage.remove_dir_all(Path::new(DIR)).unwrap();
     let mut log = open(&storage);
     fill(&mut log, 1, 4);
@@ -484,7 +496,7 @@ fn a_process_without_descriptors_refuses_and_recovers() {
         let end = log.log_end();
         let others = storage.create(Path::new("/others")).unwrap();
         storage.set_descriptors(Some(1));
-        let close_all = log.home.files.create(Path::new("/logs/one-more"));
+        let close_all = log.location.files.create(Path::new("/logs/one-more"));
         assert!(close_all.is_err(), "no file is open any more");
         for _ in 0..2 {
             let refused = log.append(&batch_at(end.get(), 1, 3), 0);
@@ -517,7 +529,7 @@ fn a_log_needs_one_open_file() {
 }
 
 #[test]
-fn a_failed_write_is_the_last() {
+fn a_failed_write_is_final() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage);
     fill(&mut log, 2, 1);
@@ -649,9 +661,10 @@ fn idle_logs_take_no_part_of_the_tail_budget() {
 }
 
 #[test]
-fn what_a_clock_that_was_behind_has_stamped_is_no_older_than_its_correction_also_after_a_restart() {
+fn append_times_corrected_after_a_slow_clock_survive_a_restart() {
     let storage = MemoryStorage::new();
-    let (now_ms, day_ms) = (100 * 86_400_000, 86_400_000);
+    let now_ms = 100 * 86_400_000;
+    let day_ms = 86_400_000;
     let config = LogConfig { retention_ms: Some(Duration::from_millis(day_ms as u64)), ..small() };
     let mut log = open_with(&storage, config.clone(), RecoveryInput::default());
     fill(&mut log, 40, 1);
@@ -669,7 +682,7 @@ fn what_a_clock_that_was_behind_has_stamped_is_no_older_than_its_correction_also
 }
 
 #[test]
-fn an_idle_log_grows_old_across_restarts() {
+fn an_idle_log_ages_across_restarts() {
     let storage = MemoryStorage::new();
     let day_ms = 86_400_000;
     let config = LogConfig { retention_ms: Some(Duration::from_millis(day_ms as u64)), ..small() };

@@ -37,7 +37,8 @@ fn open(storage: &MemoryStorage, point: Offset, clean: bool) -> Result<Log, Reco
     Log::open(place(Arc::new(storage.clone())), config(), input)
 }
 
-/// Reads everything in small and in large pieces; what is read must be right. Tells whether something was refused.
+/// Reads everything in small and large pieces, and checks what is returned. Returns whether any read reported
+/// damage.
 fn read_all(log: &Log, expected: &[Batch]) -> bool {
     let reader = log.reader();
     let mut was_refused = false;
@@ -178,7 +179,7 @@ fn the_files_of_another_partition_are_refused() {
 }
 
 #[test]
-fn missing_indexes_epochs_and_snapshots_are_made_again() {
+fn missing_indexes_epochs_and_snapshots_are_rebuilt() {
     let (storage, batches, point) = closed();
     for path in names(&storage).iter().filter(|path| !is_needed(path)) {
         storage.remove(path).unwrap();
@@ -189,7 +190,7 @@ fn missing_indexes_epochs_and_snapshots_are_made_again() {
 }
 
 #[test]
-fn when_nobody_knows_what_was_synced_nothing_may_be_torn() {
+fn without_a_recovery_point_a_torn_tail_is_damage() {
     let (storage, batches, _) = closed();
     let logs: Vec<PathBuf> = names(&storage)
         .into_iter()
@@ -221,16 +222,16 @@ fn replaced(other: &Batch, check_entries: u64) -> Log {
 }
 
 #[test]
-fn an_unsynced_tail_ends_before_what_does_not_follow() {
+fn an_unsynced_tail_ends_before_a_batch_that_does_not_follow() {
     assert_eq!(replaced(&batch_at(3, 5, 3), 2).log_end(), Offset::new(6));
-    assert_eq!(replaced(&batch_at(3, 6, 3), 1).log_end(), Offset::new(6), "nothing speaks against it");
-    assert_eq!(replaced(&batch_at(3, 6, 3), 2).log_end(), Offset::new(3), "the side file speaks against it");
+    assert_eq!(replaced(&batch_at(3, 6, 3), 1).log_end(), Offset::new(6), "nothing contradicts it");
+    assert_eq!(replaced(&batch_at(3, 6, 3), 2).log_end(), Offset::new(3), "the side file contradicts it");
     assert_eq!(replaced(&batch_at(3, 4, 3), 1).log_end(), Offset::new(3), "epochs do not go back");
     assert_eq!(replaced(&batch_at(4, 5, 3), 1).log_end(), Offset::new(3), "there is a gap");
 }
 
 #[test]
-fn what_a_later_release_wrote_is_refused_and_left_alone() {
+fn files_of_a_later_release_are_refused_and_left_alone() {
     let (storage, _, point) = closed();
     let check = Path::new(DIR).join("00000000000000000000.check");
     let file = storage.open(&check).unwrap();
@@ -241,18 +242,18 @@ fn what_a_later_release_wrote_is_refused_and_left_alone() {
     let sum = crc32c::crc32c(&header[..44]);
     header[44..].copy_from_slice(&sum.to_be_bytes());
     file.write_at(0, &header).unwrap();
-    let said = |error: &std::io::Error, version: u16| {
+    let assert_names_version = |error: &std::io::Error, version: u16| {
         let expected = format!("version {version}, which this release does not know");
         assert!(error.to_string().contains(&expected), "{error}");
     };
-    // A sealed segment is looked at when it is read.
+    // A sealed segment is checked when it is first read.
     let log = open(&storage, point, true).unwrap();
     match log.reader().read(Offset::new(3), 1, log.log_end()) {
-        Err(ReadError::Io(error)) => said(&error, 2),
+        Err(ReadError::Io(error)) => assert_names_version(&error, 2),
         other => panic!("{other:?}"),
     }
     match open(&storage, Offset::ZERO, false) {
-        Err(RecoveryError::Io(error)) => said(&error, 2),
+        Err(RecoveryError::Io(error)) => assert_names_version(&error, 2),
         other => panic!("{:?}", other.map(|_| ())),
     }
     let mut after = [0; 48];
@@ -265,33 +266,33 @@ fn what_a_later_release_wrote_is_refused_and_left_alone() {
     let before = read_checkpoint(&storage, &state, kind).unwrap().unwrap();
     write_checkpoint(&storage, &state, kind, 3, &before.payload).unwrap();
     match open(&storage, point, true) {
-        Err(RecoveryError::Io(error)) => said(&error, 3),
+        Err(RecoveryError::Io(error)) => assert_names_version(&error, 3),
         other => panic!("{:?}", other.map(|_| ())),
     }
     assert_eq!(read_checkpoint(&storage, &state, kind).unwrap().unwrap().version, 3);
 }
 
-/// The two checkpoints of a log that say whose they are.
-const SAY_WHOSE: [(&str, CheckpointKind); 2] =
+/// The two checkpoints that contain their log's identity.
+const WITH_IDENTITY: [(&str, CheckpointKind); 2] =
     [("log-state", CheckpointKind(*b"LOGS")), ("leader-epoch-checkpoint", CheckpointKind(*b"EPOC"))];
 
 #[test]
 fn checkpoints_of_the_version_before_are_read_and_the_next_write_is_of_this_one() {
     let (storage, batches, point) = closed();
     let epochs = open(&storage, point, true).unwrap().epochs().clone();
-    for (name, kind) in SAY_WHOSE {
+    for (name, kind) in WITH_IDENTITY {
         let path = Path::new(DIR).join(name);
         let now = read_checkpoint(&storage, &path, kind).unwrap().unwrap();
         assert_eq!(now.version, 2);
         let without = &now.payload[..now.payload.len() - 20];
         write_checkpoint(&storage, &path, kind, 1, without).unwrap();
     }
-    // Were the epochs not believed, this one, of which no batch tells, would be gone.
-    let path = Path::new(DIR).join(SAY_WHOSE[1].0);
-    let mut old = read_checkpoint(&storage, &path, SAY_WHOSE[1].1).unwrap().unwrap().payload;
+    // No batch shows this epoch, so it survives only if the file is trusted.
+    let path = Path::new(DIR).join(WITH_IDENTITY[1].0);
+    let mut old = read_checkpoint(&storage, &path, WITH_IDENTITY[1].1).unwrap().unwrap().payload;
     old.extend(9_u32.to_be_bytes());
     old.extend(point.get().to_be_bytes());
-    write_checkpoint(&storage, &path, SAY_WHOSE[1].1, 1, &old).unwrap();
+    write_checkpoint(&storage, &path, WITH_IDENTITY[1].1, 1, &old).unwrap();
     let mut log = open(&storage, point, true).unwrap();
     assert_eq!((log.log_start(), log.log_end()), (Offset::new(2), Offset::new(30)));
     assert!(!read_all(&log, &batches));
@@ -301,22 +302,22 @@ fn checkpoints_of_the_version_before_are_read_and_the_next_write_is_of_this_one(
     log.advance_log_start(Offset::new(3)).unwrap();
     log.append(&batch_at(30, 10, 1), 5).unwrap();
     log.close_clean().unwrap();
-    for (name, kind) in SAY_WHOSE {
+    for (name, kind) in WITH_IDENTITY {
         assert_eq!(read_checkpoint(&storage, &Path::new(DIR).join(name), kind).unwrap().unwrap().version, 2);
     }
 }
 
 #[test]
-fn another_log_s_checkpoint_in_the_place_of_this_one_s_is_not_believed() {
+fn a_checkpoint_of_another_log_is_rejected() {
     let (storage, _, point) = closed();
     let epochs = open(&storage, point, true).unwrap().epochs().clone();
-    for (name, kind) in SAY_WHOSE {
+    for (name, kind) in WITH_IDENTITY {
         let path = Path::new(DIR).join(name);
         let mut other = read_checkpoint(&storage, &path, kind).unwrap().unwrap();
         let whole = other.payload.clone();
         *other.payload.last_mut().unwrap() ^= 1;
         if name == "leader-epoch-checkpoint" {
-            // The last one's number.
+            // The number of the last epoch.
             let at = other.payload.len() - 20 - 12 + 3;
             other.payload[at] += 5;
         }
@@ -331,7 +332,7 @@ fn another_log_s_checkpoint_in_the_place_of_this_one_s_is_not_believed() {
 }
 
 #[test]
-fn all_of_a_log_is_read_where_that_is_asked_for() {
+fn a_full_scan_reads_the_whole_log() {
     let (storage, batches, point) = closed();
     let read_all = || {
         let input = RecoveryInput {
@@ -354,7 +355,7 @@ fn all_of_a_log_is_read_where_that_is_asked_for() {
         for byte in (0..storage.open(&path).unwrap().len().unwrap()).step_by(3) {
             storage.flip_bit(&path, byte, (byte % 8) as u8);
             match read_all() {
-                // The note of the cuts is not needed where nothing was cut.
+                // The truncation note is not needed in a log that was never truncated.
                 Ok(log) => {
                     assert!(!super::damage::read_all(&log, &batches), "{} byte {byte}", path.display())
                 }
@@ -369,7 +370,7 @@ fn all_of_a_log_is_read_where_that_is_asked_for() {
 }
 
 #[test]
-fn damage_below_the_start_is_told_where_nobody_knows_what_was_synced() {
+fn without_a_recovery_point_damage_below_the_log_start_is_reported() {
     let storage = MemoryStorage::new();
     let large = LogConfig::default();
     let mut log =

@@ -33,7 +33,7 @@ fn try_open(storage: &MemoryStorage) -> Result<Log, RecoveryError> {
     Log::open(place(Arc::new(storage.clone())), config, input)
 }
 
-/// A disk on which room was set aside for logs.
+/// A disk with a reserve for logs.
 fn prepared() -> MemoryStorage {
     let storage = MemoryStorage::new();
     set_room_aside(&storage, Path::new(LOGS)).unwrap();
@@ -41,7 +41,7 @@ fn prepared() -> MemoryStorage {
     storage
 }
 
-/// A log of 40 batches on a disk that is full since.
+/// A log of 40 batches on a disk that is now full.
 fn full(storage: &MemoryStorage) -> Log {
     let mut log = open(storage);
     (0..40).for_each(|n| drop(log.append(&batch_at(3 * n, 1, 3), 1000).unwrap()));
@@ -52,7 +52,7 @@ fn full(storage: &MemoryStorage) -> Log {
     log
 }
 
-/// What a start after a crash at any moment from `since` on finds: where the log begins.
+/// The log starts that recovery finds after a crash at each operation from `since` on.
 fn starts_after_crashes(storage: &MemoryStorage, since: usize) -> Vec<Offset> {
     let mut starts = Vec::new();
     for operations in since..=storage.operations() {
@@ -67,11 +67,12 @@ fn starts_after_crashes(storage: &MemoryStorage, since: usize) -> Vec<Offset> {
 }
 
 #[test]
-fn retention_makes_room() {
+fn retention_frees_space() {
     let storage = prepared();
     let mut log = full(&storage);
     storage.record();
-    let (before, used) = (storage.operations(), storage.used());
+    let before = storage.operations();
+    let used = storage.used();
     assert!(!log.retention(Due::SizeAndTime { now_ms: 60_000 }, at(90)).unwrap().is_empty());
     let start = log.log_start();
     assert!(start > at(60) && storage.used() < used);
@@ -81,7 +82,7 @@ fn retention_makes_room() {
 }
 
 #[test]
-fn records_can_be_deleted_and_their_segments_go() {
+fn records_and_their_segments_can_be_deleted() {
     let storage = prepared();
     let mut log = full(&storage);
     storage.record();
@@ -93,7 +94,7 @@ fn records_can_be_deleted_and_their_segments_go() {
 }
 
 #[test]
-fn where_nothing_was_set_aside_nothing_changes_until_there_is_room() {
+fn without_a_reserve_nothing_changes_until_there_is_space() {
     let storage = MemoryStorage::new();
     let mut log = full(&storage);
     for _ in 0..2 {
@@ -111,7 +112,7 @@ fn where_nothing_was_set_aside_nothing_changes_until_there_is_room() {
 }
 
 #[test]
-fn a_segment_that_claims_its_room_says_early_that_there_is_none() {
+fn preallocation_detects_a_full_disk_early() {
     let storage = prepared();
     let mut log = open(&storage);
     let config = LogConfig { preallocate: true, ..log.config().clone() };
@@ -121,13 +122,13 @@ fn a_segment_that_claims_its_room_says_early_that_there_is_none() {
     assert_eq!(log.log_end(), at(0));
     log.configure(LogConfig { preallocate: false, ..config.clone() });
     log.append(&batch_at(0, 1, 3), 1000).unwrap();
-    // It holds for segments that are begun from now on.
+    // It applies to segments that are created from now on.
     log.configure(config);
     log.append(&batch_at(3, 1, 3), 1000).unwrap();
 }
 
 #[test]
-fn a_log_can_be_cut_or_emptied_with_what_was_set_aside() {
+fn a_log_can_be_truncated_or_emptied_with_the_reserve() {
     for to in [at(50), at(120), at(200)] {
         let storage = prepared();
         let mut log = full(&storage);
@@ -147,7 +148,7 @@ fn a_log_can_be_cut_or_emptied_with_what_was_set_aside() {
 }
 
 #[test]
-fn without_room_nothing_is_cut_or_emptied_until_there_is_some() {
+fn without_space_nothing_is_truncated_or_emptied() {
     let storage = MemoryStorage::new();
     let mut log = full(&storage);
     for epoch in [2, 3] {
@@ -165,9 +166,9 @@ fn without_room_nothing_is_cut_or_emptied_until_there_is_some() {
     assert_eq!(open(&storage).log_end(), at(48));
 }
 
-/// The last two small files find no room after all else is done.
+/// The last two small files find no space after everything else is done.
 #[test]
-fn a_log_that_was_emptied_takes_nothing_before_a_start_would_keep_it() {
+fn an_emptied_log_refuses_appends_until_they_would_survive_a_restart() {
     let storage = MemoryStorage::new();
     let mut log = full(&storage);
     storage.set_capacity(None);
@@ -201,20 +202,20 @@ fn a_log_opens_on_a_disk_that_is_still_full() {
         for operations in 0..=storage.operations() {
             let killed = storage.at(operations).survivor(&mut StdRng::seed_from_u64(7), CrashMode::Kill);
             killed.set_capacity(Some(killed.used()));
-            // Where nothing was set aside it may have to wait.
-            let poor = killed.survivor(&mut StdRng::seed_from_u64(7), CrashMode::Kill);
-            poor.remove_dir_all(&Path::new(LOGS).join("reserve")).unwrap();
-            poor.set_capacity(Some(poor.used()));
-            match try_open(&poor) {
+            // Without a reserve, opening may have to wait for space.
+            let without_reserve = killed.survivor(&mut StdRng::seed_from_u64(7), CrashMode::Kill);
+            without_reserve.remove_dir_all(&Path::new(LOGS).join("reserve")).unwrap();
+            without_reserve.set_capacity(Some(without_reserve.used()));
+            match try_open(&without_reserve) {
                 Ok(log) => assert!(log.log_end() >= at(120)),
                 Err(RecoveryError::Io(error)) if is_full(&error) => refused += 1,
                 Err(error) => panic!("{operations}: {error}"),
             }
-            poor.set_capacity(None);
+            without_reserve.set_capacity(None);
             let mut log = open(&killed);
             let end = log.log_end();
             assert!(at(120) <= end && end <= at(next), "{operations}: {end}");
-            assert_eq!(open(&poor).log_end(), end);
+            assert_eq!(open(&without_reserve).log_end(), end);
             let read = log.reader().read(at(0), usize::MAX, end).unwrap();
             assert_eq!(read.first, at(0));
             assert!(!log.retention(Due::SizeAndTime { now_ms: 60_000 }, at(90)).unwrap().is_empty());

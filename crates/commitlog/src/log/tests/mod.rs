@@ -1,5 +1,5 @@
-//! The log as a whole: single behaviours, then comparison with a naive model, under crashes, damage and concurrent
-//! readers.
+//! The log as a whole: single behaviours, then comparison with a naive model, under crashes, damage and
+//! concurrent readers.
 
 mod basics;
 mod damage;

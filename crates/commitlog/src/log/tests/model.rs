@@ -1,8 +1,8 @@
-//! The log against a naive model, a list of batches, through random appends, truncations, syncs, restarts and power
-//! cuts.
+//! The log against a naive model, a list of batches, through random appends, truncations, syncs, restarts and
+//! power cuts.
 //!
-//! After a crash the log must hold one of its states since the last one known to be durable, or a prefix of it with
-//! everything durable: no durable record lost, no truncated one back.
+//! After a crash the log must hold one of its states since the last one known to be durable, or a prefix of
+//! it with everything durable: no durable record lost, no truncated one back.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -36,7 +36,7 @@ enum Op {
     /// The segments are synced, the recovery point is persisted, the journal forgets.
     Sync,
     Truncate(prop::sample::Index),
-    /// The journal is told first, and waited for; a crash may come between.
+    /// The truncation is made durable in the journal first; a crash may follow before the log is truncated.
     TruncateJournalFirst {
         to: prop::sample::Index,
         crash: Option<CrashMode>,
@@ -46,7 +46,7 @@ enum Op {
     Retain {
         bytes: u64,
     },
-    /// Files of deleted segments go, which retention has left.
+    /// Removes the files of segments that retention has deleted.
     RemoveDeleted,
     EmptyAndStartAt(u64),
     NewLeader,
@@ -108,7 +108,7 @@ enum Flush {
     PageCache,
 }
 
-struct Twin {
+struct ModelHarness {
     storage: MemoryStorage,
     flush: Flush,
     log: Option<Log>,
@@ -131,7 +131,7 @@ const CONFIG: fn() -> LogConfig = || LogConfig {
     ..LogConfig::default()
 };
 
-impl Twin {
+impl ModelHarness {
     fn new(flush: Flush) -> Self {
         let storage = MemoryStorage::new();
         storage.create_dir_all(Path::new("/logs")).unwrap();
@@ -194,7 +194,9 @@ impl Twin {
         let appended = self.log().append(&batch, 5).unwrap();
         assert_eq!((appended.base.get(), appended.end), (base, batch.header().end_offset()));
         if self.flush == Flush::Journal {
-            let (base_offset, end_offset, bytes) = (appended.base, appended.end, appended.bytes);
+            let base_offset = appended.base;
+            let end_offset = appended.end;
+            let bytes = appended.bytes;
             self.submit(RecoveredBody::Append { base_offset, end_offset, bytes });
         }
         let mut after = self.now().clone();
@@ -211,14 +213,15 @@ impl Twin {
         self.settle();
     }
 
-    /// Where a cut at a random offset is to be, and what it leaves.
+    /// A random truncation point, and the content that it leaves.
     fn cut(&self, index: prop::sample::Index) -> (Offset, Content) {
-        let (start, end) = (self.log_start, self.now().end());
+        let start = self.log_start;
+        let end = self.now().end();
         let to = start + index.index((end - start + 2) as usize) as u64;
         let mut after = self.now().clone();
         after.cut(to);
         if after.end() < start {
-            // The start lies within the batch that goes.
+            // The log start lies within the removed batch.
             after = Content { batches: Vec::new(), floor: start };
         }
         (Offset::new(to), after)
@@ -246,7 +249,7 @@ impl Twin {
             None => assert_eq!(self.log().truncate_to(to, epoch, 5).unwrap().get(), after.end()),
             Some(mode) => {
                 self.crash(mode, seed);
-                assert!(self.now().end() <= after.end(), "the cut that the journal knows of is done");
+                assert!(self.now().end() <= after.end(), "the journaled truncation is done");
                 self.sync();
             }
         }
@@ -310,7 +313,8 @@ impl Twin {
             }
             Op::NewLeader => {
                 self.epoch += 1;
-                let (epoch, end) = (LeaderEpoch::new(self.epoch), Offset::new(self.now().end()));
+                let epoch = LeaderEpoch::new(self.epoch);
+                let end = Offset::new(self.now().end());
                 self.log().assign_epoch(epoch, end);
             }
             Op::Release => self.log().release(),
@@ -326,7 +330,7 @@ impl Twin {
                 assert_eq!(self.log().epochs(), &epochs);
             }
             Op::Crash { mode, seed, twice } => {
-                // Nothing is cut off for good before recovery's own work is synced.
+                // No state is ruled out until recovery's own writes are synced.
                 let before = self.states.clone();
                 self.crash(*mode, *seed);
                 if *twice {
@@ -390,8 +394,11 @@ impl Twin {
     /// What the log holds, read through a reader, with the batch that holds the start whole.
     fn content(&mut self) -> Content {
         let log = self.log();
-        let (reader, start, end) = (log.reader(), log.log_start(), log.log_end());
-        let (mut next, mut batches) = (start, Vec::new());
+        let reader = log.reader();
+        let start = log.log_start();
+        let end = log.log_end();
+        let mut next = start;
+        let mut batches = Vec::new();
         while next < end {
             let read = reader.read(next, 300, end).unwrap();
             batches.extend(Batch::split(read.bytes, usize::MAX).unwrap());
@@ -402,7 +409,8 @@ impl Twin {
 
     fn check(&mut self) {
         let content = self.content();
-        let (start, end) = (self.log_start, self.now().end());
+        let start = self.log_start;
+        let end = self.now().end();
         assert_eq!((self.log().log_start().get(), self.log().log_end().get()), (start, end));
         let expected: Vec<&Batch> =
             self.now().batches.iter().filter(|batch| batch.header().end_offset().get() > start).collect();
@@ -418,7 +426,7 @@ impl Twin {
         }
     }
 
-    /// The epochs are what a scan gives, but for one at the end in which nothing was written.
+    /// The epochs equal those of a scan, except for an empty one at the end.
     fn check_epochs(&mut self, content: &Content) {
         let mut scanned = LeaderEpochs::new();
         for batch in &content.batches {
@@ -434,7 +442,7 @@ impl Twin {
         assert_eq!(known, scanned);
     }
 
-    /// Of every producer at least what a scan gives is known.
+    /// The log knows at least as much of every producer as a scan finds.
     fn check_producers(&mut self, content: &Content) {
         let mut scanned = Producers::new();
         content.batches.iter().for_each(|batch| scanned.update(batch, 5));
@@ -453,10 +461,10 @@ impl Twin {
 }
 
 fn run(flush: Flush, ops: &[Op]) {
-    let mut twin = Twin::new(flush);
+    let mut harness = ModelHarness::new(flush);
     for op in ops {
-        twin.run(op);
-        twin.check();
+        harness.run(op);
+        harness.check();
     }
 }
 
@@ -464,12 +472,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_journaled_log_is_what_the_twin_says(ops in prop::collection::vec(op(), 1..60)) {
+    fn a_journaled_log_matches_the_model(ops in prop::collection::vec(op(), 1..60)) {
         run(Flush::Journal, &ops);
     }
 
     #[test]
-    fn a_log_left_to_the_page_cache_is_what_the_twin_says(ops in prop::collection::vec(op(), 1..60)) {
+    fn a_log_left_to_the_page_cache_matches_the_model(ops in prop::collection::vec(op(), 1..60)) {
         run(Flush::PageCache, &ops);
     }
 }

@@ -1,5 +1,5 @@
-//! Processes that end after a failed sync and restart on the same page cache: whatever they then report as durable is
-//! durable.
+//! Processes that end after a failed sync and restart on the same page cache: whatever they then report as
+//! durable is durable.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -31,8 +31,10 @@ fn sync(log: &mut Log) -> Result<(), LogError> {
 }
 
 fn contents(log: &Log) -> Vec<Batch> {
-    let (reader, end) = (log.reader(), log.log_end());
-    let (mut batches, mut next) = (Vec::new(), log.log_start());
+    let reader = log.reader();
+    let end = log.log_end();
+    let mut batches = Vec::new();
+    let mut next = log.log_start();
     while next < end {
         let read = reader.read(next, 1 << 20, end).unwrap();
         next = read.end;
@@ -45,8 +47,8 @@ fn lose_unsynced(storage: &MemoryStorage) -> MemoryStorage {
     storage.survivor(&mut StdRng::seed_from_u64(0), CrashMode::LoseUnsynced)
 }
 
-/// A log that is synced now and then, and cut, over the restarts of its process. No journal has any of it.
-struct Lives {
+/// A log that is synced and truncated at random, across restarts of its process, without a journal.
+struct RestartingLog {
     storage: MemoryStorage,
     rng: StdRng,
     /// As the owner keeps it: saved after a sync.
@@ -55,9 +57,9 @@ struct Lives {
     epoch: u32,
 }
 
-impl Lives {
-    /// Works until a sync fails; says what the log may hold then.
-    fn live(&mut self, log: &mut Log) -> Vec<Vec<Batch>> {
+impl RestartingLog {
+    /// Runs until a sync fails; returns the contents that the log may then have.
+    fn run_until_failure(&mut self, log: &mut Log) -> Vec<Vec<Batch>> {
         loop {
             let before = self.batches.clone();
             match self.rng.random_range(0..10) {
@@ -94,42 +96,42 @@ impl Lives {
 }
 
 #[test]
-fn what_is_durable_after_a_failed_sync_and_a_restart_outlives_a_power_cut() {
+fn the_recovery_point_after_a_failed_sync_and_a_restart_survives_a_power_cut() {
     for seed in 0..150 {
         let storage = MemoryStorage::new();
         storage.create_dir_all("/logs".as_ref()).unwrap();
         storage.sync_dir("/".as_ref()).unwrap();
         let rng = StdRng::seed_from_u64(seed);
-        let mut lives = Lives { storage, rng, saved: Offset::ZERO, batches: Vec::new(), epoch: 1 };
-        let mut log = open(&lives.storage, Some(Offset::ZERO));
+        let mut subject = RestartingLog { storage, rng, saved: Offset::ZERO, batches: Vec::new(), epoch: 1 };
+        let mut log = open(&subject.storage, Some(Offset::ZERO));
         for life in 0..8 {
-            lives.fail_a_sync();
-            let legal = lives.live(&mut log);
+            subject.fail_a_sync();
+            let legal = subject.run_until_failure(&mut log);
             drop(log);
-            lives.storage.heal();
-            // The same page cache. Where nobody knows how far it was synced, nothing is taken for proven; and a cut that was
-            // not finished then passes for damage.
-            let is_known = legal.len() > 1 || lives.rng.random_bool(0.8);
-            let point = is_known.then_some(lives.saved);
-            log = open(&lives.storage, point);
+            subject.storage.heal();
+            // The same page cache. Without a recovery point nothing counts as synced, and an unfinished
+            // truncation looks like damage.
+            let is_known = legal.len() > 1 || subject.rng.random_bool(0.8);
+            let point = is_known.then_some(subject.saved);
+            log = open(&subject.storage, point);
             sync(&mut log).unwrap();
-            lives.saved = log.recovery_point();
-            lives.batches = contents(&log);
-            assert!(legal.contains(&lives.batches), "seed {seed}, life {life}: {legal:?}");
-            assert_eq!(lives.saved, log.log_end());
-            if lives.rng.random_bool(0.5) {
+            subject.saved = log.recovery_point();
+            subject.batches = contents(&log);
+            assert!(legal.contains(&subject.batches), "seed {seed}, life {life}: {legal:?}");
+            assert_eq!(subject.saved, log.log_end());
+            if subject.rng.random_bool(0.5) {
                 // Goes on for a while first.
-                let batch = batch_at(log.log_end().get(), lives.epoch, 2);
+                let batch = batch_at(log.log_end().get(), subject.epoch, 2);
                 log.append(&batch, 5).unwrap();
-                lives.batches.push(batch);
+                subject.batches.push(batch);
                 sync(&mut log).unwrap();
-                lives.saved = log.recovery_point();
+                subject.saved = log.recovery_point();
             }
-            let survivor = lose_unsynced(&lives.storage);
-            let again = open(&survivor, Some(lives.saved));
-            assert_eq!(contents(&again), lives.batches, "seed {seed}, life {life}");
-            if lives.rng.random_bool(0.3) {
-                (lives.storage, log) = (survivor, again);
+            let survivor = lose_unsynced(&subject.storage);
+            let again = open(&survivor, Some(subject.saved));
+            assert_eq!(contents(&again), subject.batches, "seed {seed}, life {life}");
+            if subject.rng.random_bool(0.3) {
+                (subject.storage, log) = (survivor, again);
             }
         }
     }
@@ -150,9 +152,9 @@ fn a_log_that_is_known_to_be_synced_is_opened_without_a_write() {
     assert_eq!(storage.operations(), 0);
 }
 
-/// The journal tells of nothing that it synced before a cut.
+/// The journal does not report what it synced before a truncation.
 #[test]
-fn what_a_cut_leaves_is_durable_and_known_to_be() {
+fn a_truncation_syncs_the_remaining_log_and_sets_the_recovery_point() {
     for to in 1..9 {
         let storage = MemoryStorage::new();
         storage.create_dir_all("/logs".as_ref()).unwrap();
@@ -168,7 +170,7 @@ fn what_a_cut_leaves_is_durable_and_known_to_be() {
 }
 
 #[test]
-fn a_start_that_only_the_page_cache_knows_is_durable_before_anybody_is_told() {
+fn a_log_start_that_is_only_in_the_page_cache_is_synced_on_open() {
     let storage = MemoryStorage::new();
     storage.create_dir_all("/logs".as_ref()).unwrap();
     storage.sync_dir("/".as_ref()).unwrap();
@@ -188,9 +190,10 @@ fn a_start_that_only_the_page_cache_knows_is_durable_before_anybody_is_told() {
     assert_eq!((starts[0], starts[starts.len() - 1]), (0, 3));
 }
 
-/// A log that is idle behind two cuts: the claim that came after both is believed, and damage is no torn end.
+/// A log is idle after two truncations: the recovery point saved after both is trusted, so damage is not
+/// mistaken for a torn tail.
 #[test]
-fn damage_to_what_cuts_left_is_noticed() {
+fn damage_after_truncations_is_detected() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage, Some(Offset::ZERO));
     (0..9).for_each(|base| drop(log.append(&batch_at(base, 1, 1), 5).unwrap()));

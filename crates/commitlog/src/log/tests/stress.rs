@@ -13,13 +13,13 @@ use vltava_storage::{MemoryStorage, RealStorage, Storage};
 
 /// What readers may see, as a leader would publish it.
 #[derive(Default)]
-struct Shared {
+struct PublishedOffsets {
     high_watermark: AtomicU64,
     log_start: AtomicU64,
     stop: AtomicBool,
 }
 
-/// Every record says its own offset, and below the watermark none is ever replaced.
+/// Every record's value is its offset, and none below the watermark is ever replaced.
 fn check(batches: &[Batch], first: Offset, end: Offset) {
     let mut next = first;
     for batch in batches {
@@ -33,12 +33,13 @@ fn check(batches: &[Batch], first: Offset, end: Offset) {
     assert_eq!(next, end);
 }
 
-fn read_for_a_while(reader: &LogReader, shared: &Shared, seed: u64) -> u64 {
-    let (mut reads, mut random) = (0u64, seed);
-    while !shared.stop.load(Ordering::Relaxed) {
+fn read_for_a_while(reader: &LogReader, published: &PublishedOffsets, seed: u64) -> u64 {
+    let mut reads = 0u64;
+    let mut random = seed;
+    while !published.stop.load(Ordering::Relaxed) {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let start = shared.log_start.load(Ordering::Acquire);
-        let limit = shared.high_watermark.load(Ordering::Acquire);
+        let start = published.log_start.load(Ordering::Acquire);
+        let limit = published.high_watermark.load(Ordering::Acquire);
         let from = Offset::new(start + (random >> 33) % (limit - start + 1));
         let end = Offset::new(limit);
         let found = match random % 5 {
@@ -74,15 +75,16 @@ fn read_for_a_while(reader: &LogReader, shared: &Shared, seed: u64) -> u64 {
     reads
 }
 
-fn write_for_a_while(log: &mut Log, shared: &Shared, until: Instant) {
-    let (mut epoch, mut round) = (1, 0u32);
+fn write_for_a_while(log: &mut Log, published: &PublishedOffsets, until: Instant) {
+    let mut epoch = 1;
+    let mut round = 0u32;
     while Instant::now() < until {
         round += 1;
         for _ in 0..1 + round % 7 {
             let base = log.log_end().get();
             log.append(&batch_at(base, epoch, 1 + (base % 4) as u32), 5).unwrap();
         }
-        let watermark = shared.high_watermark.load(Ordering::Relaxed);
+        let watermark = published.high_watermark.load(Ordering::Relaxed);
         match round % 23 {
             3 | 11 => {
                 // What lies above the watermark is replaced by the next leader's.
@@ -92,12 +94,12 @@ fn write_for_a_while(log: &mut Log, shared: &Shared, until: Instant) {
             7 => log.release(),
             19 => {
                 log.retention(Due::SizeAndTime { now_ms: 5 }, Offset::new(watermark)).unwrap();
-                shared.log_start.store(log.log_start().get(), Ordering::Release);
+                published.log_start.store(log.log_start().get(), Ordering::Release);
             }
-            _ => shared.high_watermark.store(log.log_end().get(), Ordering::Release),
+            _ => published.high_watermark.store(log.log_end().get(), Ordering::Release),
         }
     }
-    shared.stop.store(true, Ordering::Relaxed);
+    published.stop.store(true, Ordering::Relaxed);
 }
 
 fn stress(storage: Arc<dyn Storage>, dir: &std::path::Path) {
@@ -111,15 +113,17 @@ fn stress(storage: Arc<dyn Storage>, dir: &std::path::Path) {
     };
     let place = LogPlace { dir: dir.into(), ..place_with(storage, 3) };
     let mut log = Log::open(place, config, RecoveryInput::default()).unwrap();
-    let (shared, until) = (Shared::default(), Instant::now() + Duration::from_millis(1500));
+    let published = PublishedOffsets::default();
+    let until = Instant::now() + Duration::from_millis(1500);
     std::thread::scope(|scope| {
         let readers: Vec<_> = (0..3)
             .map(|seed| {
-                let (reader, shared) = (log.reader(), &shared);
-                scope.spawn(move || read_for_a_while(&reader, shared, seed))
+                let reader = log.reader();
+                let published = &published;
+                scope.spawn(move || read_for_a_while(&reader, published, seed))
             })
             .collect();
-        write_for_a_while(&mut log, &shared, until);
+        write_for_a_while(&mut log, &published, until);
         for reader in readers {
             assert!(reader.join().unwrap() > 100);
         }

@@ -1,5 +1,5 @@
-//! Transactions against a naive model, the list of all batches: through restarts, power cuts, lost side files, truncation, retention and
-//! compaction, a reader of committed records sees what the model says.
+//! Transactions against a naive model, the list of all batches: through restarts, power cuts, lost side
+//! files, truncation, retention and compaction, a reader of committed records sees what the model says.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,7 +19,7 @@ use crate::log::*;
 
 const DIR: &str = "/logs/topic-0";
 
-/// Its batches are not numbered, as those with offsets of consumer groups.
+/// The id of a producer whose batches have no sequence numbers, like those with a consumer group's offsets.
 const UNNUMBERED: u64 = 4;
 
 /// How long markers and tombstones stay, in ms.
@@ -29,34 +29,35 @@ fn at(offset: u64) -> Offset {
     Offset::new(offset)
 }
 
-/// What becomes of a batch.
+/// The transactional status of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Fate {
-    Holds,
+enum BatchStatus {
+    Committed,
     Open,
     Aborted,
     Marker,
 }
 
-/// The fate of each batch, and where each open transaction begins.
-fn fates(batches: &[Batch]) -> (Vec<Fate>, Vec<usize>) {
-    let (mut fates, mut open) = (Vec::new(), BTreeMap::<ProducerId, Vec<usize>>::new());
-    for (place, batch) in batches.iter().enumerate() {
+/// The status of each batch, and the first batch of each open transaction.
+fn statuses(batches: &[Batch]) -> (Vec<BatchStatus>, Vec<usize>) {
+    let mut statuses = Vec::new();
+    let mut open = BTreeMap::<ProducerId, Vec<usize>>::new();
+    for (index, batch) in batches.iter().enumerate() {
         if let Some(marker) = batch.end_marker() {
-            let fate = match marker.result {
-                TransactionResult::Commit => Fate::Holds,
-                TransactionResult::Abort => Fate::Aborted,
+            let status = match marker.result {
+                TransactionResult::Commit => BatchStatus::Committed,
+                TransactionResult::Abort => BatchStatus::Aborted,
             };
-            open.remove(&marker.producer).into_iter().flatten().for_each(|place| fates[place] = fate);
-            fates.push(Fate::Marker);
+            open.remove(&marker.producer).into_iter().flatten().for_each(|index| statuses[index] = status);
+            statuses.push(BatchStatus::Marker);
         } else if batch.header().is_transactional {
-            open.entry(batch.header().producer().unwrap().id).or_default().push(place);
-            fates.push(Fate::Open);
+            open.entry(batch.header().producer().unwrap().id).or_default().push(index);
+            statuses.push(BatchStatus::Open);
         } else {
-            fates.push(Fate::Holds);
+            statuses.push(BatchStatus::Committed);
         }
     }
-    (fates, open.into_values().map(|places| places[0]).collect())
+    (statuses, open.into_values().map(|indexes| indexes[0]).collect())
 }
 
 /// A record of each key, for a log that ends at `end`.
@@ -77,7 +78,7 @@ struct Producer {
     is_open: bool,
 }
 
-struct Twin {
+struct ModelHarness {
     storage: MemoryStorage,
     log: Option<Log>,
     rng: StdRng,
@@ -89,17 +90,18 @@ struct Twin {
     leader_epoch: u32,
     now_ms: i64,
     is_compacted: bool,
-    /// Where the log ended when it was compacted last: what is committed is never cut off.
+    /// The log end at the last compaction: committed records are never truncated.
     committed: Offset,
 }
 
-impl Twin {
+impl ModelHarness {
     fn new(seed: u64) -> Self {
-        let (storage, mut rng) = (MemoryStorage::new(), StdRng::seed_from_u64(seed));
+        let storage = MemoryStorage::new();
+        let mut rng = StdRng::seed_from_u64(seed);
         storage.create_dir_all(Path::new("/logs")).unwrap();
         storage.sync_dir(Path::new("/")).unwrap();
         let rule = if rng.random_bool(0.5) { EpochRule::Kept } else { EpochRule::Raised };
-        let mut twin = Self {
+        let mut harness = Self {
             storage,
             log: None,
             rng,
@@ -113,8 +115,8 @@ impl Twin {
             is_compacted: false,
             committed: Offset::ZERO,
         };
-        twin.open(false);
-        twin
+        harness.open(false);
+        harness
     }
 
     fn open(&mut self, clean: bool) {
@@ -134,13 +136,15 @@ impl Twin {
     }
 
     fn append(&mut self, batch: Batch) {
-        let (end, epoch, now_ms) = (self.log().log_end(), LeaderEpoch::new(self.leader_epoch), self.now_ms);
+        let end = self.log().log_end();
+        let epoch = LeaderEpoch::new(self.leader_epoch);
+        let now_ms = self.now_ms;
         let batch = batch.with_position(end, epoch);
         self.log().append(&batch, now_ms).unwrap();
         self.batches.push(batch);
     }
 
-    /// A few records, of a producer if one is named, whose ids from 2 on write in transactions only.
+    /// Appends a few records, optionally from a producer; those with ids from 2 on are transactional.
     fn write(&mut self, id: Option<u64>) {
         let count = self.rng.random_range(1..4);
         let keys: Vec<u32> = (0..count).map(|_| self.rng.random_range(0..6)).collect();
@@ -159,7 +163,11 @@ impl Twin {
             });
             let producers = self.log.as_ref().unwrap().producers();
             if id >= 2 && !producer.is_open {
-                assert_ne!(producers.check(batch.header()), ProducerCheck::Append, "nobody has asked");
+                assert_ne!(
+                    producers.check(batch.header()),
+                    ProducerCheck::Append,
+                    "the transaction is not verified"
+                );
             }
             let check = match id {
                 UNNUMBERED => producers.check_offsets(&[], batch.header(), end).unwrap(),
@@ -167,7 +175,7 @@ impl Twin {
             };
             match check {
                 ProducerCheck::Append => break batch,
-                // Its last batch was deleted, and no snapshot tells of it any more.
+                // Its last batch was deleted, and no snapshot has it any more.
                 ProducerCheck::OutOfOrder { .. } | ProducerCheck::Unknown if !producer.is_open => {
                     (producer.epoch, producer.sequence) = (producer.epoch + 1, 0);
                 }
@@ -271,11 +279,12 @@ impl Twin {
         let end = self.log().log_end().get();
         let to = at(self.rng.random_range(lowest..=end.max(lowest)));
         self.leader_epoch += 1;
-        let (epoch, now_ms) = (LeaderEpoch::new(self.leader_epoch), self.now_ms);
+        let epoch = LeaderEpoch::new(self.leader_epoch);
+        let now_ms = self.now_ms;
         let end = self.log().truncate_to(to, epoch, now_ms).unwrap();
         self.persisted = self.log().recovery_point();
         self.batches.retain(|batch| batch.header().end_offset() <= end);
-        // Their producers begin anew, with a newer epoch.
+        // Their producers restart, with a newer epoch.
         for id in 0..5 {
             let epoch = self.producers.get(&id).map_or(0, |producer| producer.epoch);
             self.producers.insert(id, Producer { epoch: epoch + 1, ..Producer::default() });
@@ -311,7 +320,9 @@ impl Twin {
 
     /// What a reader of committed records gets, in small pieces.
     fn visible(&mut self, stable: Offset) -> Vec<Record> {
-        let (reader, mut next, mut seen) = (self.log().reader(), self.start, Vec::new());
+        let reader = self.log().reader();
+        let mut next = self.start;
+        let mut seen = Vec::new();
         while next < stable {
             let read = reader.read(next, 150, stable).unwrap();
             assert!(read.end > next);
@@ -331,19 +342,24 @@ impl Twin {
     }
 
     fn check(&mut self) {
-        let (stable, start, end) = (self.stable(), self.start, self.log().log_end());
-        let (fates, open) = fates(&self.batches);
-        let first = |place: &usize| self.batches[*place].header().base_offset;
+        let stable = self.stable();
+        let start = self.start;
+        let end = self.log().log_end();
+        let (statuses, open) = statuses(&self.batches);
+        let first = |index: &usize| self.batches[*index].header().base_offset;
         let lowest = open.iter().map(first).min().unwrap_or(end).max(start);
         // A log that has forgotten what lies below its start can't tell that a transaction began there.
-        let is_left =
-            |(batch, fate): &(&Batch, &Fate)| **fate == Fate::Open && batch.header().end_offset() > start;
+        let is_left = |(batch, status): &(&Batch, &BatchStatus)| {
+            **status == BatchStatus::Open && batch.header().end_offset() > start
+        };
         let highest =
-            self.batches.iter().zip(&fates).find(is_left).map(|(batch, _)| batch.header().base_offset);
+            self.batches.iter().zip(&statuses).find(is_left).map(|(batch, _)| batch.header().base_offset);
         let highest = highest.unwrap_or(end).max(start);
         assert!((lowest..=highest).contains(&stable), "{stable} is not between {lowest} and {highest}");
-        let holds = |(batch, fate): (&Batch, &Fate)| (*fate == Fate::Holds).then(|| batch.clone());
-        let expected = self.batches.iter().zip(&fates).filter_map(holds);
+        let committed_batch = |(batch, status): (&Batch, &BatchStatus)| {
+            (*status == BatchStatus::Committed).then(|| batch.clone())
+        };
+        let expected = self.batches.iter().zip(&statuses).filter_map(committed_batch);
         let expected =
             expected.flat_map(|batch| batch.records().unwrap().map(Result::unwrap).collect::<Vec<_>>());
         let expected: Vec<Record> =
@@ -353,7 +369,7 @@ impl Twin {
             assert_eq!(seen, expected);
             return;
         }
-        assert!(seen.iter().all(|record| expected.contains(record)), "a record is seen that does not hold");
+        assert!(seen.iter().all(|record| expected.contains(record)), "an uncommitted record is visible");
         let last: BTreeMap<_, _> = expected.iter().map(|record| (&record.key, record)).collect();
         for record in last.values() {
             assert!(seen.contains(record), "{record:?} is gone");
@@ -362,11 +378,11 @@ impl Twin {
 }
 
 #[test]
-fn readers_of_committed_records_see_what_holds() {
+fn readers_of_committed_records_see_exactly_those() {
     for seed in 0..80 {
         let run = std::panic::AssertUnwindSafe(|| {
-            let mut twin = Twin::new(seed);
-            (0..150).for_each(|_| twin.step());
+            let mut harness = ModelHarness::new(seed);
+            (0..150).for_each(|_| harness.step());
         });
         if let Err(panic) = std::panic::catch_unwind(run) {
             eprintln!("seed {seed}");
@@ -375,18 +391,20 @@ fn readers_of_committed_records_see_what_holds() {
     }
 }
 
-/// Nothing is left of transactions that ended long ago but the records that hold.
+/// Only the committed records remain of transactions that ended long ago.
 #[test]
-fn markers_go_when_nobody_needs_them() {
-    let mut twin = Twin::new(1);
+fn markers_are_removed_after_the_delete_retention() {
+    let mut harness = ModelHarness::new(1);
     for n in 0..200 {
-        twin.write(Some(2 + n % 3));
-        twin.end(2 + n % 3);
+        harness.write(Some(2 + n % 3));
+        harness.end(2 + n % 3);
     }
-    (0..20).for_each(|_| twin.write(None));
-    let control = |twin: &mut Twin| {
-        let (reader, end) = (twin.log().reader(), twin.log().log_end());
-        let (mut next, mut count) = (Offset::ZERO, 0);
+    (0..20).for_each(|_| harness.write(None));
+    let control = |harness: &mut ModelHarness| {
+        let reader = harness.log().reader();
+        let end = harness.log().log_end();
+        let mut next = Offset::ZERO;
+        let mut count = 0;
         while next < end {
             let read = reader.read(next, 10_000, end).unwrap();
             let batches = Batch::split(read.bytes, usize::MAX).unwrap();
@@ -401,46 +419,46 @@ fn markers_go_when_nobody_needs_them() {
         buffer_bytes: 1 << 20,
         tombstones_below: Offset::MAX,
     };
-    let compact = |twin: &mut Twin, now_ms| {
-        let end = twin.stable();
-        let mut compactor = twin.log().compactor(end, settings(now_ms));
+    let compact = |harness: &mut ModelHarness, now_ms| {
+        let end = harness.stable();
+        let mut compactor = harness.log().compactor(end, settings(now_ms));
         loop {
             match compactor.step().unwrap().0 {
                 CompactionStep::More => {}
-                CompactionStep::Ready(compacted) => assert!(twin.log().install(*compacted).unwrap()),
+                CompactionStep::Ready(compacted) => assert!(harness.log().install(*compacted).unwrap()),
                 CompactionStep::Done(_) => return,
             }
         }
     };
-    assert_eq!(control(&mut twin), 200);
-    twin.is_compacted = true;
-    // The first pass removes records, and the second one what needs none of them, when readers had time to see it.
+    assert_eq!(control(&mut harness), 200);
+    harness.is_compacted = true;
+    // The first pass removes records; markers go in a later one, after the delete retention.
     for now_ms in [1_000, 1_000 + RETENTION_MS - 1] {
-        compact(&mut twin, now_ms);
-        twin.check();
-        assert_eq!(control(&mut twin), 200);
+        compact(&mut harness, now_ms);
+        harness.check();
+        assert_eq!(control(&mut harness), 200);
     }
-    compact(&mut twin, 10_000);
-    compact(&mut twin, 20_000);
-    twin.check();
-    let left = control(&mut twin);
+    compact(&mut harness, 10_000);
+    compact(&mut harness, 20_000);
+    harness.check();
+    let left = control(&mut harness);
     assert!(left <= 12, "{left} markers are left");
-    let removals = twin.log().reader().removals();
-    let aborted = twin.log().reader().aborted(removals, Offset::ZERO, Offset::MAX).unwrap();
+    let removals = harness.log().reader().removals();
+    let aborted = harness.log().reader().aborted(removals, Offset::ZERO, Offset::MAX).unwrap();
     assert!(aborted.len() <= left, "{} aborted transactions are known", aborted.len());
 }
 
 #[test]
 fn no_transaction_stays_open_whose_marker_was_lost_below_the_logs_start() {
-    let mut twin = Twin::new(1);
-    twin.write(Some(2));
-    twin.sync();
-    twin.end(2);
-    let end = twin.log().log_end();
-    twin.log().advance_log_start(end).unwrap();
-    twin.log = None;
-    let storage = twin.storage.crash(&mut twin.rng, CrashMode::LoseUnsynced);
-    let input = RecoveryInput { recovery_point: Some(twin.persisted), ..RecoveryInput::default() };
+    let mut harness = ModelHarness::new(1);
+    harness.write(Some(2));
+    harness.sync();
+    harness.end(2);
+    let end = harness.log().log_end();
+    harness.log().advance_log_start(end).unwrap();
+    harness.log = None;
+    let storage = harness.storage.crash(&mut harness.rng, CrashMode::LoseUnsynced);
+    let input = RecoveryInput { recovery_point: Some(harness.persisted), ..RecoveryInput::default() };
     let log = Log::open(place(Arc::new(storage)), LogConfig::default(), input).unwrap();
     assert_eq!((log.log_start(), log.log_end(), log.first_unstable()), (end, end, None));
 }

@@ -1,15 +1,15 @@
-//! Writes segments out in small pieces before they are synced: a disk that gets tens of MB at once delays every other
-//! sync, and with it acknowledgements.
+//! Writes segments out in small pieces before they are synced: a disk that gets tens of MB at once delays
+//! every other sync, and with it acknowledgements.
 //!
-//! A busy segment is written out while the journal's file fills, as soon as there is a piece; the rest follows when the
-//! file is full, a piece at a time, with pauses.
+//! A busy segment is written out while the journal's file fills, as soon as there is a piece; the rest
+//! follows when the file is full, a piece at a time, with pauses.
 //!
 //! Makes nothing durable: the sync does, and finds little left. Knows nothing of the segments' owners.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::shared::{Room, Shared, Stage};
+use super::shared::{JournalShared, JournalState, Stage};
 use vltava_storage::StorageFile;
 
 /// The size of a piece. A disk with 250 MB/s needs a millisecond for it.
@@ -24,18 +24,18 @@ pub(super) fn write_pieces(segments: &[Arc<dyn StorageFile>]) {
 
 /// The result of [`write_out`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Ahead {
+pub(super) enum WriteOutResult {
     /// Everything is being written, or there is no time for it: sync the segment.
-    Enough,
+    Finished,
     /// Another job waits for this thread: do that first, then go on.
     Interrupted,
 }
 
 /// The pause after a piece, which leaves the disk to others. The more full files wait to be reused, the
 /// shorter it is: when there are as many as allowed, groups have to wait for one.
-fn pause(room: &Room) -> Option<Duration> {
-    match room.sealed.len() {
-        _ if room.stage != Stage::Running => None,
+fn pause(state: &JournalState) -> Option<Duration> {
+    match state.sealed.len() {
+        _ if state.stage != Stage::Running => None,
         0 | 1 => Some(Duration::from_millis(10)),
         2 => Some(Duration::from_millis(2)),
         _ => None,
@@ -44,26 +44,26 @@ fn pause(room: &Room) -> Option<Duration> {
 
 /// Writes out what the page cache holds of a segment, but no more than a journal file covers, in case the
 /// segment grows.
-pub(super) fn write_out(shared: &Shared, segment: &dyn StorageFile) -> Ahead {
+pub(super) fn write_out(shared: &JournalShared, segment: &dyn StorageFile) -> WriteOutResult {
     for _ in 0..shared.options.file_bytes.div_ceil(PIECE_BYTES) {
-        let begun = segment.write_out(PIECE_BYTES);
-        if begun == 0 {
+        let written = segment.write_out(PIECE_BYTES);
+        if written == 0 {
             break;
         }
         let began = Instant::now();
-        let mut room = shared.room();
+        let mut state = shared.state();
         loop {
-            if !room.syncs.is_empty() || !room.errands.is_empty() || !room.pieces.is_empty() {
-                return Ahead::Interrupted;
+            if !state.syncs.is_empty() || !state.tasks.is_empty() || !state.pieces.is_empty() {
+                return WriteOutResult::Interrupted;
             }
-            let Some(pause) = pause(&room) else { return Ahead::Enough };
-            let pause = pause.mul_f64(begun as f64 / PIECE_BYTES as f64);
+            let Some(pause) = pause(&state) else { return WriteOutResult::Finished };
+            let pause = pause.mul_f64(written as f64 / PIECE_BYTES as f64);
             let left = pause.saturating_sub(began.elapsed());
             if left.is_zero() {
                 break;
             }
-            room = shared.wait_up_to(room, left);
+            state = shared.wait_timeout(state, left);
         }
     }
-    Ahead::Enough
+    WriteOutResult::Finished
 }

@@ -1,5 +1,5 @@
-//! A minimal log for tests of the journal: cells that know their position, in segment files that only the journal
-//! syncs. It follows the rules for the journal's users, and remembers what was acknowledged.
+//! A minimal log for tests of the journal: cells that know their position, in segment files that only the
+//! journal syncs. It follows the rules for the journal's users, and remembers what was acknowledged.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -12,24 +12,24 @@ const CELL_BYTES: u64 = 16;
 const SEGMENT_CELLS: u64 = 96;
 
 /// One partition's log.
-pub(super) struct Twin {
+pub(super) struct ModelLog {
     index: u32,
     storage: MemoryStorage,
     segments: Vec<Arc<dyn StorageFile>>,
     /// The version of each cell.
     pub cells: Vec<u32>,
     version: u32,
-    pub steps: Vec<Step>,
+    pub steps: Vec<Change>,
 }
 
-/// One change, and when it was begun and done, in operations of the storage.
-pub(super) struct Step {
+/// One change, with the storage's operation count when it was issued and when it was acknowledged.
+pub(super) struct Change {
     pub after: Vec<u32>,
     pub issued: usize,
     pub acked: Arc<AtomicUsize>,
 }
 
-/// Not yet.
+/// Not acknowledged yet.
 const NEVER: usize = usize::MAX;
 
 fn cell(index: u32, offset: u64, version: u32) -> [u8; CELL_BYTES as usize] {
@@ -41,10 +41,10 @@ fn cell(index: u32, offset: u64, version: u32) -> [u8; CELL_BYTES as usize] {
     bytes
 }
 
-impl Twin {
-    /// Opens what is on disk, applies the frames, and cuts what is torn.
+impl ModelLog {
+    /// Opens the files, applies the frames, and truncates a torn tail.
     pub fn open(storage: &MemoryStorage, index: u32, frames: &[RecoveredFrame]) -> Self {
-        let mut twin = Self {
+        let mut model = Self {
             index,
             storage: storage.clone(),
             segments: Vec::new(),
@@ -52,23 +52,23 @@ impl Twin {
             version: 0,
             steps: Vec::new(),
         };
-        while storage.exists(&twin.path(twin.segments.len())).unwrap() {
-            twin.segments.push(storage.open(&twin.path(twin.segments.len())).unwrap());
+        while storage.exists(&model.path(model.segments.len())).unwrap() {
+            model.segments.push(storage.open(&model.path(model.segments.len())).unwrap());
         }
         for (at, frame) in frames.iter().enumerate() {
-            twin.replay(frame, &frames[at + 1..]);
+            model.replay(frame, &frames[at + 1..]);
         }
-        twin.cells = twin.scan();
-        twin.cut(twin.cells.len() as u64);
-        twin.version = twin.cells.last().map_or(0, |version| version + 1);
-        twin
+        model.cells = model.scan();
+        model.truncate_files(model.cells.len() as u64);
+        model.version = model.cells.last().map_or(0, |version| version + 1);
+        model
     }
 
     fn path(&self, segment: usize) -> PathBuf {
         PathBuf::from(format!("/log/p{}-{segment}", self.index))
     }
 
-    /// The cells that there is room for, before the first short segment.
+    /// The number of cells that the files hold, up to the first short segment.
     fn len(&self) -> u64 {
         let mut len = 0;
         for segment in &self.segments {
@@ -103,9 +103,9 @@ impl Twin {
                 );
                 let segment = self.segment_of(base);
                 let position = base % SEGMENT_CELLS * CELL_BYTES;
-                let mut there = vec![0; bytes.len()];
-                if segment.read_exact_at(position, &mut there).is_err() || there != *bytes {
-                    self.cut(base);
+                let mut stored = vec![0; bytes.len()];
+                if segment.read_exact_at(position, &mut stored).is_err() || stored != *bytes {
+                    self.truncate_files(base);
                 }
                 segment.write_at(position, bytes).unwrap();
             }
@@ -117,12 +117,12 @@ impl Twin {
                 let end = truncated.fold(*end_offset, Offset::min).get();
                 assert!(self.len() >= end, "synced up to {end}, but there are {}", self.len());
             }
-            RecoveredBody::Truncate { to } => self.cut(to.get()),
+            RecoveredBody::Truncate { to } => self.truncate_files(to.get()),
             other => panic!("{other:?}"),
         }
     }
 
-    fn cut(&mut self, to: u64) {
+    fn truncate_files(&mut self, to: u64) {
         for (at, segment) in self.segments.iter().enumerate() {
             let cells = to.saturating_sub(at as u64 * SEGMENT_CELLS).min(SEGMENT_CELLS);
             if segment.len().unwrap() > cells * CELL_BYTES {
@@ -147,12 +147,12 @@ impl Twin {
         cells
     }
 
-    /// Makes everything durable that opening found.
+    /// Makes the recovered content durable.
     pub fn sync(&self) {
         self.segments.iter().for_each(|segment| segment.sync_data().unwrap());
     }
 
-    /// Writes cells to the segments and gives the entries that make them durable.
+    /// Writes cells to the segments, and returns the entries that make them durable.
     pub fn append(&mut self, count: u64) -> (Vec<JournalEntry>, Done) {
         let issued = self.storage.operations();
         let mut entries = Vec::new();
@@ -177,10 +177,10 @@ impl Twin {
         (entries, self.step(issued))
     }
 
-    /// Remembers a change; it counts as promised when what is returned is called.
+    /// Records a change; it counts as acknowledged when the returned callback is called.
     fn step(&mut self, issued: usize) -> Done {
         let acked = Arc::new(AtomicUsize::new(NEVER));
-        self.steps.push(Step { after: self.cells.clone(), issued, acked: Arc::clone(&acked) });
+        self.steps.push(Change { after: self.cells.clone(), issued, acked: Arc::clone(&acked) });
         let storage = self.storage.clone();
         Box::new(move |outcome| {
             if outcome.is_ok() {
@@ -189,25 +189,26 @@ impl Twin {
         })
     }
 
-    /// Cuts the log, when nothing of it is under way.
+    /// Truncates the log; none of its submissions may be in flight.
     pub fn truncate(&mut self, to: u64, journal: &Journal) {
         let issued = self.storage.operations();
         commit(journal, vec![entry(self.index, EntryBody::Truncate { to: Offset::new(to) })]).unwrap();
-        self.cut(to);
+        self.truncate_files(to);
         self.sync();
         self.cells.truncate(to as usize);
         self.version += 1;
         self.step(issued)(Ok(()));
     }
 
-    /// Says what is wrong with `found` after a crash at `operations`; `before` is what the run began with.
+    /// Checks `found` after a crash at `operations`; `before` is the content at the start of the run.
     pub fn check(&self, before: &[u32], operations: usize, found: &[u32]) -> Result<(), String> {
-        let promised =
+        let acknowledged =
             self.steps.iter().take_while(|step| step.acked.load(Ordering::SeqCst) <= operations).count();
-        let begun = self.steps.iter().take_while(|step| step.issued <= operations).count().max(promised);
+        let begun = self.steps.iter().take_while(|step| step.issued <= operations).count().max(acknowledged);
         let state = |steps: usize| if steps == 0 { before } else { &self.steps[steps - 1].after };
-        let legal = (promised..=begun).any(|steps| {
-            let (from, to) = (state(steps), state((steps + 1).min(begun)));
+        let legal = (acknowledged..=begun).any(|steps| {
+            let from = state(steps);
+            let to = state((steps + 1).min(begun));
             let common = from.iter().zip(to).take_while(|(a, b)| a == b).count();
             found == from || found.len() >= common && (from.starts_with(found) || to.starts_with(found))
         });
@@ -215,16 +216,16 @@ impl Twin {
             return Ok(());
         }
         Err(format!(
-            "partition {}: found {} after {promised} promised and {begun} begun steps, which left {} and {}",
+            "partition {}: found {} after {acknowledged} acknowledged and {begun} begun steps, which left {} and {}",
             self.index,
             runs(found),
-            runs(state(promised)),
+            runs(state(acknowledged)),
             runs(state(begun))
         ))
     }
 }
 
-/// Cells in short: versions and how many of each.
+/// A run-length summary of the cells' versions.
 fn runs(cells: &[u32]) -> String {
     let runs = cells.chunk_by(|a, b| a == b).map(|run| format!("{}x v{}", run.len(), run[0]));
     format!("[{}]", runs.collect::<Vec<_>>().join(", "))

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use vltava_model::{Offset, TopicPartition};
 
-use super::damage::{Damage, IMPOSSIBLE};
+use super::damage::{Damage, INVALID_CONTENT};
 use super::error::too_new;
 use super::log::LogPlace;
 use super::recovery::RecoveryError;
@@ -64,7 +64,7 @@ pub(crate) fn parse_staged(name: &str) -> Option<(&str, u64)> {
 pub(crate) const IDENTITY_BYTES: usize = 20;
 
 /// The location of one log, shared by everything that uses its files.
-pub(crate) struct Home {
+pub(crate) struct LogLocation {
     /// For directories and small files.
     pub storage: Arc<dyn Storage>,
     /// For segment files, of which few are open at once.
@@ -84,7 +84,7 @@ pub(crate) struct Home {
     generation: Option<u64>,
 }
 
-impl Home {
+impl LogLocation {
     pub(crate) fn new(place: LogPlace, index_interval_bytes: u32) -> Self {
         let LogPlace { files, dir, partition, topic_name, tail_budget: _ } = place;
         let topic_name = topic_name.into();
@@ -158,9 +158,10 @@ impl Home {
     }
 
     /// Checks and removes the identity at the end of a checkpoint's payload; the error says what is wrong.
-    pub(crate) fn own_content<'a>(&self, payload: &'a [u8]) -> Result<&'a [u8], &'static str> {
-        let (content, whose) = payload.split_last_chunk::<IDENTITY_BYTES>().ok_or(IMPOSSIBLE)?;
-        if *whose == self.identity() { Ok(content) } else { Err("it is another log's") }
+    pub(crate) fn strip_identity<'a>(&self, payload: &'a [u8]) -> Result<&'a [u8], &'static str> {
+        let (content, identity_bytes) =
+            payload.split_last_chunk::<IDENTITY_BYTES>().ok_or(INVALID_CONTENT)?;
+        if *identity_bytes == self.identity() { Ok(content) } else { Err("it is another log's") }
     }
 
     pub(crate) fn path(&self, base: Offset, kind: FileKind) -> PathBuf {

@@ -12,19 +12,19 @@ use vltava_model::batch::Batch;
 use vltava_model::epochs::LeaderEpochs;
 
 use super::{RecoveryError, RecoveryReport, log_file, remove_segment};
-use crate::log::aborted::Aborted;
+use crate::log::aborted::AbortedIndex;
 use crate::log::check::{self, CheckEntry, CheckSeed, ENTRY_BYTES};
 use crate::log::damage::{Damage, SegmentError};
 use crate::log::error::too_new;
-use crate::log::home::{FileKind, Home};
+use crate::log::location::{FileKind, LogLocation};
 use crate::log::producers::Producers;
-use crate::log::scan::{Scanned, Scanner};
+use crate::log::scan::{ScanItem, Scanner};
 use crate::log::segment::{Extent, Segment, SegmentFiles};
 use crate::log::state_file::{self, LogState};
 use vltava_storage::StorageFile;
 
 /// The segment at the cursor.
-struct Open {
+struct OpenSegment {
     base: Offset,
     seed: CheckSeed,
     files: Arc<SegmentFiles>,
@@ -45,46 +45,46 @@ struct Open {
     was_rewritten: bool,
 }
 
-enum Found {
+enum NextBatch {
     Batch(Batch),
     /// There is no batch that continues the log.
-    Nothing(Damage),
+    Missing(Damage),
 }
 
 /// What is known before the scan begins.
-pub(super) struct Known {
+pub(super) struct ScanInput {
     /// Below this, everything must be there.
     pub(super) trusted: Offset,
     /// What a successful sync has made durable. Everything else may be in the page cache alone, even if it
     /// counts as synced because nothing is known.
-    pub(super) proven: Proven,
+    pub(super) proven: SyncedRange,
     /// The log start and the recent truncations, for the state file: it has to have them before a segment is
     /// removed that may note them.
     pub(super) state: LogState,
-    pub(super) torn_end: TornEnd,
+    pub(super) torn_end: TornEndPolicy,
     pub(super) segment_bytes: u32,
     pub(super) now_ms: i64,
 }
 
 /// How to treat bytes after the last valid batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum TornEnd {
+pub(super) enum TornEndPolicy {
     /// Truncate them: a crash tore what was not synced.
-    IsCut,
+    Truncate,
     /// Report damage: the recovery point is lost, which no crash causes, so they may have been synced.
-    IsDamage,
+    ReportDamage,
 }
 
 /// The part of a log that is known to be on stable storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Proven {
+pub(super) enum SyncedRange {
     /// The log was closed cleanly.
     All,
     /// Everything below this offset.
     Below(Offset),
 }
 
-impl Proven {
+impl SyncedRange {
     /// Whether everything below `end` is on stable storage.
     fn covers(self, end: Offset) -> bool {
         match self {
@@ -95,50 +95,50 @@ impl Proven {
 }
 
 /// A scan in progress.
-pub(super) struct Walk {
-    home: Arc<Home>,
-    known: Known,
+pub(super) struct RecoveryScan {
+    location: Arc<LogLocation>,
+    input: ScanInput,
     epochs: LeaderEpochs,
     producers: Producers,
-    aborted: Aborted,
+    aborted: AbortedIndex,
     next: Offset,
-    current: Option<Open>,
+    current: Option<OpenSegment>,
     /// The segments after the current one.
-    ahead: VecDeque<Offset>,
+    remaining: VecDeque<Offset>,
     segments: Vec<Arc<Segment>>,
-    /// Whether the state file has the content of `known.state`.
+    /// Whether the state file has the content of `input.state`.
     is_noted: bool,
     report: RecoveryReport,
 }
 
 /// The result of a scan.
-pub(super) struct Outcome {
+pub(super) struct ScanResult {
     pub(super) end: Offset,
     pub(super) segments: Vec<Arc<Segment>>,
     pub(super) epochs: LeaderEpochs,
     pub(super) producers: Producers,
-    pub(super) aborted: Aborted,
+    pub(super) aborted: AbortedIndex,
     /// Whether the state file has the recent truncations.
     pub(super) is_noted: bool,
     pub(super) report: RecoveryReport,
 }
 
-impl Walk {
+impl RecoveryScan {
     pub(super) fn new(
-        home: Arc<Home>,
-        known: Known,
+        location: Arc<LogLocation>,
+        input: ScanInput,
         epochs: LeaderEpochs,
-        (producers, aborted): (Producers, Aborted),
+        (producers, aborted): (Producers, AbortedIndex),
     ) -> Self {
         Self {
-            home,
-            known,
+            location,
+            input,
             epochs,
             producers,
             aborted,
             next: Offset::ZERO,
             current: None,
-            ahead: VecDeque::new(),
+            remaining: VecDeque::new(),
             segments: Vec::new(),
             is_noted: false,
             report: RecoveryReport::default(),
@@ -147,24 +147,24 @@ impl Walk {
 
     /// Removes a segment that does not belong to the log.
     fn remove(&mut self, base: Offset) -> io::Result<()> {
-        if !self.is_noted && !self.known.state.cuts.is_empty() {
-            state_file::write(&self.home, &self.known.state)?;
+        if !self.is_noted && !self.input.state.truncations.is_empty() {
+            state_file::write(&self.location, &self.input.state)?;
             self.is_noted = true;
         }
-        remove_segment(&self.home, base)
+        remove_segment(&self.location, base)
     }
 
     /// Moves the cursor to the batch that holds `from`.
     pub(super) fn begin(&mut self, bases: &[Offset], from: Offset) -> Result<(), RecoveryError> {
         let at = bases.partition_point(|base| *base <= from);
         for pair in bases[..at].windows(2) {
-            self.segments.push(Arc::new(Segment::sealed(self.home.clone(), pair[0], pair[1])));
+            self.segments.push(Arc::new(Segment::sealed(self.location.clone(), pair[0], pair[1])));
         }
         self.next = from;
-        self.ahead = bases[at..].iter().copied().collect();
+        self.remaining = bases[at..].iter().copied().collect();
         match at.checked_sub(1).map(|within| bases[within]) {
             None => {}
-            Some(base) if base == from => self.ahead.push_front(base),
+            Some(base) if base == from => self.remaining.push_front(base),
             Some(base) => self.begin_within(base, from)?,
         }
         Ok(())
@@ -172,13 +172,13 @@ impl Walk {
 
     /// Opens a segment at the batch that holds `from`. Everything before it was synced.
     fn begin_within(&mut self, base: Offset, from: Offset) -> Result<(), RecoveryError> {
-        let segment = Segment::sealed(self.home.clone(), base, from);
+        let segment = Segment::sealed(self.location.clone(), base, from);
         let mut open = self.open(base)?;
         if open.created_ms.is_none() {
             return Err(segment.damage(FileKind::Check, 0, base, "the header is not this segment's").into());
         }
         let end_of = |entry: &CheckEntry| Offset::new(base.get() + u64::from(entry.last) + 1);
-        let many = open.entries_on_disk(0)?;
+        let count = open.entries_on_disk(0)?;
         // Entries of batches that were not synced may be torn. They come after those of synced ones.
         let lies_before = |ordinal: u32| match segment.read_entry(&open.files, ordinal) {
             Ok(entry) => Ok(end_of(&entry) <= from),
@@ -186,8 +186,9 @@ impl Walk {
             Err(SegmentError::Io(error)) => Err(error),
         };
         // After a clean shutdown `from` is the end, which needs no search.
-        let is_end = many > 0 && lies_before(many - 1)?;
-        let (mut low, mut high) = (if is_end { many } else { 0 }, many);
+        let is_end = count > 0 && lies_before(count - 1)?;
+        let mut low = if is_end { count } else { 0 };
+        let mut high = count;
         while low < high {
             let middle = low + (high - low) / 2;
             if lies_before(middle)? { low = middle + 1 } else { high = middle }
@@ -198,7 +199,7 @@ impl Walk {
             Some(before) => u64::from(segment.header_of(&open.files, before)?.1),
             None => 0,
         };
-        if position > open.scanner.file_len() || (low == many && self.next < from) {
+        if position > open.scanner.file_len() || (low == count && self.next < from) {
             return Err(self.damage(base, position, "the log ends before what was synced").into());
         }
         open.start_at(low, position)?;
@@ -206,19 +207,20 @@ impl Walk {
         Ok(())
     }
 
-    fn open(&self, base: Offset) -> Result<Open, RecoveryError> {
-        let files = self.home.with_reserve(|| SegmentFiles::open_or_create(&self.home, base))?;
+    fn open(&self, base: Offset) -> Result<OpenSegment, RecoveryError> {
+        let files = self.location.with_reserve(|| SegmentFiles::open_or_create(&self.location, base))?;
         let mut head = vec![0u8; check::ENTRIES_AT as usize];
         let read = files.check.read_at(0, &mut head)?;
         head.truncate(read);
         if let Some(version) = check::newer_version(&head) {
-            return Err(too_new(&self.home.path(base, FileKind::Check), version).into());
+            return Err(too_new(&self.location.path(base, FileKind::Check), version).into());
         }
-        let created_ms = check::decode_header(&head, self.home.partition, base);
+        let created_ms = check::decode_header(&head, self.location.partition, base);
         let scanner = Scanner::new(files.log.clone(), 0)?;
-        let seed = CheckSeed::new(self.home.partition, base);
-        let (entries, on_disk) = (Vec::new(), Vec::new());
-        Ok(Open {
+        let seed = CheckSeed::new(self.location.partition, base);
+        let entries = Vec::new();
+        let on_disk = Vec::new();
+        Ok(OpenSegment {
             base,
             seed,
             files,
@@ -233,14 +235,14 @@ impl Walk {
         })
     }
 
-    fn open_from_its_start(&self, base: Offset) -> Result<Open, RecoveryError> {
+    fn open_from_its_start(&self, base: Offset) -> Result<OpenSegment, RecoveryError> {
         let mut open = self.open(base)?;
         open.start_at(0, 0)?;
         Ok(open)
     }
 
     fn damage(&self, base: Offset, position: u64, reason: &'static str) -> Damage {
-        Damage { file: log_file(&self.home, base), position, offset: self.next, reason }
+        Damage { file: log_file(&self.location, base), position, offset: self.next, reason }
     }
 
     /// Makes sure that the log has the journal's batches.
@@ -250,31 +252,31 @@ impl Walk {
             if batch.header().end_offset() <= self.next {
                 continue;
             }
-            if self.has_nothing() && base < self.next {
+            if self.is_empty() && base < self.next {
                 // The log start lies within this batch.
                 self.next = base;
             }
             while self.next < base {
-                match self.look(base)? {
-                    Found::Batch(found) => self.keep_unjournaled(found)?,
-                    Found::Nothing(_)
-                        if self.next < self.known.state.log_start && base <= self.known.state.log_start =>
+                match self.peek_batch(base)? {
+                    NextBatch::Batch(found) => self.keep_unjournaled(found)?,
+                    NextBatch::Missing(_)
+                        if self.next < self.input.state.log_start && base <= self.input.state.log_start =>
                     {
                         self.restart_at(base)?
                     }
-                    Found::Nothing(damage) => return Err(damage.into()),
+                    NextBatch::Missing(damage) => return Err(damage.into()),
                 }
             }
             if self.next != base {
-                return Err(self.here("the journal's batch begins within one on disk").into());
+                return Err(self.damage_at_cursor("the journal's batch begins within one on disk").into());
             }
-            self.put(batch)?;
+            self.replay_batch(batch)?;
         }
         Ok(())
     }
 
-    fn has_nothing(&self) -> bool {
-        self.current.is_none() && self.segments.is_empty() && self.ahead.front() != Some(&self.next)
+    fn is_empty(&self) -> bool {
+        self.current.is_none() && self.segments.is_empty() && self.remaining.front() != Some(&self.next)
     }
 
     /// Removes all segments so far. None of them reaches the log start, so what they held was never synced.
@@ -291,84 +293,86 @@ impl Walk {
         Ok(())
     }
 
-    /// Accepts all valid batches up to `cut`, where a truncation is due, and ends the log at the first
-    /// invalid one.
+    /// Accepts all valid batches up to `truncate_at`, where a truncation is due, and ends the log at the
+    /// first invalid one.
     ///
-    /// A batch that `cut` lies within is removed as a whole. Before that, `cuts_deeper` gets the new end and
-    /// notes the truncation durably: a start after a crash must not miss the rest of it.
+    /// A batch that `truncate_at` lies within is removed as a whole. Before that, `on_deeper_truncation` gets
+    /// the new end and notes the truncation durably: a start after a crash must not miss the rest of it.
     pub(super) fn finish(
         mut self,
-        cut: Option<Offset>,
-        cuts_deeper: impl FnOnce(Offset) -> io::Result<()>,
-    ) -> Result<Outcome, RecoveryError> {
+        truncate_at: Option<Offset>,
+        on_deeper_truncation: impl FnOnce(Offset) -> io::Result<()>,
+    ) -> Result<ScanResult, RecoveryError> {
         let end = loop {
-            match self.look(cut.unwrap_or(Offset::MAX))? {
-                Found::Batch(batch) => self.keep_unjournaled(batch)?,
-                Found::Nothing(damage) => break damage,
+            match self.peek_batch(truncate_at.unwrap_or(Offset::MAX))? {
+                NextBatch::Batch(batch) => self.keep_unjournaled(batch)?,
+                NextBatch::Missing(damage) => break damage,
             }
         };
-        let is_cut = cut.is_some() && matches!(self.look(Offset::MAX)?, Found::Batch(_));
-        if self.next < self.known.trusted && !is_cut {
+        let is_truncated =
+            truncate_at.is_some() && matches!(self.peek_batch(Offset::MAX)?, NextBatch::Batch(_));
+        if self.next < self.input.trusted && !is_truncated {
             return Err(end.into());
         }
-        let has_more = |open: &Open| open.scanner.position() < open.scanner.file_len();
-        let leaves_out = self.current.as_ref().is_some_and(has_more) || !self.ahead.is_empty();
-        if leaves_out && self.known.torn_end == TornEnd::IsDamage && cut.is_none() {
+        let has_more = |open: &OpenSegment| open.scanner.position() < open.scanner.file_len();
+        let drops_bytes = self.current.as_ref().is_some_and(has_more) || !self.remaining.is_empty();
+        if drops_bytes && self.input.torn_end == TornEndPolicy::ReportDamage && truncate_at.is_none() {
             return Err(end.into());
         }
-        if is_cut && cut.is_some_and(|cut| self.next < cut) {
-            cuts_deeper(self.next)?;
+        if is_truncated && truncate_at.is_some_and(|truncate_at| self.next < truncate_at) {
+            on_deeper_truncation(self.next)?;
             self.is_noted = true;
         }
-        if self.next < self.known.state.log_start {
-            self.restart_at(self.known.state.log_start)?;
+        if self.next < self.input.state.log_start {
+            self.restart_at(self.input.state.log_start)?;
         }
-        if leaves_out {
-            tracing::warn!(log = %self.home.dir.display(), topic = %self.home.topic_name, %end, "cut a torn tail");
+        if drops_bytes {
+            tracing::warn!(log = %self.location.dir.display(), topic = %self.location.topic_name, %end, "cut a torn tail");
             self.report.cut = Some(end);
         }
-        for base in std::mem::take(&mut self.ahead).into_iter().rev() {
+        for base in std::mem::take(&mut self.remaining).into_iter().rev() {
             self.remove(base)?;
         }
         self.close_current()?;
         let ends_there = self.segments.last().is_some_and(|segment| segment.base() <= self.next);
         if self.segments.is_empty() || !ends_there {
-            self.segments.push(Arc::new(Segment::fresh(self.home.clone(), self.next)));
+            self.segments.push(Arc::new(Segment::fresh(self.location.clone(), self.next)));
         }
         let Self { next, segments, epochs, producers, aborted, is_noted, report, .. } = self;
-        Ok(Outcome { end: next, segments, epochs, producers, aborted, is_noted, report })
+        Ok(ScanResult { end: next, segments, epochs, producers, aborted, is_noted, report })
     }
 
     /// Reads the batch at the cursor, which may not reach beyond `limit`.
-    fn look(&mut self, limit: Offset) -> Result<Found, RecoveryError> {
-        if self.ahead.front() == Some(&self.next) {
+    fn peek_batch(&mut self, limit: Offset) -> Result<NextBatch, RecoveryError> {
+        if self.remaining.front() == Some(&self.next) {
             self.next_segment()?;
         }
-        let limit = self.ahead.front().map_or(limit, |ahead| limit.min(*ahead));
+        let limit = self.remaining.front().map_or(limit, |remaining| limit.min(*remaining));
         let latest = self.epochs.latest();
-        let (next, trusted) = (self.next, self.known.trusted);
+        let next = self.next;
+        let trusted = self.input.trusted;
         let Some(open) = &mut self.current else {
-            return Ok(Found::Nothing(self.here("the segment is missing")));
+            return Ok(NextBatch::Missing(self.damage_at_cursor("the segment is missing")));
         };
         let reason = match open.scanner.peek()? {
-            Scanned::End => "the log ends here",
-            Scanned::Bad(reason) => reason,
-            Scanned::Batch(batch) => {
+            ScanItem::End => "the log ends here",
+            ScanItem::Bad(reason) => reason,
+            ScanItem::Batch(batch) => {
                 let header = batch.header();
                 let follows = header.base_offset == next && header.end_offset() <= limit;
                 if !follows || header.leader_epoch.is_none() || header.leader_epoch < latest {
                     "the batch does not follow the one before"
-                } else if let Some(reason) = open.disagrees(&batch, next < trusted) {
+                } else if let Some(reason) = open.check_entry_mismatch(&batch, next < trusted) {
                     reason
                 } else {
-                    return Ok(Found::Batch(batch));
+                    return Ok(NextBatch::Batch(batch));
                 }
             }
         };
-        Ok(Found::Nothing(self.here(reason)))
+        Ok(NextBatch::Missing(self.damage_at_cursor(reason)))
     }
 
-    fn here(&self, reason: &'static str) -> Damage {
+    fn damage_at_cursor(&self, reason: &'static str) -> Damage {
         let open = self.current.as_ref();
         self.damage(
             open.map_or(self.next, |open| open.base),
@@ -379,7 +383,7 @@ impl Walk {
 
     /// Accepts a batch at the cursor that the journal does not have.
     fn keep_unjournaled(&mut self, batch: Batch) -> Result<(), RecoveryError> {
-        if !self.known.proven.covers(batch.header().end_offset()) {
+        if !self.input.proven.covers(batch.header().end_offset()) {
             self.report.unproven_bytes += batch.bytes().len() as u64;
         }
         self.keep(batch)
@@ -389,7 +393,7 @@ impl Walk {
     /// after a failed sync the page cache has what the disk lacks, and considers it clean.
     fn keep(&mut self, batch: Batch) -> Result<(), RecoveryError> {
         if let Some(open) = &mut self.current
-            && !self.known.proven.covers(batch.header().end_offset())
+            && !self.input.proven.covers(batch.header().end_offset())
         {
             let position = open.scanner.position();
             open.files.with_reserve(|files| files.log.write_at(position, batch.bytes()))?;
@@ -404,19 +408,21 @@ impl Walk {
         let bytes = batch.bytes().len() as u64;
         let position = self.current.as_ref().and_then(|open| u32::try_from(open.scanner.position()).ok());
         let (Some(position), Some(epoch)) = (position, header.leader_epoch) else {
-            return Err(self.here("the batch lies outside what a segment can hold").into());
+            return Err(self.damage_at_cursor("the batch lies outside what a segment can hold").into());
         };
         let latest = self.epochs.latest();
         if Some(epoch) < latest {
-            return Err(self.here("the batch is of an older leader epoch than the one before").into());
+            return Err(self
+                .damage_at_cursor("the batch is of an older leader epoch than the one before")
+                .into());
         }
         if latest < Some(epoch) && self.epochs.assign(epoch, header.base_offset).is_err() {
-            return Err(self.here("the batch's leader epoch began further on").into());
+            return Err(self.damage_at_cursor("the batch's leader epoch began further on").into());
         }
-        let Some(open) = &mut self.current else { unreachable!("its position was just asked") };
+        let Some(open) = &mut self.current else { unreachable!("its position was just read") };
         open.entries.push(CheckEntry::of(open.seed, open.base, position, header));
         open.scanner.pass(bytes);
-        if let Some(ended) = self.producers.take(&batch, self.known.now_ms) {
+        if let Some(ended) = self.producers.apply_batch(&batch, self.input.now_ms) {
             self.aborted.note(&ended, &self.producers);
         }
         self.report.scanned_bytes += bytes;
@@ -425,19 +431,19 @@ impl Walk {
     }
 
     /// Makes sure that a batch from the journal is at the cursor.
-    fn put(&mut self, batch: Batch) -> Result<(), RecoveryError> {
-        if self.ahead.front() == Some(&self.next) {
+    fn replay_batch(&mut self, batch: Batch) -> Result<(), RecoveryError> {
+        if self.remaining.front() == Some(&self.next) {
             self.next_segment()?;
         }
         let end = batch.header().end_offset();
         let bytes = batch.bytes().clone();
-        let is_there = match &mut self.current {
+        let is_present = match &mut self.current {
             Some(open) => open.scanner.peek_bytes(bytes.len() as u64)? == bytes,
             None => false,
         };
-        if !is_there {
+        if !is_present {
             // A segment that begins within this batch is left over from before a truncation.
-            while let Some(base) = self.ahead.pop_front_if(|base| *base < end) {
+            while let Some(base) = self.remaining.pop_front_if(|base| *base < end) {
                 self.remove(base)?;
             }
             if !self.fits(&batch) {
@@ -446,7 +452,7 @@ impl Walk {
             }
             self.report.rewritten_bytes += bytes.len() as u64;
         }
-        if is_there {
+        if is_present {
             return self.keep(batch);
         }
         let Some(open) = &mut self.current else { unreachable!("it was just opened") };
@@ -463,21 +469,21 @@ impl Walk {
         let end = open.scanner.position() + batch.bytes().len() as u64;
         let relative = batch.header().last_offset().since(open.base);
         open.scanner.position() == 0
-            || (end <= u64::from(self.known.segment_bytes) && relative <= i32::MAX as u64)
+            || (end <= u64::from(self.input.segment_bytes) && relative <= i32::MAX as u64)
     }
 
     fn next_segment(&mut self) -> Result<(), RecoveryError> {
-        let Some(base) = self.ahead.pop_front() else { return Ok(()) };
+        let Some(base) = self.remaining.pop_front() else { return Ok(()) };
         if let Some(open) = &self.current
             && open.scanner.position() < open.scanner.file_len()
-            && self.next < self.known.trusted
+            && self.next < self.input.trusted
         {
-            return Err(self.here("something stands between two segments").into());
+            return Err(self.damage_at_cursor("something stands between two segments").into());
         }
         self.close_current()?;
         let open = self.open_from_its_start(base)?;
-        if open.created_ms.is_none() && base < self.known.trusted {
-            let segment = Segment::sealed(self.home.clone(), base, base);
+        if open.created_ms.is_none() && base < self.input.trusted {
+            let segment = Segment::sealed(self.location.clone(), base, base);
             return Err(segment.damage(FileKind::Check, 0, base, "the header is not this segment's").into());
         }
         self.current = Some(open);
@@ -489,19 +495,19 @@ impl Walk {
         let Some(open) = self.current.take() else { return Ok(()) };
         let bytes = open.scanner.position();
         let batches = open.before + open.entries.len() as u32;
-        let was_changed = open.settle(batches, &self.known)?;
-        let known = (open.before == 0)
+        let was_changed = open.repair_files(batches, &self.input)?;
+        let max_timestamp = (open.before == 0)
             .then(|| open.entries.iter().map(|entry| entry.max_timestamp).fold(-1, i64::max));
         let extent = Extent {
             batches,
             bytes: u32::try_from(bytes)
                 .map_err(|_| self.damage(open.base, bytes, "the segment is too long"))?,
             end: self.next,
-            max_timestamp: known,
-            created_ms: open.created_ms.unwrap_or(self.known.now_ms),
-            last_append_ms: self.known.now_ms,
+            max_timestamp,
+            created_ms: open.created_ms.unwrap_or(self.input.now_ms),
+            last_append_ms: self.input.now_ms,
         };
-        let segment = Segment::recovered(self.home.clone(), open.base, extent, open.files);
+        let segment = Segment::recovered(self.location.clone(), open.base, extent, open.files);
         if was_changed {
             segment.remove_indexes()?;
         }
@@ -510,7 +516,7 @@ impl Walk {
     }
 }
 
-impl Open {
+impl OpenSegment {
     /// How many entries the `.check` file has from the `from`th on.
     fn entries_on_disk(&self, from: u32) -> io::Result<u32> {
         let bytes = self.files.check.len()?.saturating_sub(check::entry_position(from));
@@ -530,7 +536,7 @@ impl Open {
 
     /// Why the `.check` file contradicts the batch at the cursor, if it does. A synced batch must have an
     /// entry.
-    fn disagrees(&self, batch: &Batch, is_synced: bool) -> Option<&'static str> {
+    fn check_entry_mismatch(&self, batch: &Batch, is_synced: bool) -> Option<&'static str> {
         let position = u32::try_from(self.scanner.position()).ok()?;
         let expected = CheckEntry::of(self.seed, self.base, position, batch.header());
         let at = self.entries.len() * ENTRY_BYTES;
@@ -546,18 +552,18 @@ impl Open {
     }
 
     /// Whether the note of recent truncations may be in the page cache alone.
-    fn has_unproven_note(&self, proven: Proven) -> bool {
+    fn has_unproven_note(&self, proven: SyncedRange) -> bool {
         let note = self.head.get(check::HEADER_BYTES..).unwrap_or_default();
-        let cuts = check::decode_cuts(self.seed, note);
-        proven != Proven::All && cuts.is_some_and(|cuts| !cuts.is_empty())
+        let truncations = check::decode_truncations(self.seed, note);
+        proven != SyncedRange::All && truncations.is_some_and(|truncations| !truncations.is_empty())
     }
 
     /// Makes both files match the accepted batches, durably, and returns whether they did not. What was
     /// truncated must not come back after later appends.
-    fn settle(&self, batches: u32, known: &Known) -> io::Result<bool> {
+    fn repair_files(&self, batches: u32, input: &ScanInput) -> io::Result<bool> {
         let end = self.scanner.position();
         let mut was_changed = self.was_changed;
-        let has_unproven_note = self.has_unproven_note(known.proven);
+        let has_unproven_note = self.has_unproven_note(input.proven);
         let is_unproven = self.was_rewritten || has_unproven_note;
         let is_longer = end < self.scanner.file_len();
         if is_longer || is_unproven {
@@ -565,8 +571,9 @@ impl Open {
             was_changed |= is_longer;
         }
         if self.created_ms.is_none() {
-            self.files
-                .with_reserve(|files| files.write_header(self.base, known.now_ms, &known.state.cuts))?;
+            self.files.with_reserve(|files| {
+                files.write_header(self.base, input.now_ms, &input.state.truncations)
+            })?;
             was_changed = true;
         } else if is_unproven {
             self.files.with_reserve(|files| files.check.write_at(0, &self.head))?;

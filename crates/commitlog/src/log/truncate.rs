@@ -9,16 +9,16 @@ use vltava_model::batch::Batch;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{LeaderEpoch, Offset};
 
-use super::cuts::Cut;
-use super::error::{LogError, if_room};
-use super::home::FileKind;
+use super::error::{LogError, had_space};
+use super::location::FileKind;
 use super::log::Log;
-use super::producer_snapshot::{self, Snapshot};
+use super::producer_snapshot::{self, ProducerSnapshot};
 use super::producers::Producers;
-use super::reader::View;
-use super::scan::{Scanned, Scanner};
+use super::reader::LogView;
+use super::scan::{ScanItem, Scanner};
 use super::segment::Segment;
 use super::state_file::{LogState, Phase};
+use super::truncation_history::Truncation;
 
 impl Log {
     /// Removes every batch that holds `offset` or later ones, and every leader epoch that begins there or
@@ -41,10 +41,10 @@ impl Log {
             return self.change(|log| {
                 log.save_epochs(log.log_end())?;
                 log.epochs.truncate_to(offset);
-                log.cuts.done_in(epoch);
-                log.active().note_cuts(&log.cuts)?;
+                log.truncations.record_epoch(epoch);
+                log.active().write_truncations(&log.truncations)?;
                 let end = log.log_end();
-                log.sync_what_is_left(end)?;
+                log.sync_remainder(end)?;
                 Ok(end)
             });
         }
@@ -75,43 +75,43 @@ impl Log {
         }
         // Saves all epochs: recovery ignores those above the new end.
         self.save_epochs(end)?;
-        if self.is_compacted_behind(end) || view.segments[at + 1..].iter().any(|gone| gone.is_on_disk()) {
+        if self.is_compacted_past(end) || view.segments[at + 1..].iter().any(|removed| removed.is_on_disk()) {
             // While later segments are there, recovery looks for the note of the truncation in their files,
             // so it has to be in the state file. And if the log was compacted beyond the new end, the journal
             // may hold older frames from there, which must be void before the log says that it is compacted
             // no further.
-            let mut cuts = self.cuts.clone();
-            cuts.push(Cut::new(end, epoch));
-            self.write_state(LogState { cuts, ..self.state.clone() })?;
+            let mut truncations = self.truncations.clone();
+            truncations.push(Truncation::new(end, epoch));
+            self.write_state(LogState { truncations, ..self.state.clone() })?;
         }
-        self.cut_compaction(end)?;
-        self.cut_count += 1;
-        self.advances_since_cut = 0;
+        self.truncate_compaction(end)?;
+        self.truncation_count += 1;
+        self.advances_since_truncation = 0;
         let gate = vltava_threads::write(&self.shared.gate);
-        let end = segment.truncate(batches, &mut self.cuts, epoch, now_ms)?;
+        let end = segment.truncate(batches, &mut self.truncations, epoch, now_ms)?;
         let kept = view.segments[..=at].to_vec();
-        self.shared.view.store(Arc::new(View { log_start: view.log_start, segments: kept }));
+        self.shared.view.store(Arc::new(LogView { log_start: view.log_start, segments: kept }));
         self.shared.tail().truncate_to(end);
         self.shared.aborted().truncate_to(end);
         drop(gate);
         // Backwards and durable one by one, so that a crash leaves no gap.
-        for gone in view.segments[at + 1..].iter().rev().filter(|gone| gone.is_on_disk()) {
-            gone.remove()?;
-            self.home.storage.sync_dir(&self.home.dir)?;
+        for removed in view.segments[at + 1..].iter().rev().filter(|removed| removed.is_on_disk()) {
+            removed.remove()?;
+            self.location.storage.sync_dir(&self.location.dir)?;
         }
         self.recovery_point = self.recovery_point.min(end);
         self.epochs.truncate_to(end);
         self.drop_snapshots_after(end)?;
         self.producers = self.producers_at(end, now_ms)?;
         while self.ended.pop_back_if(|ended| ended.marker >= end).is_some() {}
-        self.sync_what_is_left(end)?;
+        self.sync_remainder(end)?;
         Ok(end)
     }
 
     /// Syncs what is left, because the journal will not report what it synced before the truncation. Without
     /// a recovery point the rest would never be known to be durable, and damage to it would pass for a torn
     /// end.
-    fn sync_what_is_left(&mut self, end: Offset) -> Result<(), LogError> {
+    fn sync_remainder(&mut self, end: Offset) -> Result<(), LogError> {
         for file in &self.sync_point()?.files {
             file.sync_data()?;
         }
@@ -123,7 +123,7 @@ impl Log {
     fn drop_snapshots_after(&mut self, end: Offset) -> Result<(), LogError> {
         self.good_snapshot = self.good_snapshot.filter(|offset| *offset <= end);
         while let Some(offset) = self.snapshots.pop_if(|offset| *offset > end) {
-            self.home.storage.remove(&self.home.path(offset, FileKind::Snapshot))?;
+            self.location.storage.remove(&self.location.path(offset, FileKind::Snapshot))?;
         }
         Ok(())
     }
@@ -132,8 +132,8 @@ impl Log {
     fn producers_at(&self, end: Offset, now_ms: i64) -> Result<Producers, LogError> {
         let mut found = None;
         for offset in self.snapshots.iter().rev().filter(|offset| **offset <= end) {
-            let snapshot = producer_snapshot::read(&self.home, *offset)?;
-            let of_log = |snapshot: Snapshot| {
+            let snapshot = producer_snapshot::read(&self.location, *offset)?;
+            let of_log = |snapshot: ProducerSnapshot| {
                 snapshot.of_log(*offset, self.state.log_start, self.compaction.compacted_to())
             };
             if let Some(snapshot) = snapshot.and_then(of_log) {
@@ -143,12 +143,17 @@ impl Log {
         }
         let (from, mut producers) = found.unwrap_or((Offset::ZERO, Producers::new()));
         let from = from.max(self.state.log_start);
-        self.each_batch(from, end, |batch| producers.update(batch, now_ms))?;
+        self.for_each_batch(from, end, |batch| producers.update(batch, now_ms))?;
         Ok(producers)
     }
 
     /// Visits all batches with offsets from `from` up to `end`.
-    fn each_batch(&self, from: Offset, end: Offset, mut visit: impl FnMut(&Batch)) -> Result<(), LogError> {
+    fn for_each_batch(
+        &self,
+        from: Offset,
+        end: Offset,
+        mut visit: impl FnMut(&Batch),
+    ) -> Result<(), LogError> {
         let view = self.shared.view.load_full();
         let mut next = from;
         while next < end {
@@ -159,7 +164,7 @@ impl Log {
             scanner.pass(u64::from(span.position));
             let stop = segment.extent()?.end.min(end);
             while next < stop {
-                let Scanned::Batch(batch) = scanner.peek()? else {
+                let ScanItem::Batch(batch) = scanner.peek()? else {
                     let reason = "the batch's checksum or form is wrong";
                     return Err(segment.damage(FileKind::Log, scanner.position(), next, reason).into());
                 };
@@ -191,8 +196,12 @@ impl Log {
         segments: Vec<Arc<Segment>>,
     ) -> Result<(), LogError> {
         // The segment that notes recent truncations may be about to be deleted.
-        if offset > self.state.log_start || self.state.cuts != self.cuts {
-            let state = LogState { log_start: offset, cuts: self.cuts.clone(), phase: self.state.phase };
+        if offset > self.state.log_start || self.state.truncations != self.truncations {
+            let state = LogState {
+                log_start: offset,
+                truncations: self.truncations.clone(),
+                phase: self.state.phase,
+            };
             if seeded(SeededBug::ForgetsLogStart) {
                 self.state = state;
             } else {
@@ -201,48 +210,52 @@ impl Log {
             self.epochs.advance_start(offset);
             self.shared.aborted().advance_start(offset);
         }
-        self.shared.view.store(Arc::new(View { log_start: self.state.log_start, segments }));
+        self.shared.view.store(Arc::new(LogView { log_start: self.state.log_start, segments }));
         Ok(())
     }
 
-    /// Removes all records durably, and lets the log begin anew at `offset`: for a follower whose leader's
+    /// Removes all records durably, and lets the log restart at `offset`: for a follower whose leader's
     /// log begins after the end of this one. `epoch` is as for [`Self::truncate_to`].
     pub fn delete_all_and_start_at(&mut self, offset: Offset, epoch: LeaderEpoch) -> Result<(), LogError> {
         self.change(|log| log.empty(offset, epoch))
     }
 
     fn empty(&mut self, offset: Offset, epoch: LeaderEpoch) -> Result<(), LogError> {
-        let mut cuts = self.cuts.clone();
-        cuts.push(Cut::new(offset, epoch));
-        self.write_state(LogState { log_start: offset, cuts: cuts.clone(), phase: Phase::Emptying })?;
+        let mut truncations = self.truncations.clone();
+        truncations.push(Truncation::new(offset, epoch));
+        self.write_state(LogState {
+            log_start: offset,
+            truncations: truncations.clone(),
+            phase: Phase::Emptying,
+        })?;
         self.forget_compaction()?;
-        self.cuts = cuts;
-        self.cut_count += 1;
-        self.advances_since_cut = 0;
+        self.truncations = truncations;
+        self.truncation_count += 1;
+        self.advances_since_truncation = 0;
         let old = self.shared.view.load_full();
-        let segments = vec![Arc::new(Segment::fresh(self.home.clone(), offset))];
-        self.shared.view.store(Arc::new(View { log_start: offset, segments }));
+        let segments = vec![Arc::new(Segment::fresh(self.location.clone(), offset))];
+        self.shared.view.store(Arc::new(LogView { log_start: offset, segments }));
         self.shared.tail().clear();
         self.wait_for_readers();
-        for gone in old.segments.iter().rev().filter(|gone| gone.is_on_disk()) {
-            gone.remove()?;
+        for removed in old.segments.iter().rev().filter(|removed| removed.is_on_disk()) {
+            removed.remove()?;
         }
         // The new log start may be below these.
-        for gone in self.leaving.drain(..).rev() {
-            gone.segment.remove()?;
+        for removed in self.pending_deletions.drain(..).rev() {
+            removed.segment.remove()?;
         }
         self.good_snapshot = None;
         for snapshot in self.snapshots.drain(..) {
-            self.home.storage.remove(&self.home.path(snapshot, FileKind::Snapshot))?;
+            self.location.storage.remove(&self.location.path(snapshot, FileKind::Snapshot))?;
         }
-        self.home.storage.sync_dir(&self.home.dir)?;
+        self.location.storage.sync_dir(&self.location.dir)?;
         self.epochs.truncate_to(Offset::ZERO);
         self.producers = Producers::new();
         self.ended.clear();
         self.shared.aborted().clear();
         self.recovery_point = offset;
         // Without disk space the next append does this. Until then a restart finds the log as empty as it is.
-        if_room(self.finish_emptying()).map(drop)
+        had_space(self.finish_emptying()).map(drop)
     }
 
     /// Ends the phase in which a restart removes all segments, so that the next records survive one.

@@ -8,33 +8,33 @@ use std::hash::{BuildHasher, RandomState};
 use vltava_model::Offset;
 
 /// At most three of four slots are in use, which keeps searches short.
-const SLOTS_OF: usize = 4;
-const IN_USE: usize = 3;
+const LOAD_DENOMINATOR: usize = 4;
+const LOAD_NUMERATOR: usize = 3;
 
 const SLOT_BYTES: usize = size_of::<[u64; 3]>();
 
 /// A hash map with open addressing.
-pub(crate) struct Keys {
+pub(crate) struct OffsetMap {
     seeds: [RandomState; 2],
     /// The two hashes, and 1 + the offset; 0 for a free slot.
     slots: Vec<[u64; 3]>,
     len: usize,
 }
 
-/// There is no room for another key.
+/// The map cannot take another key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Full;
+pub(crate) struct MapFull;
 
-impl Keys {
-    /// With room for so many keys.
-    pub(crate) fn with_room(keys: usize) -> Self {
-        let slots = vec![[0; 3]; keys.div_ceil(IN_USE) * SLOTS_OF + 1];
+impl OffsetMap {
+    /// A map with capacity for `keys` keys.
+    pub(crate) fn with_capacity(keys: usize) -> Self {
+        let slots = vec![[0; 3]; keys.div_ceil(LOAD_NUMERATOR) * LOAD_DENOMINATOR + 1];
         Self { seeds: [RandomState::new(), RandomState::new()], slots, len: 0 }
     }
 
-    /// How many keys fit into so many bytes.
-    pub(crate) const fn fit(bytes: usize) -> usize {
-        bytes / SLOT_BYTES / SLOTS_OF * IN_USE
+    /// How many keys fit into `bytes` of memory.
+    pub(crate) const fn capacity_for(bytes: usize) -> usize {
+        bytes / SLOT_BYTES / LOAD_DENOMINATOR * LOAD_NUMERATOR
     }
 
     /// The key's slot, or the free one that it would get.
@@ -48,11 +48,11 @@ impl Keys {
     }
 
     /// Notes the key's last record. Offsets ascend from call to call.
-    pub(crate) fn put(&mut self, key: &[u8], offset: Offset) -> Result<(), Full> {
+    pub(crate) fn put(&mut self, key: &[u8], offset: Offset) -> Result<(), MapFull> {
         let (at, [one, two]) = self.slot(key);
         if self.slots[at][2] == 0 {
-            if self.len >= self.slots.len() / SLOTS_OF * IN_USE {
-                return Err(Full);
+            if self.len >= self.slots.len() / LOAD_DENOMINATOR * LOAD_NUMERATOR {
+                return Err(MapFull);
             }
             self.len += 1;
         }
@@ -72,8 +72,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_of_each_key_is_known_until_there_is_no_room() {
-        let mut keys = Keys::with_room(1000);
+    fn the_last_offset_of_each_key_is_kept_until_the_map_is_full() {
+        let mut keys = OffsetMap::with_capacity(1000);
         let name = |n: u64| format!("key {}", n % 900).into_bytes();
         for n in 0..5_000 {
             keys.put(&name(n), Offset::new(n)).unwrap();
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn a_map_takes_the_memory_that_it_was_given() {
         for bytes in [1 << 20, 128 << 20] {
-            let keys = Keys::fit(bytes);
+            let keys = OffsetMap::capacity_for(bytes);
             assert!(keys * 4 / 3 * SLOT_BYTES <= bytes && keys * 33 > bytes, "{keys}");
         }
     }

@@ -7,15 +7,15 @@ use std::time::Instant;
 
 use super::*;
 
-/// A segment of which the system holds back so many bytes.
-struct HeldBack {
+/// A segment with `left` dirty bytes in the page cache.
+struct DirtySegment {
     file: Arc<dyn StorageFile>,
     left: AtomicU64,
-    /// How many were left at each sync.
+    /// The value of `left` at each sync.
     at_syncs: Mutex<Vec<u64>>,
 }
 
-impl HeldBack {
+impl DirtySegment {
     fn new(storage: &MemoryStorage, bytes: u64) -> Arc<Self> {
         Arc::new(Self {
             file: segment(storage, "a"),
@@ -29,7 +29,7 @@ impl HeldBack {
     }
 }
 
-impl StorageFile for HeldBack {
+impl StorageFile for DirtySegment {
     fn read_at(&self, pos: u64, buf: &mut [u8]) -> io::Result<usize> {
         self.file.read_at(pos, buf)
     }
@@ -72,7 +72,11 @@ fn options() -> JournalOptions {
 }
 
 /// A journal whose syncer has been given `segment`.
-fn with_unsynced(storage: &MemoryStorage, segment: &Arc<HeldBack>, observer: Arc<Observed>) -> Journal {
+fn with_unsynced(
+    storage: &MemoryStorage,
+    segment: &Arc<DirtySegment>,
+    observer: Arc<RecordingObserver>,
+) -> Journal {
     let journal = start_observed(storage, options(), observer);
     let segments: Vec<Arc<dyn StorageFile>> = vec![segment.clone()];
     journal.sync_later(partition(0), Offset::new(5), segments);
@@ -83,19 +87,20 @@ fn with_unsynced(storage: &MemoryStorage, segment: &Arc<HeldBack>, observer: Arc
 #[test]
 fn a_segment_is_written_out_before_it_is_synced() {
     let storage = MemoryStorage::new();
-    let segment = HeldBack::new(&storage, 1 << 20);
-    let (observed, began) = (Arc::new(Observed::default()), Instant::now());
-    let _journal = with_unsynced(&storage, &segment, observed.clone());
-    wait_until(|| !observed.synced.lock().unwrap().is_empty());
+    let segment = DirtySegment::new(&storage, 1 << 20);
+    let observer = Arc::new(RecordingObserver::default());
+    let began = Instant::now();
+    let _journal = with_unsynced(&storage, &segment, observer.clone());
+    wait_until(|| !observer.synced.lock().unwrap().is_empty());
     assert_eq!(*segment.at_syncs.lock().unwrap(), [0]);
     assert!(began.elapsed() >= Duration::from_millis(30), "the disk is left to others in between");
 }
 
 #[test]
-fn a_segment_that_gets_much_is_written_out_before_the_journal_file_is_full() {
+fn a_busy_segment_is_written_out_before_the_journal_file_is_full() {
     let storage = MemoryStorage::new();
-    let segment = HeldBack::new(&storage, 1 << 20);
-    // Nothing is synced by its segment, and one file takes it all.
+    let segment = DirtySegment::new(&storage, 1 << 20);
+    // No append is large enough to sync its segment, and all fit into one journal file.
     let large =
         JournalOptions { segment_sync_bytes: 1 << 30, first_bytes: 2 << 20, ..JournalOptions::default() };
     let journal = start(&storage, large);
@@ -108,10 +113,10 @@ fn a_segment_that_gets_much_is_written_out_before_the_journal_file_is_full() {
 }
 
 #[test]
-fn whoever_waits_for_a_sync_is_served_in_between_and_closing_does_not_dawdle() {
+fn sync_requests_and_closing_interrupt_the_paced_write_out() {
     let storage = MemoryStorage::new();
-    // Half an hour's worth.
-    let segment = HeldBack::new(&storage, 50 << 30);
+    // Half an hour of paced writes.
+    let segment = DirtySegment::new(&storage, 50 << 30);
     let journal = with_unsynced(&storage, &segment, Arc::default());
     wait_until(|| segment.left() < 50 << 30);
     let (send, receive) = mpsc::channel();
