@@ -1,8 +1,9 @@
-//! Whether this broker serves clients.
+//! Decides whether this broker serves clients.
 //!
-//! It begins when its own metadata show it as an unfenced broker. Before, it would report an empty cluster, and clients would believe it.
-//! When the controllers are lost, it goes on with the last committed metadata. When it has left the cluster, it stops: what it knows is old,
-//! and nobody will tell it more.
+//! It starts serving once its own metadata show it as unfenced: before that it would report an empty cluster,
+//! and clients would believe it. If the controllers become unreachable, it keeps serving with the last
+//! committed metadata. It stops when it has left the cluster, because its metadata are stale and get no more
+//! updates.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -12,21 +13,18 @@ use vltava_metadata::{BrokerState, Image};
 use vltava_model::{BrokerEpoch, NodeId};
 use vltava_node::outage::Outage;
 
-/// What a broker is to clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
-    /// It has not been an unfenced broker since its start.
+    /// The broker has not been unfenced since it started.
     Starting,
-    /// It serves them.
     Serving,
-    /// It was unregistered, and is not let in again.
+    /// The broker was unregistered, and the controller refuses a new registration.
     Left,
 }
 
-/// See the module.
 pub struct Admission {
     phase: watch::Sender<Phase>,
-    /// Limits the log lines about clients that were turned away.
+    /// Rate-limits the log lines about rejected clients.
     outage: Mutex<Outage>,
 }
 
@@ -37,18 +35,16 @@ impl Default for Admission {
 }
 
 impl Admission {
-    /// What this broker is to clients now.
     pub fn phase(&self) -> Phase {
         *self.phase.borrow()
     }
 
-    /// Watches it.
     pub fn phases(&self) -> watch::Receiver<Phase> {
         self.phase.subscribe()
     }
 
-    /// Draws the conclusion from metadata that requests see from now on. `epoch` is that of the broker's current registration: an earlier one
-    /// may have ended with an unfenced broker, too.
+    /// Updates the phase from a newly published image. `epoch` is that of the current registration: an
+    /// earlier registration may also have ended unfenced.
     pub fn follow(&self, image: &Image, node: NodeId, epoch: BrokerEpoch) {
         match image.broker(node) {
             Some(broker) if broker.broker_epoch == epoch && broker.state != BrokerState::Fenced => {
@@ -59,7 +55,7 @@ impl Admission {
         }
     }
 
-    /// Takes note that the controller does not let this broker in again.
+    /// Records that the controller refuses to register this broker again.
     pub fn leave(&self) {
         self.change(Phase::Left);
     }
@@ -71,7 +67,7 @@ impl Admission {
         self.phase.send_if_modified(|phase| std::mem::replace(phase, to) != to);
     }
 
-    /// Takes note that a client was turned away. Returns for how long that has gone on, if the log should say so.
+    /// Records a rejected client. Returns how long clients have been rejected, if a log line is due.
     pub fn turned_away(&self, why: &str) -> Option<Duration> {
         self.outage().lasts(why)
     }
@@ -84,7 +80,7 @@ impl Admission {
 /// Waits until the broker has left the cluster.
 pub async fn left(mut phases: watch::Receiver<Phase>) {
     if phases.wait_for(|phase| *phase == Phase::Left).await.is_err() {
-        // The broker is gone, and closes its listeners itself.
+        // The broker was dropped, and closes its listeners itself.
         std::future::pending().await
     }
 }

@@ -1,4 +1,4 @@
-//! The life of a broker: directories, shards, session, listener; and the end in the reverse order.
+//! A broker's lifecycle: starts directories, shards, session and listener, and stops them in reverse order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,36 +50,32 @@ use crate::state::verified_partitions::VerifiedPartitions;
 use crate::transactions::{TOPIC as TRANSACTIONS, open};
 use crate::{compaction, connections, kafka, listener};
 
-/// How long requests under way get to finish at the end.
+/// How long in-flight requests get to finish at shutdown.
 const DRAIN: Duration = Duration::from_secs(2);
 
-/// How often the log says what a stop waits for.
+/// How often a pending shutdown logs what it waits for.
 const PROGRESS: Duration = Duration::from_secs(2);
 
 /// Why a broker does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Its directories can't be used.
     #[error(transparent)]
     Directories(#[from] OpenError),
-    /// A thread can't be started.
     #[error("cannot start a shard's thread: {0}")]
     Thread(std::io::Error),
 }
 
-/// Starts brokers.
 pub struct Broker;
 
-/// What became of a broker's leaderships when it was told to stop.
+/// The outcome of handing over leadership at shutdown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HandOver {
-    /// The controller gave them, and its places in ISRs, to whoever could take them, and let it go.
+    /// The controller moved the broker's leaderships and ISR places to others, and allowed the shutdown.
     Done,
-    /// No controller was there to ask, or none let it go in time: it stopped all the same.
+    /// No controller was reachable, or none allowed the shutdown in time. The broker stopped anyway.
     NotDone,
 }
 
-/// A running broker.
 pub struct BrokerHandle {
     state: Arc<BrokerState>,
     services: Services,
@@ -87,7 +83,7 @@ pub struct BrokerHandle {
     shards: Shards,
     threads: Vec<JoinHandle>,
     tasks: JoinSet<()>,
-    /// How many of them do not end by themselves.
+    /// How many of `tasks` run until they are aborted.
     lasting: usize,
     wants_shutdown: watch::Sender<bool>,
     may_shut_down: watch::Receiver<bool>,
@@ -95,11 +91,8 @@ pub struct BrokerHandle {
 }
 
 impl Broker {
-    /// Opens the directories, starts shards and services, and begins to look for the active controller. Blocks while
-    /// journals are read.
-    ///
-    /// # Errors
-    /// [`StartError`].
+    /// Opens the directories, starts shards and services, and begins to look for the active controller.
+    /// Blocks while the journals are read.
     pub fn start(options: BrokerOptions, listener: Listener) -> Result<BrokerHandle, StartError> {
         let directories = Arc::new(Directories::open(&OpenInput {
             files: options.files.clone(),
@@ -223,7 +216,7 @@ fn start_shards(
     Ok((Shards::new(handles), threads))
 }
 
-/// Tells the controller where replicas lie, until it knows.
+/// Reports the directory of each replica to the controller, and retries until it succeeds.
 async fn tell_directories(
     state: Arc<BrokerState>,
     mut moves: mpsc::UnboundedReceiver<Vec<vltava_model::TopicPartition>>,
@@ -266,7 +259,7 @@ async fn tell_directories(
             Err(status) => {
                 tracing::debug!(%status, "the controller does not know yet where replicas lie");
                 tokio::time::sleep(Duration::from_millis(500)).await;
-                // A topic may be gone by now.
+                // A topic may have been deleted meanwhile.
                 let image = state.image();
                 pending.retain(|partition| image.partition(*partition).is_some());
             }
@@ -308,7 +301,7 @@ async fn watch_directories(state: Arc<BrokerState>, shards: Shards) {
     let mut failures = state.directories.failures();
     let mut known = BTreeSet::new();
     loop {
-        // One may have failed before this task ran for the first time.
+        // A directory may have failed before this task first ran.
         let failed = failures.borrow_and_update().clone();
         for directory in failed.difference(&known) {
             for shard in shards.iter() {
@@ -326,7 +319,8 @@ async fn watch_directories(state: Arc<BrokerState>, shards: Shards) {
     }
 }
 
-/// Serves; the health service says that it does as long as the broker is active and serves clients.
+/// Runs the gRPC listener. The health service reports `SERVING` while the broker is unfenced and admits
+/// clients.
 async fn listen(services: Services, listener: Listener, stop: watch::Receiver<bool>) {
     let state = &services.state;
     let (reporter, health) = tonic_health::server::health_reporter();
@@ -360,27 +354,24 @@ async fn listen(services: Services, listener: Listener, stop: watch::Receiver<bo
 
 /// Waits until the broker stops.
 async fn stopped(mut stop: watch::Receiver<bool>) {
-    // A handle that is gone means the same.
+    // A dropped handle also means stop.
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
 impl BrokerHandle {
-    /// Serves clients that speak Kafka's wire protocol, too. `door` has the listener's name in what the broker advertises, and the
+    /// Also serves the Kafka protocol. `door` has the listener's advertised name, and the
     /// [`Access`](vltava_access::Access) of the broker's options.
     pub fn serve_kafka(&mut self, door: Door, listener: Listener) {
         let stop = stopped(self.stopping.subscribe());
         self.tasks.spawn(kafka::serve(self.kafka.clone(), door, listener, stop));
     }
 
-    /// Whether it does its work; else why not.
-    ///
-    /// # Errors
-    /// The reason, in words.
+    /// The readiness check. The error says why the broker is not ready.
     pub fn ready(&self) -> Result<(), String> {
         self.state.check_ready()
     }
 
-    /// What it counts.
+    /// All metrics of the broker.
     pub fn samples(&self) -> Vec<Sample> {
         let (mut samples, image) = (self.state.metrics.samples(), self.state.image());
         samples.extend(self.state.topics.samples(|topic| image.topic_named(topic).is_some()));
@@ -439,12 +430,11 @@ impl BrokerHandle {
         samples
     }
 
-    /// Measures what its replicas take, and what its disks have left.
+    /// Measures the size of the replicas and the free space of the disks.
     pub fn measure(&self) -> impl Future<Output = Vec<Directory>> + Send + use<> {
         disks::look(self.state.clone(), |_, _| true)
     }
 
-    /// The parts that its handlers share; for tests of one process.
     pub fn state(&self) -> &Arc<BrokerState> {
         &self.state
     }
@@ -456,7 +446,7 @@ impl BrokerHandle {
         self.state.followers.close();
         let lasting = self.lasting;
         let drained = async { while self.tasks.len() > lasting && self.tasks.join_next().await.is_some() {} };
-        // Streams that do not end by themselves are cut.
+        // Streams still open after the timeout are aborted.
         let _ = tokio::time::timeout(DRAIN, drained).await;
         let began = Instant::now();
         tracing::info!(logs = self.state.partitions().len(), "closing the logs");
@@ -467,7 +457,7 @@ impl BrokerHandle {
             closing.push(closed);
         }
         for closed in closing {
-            // A shard that is gone has closed its logs, or never will.
+            // A shard that has exited has closed its logs, or never will.
             let _ = closed.await;
         }
         tracing::info!(took_ms = began.elapsed().as_millis() as u64, "closed the logs");
@@ -512,7 +502,6 @@ impl BrokerHandle {
     }
 }
 
-/// How many partitions this broker leads.
 fn led(state: &BrokerState) -> usize {
     state.partitions().values().filter(|handle| handle.shared().leader_epoch().is_some()).count()
 }

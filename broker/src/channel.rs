@@ -1,4 +1,4 @@
-//! Connections to peers, with the settings for latency and for the detection of silent peers.
+//! gRPC channels to peers, tuned for latency and for detecting unresponsive peers.
 
 use std::time::Duration;
 
@@ -10,45 +10,40 @@ use vltava_transport::Dialer;
 /// The name of the listener that gRPC clients and other brokers use.
 pub const GRPC: &str = "GRPC";
 
-/// The largest message that is sent to a peer or taken from one, in bytes: the largest batch, with room for what is said in the same
-/// message. Release 0.1.0 took batches of up to 64 MiB from clients.
+/// The largest message to or from a peer, in bytes: the largest batch plus the other fields of its message.
+/// Release 0.1.0 accepted batches of up to 64 MiB from clients.
 pub const MAX_MESSAGE_BYTES: usize = 72 * 1024 * 1024;
 
 /// Flow-control window of one stream, in bytes. HTTP/2's 64 KiB costs half of the throughput.
 pub const STREAM_WINDOW: u32 = 8 * 1024 * 1024;
 
-/// Flow-control window of one stream of requests, in bytes: what a client may send that is not read yet. See [`CONNECTION_WINDOW`].
+/// Flow-control window of one request stream, in bytes: how much a client may send that has not been read.
+/// See [`CONNECTION_WINDOW`].
 pub const REQUEST_WINDOW: u32 = 2 * 1024 * 1024;
 
 /// Flow-control window of one connection, in bytes.
 ///
-/// The HTTP/2 library ends a connection that has many small frames which nobody has read: each counts as what it lacks to 256 bytes, and
-/// together they may count half of this window. So this one is large beside a stream's: some dozen streams of the smallest requests, each
-/// as full as it can be, slow down their senders and nobody else.
+/// The HTTP/2 library closes a connection with many small unread frames: each counts as 256 bytes minus its
+/// size, and the sum may reach half of this window. So this window is much larger than a stream's: a few
+/// dozen streams, each full of the smallest requests, slow down only their senders.
 pub const CONNECTION_WINDOW: u32 = 512 * 1024 * 1024;
 
-/// What a peer may send in one HTTP/2 frame, in bytes: each frame costs a call of the system at both ends.
+/// The largest HTTP/2 frame that a peer may send, in bytes. Each frame costs a system call at both ends.
 pub const FRAME_BYTES: u32 = 64 * 1024;
 
-/// How often an idle connection is probed, and how long the answer may take.
+/// The ping interval of an idle connection, and the ping's timeout.
 pub const KEEPALIVE: Duration = Duration::from_secs(5);
 
-/// How often the connection to a leader is probed, and how long the answer may take: one that carries nothing in either
-/// direction is given up after both, and made anew as soon as it can be.
+/// Ping interval and timeout of a connection to a leader. One that carries nothing in either direction is
+/// closed after their sum, and reconnected as soon as possible.
 const WATCH: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(2));
 
 /// A channel to `HOST:PORT` that connects when first used.
-///
-/// # Errors
-/// When the address is no address.
 pub fn lazy(dialer: &Dialer, address: &str) -> Result<Channel, tonic::transport::Error> {
     probed(dialer, address, (KEEPALIVE, KEEPALIVE))
 }
 
-/// The same, for a peer whose silence costs others.
-///
-/// # Errors
-/// When the address is no address.
+/// Like [`lazy`] with faster failure detection, for a peer whose silence delays others.
 pub fn watched(dialer: &Dialer, address: &str) -> Result<Channel, tonic::transport::Error> {
     probed(dialer, address, WATCH)
 }

@@ -10,18 +10,18 @@ use vltava_proto::v1::BrokerClock;
 
 use crate::cluster_time::{ClusterTime, Hold, JUMP_MS};
 
-/// See the module.
 pub struct Clock {
-    /// What [`ClusterTime`] is ahead of the monotonic clock: appends ask for the time, and must not wait for a lock.
+    /// [`ClusterTime`] minus the monotonic clock. Atomic, because appends read the time and must not wait for
+    /// a lock.
     lead: AtomicI64,
     known: Mutex<Known>,
-    /// Told when [`Self::corrected_ms`] has changed.
+    /// Notified when [`Self::corrected_ms`] changes.
     pub corrected: Notify,
 }
 
 struct Known {
     time: ClusterTime,
-    /// What the log says of it.
+    /// What [`Clock::report`] logged last.
     told: Told,
 }
 
@@ -37,17 +37,17 @@ pub fn wall_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The clock that nobody sets and that goes on while the machine sleeps; elsewhere than on Linux, that is the monotonic one.
+/// A clock that cannot be set and keeps running during suspend. Outside Linux that is the monotonic clock.
 #[cfg(target_os = "linux")]
 const STEADY: libc::clockid_t = libc::CLOCK_BOOTTIME;
 #[cfg(not(target_os = "linux"))]
 const STEADY: libc::clockid_t = libc::CLOCK_MONOTONIC;
 
-/// How long ago this machine was started, in milliseconds. With a clock that stands still while the machine sleeps, the wall clock would
-/// seem to have been set each time it wakes.
+/// Milliseconds since boot. With a clock that stops during suspend, every resume would look like a jump of
+/// the wall clock.
 fn monotonic_ms() -> i64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: `time` may be written.
+    // SAFETY: `time` is valid for writes.
     let result = unsafe { libc::clock_gettime(STEADY, &raw mut time) };
     assert_eq!(result, 0, "Linux has this clock since version 2.6.39");
     time.tv_sec * 1000 + time.tv_nsec / 1_000_000
@@ -76,13 +76,15 @@ impl Clock {
         monotonic_ms().saturating_add(self.lead.load(Ordering::Relaxed))
     }
 
-    /// The active controller sent what the brokers' clocks show; `registered` is how many brokers the cluster has.
+    /// Updates the time from the brokers' clocks, as sent by the active controller. `registered` is the
+    /// number of brokers in the cluster.
     pub fn heard(&self, me: NodeId, clocks: &[BrokerClock], registered: usize) {
         let now = monotonic_ms();
         let others = || clocks.iter().filter(|clock| clock.broker_id != me.get());
         let leads: Vec<i64> =
             others().filter_map(|clock| Some(clock.wall_clock_ms?.saturating_sub(now))).collect();
-        // Nodes of release 0.1.0 tell no time, and have no say: a broker with none but such around it is as if alone.
+        // Nodes of release 0.1.0 report no time and have no vote: a broker with only such peers counts as
+        // alone.
         let silent = others().filter(|clock| clock.wall_clock_ms.is_none()).count();
         let brokers = if clocks.is_empty() { 1 } else { registered.saturating_sub(silent) };
         let own = own_lead();
@@ -95,15 +97,12 @@ impl Clock {
         }
     }
 
-    /// Until when appends were stamped too early, if any were.
+    /// The time until which appends got timestamps that were too early, if any did.
     pub fn corrected_ms(&self) -> Option<i64> {
         self.known().time.corrected_ms()
     }
 
-    /// The time by which retention may delete, in milliseconds since 1970.
-    ///
-    /// # Errors
-    /// Why it must not.
+    /// The time that retention may use, in milliseconds since 1970, or why retention by time is on hold.
     pub fn certain_ms(&self) -> Result<i64, Hold> {
         let (now, own) = (monotonic_ms(), own_lead());
         let mut known = self.known();
@@ -118,8 +117,8 @@ impl Clock {
         self.known().time.error_ms(own)
     }
 
-    /// Logs what has changed since it was called last: whether retention by time is on hold, and whether this machine's clock
-    /// is wrong.
+    /// Logs changes since the last call: whether retention by time is on hold, and whether this machine's
+    /// clock is wrong.
     pub fn report(&self) {
         let (hold, error_ms) = (self.certain_ms().err(), self.error_ms());
         let is_wrong = error_ms.saturating_abs() > JUMP_MS;
@@ -149,7 +148,7 @@ mod tests {
 
     #[test]
     fn the_time_goes_on_while_the_machine_sleeps() {
-        // What Linux shows there has the time of sleep in it, too.
+        // `/proc/uptime` includes the time in suspend, too.
         let shown = std::fs::read_to_string("/proc/uptime").unwrap();
         let seconds: f64 = shown.split_whitespace().next().unwrap().parse().unwrap();
         let difference = monotonic_ms() - (seconds * 1000.0) as i64;

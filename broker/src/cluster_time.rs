@@ -1,19 +1,20 @@
-//! The time for retention and timestamps: the cluster's, since one machine's clock may be wrong by any amount.
+//! The time for retention and timestamps. It is the cluster's, since one machine's clock may be wrong by any
+//! amount.
 //!
-//! A wall clock is described by how far it is ahead of this machine's monotonic clock, which counts the time of sleep: its *lead*, which
-//! changes only when the clock is set. If a majority of the brokers agrees, the time is the median of their leads, carried on by the
-//! monotonic clock. Pure: every clock is an argument, in milliseconds.
+//! A wall clock is described by its *lead*: how far it is ahead of this machine's monotonic clock, which
+//! includes suspend. A lead changes only when the clock is set. If a majority of the brokers agrees, the time
+//! is the monotonic clock plus the median of their leads. Pure: every clock is an argument, in milliseconds.
 
-/// How far the clock may be set while the process runs without having jumped.
+/// The largest adjustment of the clock at run time that does not count as a jump.
 pub const JUMP_MS: i64 = 10_000;
 
-/// How far from the median a clock may be that agrees with it.
+/// The largest distance from the median at which a clock agrees with it.
 const AGREEMENT_MS: i64 = 60_000;
 
 /// Why retention by time is on hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Hold {
-    /// Since this process began, no majority has agreed on the time.
+    /// No majority has agreed on the time since this process started.
     #[error(
         "no majority of the brokers agrees on the time: set their clocks, and unregister brokers that are gone"
     )]
@@ -25,20 +26,19 @@ pub enum Hold {
     Jumped,
 }
 
-/// Who answers for the time.
+/// Where the time comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Basis {
-    /// Nobody yet: it is this machine's clock as it was at the start.
+    /// This machine's clock as it was at startup, not confirmed yet.
     Guess,
     /// This machine's clock, because there is no other.
     Own,
     /// The same, after it jumped.
     Jumped,
-    /// The median of several brokers. It stays true when they are not heard any more.
+    /// The median of several brokers. It stays valid when they stop reporting.
     Median,
 }
 
-/// See the module.
 #[derive(Clone, Debug)]
 pub struct ClusterTime {
     lead: i64,
@@ -47,7 +47,7 @@ pub struct ClusterTime {
 }
 
 impl ClusterTime {
-    /// At the start of a process whose wall clock has this lead.
+    /// `own` is the lead of this machine's wall clock at startup.
     pub fn new(own: i64) -> Self {
         Self { lead: own, basis: Basis::Guess, corrected_ms: None }
     }
@@ -62,8 +62,8 @@ impl ClusterTime {
         own.saturating_sub(self.lead)
     }
 
-    /// Compares this machine's clock with those of the other brokers that are heard. `brokers` counts all that have a say,
-    /// this one included.
+    /// Compares this machine's clock with those that other brokers reported. `brokers` counts all that have a
+    /// vote, including this one.
     pub fn compare(&mut self, monotonic_ms: i64, own: i64, others: &[i64], brokers: usize) {
         if brokers <= 1 {
             return self.look_at_own(own);
@@ -85,11 +85,11 @@ impl ClusterTime {
         self.basis = Basis::Median;
     }
 
-    /// Nobody else tells the time: the own clock does, unless it jumps.
+    /// Without other brokers, the local clock is the source unless it jumps.
     fn look_at_own(&mut self, own: i64) {
         if self.basis == Basis::Jumped || self.error_ms(own).saturating_abs() > JUMP_MS {
             self.basis = Basis::Jumped;
-            // Which of both is right is not known. The later one makes no record seem too old.
+            // Either may be right. The later one makes no record look too old.
             self.lead = self.lead.max(own);
         } else {
             self.basis = Basis::Own;
@@ -97,16 +97,13 @@ impl ClusterTime {
         }
     }
 
-    /// When it was last found that the time so far was behind: what was appended until then was stamped too early, and would
-    /// seem to be older than it is.
+    /// When the time was last corrected forwards. Records appended before that got timestamps that are too
+    /// early, and would look older than they are.
     pub fn corrected_ms(&self) -> Option<i64> {
         self.corrected_ms
     }
 
-    /// The time by which retention may delete.
-    ///
-    /// # Errors
-    /// Why it must not.
+    /// The time that retention may use, or why retention by time is on hold.
     pub fn certain(&mut self, monotonic_ms: i64, own: i64) -> Result<i64, Hold> {
         if self.basis == Basis::Own {
             self.look_at_own(own);

@@ -1,9 +1,8 @@
-//! Compacts the logs of topics with `cleanup.policy=compact`, in each log directory one at a time, at a rate that all of them share. Every
-//! replica does so for itself.
+//! Compacts the logs of topics with `cleanup.policy=compact`: one log at a time in each log directory, under
+//! a shared rate limit. Every replica compacts independently.
 //!
-//! Decides when and in which order; `vltava_commitlog::log::Compactor` does the work, and the shard puts its results in place.
-//!
-//! - `tombstones`: which of them other replicas still need.  - `meter`: the rate.
+//! Decides when and in which order. `vltava_commitlog::log::Compactor` does the work, and the shard installs
+//! the results. `tombstones` finds the tombstones that other replicas still need.
 
 mod meter;
 mod tombstones;
@@ -31,13 +30,12 @@ use crate::shard::command::Command;
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 
-/// A log that can be compacted.
 struct Found {
     handle: PartitionHandle,
     reader: LogReader,
     config: Arc<TopicConfig>,
     dirt: Dirt,
-    /// The time, unless it is in doubt.
+    /// `None` while the cluster's time is uncertain.
     now_ms: Option<i64>,
 }
 
@@ -47,7 +45,7 @@ pub async fn run(state: Arc<BrokerState>) {
     let buffer_bytes = state.options.compaction.buffer_bytes / directories.len().max(1);
     let meter = Arc::new(Meter::new(state.options.compaction.bytes_per_second));
     let mut all = JoinSet::new();
-    // A slow disk holds up its own logs only.
+    // A slow disk delays only its own logs.
     for directory in directories {
         let cleaner = Cleaner {
             state: state.clone(),
@@ -71,10 +69,10 @@ struct Cleaner {
     state: Arc<BrokerState>,
     directory: DirectoryId,
     meter: Arc<Meter>,
-    /// The memory for keys.
+    /// Memory for the map of keys.
     buffer_bytes: usize,
     tombstones: Tombstones,
-    /// Whether the last pass ended for want of room.
+    /// Whether the last pass failed for lack of disk space.
     lacks_room: bool,
 }
 
@@ -104,7 +102,7 @@ impl Cleaner {
         // The dirtiest first.
         due.sort_by_key(|(dirty_ppm, _)| std::cmp::Reverse(*dirty_ppm));
         for (_, handle) in due {
-            // Those before it may have taken hours, in which the topic's configs may have changed.
+            // The previous logs may have taken hours, during which the topic's configs may have changed.
             if let Some(log) = look(&self.state, &handle).await
                 && self.is_due(&log)
             {
@@ -117,7 +115,7 @@ impl Cleaner {
         is_due(&log.dirt, &log.config, log.now_ms, self.tombstones.may_go(log.handle.partition()))
     }
 
-    /// Compacts one log. A failure does no harm: the next round tries again.
+    /// Compacts one log. A failure is harmless: the next round retries.
     async fn compact(&mut self, log: Found) {
         let Found { handle, reader, config, dirt, .. } = log;
         let settings = CompactionSettings {
@@ -185,7 +183,7 @@ impl Cleaner {
             CompactError::Read(error) => scrubber::found(&self.state, handle.shared(), reader, &error),
             CompactError::NoRoom => self.out_of_room(handle),
             CompactError::Write(error) if is_full(&error) => self.out_of_room(handle),
-            // The partition may be gone, and its directory with it.
+            // The partition may have been deleted, and its directory with it.
             CompactError::Write(error)
                 if is_out_of_descriptors(&error) || error.kind() == ErrorKind::NotFound =>
             {
@@ -209,7 +207,7 @@ impl Cleaner {
     }
 }
 
-/// What there is to compact of a log; `None` where its topic is not compacted.
+/// Measures the dirty part of a log; `None` if its topic is not compacted.
 async fn look(state: &BrokerState, handle: &PartitionHandle) -> Option<Found> {
     let now_ms = state.clock.certain_ms().ok();
     let (shared, config) = (handle.shared(), state.topic_config(handle.partition().topic));
@@ -218,7 +216,7 @@ async fn look(state: &BrokerState, handle: &PartitionHandle) -> Option<Found> {
     let appended_before = match (config.min_compaction_lag_ms, now_ms) {
         (0, _) => None,
         (lag, Some(now)) => Some(now.saturating_sub_unsigned(lag)),
-        // The age of no record is known.
+        // No record's age is known.
         (_, None) => return None,
     };
     let own = reader.clone();
@@ -241,14 +239,15 @@ fn has_old_tombstones(dirt: &Dirt, now_ms: Option<i64>) -> bool {
     dirt.clean_bytes > 0 && has_waited(now_ms, dirt.tombstones_due_ms, 0)
 }
 
-/// Whether a log is to be compacted now. `tombstones_may_go` if no other replica needs them.
+/// Whether a log should be compacted now. `can_remove_tombstones` is set if no other replica needs them.
 fn is_due(dirt: &Dirt, config: &TopicConfig, now_ms: Option<i64>, tombstones_may_go: bool) -> bool {
     let is_dirty = dirt.dirty_ppm() > config.min_cleanable_dirty_ppm
         || dirt.oldest_ms.is_some_and(|oldest| has_waited(now_ms, oldest, config.max_compaction_lag_ms));
     (dirt.dirty_bytes > 0 && is_dirty) || (tombstones_may_go && has_old_tombstones(dirt, now_ms))
 }
 
-/// Runs a step on the pool for blocking work, where the compactor also ends after its last one: it gives back files and memory.
+/// Runs one step on the blocking pool. After its last step the compactor is dropped there too, since that
+/// closes files and frees memory.
 async fn step(
     mut compactor: Compactor,
 ) -> (Option<Compactor>, Result<(CompactionStep, usize), CompactError>) {

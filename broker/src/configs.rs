@@ -1,5 +1,5 @@
-//! Effective configs of this broker: values of the topic, the broker, the cluster and the config file, in this order of
-//! precedence; and the node's other properties, which are fixed until its next start.
+//! Effective configs of this broker: values of the topic, the broker, the cluster and the config file, in
+//! this order of precedence; and the node's other properties, which are fixed until its next start.
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use vltava_proto::v1::{ConfigEntry, ConfigSource};
 use crate::options::BrokerOptions;
 use crate::options::groups;
 
-/// The configuration of a topic. A value that this version can't read was refused when it was set, so the built-in ones
-/// stand in for what a later version may have recorded.
+/// The config of a topic. Values that this release cannot parse are rejected when they are set, so such a
+/// value was recorded by a later release; the defaults replace it.
 pub fn resolve(image: &Image, options: &BrokerOptions, topic: &TopicImage) -> TopicConfig {
     let file = |name: &str| options.static_configs.get(name).map(String::as_str);
     let mut config = image.topic_config(&topic.name, Some(options.node_id), &file).unwrap_or_else(|error| {
@@ -21,62 +21,58 @@ pub fn resolve(image: &Image, options: &BrokerOptions, topic: &TopicImage) -> To
         TopicConfig::default()
     });
     if image.level() < Level::COMPACTION {
-        // The config file may say otherwise, which no other node would know of.
+        // The config file may ask for compaction, but no other node would know.
         config.cleanup = CleanupPolicy::DELETE;
     }
     config
 }
 
-/// The configuration of the cluster; where a later version recorded what this one can't read, the built-in one.
+/// The config of the cluster, or the defaults if a later release recorded a value that this one cannot parse.
 pub fn cluster(image: &Image, options: &BrokerOptions) -> ClusterConfig {
     let file = |name: &str| options.static_configs.get(name).map(String::as_str);
     image.cluster_config(&file).unwrap_or_default()
 }
 
-/// A config that holds, and what would hold without the values that go before.
+/// A config's effective value, and the values that it overrides.
 pub struct Effective {
-    /// Its name on the target.
     pub name: &'static str,
-    /// What values it takes.
     pub kind: Kind,
-    /// What it does.
     pub doc: &'static str,
-    /// Whether it can't be changed on this target while the cluster runs.
+    /// Whether it cannot be changed on this target at run time.
     pub is_read_only: bool,
-    /// Every value that was set, and the built-in one; at least one, of which the first holds.
+    /// Every value that was set, and the default, by precedence. Never empty; the first is in effect.
     pub layers: Vec<Layer>,
 }
 
-/// One value of a config.
+/// The value of a config from one source.
 #[derive(Clone)]
 pub struct Layer {
-    /// Its name there.
+    /// The config's name in that source.
     pub name: &'static str,
-    /// The value; `None` is a secret.
+    /// `None` for a secret.
     pub value: Option<String>,
-    /// Who set it.
     pub source: ConfigSource,
-    /// Whether the node's command line did, and not its file.
+    /// Whether it comes from the node's command line instead of its config file.
     pub is_override: bool,
 }
 
 impl Effective {
-    /// The value in force.
     pub fn holds(&self) -> &Layer {
         &self.layers[0]
     }
 }
 
-/// All configs that hold for a target, by name. Of a broker it must be this one: no other knows its config file.
+/// All effective configs of a target, sorted by name. A broker target must be this broker: no other knows its
+/// config file.
 pub fn effective(image: &Image, options: &BrokerOptions, target: &ConfigTarget) -> Vec<Effective> {
-    // Also what can't be set on a single broker holds there.
+    // Configs that cannot be set per broker apply to a broker, too.
     let (scope, listed) = match target {
         ConfigTarget::Topic(_) => (ConfigScope::Topic, configs::all(ConfigScope::Topic)),
         ConfigTarget::Broker(_) => (ConfigScope::Broker, configs::on_brokers()),
         ConfigTarget::Cluster => (ConfigScope::Cluster, configs::all(ConfigScope::Cluster)),
         ConfigTarget::Group(_) => (ConfigScope::Group, configs::all(ConfigScope::Group)),
     };
-    // What Kafka's topics have no more is shown to those who set it.
+    // Topic configs that Kafka has removed are shown only where they are set.
     let is_shown = |(name, key): &(&str, &'static ConfigKey)| {
         !is_former(key) || image.configs().value(target, name).is_some()
     };
@@ -150,7 +146,7 @@ fn layers(
     layers
 }
 
-/// What holds for groups that have no value of their own: the node's property.
+/// The value for groups that have none of their own: the node's property.
 fn of_all_groups(options: &BrokerOptions, key: &'static ConfigKey) -> Vec<Layer> {
     let named = |held: &&InForce| held.property.name.strip_prefix("group.") == Some(key.cluster_name);
     let held = options.properties.iter().find(named).and_then(of_node);
@@ -163,7 +159,7 @@ fn of_all_groups(options: &BrokerOptions, key: &'static ConfigKey) -> Vec<Layer>
     )
 }
 
-/// All configs of a target, each with where its value comes from.
+/// All configs of a target, each with the source of its value.
 pub fn describe(image: &Image, options: &BrokerOptions, target: &ConfigTarget) -> Vec<ConfigEntry> {
     let describe = |config: Effective| {
         let Layer { value, source, is_override, .. } = config.holds().clone();
@@ -181,10 +177,7 @@ pub fn describe(image: &Image, options: &BrokerOptions, target: &ConfigTarget) -
     effective(image, options, target).into_iter().map(describe).collect()
 }
 
-/// Refuses values for a group that are out of the range which the node's config file allows.
-///
-/// # Errors
-/// `INVALID_CONFIG`.
+/// Rejects, with `INVALID_CONFIG`, group configs outside the range that the node's config file allows.
 pub fn check_allowed<'a>(
     options: &BrokerOptions,
     set: impl IntoIterator<Item = (&'a String, &'a String)>,
@@ -208,11 +201,9 @@ pub fn check_allowed<'a>(
     Ok(())
 }
 
-/// Refuses to change what a node reads at its start, as Kafka does, and what only Kafka's brokers have: as unknown names they would look
-/// like typing errors.
-///
-/// # Errors
-/// `INVALID_REQUEST`; `INVALID_CONFIG` with what to do instead.
+/// Rejects changes of configs that a node reads at startup, as Kafka does (`INVALID_REQUEST`), and of configs
+/// that only Kafka's brokers have (`INVALID_CONFIG`, with the alternative). Reported as unknown names, these
+/// would look like typos.
 pub fn check_changeable<'a>(names: impl IntoIterator<Item = &'a String>) -> Result<(), Refusal> {
     for name in names {
         if configs::find(ConfigScope::Broker, name).is_ok() {

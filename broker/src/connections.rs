@@ -1,18 +1,17 @@
-//! The limit of clients' connections: what happens beyond it, and what `/metrics` shows of it.
+//! The limit on client connections: the advice when it is exceeded, and its metrics.
 
 use vltava_node::metrics::{Sample, Value};
 use vltava_transport::Places;
 
-/// What to do when there are too many.
+/// The advice that is logged when the limit is reached.
 const REMEDY: &str = "raise the limit of open files, of which a quarter is for connections (`ulimit -n`, with systemd LimitNOFILE), or \
                       have `max.connections.per.ip` keep one address from taking all of them";
 
-/// Places for one listener, by its name in the config file.
+/// The connection slots of one listener, by its name in the config file.
 pub fn places(all: &Places, listener: &str) -> Places {
     all.for_listener(listener, REMEDY)
 }
 
-/// How many there are, by listener.
 pub fn samples(places: &Places) -> Vec<Sample> {
     const LABELS: &[&str] = &["listener"];
     let (mut open, mut most, mut refused) = (Vec::new(), Vec::new(), Vec::new());

@@ -1,15 +1,16 @@
-//! This broker's damaged replicas, from the detection of the damage until the controller knows that the replica has
-//! started empty.
+//! Tracks this broker's damaged replicas, from the detection of the damage until the controller knows that
+//! the replica was recreated empty.
 //!
-//! A damaged replica is not served. The controller gets a report, and takes the replica out of the ISR and ELR. Once
-//! that is recorded and another replica leads, the files are deleted, the log starts empty, and the controller gets a
-//! second report. Until then the metadata keep the replica out of every ISR, so that a crash at any point repeats one
-//! step at most.
+//! A damaged replica is not served. The controller gets a report, and takes the replica out of the ISR and
+//! ELR. Once that is recorded and another replica leads, the files are deleted, the log starts empty, and the
+//! controller gets a second report. Until then the metadata keep the replica out of every ISR, so that a
+//! crash at any point repeats one step at most.
 //!
-//! For the controller, a replica with files of a later release is a damaged one, but this process leaves its files
-//! untouched.
+//! For the controller, a replica with files of a later release is a damaged one, but this process leaves its
+//! files untouched.
 //!
-//! Shards find and repair, a task reports to the controller; both use this state. Knows neither files nor connections.
+//! Shards detect and repair, a task reports to the controller; both use this state. Knows neither files nor
+//! connections.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -29,15 +30,16 @@ pub enum Cause {
     NewerFormat,
 }
 
-/// How far the repair of a replica has come.
+/// The progress of a replica's repair.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// It is not served. The controller has recorded it when it names the replica in a leader epoch above `above`: the newest
-    /// one in which this process may have told a leader how much it had.
+    /// The replica is not served. The controller has recorded the damage once it lists the replica as damaged
+    /// in a leader epoch above `above`: the newest epoch in which this process may have reported its log end
+    /// to a leader.
     Found { above: Option<LeaderEpoch>, cause: Cause },
-    /// It began anew when the partition was in this partition epoch.
+    /// The replica was recreated empty in this partition epoch.
     BegunAnew { seen: PartitionEpoch },
-    /// All of it was read and found right when the partition was in this partition epoch.
+    /// A full scan found the replica intact in this partition epoch.
     Restored { seen: PartitionEpoch },
 }
 
@@ -50,32 +52,27 @@ struct Finding {
 /// What may be done with a replica now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Nothing is known against it.
+    /// No damage is known.
     Open,
-    /// It is damaged, and others have what it had: it may be deleted.
+    /// Damaged, and other replicas have its records: it may be deleted.
     BeginAnew,
-    /// It is damaged; the controller has not recorded it yet.
+    /// Damaged, and the controller has not recorded that yet.
     Unrecorded,
-    /// It is damaged, and nobody leads: it may be the only one that has everything.
+    /// Damaged, and the partition has no leader: this may be the only complete replica.
     Leaderless,
-    /// A later release wrote it: it is neither served nor touched.
+    /// Written by a later release: it is neither served nor modified.
     LeftAlone,
 }
 
-/// What the controller is to be told of one replica.
+/// A report to the controller about one replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Report {
-    /// Which.
     pub partition: TopicPartition,
-    /// The leader epoch that this broker knows.
     pub leader_epoch: LeaderEpoch,
-    /// How it is.
     pub condition: ReplicaCondition,
-    /// What was found.
     pub what: Arc<str>,
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct Damages {
     known: Mutex<BTreeMap<TopicPartition, Finding>>,
@@ -83,8 +80,8 @@ pub struct Damages {
 }
 
 impl Damages {
-    /// Notes damage. `above` is the newest leader epoch in which this process may have told a leader how much the replica
-    /// had; `None` when it was never opened. False when it was known.
+    /// Records damage; returns `false` if it was already known. `above` is the newest leader epoch in which
+    /// this process may have reported the replica's log end to a leader; `None` if the log was never opened.
     pub fn found(
         &self,
         partition: TopicPartition,
@@ -103,14 +100,14 @@ impl Damages {
         !is_known
     }
 
-    /// What may be done with `node`'s replica, by committed metadata.
+    /// What may be done with `node`'s replica, according to committed metadata.
     pub fn verdict(&self, partition: TopicPartition, node: NodeId, image: &PartitionImage) -> Verdict {
         let recorded = match lock(&self.known).get(&partition).map(|finding| finding.stage) {
             Some(Stage::Found { cause: Cause::NewerFormat, .. }) => return Verdict::LeftAlone,
             Some(Stage::Found { above, cause: Cause::Damage }) => {
                 image.is_damaged(node) && above.is_none_or(|above| image.leader_epoch > above)
             }
-            // Metadata will say so as well.
+            // The metadata will catch up.
             Some(Stage::BegunAnew { .. } | Stage::Restored { .. }) => return Verdict::Open,
             None if image.is_damaged(node) => true,
             None => return Verdict::Open,
@@ -122,12 +119,12 @@ impl Damages {
         }
     }
 
-    /// The replica begins with an empty log; metadata were in this partition epoch.
+    /// The replica was recreated empty in partition epoch `seen`.
     pub fn begun_anew(&self, partition: TopicPartition, seen: PartitionEpoch) {
         self.advance(partition, Stage::BegunAnew { seen });
     }
 
-    /// All of the replica was found right; metadata were in this partition epoch.
+    /// A full scan found the replica intact in partition epoch `seen`.
     pub fn restored(&self, partition: TopicPartition, seen: PartitionEpoch) {
         self.advance(partition, Stage::Restored { seen });
     }
@@ -140,32 +137,32 @@ impl Damages {
         self.news.notify_one();
     }
 
-    /// The replica is held here no more.
+    /// The replica was removed from this broker.
     pub fn forget(&self, partition: TopicPartition) {
         lock(&self.known).remove(&partition);
     }
 
-    /// What was found in a replica that is not served for it.
+    /// A description of the damage that keeps a replica offline.
     pub fn what(&self, partition: TopicPartition) -> Option<Arc<str>> {
         let known = lock(&self.known);
         let finding = known.get(&partition)?;
         matches!(finding.stage, Stage::Found { .. }).then(|| finding.what.clone())
     }
 
-    /// Whether an operator is to be told what to do, which is said once.
+    /// Returns the description of the damage on the first call only, so that advice is logged once.
     pub fn advise_once(&self, partition: TopicPartition) -> Option<Arc<str>> {
         let mut known = lock(&self.known);
         let finding = known.get_mut(&partition)?;
         (!std::mem::replace(&mut finding.advised, true)).then(|| finding.what.clone())
     }
 
-    /// How many replicas are not served.
+    /// The number of replicas that are offline for damage.
     pub fn count(&self) -> usize {
         let known = lock(&self.known);
         known.values().filter(|finding| matches!(finding.stage, Stage::Found { .. })).count()
     }
 
-    /// What the controller has not recorded yet, by committed metadata; forgets what is over.
+    /// The reports that committed metadata do not reflect yet. Drops finished repairs.
     pub fn pending(&self, node: NodeId, image: &Image) -> Vec<Report> {
         let mut reports = Vec::new();
         lock(&self.known).retain(|of, finding| {
@@ -173,7 +170,7 @@ impl Damages {
             let is_damaged = partition.is_damaged(node);
             let condition = match finding.stage {
                 Stage::Found { above, .. } => {
-                    // Metadata that are older than the damage say nothing of it.
+                    // Metadata older than the damage cannot confirm it.
                     let is_behind = above.is_some_and(|above| partition.leader_epoch < above);
                     let recorded = is_damaged && above.is_none_or(|above| partition.leader_epoch > above);
                     (!is_behind && !recorded).then_some(ReplicaCondition::Damaged)
@@ -196,7 +193,7 @@ impl Damages {
         reports
     }
 
-    /// Waits for the next news since the last time.
+    /// Waits for a change since the last call.
     pub async fn news(&self) {
         self.news.notified().await;
     }

@@ -1,6 +1,6 @@
-//! This broker's log directories: which there are, which have failed, and where each partition lies.
+//! This broker's log directories: which exist, which have failed, and which one holds each partition.
 //!
-//! Blocks, except where it is `async`; called from shard threads and at start and end.
+//! All functions that are not `async` block. They are called from shard threads, at startup and at shutdown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -47,20 +47,19 @@ struct Directory {
     synced: Arc<Synced>,
     points: Mutex<Points>,
     appends: Mutex<Appends>,
-    /// The epoch of the process before, if that one ended in order.
+    /// The broker epoch of the previous process, if it shut down cleanly.
     clean: Option<BrokerEpoch>,
-    /// Whether it closed all logs.
+    /// Whether that process closed all logs.
     are_logs_closed: bool,
-    /// Whether logs were left to the journal at the end of this process.
+    /// Whether this process's shutdown left logs unclosed, to be recovered from the journal.
     has_left_logs: AtomicBool,
-    /// Logs that were not opened and secured since a process did not end in order: what is known of them is from before that, and no
-    /// proof of a clean end may be left beside them.
+    /// Logs that were not opened and made durable since an unclean shutdown. Their state predates the crash,
+    /// so no clean-shutdown marker may be written while there are any.
     unopened: Mutex<BTreeSet<TopicPartition>>,
     replay: Mutex<Replay>,
     space: Mutex<Option<(Instant, u64)>>,
 }
 
-/// See the module.
 pub struct Directories {
     all: BTreeMap<DirectoryId, Directory>,
     configured: usize,
@@ -73,17 +72,14 @@ pub struct Directories {
 }
 
 impl Directories {
-    /// The broker epoch under which every directory was closed cleanly, if all were, under the same.
+    /// The broker epoch of the last clean shutdown, if all directories have a marker with the same epoch.
     pub fn left_cleanly(&self) -> Option<BrokerEpoch> {
         let mut epochs = self.all.values().map(|directory| directory.clean);
         let first = epochs.next().flatten()?;
         epochs.all(|epoch| epoch == Some(first)).then_some(first)
     }
 
-    /// Binds all directories to the cluster, durably.
-    ///
-    /// # Errors
-    /// In words.
+    /// Durably binds all directories to the cluster.
     pub fn bind(&self, cluster: ClusterId) -> Result<(), String> {
         for directory in self.all.values() {
             lock(&directory.handle).bind(cluster).map_err(|error| error.to_string())?;
@@ -91,18 +87,14 @@ impl Directories {
         Ok(())
     }
 
-    /// The same beside the runtime: a shard may be deleting or creating something in a directory meanwhile, for as long as its
-    /// disk takes.
-    ///
-    /// # Errors
-    /// In words.
+    /// [`Self::bind`] on the blocking pool: a shard may hold a directory's lock for as long as its disk takes
+    /// to create or delete something.
     pub async fn adopt(self: &Arc<Self>, cluster: ClusterId) -> Result<(), String> {
         let this = self.clone();
         let binding = vltava_threads::offload_waiting(move || this.bind(cluster));
         binding.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
     }
 
-    /// Directories that work.
     pub fn working(&self) -> Vec<DirectoryId> {
         let failed = self.failed.borrow();
         self.all.keys().filter(|id| !failed.contains(id)).copied().collect()
@@ -113,17 +105,15 @@ impl Directories {
         self.failed.borrow().iter().copied().collect()
     }
 
-    /// Whether this one has failed.
     pub fn has_failed(&self, id: DirectoryId) -> bool {
         self.failed.borrow().contains(&id)
     }
 
-    /// Watches for failures.
     pub fn failures(&self) -> watch::Receiver<BTreeSet<DirectoryId>> {
         self.failed.subscribe()
     }
 
-    /// Takes a directory out of service for good.
+    /// Takes a directory offline permanently.
     pub fn fail(&self, id: DirectoryId, reason: &str) {
         if let Some(directory) = self.all.get(&id) {
             lock(&directory.handle).fail(reason);
@@ -131,14 +121,14 @@ impl Directories {
         self.failed.send_if_modified(|failed| failed.insert(id));
     }
 
-    /// Where a partition lies.
+    /// The directory that holds a partition.
     pub fn of(&self, partition: TopicPartition) -> Option<DirectoryId> {
         lock(&self.placed).of(partition)
     }
 
-    /// Where a partition lies or shall lie; `None` when that directory has failed: it is never begun anew elsewhere, since
-    /// an empty log must not pass for the one that is lost. A recorded directory that is not among these at all belonged
-    /// to a disk that was replaced, if all that are configured work.
+    /// Finds or chooses a partition's directory. `None` if that directory has failed: the log is never
+    /// recreated elsewhere, since an empty log must not pass for the lost one. If all configured directories
+    /// work, a recorded directory that is not among them was on a replaced disk.
     pub fn place(&self, partition: TopicPartition, recorded: Option<DirectoryId>) -> Option<DirectoryId> {
         let mut placed = lock(&self.placed);
         if let Some(known) = placed.of(partition) {
@@ -171,12 +161,10 @@ impl Directories {
         lock(&self.get(id).journal).clone()
     }
 
-    /// Counters of the logs' open files.
     pub fn file_metrics(&self) -> FilePoolMetrics {
         self.files.metrics()
     }
 
-    /// Counters of all journals.
     pub fn journal_metrics(&self) -> Vec<(DirectoryId, JournalMetricsSnapshot)> {
         let of = |(id, directory): (&DirectoryId, &Directory)| {
             lock(&directory.journal).as_ref().map(|journal| (*id, journal.metrics()))
@@ -184,17 +172,19 @@ impl Directories {
         self.all.iter().filter_map(of).collect()
     }
 
-    /// A log was closed, but there was no room to say so: the next start looks at all of the directory as after a crash.
+    /// A log was closed, but there was no space to record that: the next start recovers the whole directory
+    /// as after a crash.
     pub fn not_closed(&self, id: DirectoryId, partition: TopicPartition) {
         lock(&self.get(id).unopened).insert(partition);
     }
 
-    /// A log was not closed, and the journal has all that it may lack: the next start reads that, as after a crash.
+    /// A log was not closed, and the journal has everything that it may lack: the next start replays that, as
+    /// after a crash.
     pub fn left_to_journal(&self, id: DirectoryId) {
         self.get(id).has_left_logs.store(true, Ordering::Relaxed);
     }
 
-    /// Closes the journals and leaves the proof of a clean end; all logs that were opened are closed by now.
+    /// Closes the journals and writes the clean-shutdown markers. All opened logs must be closed by now.
     pub fn close(&self, epoch: Option<BrokerEpoch>) {
         for (id, directory) in &self.all {
             let Some(journal) = lock(&directory.journal).take() else { continue };

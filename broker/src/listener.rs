@@ -34,16 +34,13 @@ use crate::grpc::subscribe::ConsumerGroupService;
 use crate::grpc::transactions::TransactionService;
 use crate::services::Services;
 
-/// Streams that one connection may have open.
+/// The most concurrent streams on one connection.
 const STREAMS_MAX: u32 = 10_000;
 
-/// Room beside the largest batch in a client's message, in bytes.
+/// The allowance for other fields beside the largest batch in a client's message, in bytes.
 const MESSAGE_SLACK: usize = 1024 * 1024;
 
-/// Serves until `stop` is done.
-///
-/// # Errors
-/// When the transport fails.
+/// Serves until `stop` completes.
 pub async fn serve(
     services: Services,
     listener: Listener,
@@ -67,7 +64,6 @@ pub async fn serve(
         .await
 }
 
-/// All services.
 pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> Routes {
     let Services { state, groups: group_coordinators, transactions } = services.clone();
     let client_limit = state.options.max_request_bytes.max(16 * 1024 * 1024) + MESSAGE_SLACK;
@@ -102,7 +98,7 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
     let admin = AdminServer::new(AdminService::new(state))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    // Some tools speak only the older of the two.
+    // Some tools support only the older reflection protocol.
     let reflection =
         Late::new(|| descriptors().build_v1().expect("the descriptors are compiled into this binary"));
     let older_reflection =
@@ -123,7 +119,7 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
         .add_service(transactional_producer)
 }
 
-/// What tools are told of the services.
+/// The service descriptors for reflection.
 fn descriptors() -> tonic_reflection::server::Builder<'static> {
     tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(vltava_proto::DESCRIPTORS)

@@ -21,26 +21,24 @@ use vltava_node::metrics::{Distribution, Sample, Value};
 
 use self::filling::FreeSpace;
 
-/// A number that only rises.
+/// A monotonic counter.
 #[derive(Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Raises it.
     pub fn add(&self, by: u64) {
         self.0.fetch_add(by, Ordering::Relaxed);
     }
 
-    /// Reads it.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// What a broker counts, besides its clients' traffic.
+/// A broker's metrics, apart from client traffic.
 #[derive(Default)]
 pub struct BrokerMetrics {
-    /// From the arrival of a produce request to its answer, of those that were acknowledged.
+    /// From the arrival of a produce request to its response, for acknowledged requests.
     pub produce_time: Distribution,
     /// Bytes appended as a follower.
     pub replicated_bytes: Counter,
@@ -56,30 +54,29 @@ pub struct BrokerMetrics {
     pub isr_proposals: Counter,
     /// Elections that made this broker a leader.
     pub promotions: Counter,
-    /// Contradictions between replicas that must not happen.
+    /// Inconsistencies between replicas that must never happen.
     pub alarms: Counter,
     /// Replicas that were found damaged.
     pub damage_found: Counter,
-    /// Bytes read in search of damage.
+    /// Bytes read by the scrubber.
     pub scrubbed_bytes: Counter,
-    /// Damage met in that search that no other replica could make good.
+    /// Damage found by the scrubber that no other replica could repair.
     pub scrubber_left: Counter,
     /// Times that a log was compacted.
     pub compactions: Counter,
     /// Records that compaction removed.
     pub compacted_records: Counter,
-    /// Bytes that logs lost by it.
+    /// Bytes that compaction removed.
     pub compacted_bytes: Counter,
-    /// Bytes that it read and wrote.
+    /// Bytes that compaction read and wrote.
     pub compaction_bytes: Counter,
-    /// Damaged replicas that were deleted and begun anew.
+    /// Damaged replicas that were deleted and recreated empty.
     pub begun_anew: Counter,
     /// The free space of the log directories' disks.
     pub free_space: Mutex<BTreeMap<PathBuf, FreeSpace>>,
 }
 
 impl BrokerMetrics {
-    /// All counters.
     pub fn samples(&self) -> Vec<Sample> {
         let counter = |name, help, counter: &Counter| Sample {
             name,

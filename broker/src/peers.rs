@@ -40,10 +40,8 @@ impl Peers {
         Ok(channel)
     }
 
-    /// Sends a request to another broker, and waits for the response no longer than `timeout`.
-    ///
-    /// # Errors
-    /// The broker's own error; `BROKER_NOT_AVAILABLE` when it does not answer.
+    /// Sends a request to another broker, and waits for the response no longer than `timeout`. Fails with the
+    /// broker's own error, or with `BROKER_NOT_AVAILABLE` if it does not respond.
     pub async fn ask<T, F>(
         &self,
         node: NodeId,

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use vltava_model::{BrokerEpoch, ClusterId, IncarnationId, NodeId};
 
-/// See the module.
 pub struct Registration {
     /// `node.id`.
     pub node_id: NodeId,
@@ -16,7 +15,8 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// A process that has not registered yet; it knows its cluster when its directories or its config file do.
+    /// For a process that has not registered yet. `cluster` is known if the directories or the config file
+    /// name it.
     pub fn new(node_id: NodeId, incarnation: IncarnationId, cluster: Option<ClusterId>) -> Self {
         let known = OnceLock::new();
         if let Some(cluster) = cluster {
@@ -35,12 +35,10 @@ impl Registration {
         *self.cluster.get_or_init(|| cluster)
     }
 
-    /// The current registration.
     pub fn epoch(&self) -> BrokerEpoch {
         BrokerEpoch::new(self.epoch.load(Ordering::Acquire))
     }
 
-    /// Takes note of a new one.
     pub fn set_epoch(&self, epoch: BrokerEpoch) {
         self.epoch.store(epoch.get(), Ordering::Release);
     }

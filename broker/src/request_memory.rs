@@ -4,20 +4,19 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The memory that the response to a produce request takes for each partition, with what is known of it, in bytes.
+/// The memory per partition for a produce request's state and response, in bytes.
 const PARTITION_BYTES: usize = 1024;
 
 /// Counts memory in KiB. Clients of one protocol never wait for those of the other.
 pub struct RequestMemory {
-    /// Requests of Kafka's clients.
     requests: Arc<Semaphore>,
-    /// Records that come by gRPC.
+    /// Records received by gRPC.
     grpc_records: Arc<Semaphore>,
     responses: Arc<Semaphore>,
     max: usize,
 }
 
-/// Memory that a request or response may take, until this is dropped.
+/// Memory reserved for a request or response, released on drop.
 pub type MemoryPermit = OwnedSemaphorePermit;
 
 impl RequestMemory {
@@ -27,12 +26,12 @@ impl RequestMemory {
         Self { requests: all(), grpc_records: all(), responses: all(), max }
     }
 
-    /// Waits until a request of a Kafka client may take so many bytes; until it may take all there are, if they are more.
+    /// Waits for memory for a Kafka request. A request larger than the pool waits for the whole pool.
     pub async fn acquire(&self, bytes: usize) -> MemoryPermit {
         self.acquire_of(&self.requests, bytes).await
     }
 
-    /// The same for records that come by gRPC.
+    /// The same for records received by gRPC.
     pub async fn acquire_for_grpc_records(&self, bytes: usize) -> MemoryPermit {
         self.acquire_of(&self.grpc_records, bytes).await
     }
@@ -42,8 +41,9 @@ impl RequestMemory {
         memory.clone().acquire_many_owned(permits).await.expect("nobody closes it")
     }
 
-    /// Takes memory for records that are to be read: how many bytes of them there may be. Nobody waits, and each gets no more than half of
-    /// what is left: clients that do not read their responses make those of others smaller, never late.
+    /// Reserves memory for records to be read, and returns how many bytes may be read. Never waits, and takes
+    /// at most half of what is left: clients that do not read their responses make those of others smaller,
+    /// never late.
     pub fn take_for_records(&self, bytes: usize, permit: &mut Option<MemoryPermit>) -> usize {
         *permit = None;
         let permits = permits(kib(bytes).min(self.responses.available_permits() / 2));
@@ -51,13 +51,14 @@ impl RequestMemory {
         permit.as_ref().map_or(0, |permit| permit.num_permits() * 1024).min(bytes)
     }
 
-    /// Takes memory for what is known of a produce request only when it is decoded. Nobody that has some waits for more: all might.
+    /// Reserves memory for a produce request's partitions, which are known only after decoding. Never waits:
+    /// if holders of memory waited for more, all could deadlock.
     pub fn take_for_partitions(&self, partitions: usize) -> Option<MemoryPermit> {
         self.requests.clone().try_acquire_many_owned(permits(kib(partitions * PARTITION_BYTES))).ok()
     }
 }
 
-/// As much of a permit as so many bytes take.
+/// Shrinks a permit to `bytes`.
 pub fn shrink(permit: Option<MemoryPermit>, bytes: usize) -> Option<MemoryPermit> {
     permit.and_then(|mut permit| permit.split(permit.num_permits().min(kib(bytes))))
 }

@@ -1,7 +1,8 @@
-//! Background scrubber: reads every log at a limited rate to find damage while another replica is still intact.
+//! Background scrubber: reads every log at a limited rate to find damage while another replica is still
+//! intact.
 //!
-//! A damaged replica is handled as if a client had found the damage (`damages`). If no other replica can replace it, it
-//! is left in place: its intact part stays readable. Knows nothing of segments.
+//! A damaged replica is handled as if a client had found the damage (`damages`). If no other replica can
+//! replace it, it is left in place: its intact part stays readable. Knows nothing of segments.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +18,11 @@ use crate::state::BrokerState;
 /// How much is read at once, in bytes.
 const PIECE_BYTES: usize = 1024 * 1024;
 
-/// When the first round begins at the latest, after the start: a node that has just started has other things to do.
+/// The longest delay before the first round. A node that has just started has other work.
 const FIRST_ROUND_MAX: Duration = Duration::from_secs(600);
 
 impl Pace {
-    /// How long to rest after so many bytes.
+    /// The pause after reading `bytes`.
     fn rest(&self, bytes: usize) -> Duration {
         Duration::from_secs_f64(bytes as f64 / self.bytes_per_second.get() as f64)
     }
@@ -38,7 +39,8 @@ pub async fn run(state: Arc<BrokerState>) {
     }
 }
 
-/// Reads every replica once, from any of them on: those of a node that never runs for a whole round get their turns, too.
+/// Reads every replica once. Starts at a random one, so that all get scrubbed even if the node never runs for
+/// a whole round.
 async fn round(state: &BrokerState, pace: Pace) {
     let mut partitions: Vec<TopicPartition> = state.partitions().keys().copied().collect();
     if partitions.is_empty() {
@@ -47,14 +49,14 @@ async fn round(state: &BrokerState, pace: Pace) {
     let first = rand::random::<u64>() % partitions.len() as u64;
     partitions.rotate_left(first as usize);
     for partition in partitions {
-        // Others may have been deleted meanwhile.
+        // The partition may have been deleted meanwhile.
         if let Some(handle) = state.partition(partition) {
             scrub(state, handle.shared(), pace).await;
         }
     }
 }
 
-/// Reads a replica up to what it has now.
+/// Reads a replica up to its current durable end.
 async fn scrub(state: &BrokerState, shared: &PartitionShared, pace: Pace) {
     let end = shared.durable_end();
     let mut next = shared.log_start();
@@ -66,9 +68,9 @@ async fn scrub(state: &BrokerState, shared: &PartitionShared, pace: Pace) {
                 next = read.end;
                 tokio::time::sleep(pace.rest(read.bytes.len())).await;
             }
-            // Retention passed by.
+            // Retention deleted the offset.
             Err(ReadError::OutOfRange { start, .. }) if start > next => next = start,
-            // It was cut.
+            // The log was truncated.
             Err(ReadError::OutOfRange { .. }) => return,
             Err(error) => return found(state, shared, &reader, &error),
         }
@@ -81,7 +83,7 @@ async fn read(reader: &LogReader, from: Offset, end: Offset) -> Result<ReadBatch
     reading.await.unwrap_or_else(|ended| Err(ReadError::Io(std::io::Error::other(ended))))
 }
 
-/// Something could not be read, or is not what was written.
+/// Handles a read error of a background task: takes the replica offline if another one can replace it.
 pub(crate) fn found(state: &BrokerState, shared: &PartitionShared, reader: &LogReader, error: &ReadError) {
     let image = state.image();
     let isr = image.partition(shared.partition()).map(|known| &known.isr[..]).unwrap_or_default();

@@ -1,8 +1,9 @@
-//! Detects shards that wait for a hanging disk. Nobody can write to their partitions then, so other brokers have to
-//! lead: the session with the controller ends until the shard continues.
+//! Detects shards that wait for a hanging disk. Nobody can write to their partitions then, so other brokers
+//! have to lead: the session with the controller ends until the shard continues.
 //!
-//! A sync that hangs stops only the journal, and its leaders step down by themselves; this is for calls that a shard
-//! waits for. [`calls`](vltava_storage::calls) defines when a call hangs. Knows neither partitions nor controllers.
+//! A sync that hangs stops only the journal, and its leaders step down by themselves; this is for calls that
+//! a shard waits for. [`calls`](vltava_storage::calls) defines when a call hangs. Knows neither partitions
+//! nor controllers.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,21 +11,21 @@ use std::time::Duration;
 use vltava_storage::calls::Watch;
 use vltava_threads::lock;
 
-/// The calls that the shards' threads are at.
+/// The disk calls in progress on the shards' threads.
 #[derive(Debug, Default)]
 pub struct ShardCalls {
     watches: Mutex<Vec<Arc<Watch>>>,
 }
 
 impl ShardCalls {
-    /// The thread that calls this is a shard's.
+    /// Registers the calling thread as a shard's.
     pub fn attend(&self) {
         let watch = Arc::new(Watch::default());
         watch.attend();
         lock(&self.watches).push(watch);
     }
 
-    /// How long the one has waited that has waited longest.
+    /// The duration of the oldest call in progress.
     pub fn longest(&self) -> Option<Duration> {
         lock(&self.watches).iter().filter_map(|watch| watch.waits()).max()
     }
@@ -49,7 +50,7 @@ mod tests {
             });
         });
         told.recv().unwrap();
-        // Another shard that works.
+        // Another shard, which is not blocked.
         calls.attend();
         assert!(calls.longest().is_some());
         drop(hang_up);

@@ -1,6 +1,7 @@
-//! State that the parts of a broker share: its identity, the metadata image, its partitions, and the session with the controller.
+//! State that the parts of a broker share: its identity, the metadata image, its partitions, and the session
+//! with the controller.
 //!
-//! The image is written by the reconciler alone, partitions by it too; everything else reads snapshots.
+//! Only the reconciler writes the image and the partitions; everything else reads snapshots.
 
 pub mod consumed_offsets;
 pub mod verified_partitions;
@@ -41,27 +42,20 @@ pub type Partitions = imbl::OrdMap<TopicPartition, PartitionHandle>;
 /// Resolved configs of all topics.
 pub type Configs = imbl::OrdMap<TopicId, Arc<TopicConfig>>;
 
-/// See the module.
 pub struct BrokerState {
-    /// `node.id`.
     pub node_id: NodeId,
-    /// Who it is to others.
     pub registration: Arc<Registration>,
-    /// What it was started with.
     pub options: BrokerOptions,
-    /// The registration under which all directories were closed cleanly, if they were.
+    /// The broker epoch of the last clean shutdown, if all directories were closed cleanly.
     pub clean_epoch: Option<BrokerEpoch>,
-    /// The active controller.
     pub controller: Arc<ControllerChannel>,
-    /// The streams on which it follows.
+    /// The replication streams on which this broker follows.
     pub followers: Followers,
     /// Waits for the newest metadata.
     pub read_index: ReadIndex,
-    /// Places of the connections of all its listeners.
+    /// The connection slots of all listeners.
     pub places: Places,
-    /// Whether clients are served.
     pub admission: Admission,
-    /// Memory for requests and responses.
     pub memory: RequestMemory,
     /// Connections for requests to other brokers.
     pub peers: Peers,
@@ -69,19 +63,16 @@ pub struct BrokerState {
     pub verified_partitions: VerifiedPartitions,
     /// Offsets that retention waits for, as of its last run.
     pub consumed: ArcSwap<ConsumedOffsets>,
-    /// Producer ids to give out.
+    /// Producer ids to assign.
     pub producer_ids: Arc<ProducerIds>,
-    /// What it counts.
     pub metrics: BrokerMetrics,
-    /// What clients write and read, by topic.
+    /// Client traffic by topic.
     pub topics: Topics,
-    /// Its damaged replicas.
     pub damages: Damages,
-    /// The disk calls that its shards are at.
+    /// The shards' disk calls in progress.
     pub shard_calls: ShardCalls,
-    /// By which records grow old.
+    /// The time for retention and timestamps.
     pub clock: Clock,
-    /// Its log directories.
     pub directories: Arc<Directories>,
     pub(crate) fed: AtomicU64,
     pub(crate) active: watch::Sender<bool>,
@@ -102,15 +93,12 @@ impl BrokerState {
         self.registration.cluster()
     }
 
-    /// The current registration.
     pub fn broker_epoch(&self) -> BrokerEpoch {
         self.registration.epoch()
     }
 
-    /// Takes note of a registration and makes the cluster id durable in every directory.
-    ///
-    /// # Errors
-    /// When the controller belongs to another cluster, or the identity can't be written: in words.
+    /// Records a registration and makes the cluster id durable in every directory. Fails if the controller
+    /// belongs to another cluster, or the id cannot be written.
     pub async fn registered(&self, cluster: ClusterId, epoch: BrokerEpoch) -> Result<(), String> {
         let known = self.registration.join(cluster);
         if known != cluster {
@@ -124,7 +112,7 @@ impl BrokerState {
         Ok(())
     }
 
-    /// Who may do what, and how much of it, by the metadata that requests see.
+    /// ACLs and quotas, according to the published image.
     pub fn access(&self) -> &Arc<Access> {
         &self.options.door.access
     }
@@ -134,10 +122,8 @@ impl BrokerState {
         self.image.load_full()
     }
 
-    /// Whether this broker does its work: caught up with the metadata, let in by the controller, and serving clients; else why not.
-    ///
-    /// # Errors
-    /// The reason, in words.
+    /// Checks that this broker has caught up with the metadata, is unfenced and serves clients. The error
+    /// says why not.
     pub fn check_ready(&self) -> Result<(), String> {
         if let Some(why) = self.controller.refusal() {
             return Err(why.to_string());
@@ -155,10 +141,8 @@ impl BrokerState {
         Err(why.to_owned())
     }
 
-    /// Checks that this broker serves clients.
-    ///
-    /// # Errors
-    /// `BROKER_NOT_AVAILABLE`, for the client to ask another broker. The log says so, too, when that goes on.
+    /// Fails with `BROKER_NOT_AVAILABLE` unless this broker serves clients, so that the client tries another
+    /// broker. Persistent rejections are logged.
     pub fn admit_client(&self) -> Result<(), Refusal> {
         if self.admission.phase() == Phase::Serving {
             return Ok(());
@@ -171,10 +155,7 @@ impl BrokerState {
         Err(Refusal::new(ErrorCode::BrokerNotAvailable, message))
     }
 
-    /// Checks that there are metadata at all: nothing may be concluded from an empty image.
-    ///
-    /// # Errors
-    /// `BROKER_NOT_AVAILABLE`, for the client to ask another broker.
+    /// Fails with `BROKER_NOT_AVAILABLE` on an empty image, from which nothing may be concluded.
     pub fn check_metadata(&self, image: &Image) -> Result<(), Refusal> {
         match image.offset() {
             MetadataOffset::ZERO => Err(self.unsure("it has not received the cluster's metadata yet")),
@@ -187,11 +168,9 @@ impl BrokerState {
         Refusal::new(ErrorCode::BrokerNotAvailable, message)
     }
 
-    /// Whether `image` is current, so that what it lacks does not exist: this broker has a session with the active controller, and
-    /// the image has everything that was committed when that session began.
-    ///
-    /// # Errors
-    /// `BROKER_NOT_AVAILABLE`, for the client to ask another broker.
+    /// Checks that `image` is current, so that what it lacks does not exist: this broker has a session with
+    /// the active controller, and the image has everything that was committed when that session began. Fails
+    /// with `BROKER_NOT_AVAILABLE`.
     pub fn check_current(&self, image: &Image) -> Result<(), Refusal> {
         self.check_metadata(image)?;
         match self.controller.committed() {
@@ -203,8 +182,8 @@ impl BrokerState {
         }
     }
 
-    /// The error for a topic or partition that `image` lacks. Without current metadata it is `LEADER_NOT_AVAILABLE`: clients then
-    /// refresh their metadata, and know that nothing was written.
+    /// The error for a topic or partition that `image` lacks. Without current metadata it is
+    /// `LEADER_NOT_AVAILABLE`: clients then refresh their metadata, and know that nothing was written.
     pub fn missing(&self, image: &Image, code: ErrorCode, message: String) -> Refusal {
         match self.check_current(image) {
             Ok(()) => Refusal::new(code, message),
@@ -217,12 +196,11 @@ impl BrokerState {
         MetadataOffset::new(self.fed.load(Ordering::Acquire))
     }
 
-    /// Takes note of what was received.
     pub fn fed(&self, offset: MetadataOffset) {
         self.fed.store(offset.get(), Ordering::Release);
     }
 
-    /// Watches how far the visible metadata has come.
+    /// Watches the offset of the published image.
     pub fn metadata_published(&self) -> watch::Receiver<MetadataOffset> {
         self.published.subscribe()
     }
@@ -238,7 +216,6 @@ impl BrokerState {
         *self.active.borrow()
     }
 
-    /// Takes note of what the controller says.
     pub fn set_active(&self, active: bool) {
         self.active.send_if_modified(|now| std::mem::replace(now, active) != active);
     }
@@ -258,17 +235,15 @@ impl BrokerState {
         self.partitions.load_full()
     }
 
-    /// A topic's config; the built-in one for a topic that has just gone.
+    /// A topic's config; the defaults for a topic that was just deleted.
     pub fn topic_config(&self, topic: TopicId) -> Arc<TopicConfig> {
         self.configs.load().get(&topic).cloned().unwrap_or_default()
     }
 
-    /// Directories that work.
     pub fn working_directories(&self) -> Vec<DirectoryId> {
         self.directories.working()
     }
 
-    /// Directories that failed since the start.
     pub fn failed_directories(&self) -> Vec<DirectoryId> {
         self.directories.failed()
     }

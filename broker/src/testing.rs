@@ -1,4 +1,5 @@
-//! A broker's state for unit tests, on a disk in memory and without listeners or a controller; a shard where [`lead`] starts one.
+//! A broker's state for unit tests, on a disk in memory and without listeners or a controller. [`lead`]
+//! starts a shard.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,18 +30,16 @@ use crate::shard::shared::PartitionShared;
 use crate::shard::worker::Worker;
 use crate::state::BrokerState;
 
-/// Its only log directory.
+/// The only log directory.
 pub const DIR: &str = "/data";
 
-/// Its number.
 pub const ME: NodeId = NodeId::new(1);
 
-/// The files of a broker.
 pub fn files(storage: &MemoryStorage) -> FilePool {
     FilePool::new(Arc::new(storage.clone()), 100, std::thread::sleep)
 }
 
-/// Its directories, opened.
+/// Opens the log directory.
 pub fn open(storage: &MemoryStorage) -> Directories {
     let input = OpenInput {
         files: files(storage),
@@ -54,7 +53,6 @@ pub fn open(storage: &MemoryStorage) -> Directories {
     Directories::open(&input).unwrap()
 }
 
-/// Its options.
 pub fn options(storage: &MemoryStorage) -> BrokerOptions {
     BrokerOptions {
         node_id: ME,
@@ -96,14 +94,14 @@ pub fn options(storage: &MemoryStorage) -> BrokerOptions {
     }
 }
 
-/// The state of a broker that has just started. Within a runtime.
+/// The state of a broker that has just started. Needs a runtime.
 pub fn state(storage: &MemoryStorage) -> Arc<BrokerState> {
     let directories = Arc::new(open(storage));
     directories.replay_done();
     Arc::new(new_state(options(storage), directories).unwrap())
 }
 
-/// Metadata in which this broker has a state in its registration `epoch`, or is not registered.
+/// An image in which this broker is registered with the given epoch and state, or not registered.
 pub fn registered(broker: Option<(u64, Standing)>) -> Image {
     let mut records = vec![record::cluster(ClusterId::new(5)), record::level(Level::HIGHEST)];
     records.extend(broker.map(|(epoch, state)| {
@@ -121,13 +119,13 @@ pub fn registered(broker: Option<(u64, Standing)>) -> Image {
     empty.replayed(empty.offset(), &records).unwrap()
 }
 
-/// Has a broker serve clients, whatever its metadata are.
+/// Makes a broker serve clients, regardless of its metadata.
 pub fn serve_clients(state: &BrokerState) {
     let epoch = state.broker_epoch();
     state.admission.follow(&registered(Some((epoch.get(), Standing::Active))), ME, epoch);
 }
 
-/// A layer for a controller's server that counts the requests which a broker passes on for its clients.
+/// A layer for a controller's server that counts the requests which a broker forwards for its clients.
 pub fn count_passed_on(counter: &Arc<AtomicUsize>) -> InterceptorLayer<impl Interceptor + Clone + use<>> {
     let counter = counter.clone();
     InterceptorLayer::new(move |request: tonic::Request<()>| {
@@ -147,7 +145,7 @@ pub fn alone() -> PartitionImage {
     }
 }
 
-/// A broker that knows of one topic, an internal one, and leads its only partition. Within a runtime.
+/// A broker with a single, internal topic, whose only partition it leads. Needs a runtime.
 pub async fn lead_internal(storage: &MemoryStorage, topic: &str) -> (Arc<BrokerState>, PartitionHandle) {
     let state = state(storage);
     let partition = TopicPartition::new(TopicId::new(1), PartitionIndex::new(0));
@@ -197,7 +195,7 @@ pub async fn lead(state: &Arc<BrokerState>, partition: TopicPartition, topic: &s
     handle
 }
 
-/// Has a client append one batch with these values; the batch's length in bytes.
+/// Appends one batch with these values as a client, and returns its size in bytes.
 pub async fn produce(handle: &PartitionHandle, values: &[&[u8]]) -> usize {
     let mut builder = BatchBuilder::new(Compression::None);
     for value in values {

@@ -1,14 +1,14 @@
-//! A set of numbered items with news, and the one task that waits for them.
+//! The slots of one replication stream that have something to send or must be ended, and the wake-up of the
+//! task that waits for them.
 //!
-//! Marking an item takes a short lock and wakes the task at most once, however many threads mark. The number of items
-//! limits its size.
+//! Marking a slot takes a short lock and wakes the task at most once, however many threads mark. The number
+//! of slots limits the set's size.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-/// Slots of one replication stream that have something to send, or are to be ended.
 #[derive(Default)]
 pub struct WakeSet {
     marks: Mutex<Marks>,
@@ -22,14 +22,14 @@ struct Marks {
 }
 
 impl WakeSet {
-    /// Says that `slot` has news.
+    /// Marks `slot` as having something to send, and wakes the task.
     pub fn mark(&self, slot: u32) {
         if self.note(slot) {
             self.wake();
         }
     }
 
-    /// Says that `slot` gets nothing any more, and that the follower is to be told.
+    /// Ends `slot`; the task then tells the follower.
     pub fn end(&self, slot: u32) {
         self.marks().ended.insert(slot);
         self.wake();
@@ -39,22 +39,22 @@ impl WakeSet {
         self.marks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that `slot` has news, for a [`Self::wake`] that comes soon; says whether that was not known.
+    /// Marks `slot` without waking the task; a [`Self::wake`] must follow soon. Returns whether the mark is
+    /// new.
     pub fn note(&self, slot: u32) -> bool {
         self.marks().news.insert(slot)
     }
 
-    /// Wakes the owner, to look at what was noted.
     pub fn wake(&self) {
         self.notify.notify_one();
     }
 
-    /// Takes all slots that have news, without waiting.
+    /// Takes all marked slots, without waiting.
     pub fn take(&self) -> BTreeSet<u32> {
         std::mem::take(&mut self.marks().news)
     }
 
-    /// Takes all slots that are to be ended, without waiting.
+    /// Takes all ended slots, without waiting.
     pub fn take_ended(&self) -> BTreeSet<u32> {
         std::mem::take(&mut self.marks().ended)
     }

@@ -1,4 +1,4 @@
-//! The rate that the compactions of all log directories keep together.
+//! The I/O rate limit that the compactions of all log directories share.
 
 use std::num::NonZeroU64;
 use std::sync::Mutex;
@@ -7,10 +7,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vltava_threads::lock;
 
-/// See the module.
 pub struct Meter {
     bytes_per_second: NonZeroU64,
-    /// Until when what was read and written so far takes at that rate.
+    /// When the bytes read and written so far are paid for at that rate.
     busy_until: Mutex<Instant>,
 }
 
@@ -19,7 +18,7 @@ impl Meter {
         Self { bytes_per_second, busy_until: Mutex::new(Instant::now()) }
     }
 
-    /// Until when to rest after reading and writing so many bytes.
+    /// Accounts for bytes read and written, and returns until when to pause.
     pub fn took(&self, bytes: usize) -> Instant {
         let time = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second.get() as f64);
         let mut busy_until = lock(&self.busy_until);

@@ -1,5 +1,5 @@
-//! Asks all replicas of partitions how far they are compacted, and so learns which tombstones may go. The rule itself is in
-//! [`TombstoneSurvey`].
+//! Asks all replicas of a partition how far they are compacted, to learn which tombstones can be removed. The
+//! rule itself is in [`TombstoneSurvey`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,24 +16,23 @@ use vltava_proto::v1::{CompactionQuery, DescribeCompactionRequest, DescribeCompa
 
 use crate::state::BrokerState;
 
-/// How long a broker may take to answer.
+/// How long a broker may take to respond.
 const ANSWER: Duration = Duration::from_secs(3);
 
-/// For how many partitions a broker is asked at once.
+/// The most partitions in one request.
 const TOGETHER: usize = 10_000;
 
-/// What is known of some partitions' tombstones.
 #[derive(Default)]
 pub struct Tombstones {
     surveys: BTreeMap<TopicPartition, TombstoneSurvey>,
-    /// Below which offset they may go, as of the last survey.
+    /// The offset below which tombstones can be removed, as of the last survey.
     may_go: BTreeMap<TopicPartition, Offset>,
-    /// The first tombstone that the last pass had to leave for other replicas.
+    /// The first tombstone that the last pass had to keep for other replicas.
     held: BTreeMap<TopicPartition, Offset>,
 }
 
 impl Tombstones {
-    /// Asks the replicas of partitions that have tombstones which are old enough to go, and forgets the others.
+    /// Queries the replicas of `partitions`, which have expired tombstones, and forgets all other partitions.
     pub async fn survey(&mut self, state: &Arc<BrokerState>, partitions: Vec<TopicPartition>) {
         let mut found = ask_all(state, &partitions).await;
         let mut before = std::mem::take(&mut self.surveys);
@@ -47,17 +46,16 @@ impl Tombstones {
         self.held.retain(|partition, _| self.surveys.contains_key(partition));
     }
 
-    /// Below this, a partition's tombstones may go.
     pub fn may_go_below(&self, partition: TopicPartition) -> Offset {
         self.may_go.get(&partition).copied().unwrap_or_default()
     }
 
-    /// Whether a pass may find one that can go. The last one may have shown that none can.
+    /// Whether a pass could remove a tombstone. The last pass may have shown that none is removable.
     pub fn may_go(&self, partition: TopicPartition) -> bool {
         self.may_go_below(partition) > self.held.get(&partition).copied().unwrap_or_default()
     }
 
-    /// A pass had to leave a tombstone for other replicas, or none.
+    /// `held` is the first tombstone that the pass had to keep for other replicas.
     pub fn passed(&mut self, partition: TopicPartition, held: Option<Offset>) {
         match held {
             Some(first) => self.held.insert(partition, first),
@@ -66,20 +64,21 @@ impl Tombstones {
     }
 }
 
-/// The brokers that hold a replica. One that was unregistered does not count.
+/// The registered brokers that hold a replica.
 fn holders(image: &Image, partition: TopicPartition) -> impl Iterator<Item = NodeId> {
     let replicas = image.partition(partition).map(|known| known.replicas.clone()).unwrap_or_default();
     replicas.into_iter().filter(|node| image.broker(*node).is_some())
 }
 
-/// What all replicas say of themselves; partitions of which one does not answer are missing, and all without current metadata.
+/// Each replica's compaction state. Omits a partition if one of its replicas does not respond, and all
+/// partitions if the metadata are not current.
 async fn ask_all(
     state: &Arc<BrokerState>,
     partitions: &[TopicPartition],
 ) -> BTreeMap<TopicPartition, BTreeMap<NodeId, CompactedReplica>> {
     let image = state.image();
     if state.check_current(&image).is_err() {
-        // A replica may have been added that would have to be asked, too.
+        // A replica may have been added that would have to be queried, too.
         return BTreeMap::new();
     }
     let mut by_broker: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
@@ -143,10 +142,7 @@ async fn ask(
     }
 }
 
-/// Answers for the replicas that are held here.
-///
-/// # Errors
-/// When another broker is meant, or a topic's id is none.
+/// Describes the local replicas. Fails if the request is for another broker, or has a malformed topic id.
 pub fn describe(
     state: &BrokerState,
     request: &DescribeCompactionRequest,

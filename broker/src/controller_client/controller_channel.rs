@@ -22,21 +22,20 @@ use crate::channel::MAX_MESSAGE_BYTES;
 /// How long a request waits for an active controller to appear.
 const WAIT: Duration = Duration::from_secs(10);
 
-/// How long one passed-on call may take.
+/// The timeout of one forwarded request.
 const CALL: Duration = Duration::from_secs(60);
 
-/// A call that met no active controller is tried again this often before the asker is told.
+/// How often a request is sent while the response is `NOT_CONTROLLER`, before the caller gets that error.
 const ATTEMPTS: usize = 20;
 const PAUSE: Duration = Duration::from_millis(150);
 
-/// An active controller and the way to it.
+/// The active controller and the connection to it.
 #[derive(Clone)]
 pub struct Target {
-    /// Its number.
     pub node: NodeId,
     /// The connection for requests; the session has one of its own.
     pub channel: Channel,
-    /// The metadata records that were committed when the session began.
+    /// The committed metadata offset when the session began.
     pub committed: MetadataOffset,
 }
 
@@ -53,7 +52,7 @@ impl Default for ControllerChannel {
 }
 
 impl ControllerChannel {
-    /// Tells all waiting requests who the active controller is, or that there is none now.
+    /// Sets or clears the active controller, and wakes waiting requests.
     pub fn set(&self, target: Option<Target>) {
         if target.is_some() {
             self.refusal.store(None);
@@ -61,17 +60,17 @@ impl ControllerChannel {
         self.current.send_replace(target);
     }
 
-    /// Takes note that this broker is not let into the cluster, and why.
+    /// Records why the controller refuses to register this broker.
     pub fn refuse(&self, why: String) {
         self.refusal.store(Some(Arc::new(why)));
     }
 
-    /// Why this broker is not let into the cluster, if that is so.
+    /// Why the controller refuses to register this broker, if it does.
     pub fn refusal(&self) -> Option<Arc<String>> {
         self.refusal.load_full()
     }
 
-    /// The active controller's number, if known.
+    /// The active controller's node id, if known.
     pub fn node(&self) -> Option<NodeId> {
         self.current.borrow().as_ref().map(|target| target.node)
     }
@@ -81,15 +80,12 @@ impl ControllerChannel {
         self.current.borrow().as_ref().map(|target| target.channel.clone())
     }
 
-    /// The metadata records that were committed when the current session began; `None` without a session.
+    /// The committed metadata offset when the current session began; `None` without a session.
     pub fn committed(&self) -> Option<MetadataOffset> {
         self.current.borrow().as_ref().map(|target| target.committed)
     }
 
-    /// The active controller, waiting a bounded time for one.
-    ///
-    /// # Errors
-    /// A retryable status when none appears.
+    /// Waits a limited time for an active controller, then fails with a retriable status.
     pub async fn target(&self) -> Result<Target, Status> {
         let mut current = self.current.subscribe();
         let found = tokio::time::timeout(WAIT, current.wait_for(Option::is_some)).await;
@@ -99,11 +95,10 @@ impl ControllerChannel {
         }
     }
 
-    /// Passes a caller's request on to the active controller, following it when it moves. This broker has authorised the caller; the
-    /// controller only checks that the broker may act for the cluster.
+    /// Forwards a caller's request to the active controller, and retries when that changes. This broker has
+    /// authorised the caller; the controller only checks that the broker may act for the cluster.
     ///
-    /// # Errors
-    /// What the controller says; when none is found, that it may be tried again.
+    /// Fails with the controller's error, or with a retriable one if there is no controller.
     pub async fn ask<Q, R, F>(
         &self,
         caller: &Caller,
@@ -125,7 +120,7 @@ impl ControllerChannel {
                 Ok(response) => return Ok(response.into_inner()),
                 Err(status) => {
                     let refusal = status::refusal_of(&status);
-                    // It certainly did nothing, and another one may take it.
+                    // After `NOT_CONTROLLER` the request certainly had no effect, so it is safe to retry.
                     if refusal.code != ErrorCode::NotController || attempt == ATTEMPTS {
                         return Err(refusal);
                     }
@@ -135,10 +130,7 @@ impl ControllerChannel {
         }
     }
 
-    /// A client of the active controller's service for brokers.
-    ///
-    /// # Errors
-    /// As [`Self::target`].
+    /// A client of the active controller's service for brokers. Fails like [`Self::target`].
     pub async fn controller(&self) -> Result<ControllerClient<Channel>, Status> {
         let target = self.target().await?;
         Ok(ControllerClient::new(target.channel)

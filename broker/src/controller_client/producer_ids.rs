@@ -13,21 +13,22 @@ use vltava_proto::v1::AllocateProducerIdsRequest;
 use super::ControllerChannel;
 use crate::registration::Registration;
 
-/// How long a producer waits for the controller. Nobody else on its connection gets an answer meanwhile, and it asks again.
+/// How long a producer waits for the controller. Other responses on its connection wait meanwhile, and it
+/// retries.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The pause before a controller is asked again that granted nothing.
+/// The backoff after a failed allocation.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Producer ids that this broker may give out. It gets more while there are some left, so that producers can begin while there is no
-/// active controller.
+/// Producer ids that this broker may assign. It prefetches the next block, so that producers can start while
+/// there is no active controller.
 pub struct ProducerIds {
     controller: Arc<ControllerChannel>,
     registration: Arc<Registration>,
     blocks: Mutex<Blocks>,
     /// Wakes [`keep_reserve`].
     used: Notify,
-    // An async lock held across the call on purpose: one call to the controller serves all who wait.
+    // An async lock held across the request on purpose: one request to the controller serves all waiters.
     asking: tokio::sync::Mutex<()>,
 }
 
@@ -35,7 +36,7 @@ pub struct ProducerIds {
 struct Blocks {
     /// In the order in which they are used up.
     left: VecDeque<Range<u64>>,
-    /// How many ids the last one had.
+    /// The size of the last block.
     size: u64,
 }
 
@@ -60,16 +61,12 @@ impl Blocks {
 }
 
 impl ProducerIds {
-    /// None yet.
     pub fn new(controller: Arc<ControllerChannel>, registration: Arc<Registration>) -> Self {
         let (blocks, used, asking) = Default::default();
         Self { controller, registration, blocks, used, asking }
     }
 
-    /// An id that nobody else was given.
-    ///
-    /// # Errors
-    /// When a new block is needed and no controller grants one.
+    /// A unique id. Fails if a new block is needed and no controller grants one.
     pub async fn next(&self) -> Result<ProducerId, Refusal> {
         loop {
             if let Some(id) = self.take() {
@@ -79,7 +76,7 @@ impl ProducerIds {
         }
     }
 
-    /// The same without waiting; `None` while a new block is needed.
+    /// Like [`Self::next`] without waiting; `None` while a new block is needed.
     pub fn take(&self) -> Option<ProducerId> {
         let mut blocks = self.blocks();
         let id = blocks.take();
@@ -89,10 +86,7 @@ impl ProducerIds {
         id.map(ProducerId::new)
     }
 
-    /// Gets a new block if none is left.
-    ///
-    /// # Errors
-    /// When no controller grants one soon.
+    /// Gets a new block if no id is left. Fails if no controller grants one in time.
     pub async fn refill(&self) -> Result<(), Refusal> {
         let is_enough = || self.blocks().len() > 0;
         if is_enough() {
@@ -105,7 +99,7 @@ impl ProducerIds {
         })
     }
 
-    /// Gets a new block, unless there are enough ids when it is this caller's turn.
+    /// Requests a new block, unless there are enough ids once this caller has the lock.
     async fn ask(&self, is_enough: impl Fn() -> bool) -> Result<(), Refusal> {
         let _asking = self.asking.lock().await;
         if is_enough() {
@@ -125,7 +119,7 @@ impl ProducerIds {
         Ok(())
     }
 
-    /// Takes over a block that nobody else has.
+    /// Adds a block that belongs to this broker alone.
     pub(crate) fn grant(&self, block: Range<u64>) {
         let mut blocks = self.blocks();
         blocks.size = block.end - block.start;
@@ -137,7 +131,7 @@ impl ProducerIds {
     }
 }
 
-/// Asks for a new block whenever no more than half of one is left, from the start on.
+/// Requests a new block at startup, and whenever at most half of one is left.
 pub async fn keep_reserve(ids: Arc<ProducerIds>) {
     loop {
         while ids.blocks().is_low() {

@@ -1,7 +1,8 @@
-//! Waits until this broker's metadata include all that was committed when a request came, as Raft's read index does.
+//! Waits until this broker's metadata include all that was committed when a request came, as Raft's read
+//! index does.
 //!
-//! For requests that name a topic or an offset which is unknown here: the client may have learned of it from a broker with newer
-//! metadata.
+//! For requests that name a topic or an offset which is unknown here: the client may have learned of it from
+//! a broker with newer metadata.
 
 use std::sync::{Arc, Mutex as SyncMutex, PoisonError};
 use std::time::Duration;
@@ -23,13 +24,13 @@ const INTERVAL_MIN: Duration = Duration::from_millis(5);
 pub struct ReadIndex {
     controller: Arc<ControllerChannel>,
     published: watch::Receiver<MetadataOffset>,
-    // An async lock held across the call on purpose: one call to the controller serves all who wait.
+    // An async lock held across the request on purpose: one request to the controller serves all waiters.
     last: Mutex<Option<CommittedOffset>>,
     /// When [`Self::catch_up_once`] failed last.
     failed_at: SyncMutex<Option<Instant>>,
 }
 
-/// The controller's answer to a request sent at `requested_at`.
+/// The controller's response to a request sent at `requested_at`.
 struct CommittedOffset {
     requested_at: Instant,
     offset: MetadataOffset,
@@ -41,8 +42,8 @@ impl ReadIndex {
         Self { controller, published, last: Mutex::default(), failed_at: SyncMutex::default() }
     }
 
-    /// Waits until this broker's metadata include all that was committed before this call, for at most [`TIMEOUT`], and not at all
-    /// without a session with the controller. Returns whether they do.
+    /// Waits until this broker's metadata include all that was committed before this call, for at most
+    /// [`TIMEOUT`], and not at all without a session with the controller. Returns whether they do.
     pub async fn catch_up(&self) -> bool {
         let now = Instant::now();
         let mut published = self.published.clone();
@@ -56,7 +57,8 @@ impl ReadIndex {
         })
     }
 
-    /// The same for requests that name many partitions: after a failure further calls return `false` at once for [`TIMEOUT`].
+    /// The same for requests that name many partitions: after a failure further calls return `false` at once
+    /// for [`TIMEOUT`].
     pub async fn catch_up_once(&self) -> bool {
         let failed_at = || self.failed_at.lock().unwrap_or_else(PoisonError::into_inner);
         if failed_at().is_some_and(|at| at.elapsed() < TIMEOUT) {
@@ -67,7 +69,7 @@ impl ReadIndex {
         is_current
     }
 
-    /// The committed offset by an answer that was requested at `since` or later.
+    /// The committed offset according to a request sent at `since` or later.
     async fn committed(&self, since: Instant) -> Option<MetadataOffset> {
         let mut last = self.last.lock().await;
         if let Some(last) = &*last {

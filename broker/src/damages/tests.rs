@@ -1,4 +1,4 @@
-//! When a damaged replica may be deleted, and which reports the controller gets until when.
+//! When a damaged replica may be deleted, and which reports the controller gets for how long.
 
 use vltava_metadata::{DamagedReplica, record};
 use vltava_model::{ClusterId, PartitionIndex, TopicId};
@@ -58,7 +58,7 @@ fn nothing_is_deleted_before_a_newer_epoch_names_it_and_another_leads() {
     assert_eq!(damages.what(of()).as_deref(), Some("a bit"));
     let cases = [
         (partition(Some(2), 5, 9, false), Verdict::Unrecorded),
-        // An earlier damage, in the epoch in which this log was followed.
+        // Earlier damage, recorded in the epoch in which this log was followed.
         (partition(Some(2), 5, 9, true), Verdict::Unrecorded),
         (partition(Some(2), 6, 10, false), Verdict::Unrecorded),
         (partition(None, 6, 10, true), Verdict::Leaderless),
@@ -107,7 +107,7 @@ fn the_controller_is_told_until_metadata_say_so() {
     damages.begun_anew(of(), PartitionEpoch::new(2));
     assert!(conditions(&damages, &at(2)).is_empty(), "metadata that are behind end nothing");
     assert_eq!(conditions(&damages, &at(3)), [ReplicaCondition::BegunAnew]);
-    // Damaged again before the controller knew of the beginning.
+    // Damaged again before the controller knew that it was recreated.
     damages.found(of(), Some(LeaderEpoch::new(2)), Cause::Damage, "another bit");
     assert_eq!(conditions(&damages, &at(3)), [ReplicaCondition::Damaged]);
     damages.restored(of(), PartitionEpoch::new(2));

@@ -1,5 +1,5 @@
-//! The checkpoint of last appends: the time of each log's newest batch, so that an idle log ages across restarts.
-//! Without it, the start counts as the last append.
+//! The checkpoint of last appends: the time of each log's newest batch, so that an idle log ages across
+//! restarts. Without it, startup counts as the last append.
 //!
 //! Knows its file, not how reliable the time is.
 
@@ -14,18 +14,16 @@ use vltava_threads::lock;
 
 use super::Directories;
 
-/// Its name.
 const FILE: &str = "last-append-checkpoint";
 const KIND: CheckpointKind = CheckpointKind(*b"lapp");
 const VERSION: u16 = 1;
 const ENTRY_BYTES: usize = 40;
 
-/// See the module.
 #[derive(Default)]
 pub(super) struct Appends(BTreeMap<TopicPartition, LastAppend>);
 
 impl Appends {
-    /// What the file in the log directory `path` says; nothing when it can't be read.
+    /// Reads the checkpoint in the log directory `path`; empty if it is unreadable.
     pub(super) fn read(storage: &dyn Storage, path: &Path) -> Self {
         let payload = match read_checkpoint(storage, &path.join(FILE), KIND) {
             Ok(Some(checkpoint)) if checkpoint.version == VERSION => checkpoint.payload,
@@ -38,7 +36,6 @@ impl Appends {
         Self(payload.chunks_exact(ENTRY_BYTES).filter_map(decode).collect())
     }
 
-    /// That of one log.
     pub(super) fn of(&self, partition: TopicPartition) -> Option<LastAppend> {
         self.0.get(&partition).copied()
     }
@@ -67,7 +64,7 @@ fn decode(bytes: &[u8]) -> Option<(TopicPartition, LastAppend)> {
 }
 
 impl Directories {
-    /// Notes when logs were last appended to, durably where that is news.
+    /// Records the last append of each log, and writes the checkpoints that changed.
     pub fn save_last_appends(&self, appends: &[(DirectoryId, TopicPartition, LastAppend)]) {
         for (id, directory) in self.all.iter().filter(|(id, _)| !self.has_failed(**id)) {
             let mut saved = lock(&directory.appends);

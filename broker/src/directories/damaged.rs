@@ -1,5 +1,5 @@
-//! Damaged replicas on disk: marks that survive restarts, the journal's frames for them, and their replacement by an
-//! empty log.
+//! Damaged replicas on disk: markers that survive restarts, the journal's frames for them, and their
+//! replacement by an empty log.
 //!
 //! Knows neither how damage is found, nor who decides about the replica.
 
@@ -15,20 +15,19 @@ use vltava_threads::lock;
 use super::Directories;
 use super::deleted::tell_of_deletion;
 
-/// Why a damaged replica was not deleted. Nothing is lost by that: it may be tried again.
+/// Why a damaged replica was not deleted. Nothing is lost, and the deletion may be retried.
 #[derive(Debug, thiserror::Error)]
 pub enum BeginAnewError {
-    /// The journal takes nothing now, or has failed.
+    /// The journal is full or has failed.
     #[error("the journal is not to be had")]
     Journal,
-    /// The disk refused.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
 
 impl Directories {
-    /// Keeps what the journal has of a replica that can't be opened, for when it can: the journal forgets it. Where that can't be
-    /// kept, the recovery point says that it has to be there, so that its absence will be noticed.
+    /// Saves the journal's frames of a replica that cannot be opened, because the journal will discard them.
+    /// If they cannot be saved, raises the recovery point to their end, so that their absence is detected.
     pub(super) fn keep_frames(
         &self,
         id: DirectoryId,
@@ -53,23 +52,16 @@ impl Directories {
         }
     }
 
-    /// What a partition was marked with as damaged, if it was.
-    ///
-    /// # Errors
-    /// What the disk says.
+    /// The text of a partition's damage marker, if it has one.
     pub fn damage_mark(&self, id: DirectoryId, partition: TopicPartition) -> std::io::Result<Option<String>> {
         lock(&self.get(id).handle).damage_of(partition)
     }
 
-    /// Where that mark is.
     pub fn damage_mark_path(&self, id: DirectoryId, partition: TopicPartition) -> PathBuf {
         lock(&self.get(id).handle).damage_mark(partition)
     }
 
-    /// Marks a partition as damaged, durably.
-    ///
-    /// # Errors
-    /// What the disk says.
+    /// Durably marks a partition as damaged.
     pub fn mark_damaged(
         &self,
         id: DirectoryId,
@@ -78,16 +70,13 @@ impl Directories {
     ) -> std::io::Result<()> {
         let directory = self.get(id);
         lock(&directory.handle).mark_damaged(partition, what)?;
-        // The mark says all that is to be known of it.
+        // The marker is all that the next start needs.
         self.is_settled(id, partition);
         Ok(())
     }
 
-    /// Deletes a damaged replica with all that the journal and the recovery points say of it, durably, so that it can be
-    /// opened empty. Nothing of it may be under way.
-    ///
-    /// # Errors
-    /// [`BeginAnewError`].
+    /// Durably deletes a damaged replica with its journal frames and its recovery point, so that it can be
+    /// opened empty. None of its writes may be in flight.
     pub fn begin_anew(&self, id: DirectoryId, partition: TopicPartition) -> Result<(), BeginAnewError> {
         let journal = self.journal(id).ok_or(BeginAnewError::Journal)?;
         tell_of_deletion(&journal, &[partition]).map_err(|_| BeginAnewError::Journal)?;
@@ -96,12 +85,12 @@ impl Directories {
         let directory = self.get(id);
         lock(&directory.handle).delete_partition(partition)?;
         self.is_settled(id, partition);
-        // A claim about the log that is gone would make the next start miss what it was about.
+        // A recovery point of the deleted log would make the next start report lost records.
         let mut points = lock(&directory.points);
         if let Some(claim) = points.known.remove(&partition)
             && let Err(error) = points.write(&*directory.storage, &directory.path)
         {
-            // The file still makes it.
+            // The file still has it.
             points.known.insert(partition, claim);
             return Err(error.into());
         }
@@ -110,8 +99,8 @@ impl Directories {
     }
 }
 
-/// What a journal that can't be read held is not known: no log in its directory can be trusted to have everything. The marks
-/// come first, so that a crash can't make such a log look whole.
+/// The contents of an unreadable journal are unknown, so no log in its directory can be trusted to be
+/// complete. The markers are written first, so that a crash cannot make such a log look intact.
 pub(super) fn give_up_journal(handle: &LogDirectory, error: &RecoverError) -> std::io::Result<()> {
     let partitions = handle.partitions()?;
     tracing::error!(directory = %handle.path().display(), %error, partitions = partitions.len(), "the journal is damaged: what only it held is missing in the directory's replicas, which count as damaged");
@@ -122,7 +111,7 @@ pub(super) fn give_up_journal(handle: &LogDirectory, error: &RecoverError) -> st
     handle.set_journal_aside()
 }
 
-/// Up to where a log reaches by what the journal holds of it.
+/// A log's end offset according to its journal frames.
 fn end_of(frames: &[RecoveredFrame]) -> Option<Offset> {
     let mut reached = None;
     for frame in frames {

@@ -16,15 +16,15 @@ use vltava_threads::{Bell, lock, queue};
 use super::points::Source;
 use super::{Directories, Directory};
 
-/// Entries of one journal that are waited for together: far fewer than may wait for it.
+/// How many deletions are awaited together: far fewer than the journal's queue holds.
 const TOLD_AT_ONCE: usize = 512;
 
-/// What is left of deleted partitions, by directory: see [`Directories::free`].
+/// The files of deleted partitions, by directory: see [`Directories::free`].
 #[must_use]
 pub struct Remains(Vec<(DirectoryId, Deleted)>);
 
 impl Directories {
-    /// Deletes partitions with all that is said of them, durably; their bytes are still there when this returns.
+    /// Durably deletes partitions with their frames and recovery points. Their disk space is not freed yet.
     pub fn delete(&self, partitions: &[TopicPartition]) -> Remains {
         let mut placed: BTreeMap<DirectoryId, Vec<TopicPartition>> = BTreeMap::new();
         for partition in partitions {
@@ -48,7 +48,7 @@ impl Directories {
         Remains(placed.into_iter().map(delete).collect())
     }
 
-    /// Frees what is left of deleted partitions. For many and large ones this takes long.
+    /// Frees the disk space of deleted partitions. This is slow for many or large ones.
     pub fn free(&self, remains: Remains) {
         remains.0.into_iter().for_each(|(id, deleted)| self.judge(id, deleted.free()));
     }
@@ -67,8 +67,8 @@ impl Directories {
         }
     }
 
-    /// Makes the recovery points say nothing of partitions any more, durably: what they claim of one that is deleted would be
-    /// missed in a replica that is placed here later, which is empty.
+    /// Durably removes the partitions' recovery points. Otherwise an empty replica that is placed here later
+    /// would appear to have lost records.
     fn forget_claims(&self, id: DirectoryId, partitions: &[TopicPartition]) {
         let directory = self.get(id);
         let mut points = lock(&directory.points);
@@ -81,14 +81,14 @@ impl Directories {
         }
     }
 
-    /// Deletes what lies here but is not this broker's (any more) by the metadata that it has caught up with.
+    /// Deletes local partitions that are not assigned to this broker. `image` must be caught up.
     pub async fn remove_strays(self: &Arc<Self>, image: &Image, node: NodeId) {
         let is_stray = |partition: &TopicPartition| {
             !image.partition(*partition).is_some_and(|known| known.has_replica(node))
         };
         let strays: Vec<_> =
             lock(&self.placed).iter().map(|(partition, _)| partition).filter(is_stray).collect();
-        // Claims that outlived their partitions.
+        // Recovery points that outlived their partitions.
         let claims = |directory: &Directory| -> Vec<_> {
             lock(&directory.points).known.keys().copied().filter(is_stray).collect()
         };
@@ -119,8 +119,8 @@ impl Directories {
         }
     }
 
-    /// A log that was deleted is there again: a replay must not delete what it gets from now on, all of which the journal may
-    /// never see. Not waited for: before the replay is done the journal may have no room.
+    /// Journals that a deleted log exists again, so that a replay does not delete its new records, which may
+    /// all bypass the journal. Does not wait: the journal may have no space before the replay is done.
     pub(super) fn tell_journal_of_beginning(
         &self,
         partition: TopicPartition,
@@ -137,18 +137,18 @@ impl Directories {
     }
 }
 
-/// Why a journal does not say of a partition that it is deleted.
+/// Why a deletion was not journaled.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Untold {
-    /// It takes nothing now.
+    /// The journal refused the entry.
     #[error(transparent)]
     Refused(#[from] SubmitError),
-    /// It took it, and failed.
+    /// The journal accepted the entry, then failed.
     #[error("the journal has failed")]
     Failed,
 }
 
-/// Tells a journal that partitions are deleted, and waits until that is durable.
+/// Journals the deletion of partitions, and waits until that is durable.
 pub(super) fn tell_of_deletion(journal: &Journal, partitions: &[TopicPartition]) -> Result<(), Untold> {
     for partitions in partitions.chunks(TOLD_AT_ONCE) {
         let (done, finished) = queue::bounded(&Bell::new(), partitions.len());

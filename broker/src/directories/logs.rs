@@ -1,4 +1,4 @@
-//! Opens one partition's log in its directory, with what the journal and the recovery points have of it.
+//! Opens one partition's log, using its journal frames and its recovery point.
 
 use vltava_commitlog::durability::{RecoveredBody, RecoveredFrame};
 use vltava_commitlog::log::{Log, LogConfig, LogPlace, NewerFormat, RecoveryError, RecoveryInput, Scan};
@@ -13,16 +13,15 @@ use super::points::Source;
 /// Why a replica can't be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenLogError {
-    /// Its bytes are not what was written; in words.
+    /// Its bytes are not what was written.
     #[error("{0}")]
     Damaged(String),
-    /// A later release wrote it; in words.
+    /// A later release wrote it.
     #[error("{0}")]
     Newer(String),
-    /// There is no room on the disk for what opening it has to write. It may be tried again when there is.
+    /// The disk has no space for what recovery has to write. May be retried.
     #[error("there is no room on the disk")]
     NoRoom,
-    /// The disk refused.
     #[error(transparent)]
     Io(std::io::Error),
 }
@@ -44,18 +43,13 @@ impl From<RecoveryError> for OpenLogError {
 }
 
 impl Directories {
-    /// Makes the directories of many new partitions, durably, by one sync instead of one each.
-    ///
-    /// # Errors
-    /// What the disk says; unless it is full, the directory has to fail then.
+    /// Durably creates the directories of many partitions with a single sync. On any error but a full disk,
+    /// the caller must fail the log directory.
     pub fn create_partitions(&self, id: DirectoryId, partitions: Vec<TopicPartition>) -> std::io::Result<()> {
         lock(&self.get(id).handle).create_partitions(partitions)
     }
 
-    /// Opens a partition's log in its directory, which is created if need be.
-    ///
-    /// # Errors
-    /// [`OpenLogError`].
+    /// Opens a partition's log, and creates its directory if necessary.
     pub fn open_log(
         &self,
         id: DirectoryId,
@@ -84,7 +78,7 @@ impl Directories {
         let directory = self.get(id);
         if let Some(what) = self.damage_mark(id, partition)? {
             self.keep_frames(id, partition, frames)?;
-            // The mark says all that is to be known of it.
+            // The marker is all that the next start needs.
             self.is_settled(id, partition);
             return Err(OpenLogError::Damaged(what));
         }
@@ -112,7 +106,8 @@ impl Directories {
         if let Some(last) = lock(&directory.appends).of(partition) {
             log.recall_last_append(last);
         }
-        // First: once the journal does not say any more that it was deleted, what that claims would be missed.
+        // This comes first: once the journal no longer shows the deletion, a stale recovery point would look
+        // like lost records.
         self.note_claim(id, partition, &log)?;
         if let Some(RecoveredBody::Delete | RecoveredBody::Empty) = frames.last().map(|frame| &frame.body) {
             self.tell_journal_of_beginning(partition, id, log.log_start())?;
@@ -120,9 +115,10 @@ impl Directories {
         Ok(log)
     }
 
-    /// A log that a crash left in the midst of its deletion is empty, and its recovery point on disk still that of before:
-    /// once it grows again, the next start would miss what that claims. And one that has nothing to sync never says how far it
-    /// is: where the points were lost, nobody would ever know all of them again.
+    /// Corrects the saved recovery point of a newly opened log. A crash during deletion leaves an empty log
+    /// with its old recovery point: once the log grew again, the next start would report lost records. And an
+    /// empty log never syncs, so it never reports a point: a lost checkpoint would never become complete
+    /// again.
     fn note_claim(&self, id: DirectoryId, partition: TopicPartition, log: &Log) -> std::io::Result<()> {
         let (directory, point) = (self.get(id), log.recovery_point());
         let mut points = lock(&directory.points);

@@ -1,4 +1,5 @@
-//! Makes a newly opened log durable: by syncing its segments, or by leaving its records in the journal until they are synced.
+//! Makes a newly opened log durable: by syncing its segments, or by leaving its records in the journal until
+//! they are synced.
 
 use vltava_commitlog::log::{Log, LogError, NewerFormat};
 use vltava_model::{DirectoryId, Offset, TopicPartition};
@@ -8,21 +9,19 @@ use super::{Directories, OpenLogError};
 /// Whether a log's appends go to the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Journaling {
-    /// All of them.
+    /// Every append is journaled.
     Each,
-    /// None (`flush.messages` above 1): nothing tells a replay of old frames what came after them.
+    /// None is (`flush.messages` above 1), so a replay of old frames cannot know what followed them.
     None,
 }
 
 impl Directories {
-    /// Sees to it that all of a log that was just opened is on stable storage: only that counts. Gives its recovery point,
-    /// which is to be saved, where it has moved.
+    /// Ensures that a newly opened log is entirely on stable storage, since only durable records count.
+    /// Returns its recovery point, to be saved, if that has moved.
     ///
-    /// Where the journal has all that may not be durable in the segments, as after a process was killed, it keeps that until
-    /// the segments are synced at leisure, and nothing is waited for: a node with thousands of logs serves all the sooner.
-    ///
-    /// # Errors
-    /// [`OpenLogError`].
+    /// If the journal has everything that may be unsynced in the segments, as after a kill, it keeps those
+    /// frames until the segments are synced in the background. Nothing is awaited then, so a node with
+    /// thousands of logs starts sooner.
     pub fn secure(
         &self,
         id: DirectoryId,

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use vltava_model::{DirectoryId, TopicPartition};
 
-/// See the module.
 #[derive(Default)]
 pub(super) struct Placed {
     of: BTreeMap<TopicPartition, DirectoryId>,
-    /// Counted along: thousands of partitions may come at once, each to where fewest are.
+    /// Kept up to date, because thousands of partitions may be placed at once, each in the directory with the
+    /// fewest.
     load: BTreeMap<DirectoryId, usize>,
 }
 
@@ -17,12 +17,12 @@ impl Placed {
         self.of.get(&partition).copied()
     }
 
-    /// How many partitions lie in a directory.
+    /// The number of partitions in a directory.
     pub(super) fn load(&self, directory: DirectoryId) -> usize {
         self.load.get(&directory).copied().unwrap_or(0)
     }
 
-    /// A partition that lay elsewhere lies there no more.
+    /// Replaces an earlier placement of the partition.
     pub(super) fn insert(&mut self, partition: TopicPartition, directory: DirectoryId) {
         self.remove(partition);
         self.of.insert(partition, directory);

@@ -10,20 +10,17 @@ use vltava_model::{Offset, PartitionIndex, TopicId, TopicPartition};
 use vltava_storage::Storage;
 use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint, write_checkpoint};
 
-/// Its name.
 pub(super) const FILE: &str = "recovery-point-offset-checkpoint";
 const KIND: CheckpointKind = CheckpointKind(*b"rcvp");
 const VERSION: u16 = 1;
 const POINT_BYTES: usize = 28;
 
-/// See the module.
 pub(super) struct Points {
     pub(super) known: BTreeMap<TopicPartition, Offset>,
-    /// Whether the file could be read: if so, a log that it lacks was never synced.
+    /// If the file was readable, a log that it lacks was never synced.
     pub(super) source: Source,
 }
 
-/// Where [`Points`] come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
     Read,
@@ -31,7 +28,7 @@ pub(super) enum Source {
 }
 
 impl Points {
-    /// What the file in the log directory `path` says.
+    /// Reads the checkpoint in the log directory `path`.
     pub(super) fn read(storage: &dyn Storage, path: &Path) -> Self {
         let found = read_checkpoint(storage, &path.join(FILE), KIND);
         let (payload, source) = match found {
@@ -47,15 +44,12 @@ impl Points {
         Self { known: payload.chunks_exact(POINT_BYTES).filter_map(decode).collect(), source }
     }
 
-    /// Those of a directory that is damaged: nobody knows what was synced.
+    /// For a damaged directory, where it is unknown what was synced.
     pub(super) fn lost() -> Self {
         Self { known: BTreeMap::new(), source: Source::Lost }
     }
 
-    /// Makes the file in the log directory `path` say all that is known, durably.
-    ///
-    /// # Errors
-    /// What the disk says; the file is as it was then.
+    /// Durably writes the checkpoint in the log directory `path`. On an error the file is unchanged.
     pub(super) fn write(&self, storage: &dyn Storage, path: &Path) -> io::Result<()> {
         let mut payload = Vec::with_capacity(self.known.len() * POINT_BYTES);
         for (partition, offset) in &self.known {
@@ -66,7 +60,7 @@ impl Points {
         write_checkpoint(storage, &path.join(FILE), KIND, VERSION, &payload)
     }
 
-    /// Up to where a log is synced; `None` when nobody knows.
+    /// The offset up to which a log is synced; `None` if unknown.
     pub(super) fn of(&self, partition: TopicPartition) -> Option<Offset> {
         match (self.known.get(&partition), self.source) {
             (Some(point), _) => Some(*point),

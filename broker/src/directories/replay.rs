@@ -1,5 +1,5 @@
-//! Releases the journal files of before the start once every segment has their records, including the segments of logs that
-//! a full disk has kept from being opened.
+//! Releases the previous process's journal files once all their records are in segments, including those of
+//! logs that a full disk has kept from opening.
 
 use std::collections::BTreeSet;
 
@@ -9,18 +9,18 @@ use vltava_threads::lock;
 
 use super::Directories;
 
-/// How far the replay of one directory's journal is.
+/// The progress of replaying one directory's journal.
 #[derive(Default)]
 pub(super) struct Replay {
-    /// Logs that wait for room, of which the journal holds something.
+    /// Logs with journal frames that are waiting for disk space.
     waiting: BTreeSet<TopicPartition>,
-    /// Whether it is done as far as all others are concerned.
+    /// Whether all other logs are replayed.
     is_done: bool,
 }
 
 impl Directories {
-    /// All recovered frames were applied, and synced or left to the journal ([`Self::secure`]), except those of logs that wait for
-    /// room.
+    /// All recovered frames were applied, and synced or left to the journal ([`Self::secure`]), except those
+    /// of logs that wait for disk space.
     pub fn replay_done(&self) {
         let mut waiting = BTreeSet::new();
         for directory in self.all.values() {
@@ -36,7 +36,7 @@ impl Directories {
         lock(&self.frames).retain(|partition, _| waiting.contains(partition));
     }
 
-    /// There was no room to open a log: what the journal held of it is kept until there is.
+    /// Keeps the frames of a log that could not be opened until there is disk space.
     pub(super) fn postpone(&self, id: DirectoryId, partition: TopicPartition, frames: Vec<RecoveredFrame>) {
         if !frames.is_empty() {
             lock(&self.get(id).replay).waiting.insert(partition);
@@ -44,7 +44,7 @@ impl Directories {
         }
     }
 
-    /// Nothing of what was there at the start has to be looked at any more in a log: it is opened and secured, damaged, or gone.
+    /// A log needs no more recovery: it is open and durable, marked as damaged, or deleted.
     pub(super) fn is_settled(&self, id: DirectoryId, partition: TopicPartition) {
         let directory = self.get(id);
         lock(&directory.unopened).remove(&partition);

@@ -1,4 +1,5 @@
-//! Free space of the log directories: how much there is, whether it is enough for appends, and the reserve for making room.
+//! Free space of the log directories: how much there is, whether it is enough for appends, and the reserve
+//! that lets deletions run on a full disk.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -8,28 +9,26 @@ use vltava_threads::lock;
 
 use super::{Directories, Directory};
 
-/// How long a look at a disk's free space is good for.
+/// How long a measurement of free space is cached.
 const SPACE_FRESH: Duration = Duration::from_millis(200);
 
-/// How much room a log directory's disk has.
+/// The capacity of a log directory's disk.
 pub struct Usage {
-    /// Where the directory is.
     pub path: PathBuf,
-    /// The disk's size, in bytes.
+    /// In bytes.
     pub total: u64,
-    /// What is free of it, in bytes.
+    /// In bytes.
     pub free: u64,
-    /// Whether the directory is used no more.
     pub has_failed: bool,
 }
 
-/// How many bytes are free on a directory's disk. One that can't even tell is found out by the next write.
+/// Free bytes on a directory's disk. If the query fails, the next write detects the broken disk.
 fn free(directory: &Path) -> u64 {
     rustix::fs::statvfs(directory).map_or(u64::MAX, |stat| stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
 impl Directories {
-    /// How much room there is. Looks at the disks.
+    /// Queries the disks.
     pub fn usage(&self) -> Vec<(DirectoryId, Usage)> {
         let usage = |(id, directory): (&DirectoryId, &Directory)| {
             let stat = rustix::fs::statvfs(&directory.path).ok();
@@ -45,7 +44,7 @@ impl Directories {
         self.all.iter().map(usage).collect()
     }
 
-    /// Whether there is room for more records. Looks at the disk a few times a second.
+    /// Whether there is space for more records. Queries the disk a few times a second.
     pub fn has_room(&self, id: DirectoryId) -> bool {
         let directory = self.get(id);
         let mut space = lock(&directory.space);
@@ -64,12 +63,12 @@ impl Directories {
         self.is_enough(free)
     }
 
-    /// How many bytes can be written before appends are refused. Looks at the disk.
+    /// How many bytes can be written before appends are refused. Queries the disk.
     pub fn spare(&self, id: DirectoryId) -> u64 {
         free(&self.get(id).path).saturating_sub(self.min_free_bytes.max(1))
     }
 
-    /// Whether a partition's disk had too little room when somebody last looked. Does not look itself.
+    /// Whether a partition's disk was too full at the last measurement. Does no I/O.
     pub fn lacks_room(&self, partition: TopicPartition) -> bool {
         let Some(id) = self.of(partition) else { return false };
         lock(&self.get(id).space).is_some_and(|(_, free)| !self.is_enough(free))
@@ -94,10 +93,10 @@ impl Directories {
         }
     }
 
-    /// Sets room aside again where it was used.
+    /// Restores the space reserve where it was used.
     pub fn set_room_aside(&self) {
         for (id, directory) in self.all.iter().filter(|(id, _)| !self.has_failed(**id)) {
-            // By itself, so that the lock is free again when the directory is given up.
+            // A separate statement, so that the lock is released before `fail` takes it.
             let set_aside = lock(&directory.handle).set_room_aside();
             if let Err(error) = set_aside {
                 tracing::error!(directory = %directory.path.display(), %error, "cannot set room aside: the log directory goes offline");

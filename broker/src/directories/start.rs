@@ -22,43 +22,33 @@ use super::{Directories, Directory};
 /// Why a broker can't use its directories.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// One directory; the text says what to do.
+    /// The message says what to do.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// A journal that can't be read.
     #[error("{0}: restore the disk, or empty the directory and let its data be replicated anew")]
     Journal(#[from] RecoverError),
-    /// None of them works.
     #[error("no log directory works: {0}")]
     NoneWorks(String),
-    /// Two directories belong to different clusters.
     #[error("the log directories belong to different clusters: {0} and {1}")]
     TwoClusters(ClusterId, ClusterId),
 }
 
-/// What a start needs to know.
 pub struct OpenInput<'a> {
-    /// The disk, and the logs' open files.
+    /// The storage, and the pool of the logs' open files.
     pub files: FilePool,
-    /// `log.dirs`.
     pub paths: &'a [PathBuf],
-    /// `node.id`.
     pub node: NodeId,
     /// `cluster.id`, if pinned.
     pub cluster: Option<ClusterId>,
-    /// The size of one journal file.
     pub journal_file_bytes: u64,
-    /// Below so many free bytes nothing is appended.
+    /// Appends are refused below this much free space.
     pub min_free_bytes: u64,
     /// Memory that the newest batches of all partitions share, in bytes.
     pub tail_bytes: usize,
 }
 
 impl Directories {
-    /// Opens all directories. One whose disk refuses is left out as long as another works.
-    ///
-    /// # Errors
-    /// [`OpenError`].
+    /// Opens all directories. One with an I/O error is skipped as long as another works.
     pub fn open(input: &OpenInput<'_>) -> Result<Self, OpenError> {
         let (failed, _) = watch::channel(BTreeSet::new());
         let mut directories = Self {
@@ -127,7 +117,8 @@ impl Directories {
             ..JournalOptions::default()
         };
         let journal = Journal::start(storage.clone(), recovered, options, Arc::new(observer))?;
-        // Only now that nothing can fail any more: a partition is never placed where there is no directory.
+        // Only after the last fallible step, so that no partition is placed in a directory that was not
+        // added.
         let mut placed = lock(&self.placed);
         let unopened = match handle.last_end() {
             LastEnd::Clean(_) => BTreeSet::new(),
@@ -160,10 +151,7 @@ impl Directories {
         Ok(())
     }
 
-    /// The cluster that the directories belong to, if they do.
-    ///
-    /// # Errors
-    /// When they belong to two.
+    /// The cluster that the directories belong to, if any. Fails if they belong to different ones.
     pub fn cluster(&self) -> Result<Option<ClusterId>, OpenError> {
         let clusters: BTreeSet<ClusterId> =
             self.all.values().filter_map(|directory| lock(&directory.handle).identity().cluster).collect();

@@ -1,4 +1,5 @@
-//! Up to where each log is synced: reported by the journal, taken by the log's owner, and saved as recovery points.
+//! Up to where each log is synced: reported by the journal, taken by the log's owner, and saved as recovery
+//! points.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -11,7 +12,7 @@ use vltava_threads::lock;
 use super::Directories;
 use super::points::Source;
 
-/// What the journal learned is on stable storage in the segments, until the owner of the log takes it.
+/// The offsets up to which the journal has synced segments, until the logs' shards take them.
 #[derive(Default)]
 pub(super) struct Synced {
     pub(super) ends: Mutex<BTreeMap<TopicPartition, Offset>>,
@@ -35,7 +36,7 @@ impl JournalObserver for Observer {
 }
 
 impl Directories {
-    /// What the journal has synced of the partitions, up to where, that `pick` takes now; the others stay until they are.
+    /// Removes and returns the synced ends that `pick` accepts; the others stay for a later call.
     pub fn take_synced(
         &self,
         mut pick: impl FnMut(TopicPartition, Offset) -> bool,
@@ -48,14 +49,14 @@ impl Directories {
         taken
     }
 
-    /// A log is cut: what was synced before says nothing about what is appended from now on.
+    /// After a truncation, an earlier sync does not cover the new appends at the same offsets.
     pub fn forget_synced(&self, partition: TopicPartition) {
         for directory in self.all.values() {
             lock(&directory.synced.ends).remove(&partition);
         }
     }
 
-    /// Notes recovery points and makes them durable. Gives those that are now, for [`Log::recovery_point_saved`].
+    /// Durably saves recovery points. Returns those that were saved, for [`Log::recovery_point_saved`].
     pub fn save_points(
         &self,
         points: &[(DirectoryId, TopicPartition, Offset)],
@@ -69,8 +70,9 @@ impl Directories {
                 saved.known.insert(*partition, *point);
             }
             if saved.source == Source::Lost {
-                // A file that lacks a log says that nothing of it was ever synced: the next start would take damage in it
-                // for a torn end. So none is written before all of them are known again.
+                // A log that is missing from the file counts as never synced, and the next start would
+                // mistake damage in it for a torn tail. So the file is not written until all points are known
+                // again.
                 let known = |logs: &Vec<TopicPartition>| logs.iter().all(|log| saved.known.contains_key(log));
                 if !lock(&directory.handle).partitions().as_ref().is_ok_and(known) {
                     continue;
@@ -78,11 +80,11 @@ impl Directories {
                 saved.source = Source::Read;
             }
             if let Err(error) = saved.write(&*directory.storage, &directory.path) {
-                // Without it the next start reads more than it had to, no worse.
+                // Harmless: the next start only reads more than necessary.
                 tracing::warn!(directory = %directory.path.display(), %error, "cannot save recovery points");
                 continue;
             }
-            // The last one of each counts.
+            // The last point of each partition wins.
             let own = points.iter().filter(|(of, ..)| *of == id);
             durable.extend(own.map(|(_, partition, point)| (*partition, *point)));
         }

@@ -49,7 +49,7 @@ fn wait_done(directories: &Directories, entry: JournalEntry) {
     finished.recv().unwrap().unwrap();
 }
 
-/// Appends so many batches, each durable by the journal alone.
+/// Appends batches that are durable only in the journal.
 fn append(directories: &Directories, log: &mut Log, index: u32, batches: u64) {
     for _ in 0..batches {
         let mut builder = BatchBuilder::new(Compression::None);
@@ -80,7 +80,7 @@ fn survivor(storage: &MemoryStorage, seed: u64, mode: CrashMode) -> MemoryStorag
 }
 
 impl Directories {
-    /// What the newest batches of all partitions may still take.
+    /// The unused part of the tail cache's budget.
     pub(crate) fn tail_bytes_left(&self) -> usize {
         self.tails.left()
     }
@@ -112,11 +112,11 @@ fn a_crash_at_any_point_of_beginning_anew_leaves_nothing_of_the_old_log() {
             for seed in 0..3 {
                 let disk = survivor(&storage.at(operations), seed, mode);
                 let again = open(&disk);
-                // The other replica is as it was.
+                // The other replica is unchanged.
                 assert_eq!(open_log(&again, 1).unwrap().log_end(), Offset::new(9));
                 let id = again.place(partition(0), None).unwrap();
                 if operations < after {
-                    // Metadata say until the end that it has to begin anew.
+                    // The metadata keep saying that it must be recreated.
                     again.begin_anew(id, partition(0)).unwrap();
                 }
                 let log = open_log(&again, 0).unwrap();
@@ -130,7 +130,7 @@ fn a_crash_at_any_point_of_beginning_anew_leaves_nothing_of_the_old_log() {
     }
 }
 
-/// Fills the first partition's log with so many batches, syncs it, and saves how far; says where it lies.
+/// Appends to the first partition's log, syncs it and saves its recovery point. Returns its directory.
 fn synced(directories: &Directories, batches: u64) -> DirectoryId {
     let mut log = open_log(directories, 0).unwrap();
     append(directories, &mut log, 0, batches);
@@ -142,8 +142,8 @@ fn synced(directories: &Directories, batches: u64) -> DirectoryId {
     id
 }
 
-/// The journal still says that the log was deleted, and recovery points what the one before had: neither may be held against
-/// what comes after, also when the journal never sees it.
+/// The journal still shows the deletion, and the checkpoint the old log's recovery point. Neither may affect
+/// later appends, even those that bypass the journal.
 #[test]
 fn a_log_begun_anew_keeps_what_it_gets_through_further_crashes() {
     for is_journaled in [true, false] {
@@ -165,7 +165,7 @@ fn a_log_begun_anew_keeps_what_it_gets_through_further_crashes() {
             } else {
                 append_unseen(&mut log);
             }
-            // What was told the journal before is there by then.
+            // Once this entry is durable, all earlier ones are.
             again.place(partition(1), None).unwrap();
             let body = EntryBody::StartOffset { to: Offset::ZERO };
             let leader_epoch = LeaderEpoch::ZERO;
@@ -219,7 +219,7 @@ fn what_the_journal_has_of_a_marked_replica_is_kept_for_when_it_is_restored() {
     append(&directories, &mut log, 0, 5);
     let id = directories.of(partition(0)).unwrap();
     directories.mark_damaged(id, partition(0), "a bit").unwrap();
-    // Whatever the segments had not synced is gone.
+    // Unsynced segment data is lost.
     let disk = survivor(&storage, 2, CrashMode::ALL[CrashMode::ALL.len() - 1]);
     for _ in 0..2 {
         let again = open(&disk);
@@ -272,7 +272,7 @@ fn what_a_later_release_wrote_costs_its_replica_only_and_what_the_journal_has_is
     assert_eq!(log.log_end(), Offset::new(5));
 }
 
-/// What is not in the file counts as never synced: a file that lost some of it must not come to say that.
+/// A log that is missing from the file counts as never synced, so an incomplete file must not be written.
 #[test]
 fn lost_recovery_points_are_written_again_only_when_all_are_known() {
     let storage = MemoryStorage::new();
@@ -303,7 +303,7 @@ fn lost_recovery_points_are_written_again_only_when_all_are_known() {
     assert_eq!(of(&directories, 1), Some(Offset::new(3)));
 }
 
-/// A log without records has nothing to sync, and must not keep the others' points from being written for good.
+/// An empty log has nothing to sync, and must not block the other logs' points forever.
 #[test]
 fn an_empty_log_does_not_keep_lost_recovery_points_lost() {
     let storage = MemoryStorage::new();
@@ -327,7 +327,8 @@ fn an_empty_log_does_not_keep_lost_recovery_points_lost() {
     assert_eq!((of(0), of(1)), (Some(Offset::new(3)), Some(Offset::ZERO)));
 }
 
-/// What a shard does to a directory takes as long as the disk takes; a registration comes from the runtime, which has to go on.
+/// A shard holds a directory's lock for as long as the disk takes. Registration runs on the runtime, which
+/// must not block.
 #[tokio::test]
 async fn a_registration_does_not_hold_up_the_runtime_while_a_shard_uses_the_directory() {
     let directories = Arc::new(open(&MemoryStorage::new()));
@@ -354,7 +355,8 @@ fn secure(directories: &Directories, log: &mut Log, index: u32, journaling: Jour
     directories.secure(id, partition(index), log, journaling).unwrap()
 }
 
-/// After a kill the journal has all that the segments may lack: a start waits for no sync, and the journal does it later.
+/// After a kill the journal has everything that the segments may lack: startup waits for no sync, and the
+/// journal syncs later.
 #[test]
 fn a_start_leaves_to_the_journal_what_it_has() {
     let storage = MemoryStorage::new();
@@ -390,7 +392,8 @@ fn a_start_leaves_to_the_journal_what_it_has() {
     assert_eq!(log.recovery_point(), Offset::new(6));
 }
 
-/// What only the page cache shows, what had to be repaired, and what no later append tells the journal of, is synced at once.
+/// Data that is only in the page cache, repaired data, and logs whose later appends bypass the journal are
+/// synced at once.
 #[test]
 fn a_start_syncs_what_the_journal_has_not() {
     let started = |unseen: bool, mode| {
@@ -425,7 +428,7 @@ fn log_path(directories: &Directories) -> PathBuf {
     dir.join("00000000000000000000.log")
 }
 
-/// A replica is deleted, or moved away, and comes back: the claim about what it was must not be held against what it is.
+/// A replica is deleted or moved away, and comes back: its old recovery point must not apply to the new log.
 #[test]
 fn a_replica_that_comes_back_after_its_deletion_is_not_missed() {
     let storage = MemoryStorage::recording();
@@ -439,7 +442,7 @@ fn a_replica_that_comes_back_after_its_deletion_is_not_missed() {
         for mode in CrashMode::ALL {
             let disk = survivor(&storage.at(operations), 3, mode);
             if operations < storage.operations() {
-                // It is found, and no part of the broker any more.
+                // Startup finds it, and deletes it as a stray.
                 delete(&open(&disk));
             }
             for mode in CrashMode::ALL {
@@ -451,8 +454,8 @@ fn a_replica_that_comes_back_after_its_deletion_is_not_missed() {
     }
 }
 
-/// No crash damages the mark of a clean end: what looks like a torn end beside one is damage, whatever else says that it was never
-/// synced.
+/// A crash cannot damage the clean-shutdown marker. So if the marker is damaged, an apparent torn tail is
+/// damage too, even if the recovery point says that it was never synced.
 #[test]
 fn beside_a_damaged_mark_of_a_clean_end_nothing_passes_for_a_torn_end() {
     for is_mark_damaged in [false, true] {
@@ -479,7 +482,7 @@ fn beside_a_damaged_mark_of_a_clean_end_nothing_passes_for_a_torn_end() {
     }
 }
 
-/// A stop may have no time for all logs.
+/// A shutdown may not have time to close all logs.
 #[test]
 fn logs_that_are_left_to_the_journal_lack_nothing_and_take_no_proof_away() {
     let storage = MemoryStorage::new();
@@ -505,7 +508,7 @@ fn an_end_in_order_proves_nothing_of_logs_that_were_not_opened_since_a_crash() {
     let mut log = open_log(&directories, 0).unwrap();
     log.truncate_to(Offset::new(2), LeaderEpoch::new(2), 5).unwrap();
     drop(log);
-    // That it ends there now is not with the recovery points yet.
+    // The checkpoint does not have the new end yet.
     let disk = survivor(&storage, 1, CrashMode::LoseUnsynced);
     let told_to_end_at_once = open(&disk);
     told_to_end_at_once.close(Some(BrokerEpoch::new(7)));
@@ -519,7 +522,7 @@ fn an_end_in_order_proves_nothing_of_logs_that_were_not_opened_since_a_crash() {
     again.save_points(&[(id, partition(0), log.close_clean().unwrap())]);
     again.close(Some(BrokerEpoch::new(8)));
     drop(again);
-    // Nothing has happened to it since: an end in order without it is one with it.
+    // The log is unchanged, so a shutdown is clean even without opening it.
     open(&disk).close(Some(BrokerEpoch::new(9)));
     assert_eq!(open(&disk).left_cleanly(), Some(BrokerEpoch::new(9)));
 }

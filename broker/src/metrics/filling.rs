@@ -1,20 +1,20 @@
-//! When a disk will be full, from how its free space has shrunk. Pure: the time is an argument.
+//! Forecasts when a disk will be full, from the decline of its free space. Pure: the time is an argument.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use vltava_model::Time;
 
-/// How far back it is looked: retention frees space now and then, and must not look like an empty disk.
+/// The length of the history. Retention frees space periodically, which must not look like a trend.
 const WINDOW: Duration = Duration::from_secs(3_600);
 
-/// How often a look is kept.
+/// The interval between stored samples.
 const STEP: Duration = Duration::from_secs(60);
 
-/// Less time than that says nothing about a rate.
+/// The shortest history from which a rate is derived.
 const LEAST: Duration = Duration::from_secs(30);
 
-/// A rate is believed to last for so many times as long as it was seen: an hour says something about a day, a minute does not.
+/// A rate is extrapolated to this multiple of the time observed: an hour predicts a day, a minute does not.
 const OUTLOOK: u32 = 24;
 
 /// The free space of a disk within the last hour.
@@ -26,19 +26,20 @@ pub struct FreeSpace {
 }
 
 impl FreeSpace {
-    /// Takes note of how many bytes can be written before the disk is full.
+    /// Records how many bytes can be written before the disk is full.
     pub fn measure(&mut self, room: u64, now: Time) {
         self.last = Some((now, room));
         if self.kept.back().is_none_or(|(at, _)| now.since(*at) >= STEP) {
             self.kept.push_back((now, room));
         }
-        // One that is older than the window stays, so that it is always covered.
+        // Keep one sample older than the window, so that the window is always covered.
         while self.kept.get(1).is_some_and(|(at, _)| now.since(*at) >= WINDOW) {
             self.kept.pop_front();
         }
     }
 
-    /// When it will be full if that goes on; `None` where it does not shrink, or so slowly that nobody can tell.
+    /// The time until the disk is full at the current rate; `None` if free space is not shrinking, or too
+    /// slowly for a forecast.
     pub fn full_in(&self) -> Option<Duration> {
         let ((began, before), (now, room)) = (*self.kept.front()?, self.last?);
         let (passed, used) = (now.since(began), before.checked_sub(room).filter(|used| *used > 0)?);
@@ -78,7 +79,7 @@ mod tests {
     #[test]
     fn space_that_comes_and_goes_is_no_trend() {
         let mut space = FreeSpace::default();
-        // A saw: 60 bytes a minute, and retention gives them back every ten minutes.
+        // A sawtooth: 60 bytes a minute, which retention frees every ten minutes.
         for minute in 0..240 {
             space.measure(10_000 - 60 * (minute % 10), at(minute * 60));
         }

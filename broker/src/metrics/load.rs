@@ -1,16 +1,16 @@
-//! Bytes a second of late, from a total that only grows. Pure: the time is an argument.
+//! The recent rate in bytes per second, from a monotonic total. Pure: the time is an argument.
 
 use std::time::Duration;
 
 use vltava_model::Time;
 
-/// What is that old counts for about a third of what is new.
+/// The time constant: bytes of this age weigh about a third of new ones.
 const MEMORY: Duration = Duration::from_secs(300);
 
-/// Less time than that says nothing about a rate: what came in it is taken for all that came in so long.
+/// The shortest time that bytes are averaged over, so that a burst does not look like a rate.
 const LEAST: Duration = Duration::from_secs(10);
 
-/// An average over the time since it began in which older bytes and seconds count less and less.
+/// An exponentially weighted moving average.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     total: u64,
@@ -20,16 +20,16 @@ pub struct Load {
 }
 
 impl Load {
-    /// Begins with what is added to `total` from now on.
+    /// Counts what is added to `total` from now on.
     pub const fn begin(total: u64, now: Time) -> Self {
         Self { total, at: now, bytes: 0.0, seconds: 0.0 }
     }
 
-    /// Takes note of the total.
     pub fn measure(&mut self, total: u64, now: Time) {
         let (passed, memory) = (now.since(self.at).as_secs_f64(), MEMORY.as_secs_f64());
         let kept = (-passed / memory).exp();
-        // The new bytes are taken to have come evenly, so that it does not matter how often this is called.
+        // Assume that the new bytes arrived evenly, so that the result does not depend on how often this is
+        // called.
         let seconds = memory * (1.0 - kept);
         let weight = if passed > 0.0 { seconds / passed } else { 1.0 };
         self.bytes = self.bytes * kept + total.saturating_sub(self.total) as f64 * weight;

@@ -1,7 +1,8 @@
-//! What clients write and read by topic, as `/metrics` shows it: a series for each of the busiest topics, and one for all others.
+//! Client traffic by topic for `/metrics`: a series for each of the busiest topics, and one for all others.
 //!
-//! Each byte is in one series. A topic that gets a series of its own leaves behind what the others' series has of it, and one that loses
-//! its series keeps that number for the next time: so none ever falls, and rates add up to the broker's.
+//! Each byte is counted in exactly one series. When a topic gets its own series, its earlier counts stay in
+//! the shared one. When it loses its series, that value is kept for the next time. So no series ever
+//! decreases, and the rates add up to the broker's.
 
 use std::array;
 use std::collections::BTreeMap;
@@ -11,10 +12,10 @@ use vltava_node::metrics::{Sample, Value};
 
 use super::traffic::{FIGURES, Figure, Figures, TopicTraffic};
 
-/// Stands for all topics without a series of their own: no topic can have that name.
+/// The label of all topics without their own series. Not a valid topic name.
 pub const OTHERS: &str = "(others)";
 
-/// Names and help of a figure: of the whole broker, then by topic. In the order of [`Figure`].
+/// Metric name and help of each [`Figure`], in its order: for the whole broker, then by topic.
 const SHOWN: [[(&str, &str); 2]; FIGURES] = [
     [
         ("vltava_broker_produced_batches_total", "Batches appended by clients."),
@@ -47,20 +48,20 @@ const SHOWN: [[(&str, &str); 2]; FIGURES] = [
 
 /// The counters of all topics of which this broker has, or had, a replica.
 pub struct Topics {
-    /// How many topics have a series of their own.
+    /// The most topics with their own series.
     most: usize,
     counted: Mutex<Counted>,
 }
 
 #[derive(Default)]
 struct Counted {
-    /// By name: one that is deleted and created again goes on.
+    /// By name, so that a recreated topic continues its counters.
     topics: BTreeMap<Arc<str>, Topic>,
     /// How many of them have a series of their own.
     shown: usize,
-    /// Of deleted topics.
+    /// The totals of deleted topics.
     gone: Figures,
-    /// What [`OTHERS`] has of them.
+    /// The part of those totals that is in [`OTHERS`].
     gone_in_others: Figures,
 }
 
@@ -69,22 +70,21 @@ struct Topic {
     series: Series,
 }
 
-/// Which series grows.
+/// The series that a topic's new traffic goes to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Series {
     /// The topic's own.
     Own {
-        /// What [`OTHERS`] has of it.
+        /// The topic's part of [`OTHERS`].
         in_others: Figures,
     },
     /// [`OTHERS`].
     Others {
-        /// Where its own stopped.
+        /// The last values of the topic's own series.
         own: Figures,
     },
 }
 
-/// What a topic has counted, by the series that it is in.
 struct Split {
     own: Figures,
     in_others: Figures,
@@ -123,7 +123,7 @@ impl Topic {
 }
 
 impl Counted {
-    /// Forgets topics that were deleted, once no partition of them can count any more.
+    /// Drops deleted topics once none of their partitions can add to the counters.
     fn forget(&mut self, exists: impl Fn(&str) -> bool) {
         let Self { topics, shown, gone, gone_in_others } = self;
         topics.retain(|name, topic| {
@@ -138,8 +138,8 @@ impl Counted {
         });
     }
 
-    /// Gives series of their own to the topics with most bytes. To take another one's place a topic needs twice its bytes: as they only
-    /// grow, two topics can't take turns for long.
+    /// Gives the topics with the most bytes their own series. A topic needs twice the bytes of another to
+    /// displace it; totals only grow, so two topics cannot keep swapping.
     fn choose(&mut self, most: usize) {
         if self.shown == self.topics.len() {
             return;
@@ -149,7 +149,7 @@ impl Counted {
         shown.sort_unstable_by_key(|(bytes, _)| *bytes);
         let room = most - self.shown;
         if let (0, Some((least, _))) = (room, shown.first()) {
-            // As a rule nobody is left to be sorted.
+            // Usually this leaves nothing to sort.
             let least = least.saturating_mul(2);
             others.retain(|(bytes, _)| *bytes > least);
         }
@@ -170,7 +170,7 @@ impl Counted {
 }
 
 impl Topics {
-    /// No topics yet; at most so many get series of their own.
+    /// At most `most` topics get their own series.
     pub fn new(most: usize) -> Self {
         Self { most, counted: Mutex::default() }
     }
@@ -193,12 +193,11 @@ impl Topics {
         traffic
     }
 
-    /// Forgets deleted topics; for brokers whose metrics nobody reads.
+    /// Drops deleted topics, for brokers whose metrics are never scraped.
     pub fn forget(&self, exists: impl Fn(&str) -> bool) {
         self.lock().forget(exists);
     }
 
-    /// Everything under the names by which `/metrics` shows it.
     pub fn samples(&self, exists: impl Fn(&str) -> bool) -> Vec<Sample> {
         let mut counted = self.lock();
         counted.forget(exists);
@@ -225,7 +224,7 @@ impl Topics {
         samples.collect()
     }
 
-    /// Each change leaves everything whole, so a panic elsewhere does not spoil it.
+    /// Every update leaves the state consistent, so poisoning is ignored.
     fn lock(&self) -> MutexGuard<'_, Counted> {
         self.counted.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -295,7 +294,7 @@ mod tests {
         assert_eq!(names(&topics), [OTHERS, "a", "d"]);
         all[1].fetched(1, 1);
         assert_eq!(names(&topics), [OTHERS, "a", "b"]);
-        // What came before "b" and "d" had theirs is in that of the others.
+        // Traffic from before "b" and "d" had their own series stays in the shared one.
         all[1].fetched(1, 100);
         let (broker, series) = fetched(&topics, |_| true);
         assert_eq!((broker, series["b"], series[OTHERS]), (126.0, 100.0, 11.0 + 5.0));
@@ -314,7 +313,7 @@ mod tests {
         let topics = Topics::new(9);
         let partition = topic(&topics, "a");
         partition.fetched(1, 7);
-        // Somebody may still read what was deleted just now.
+        // A client may still be reading a topic that was just deleted.
         assert_eq!(fetched(&topics, |_| false).1["a"], 7.0);
         drop(partition);
         assert_eq!(fetched(&topics, |_| true).1["a"], 7.0);
@@ -331,7 +330,7 @@ mod tests {
             let mut random = StdRng::seed_from_u64(seed);
             let topics = Topics::new(random.random_range(0..5));
             let mut held: BTreeMap<String, Traffic> = BTreeMap::new();
-            // What each series had when it was seen last; of deleted topics in one sum.
+            // The last value of each series; deleted topics in one sum.
             let (mut last, mut gone) = (BTreeMap::<String, f64>::new(), 0.0);
             let mut bytes = 0;
             for _ in 0..300 {
@@ -340,7 +339,7 @@ mod tests {
                     0 => drop(held.remove(&name)),
                     1 => {
                         held.remove(&name);
-                        // Its last numbers are seen before it goes.
+                        // Scrape its final values before it is dropped.
                         last.extend(fetched(&topics, |_| true).1);
                         topics.forget(|topic| topic != name);
                         gone += last.remove(&name).unwrap_or(0.0);

@@ -1,6 +1,6 @@
-//! What clients write and read, counted where it happens: a request adds a few numbers to what its partition holds anyway.
+//! Counters of client traffic. A request adds to counters that its partition already holds.
 //!
-//! Knows nothing of how the counters are shown; see [`super::topics`].
+//! Knows nothing of how the counters are exported; see [`super::topics`].
 
 use std::array;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use vltava_model::Time;
 use super::Counter;
 use super::load::Load;
 
-/// How many figures there are of each topic, as [`Figure`] numbers them.
+/// The number of variants of [`Figure`].
 pub const FIGURES: usize = 6;
 
 /// One number for each [`Figure`].
@@ -20,17 +20,12 @@ pub type Figures = [u64; FIGURES];
 /// What is counted of a topic.
 #[derive(Clone, Copy, Debug)]
 pub enum Figure {
-    /// Batches appended by clients.
     ProducedBatches,
-    /// Records in them.
     ProducedRecords,
-    /// Their bytes.
     ProducedBytes,
-    /// Reads of a partition by clients, also those that found nothing new.
+    /// Reads of a partition by clients, including empty ones.
     Fetches,
-    /// Records that these returned.
     FetchedRecords,
-    /// Their bytes.
     FetchedBytes,
 }
 
@@ -44,22 +39,19 @@ struct Counted {
 }
 
 impl TopicTraffic {
-    /// Counters of a topic, at 0.
     pub(super) fn new(topic: Arc<str>) -> Self {
         Self(Arc::new(Counted { topic, figures: array::from_fn(|_| Counter::default()) }))
     }
 
-    /// The topic's name.
     pub fn topic(&self) -> &Arc<str> {
         &self.0.topic
     }
 
-    /// What was counted so far.
     pub fn read(&self) -> Figures {
         self.0.figures.each_ref().map(Counter::get)
     }
 
-    /// Whether nobody else can add to them any more, so that [`Self::read`] is final.
+    /// Whether this is the last clone, so that [`Self::read`] is final.
     pub(super) fn is_over(&mut self) -> bool {
         Arc::get_mut(&mut self.0).is_some()
     }
@@ -81,14 +73,14 @@ pub struct Traffic {
     topic: TopicTraffic,
     bytes: Counter,
     fetches: Counter,
-    /// While this broker leads the partition.
+    /// Set while this broker leads the partition.
     leading: Mutex<Option<Leading>>,
 }
 
-/// What is measured from time to time while this broker leads a partition.
+/// Periodic measurements while this broker leads a partition.
 struct Leading {
     load: Load,
-    /// How many reads there were at the last measurement, and when the last one came, as far as measurements tell.
+    /// The fetch count at the last measurement, and the time of the measurement that last saw it change.
     fetches: (u64, Time),
     now: Time,
 }
@@ -104,12 +96,10 @@ impl Leading {
 }
 
 impl Traffic {
-    /// Those of a partition of `topic`.
     pub fn of(topic: TopicTraffic) -> Self {
         Self { topic, bytes: Counter::default(), fetches: Counter::default(), leading: Mutex::default() }
     }
 
-    /// The counters of its topic.
     pub fn topic(&self) -> &TopicTraffic {
         &self.topic
     }
@@ -122,7 +112,7 @@ impl Traffic {
         self.bytes.add(bytes as u64);
     }
 
-    /// Counts what a client was given when it asked for records.
+    /// Counts a client's fetch.
     pub fn fetched(&self, records: u64, bytes: usize) {
         self.topic.add(Figure::Fetches, 1);
         self.fetches.add(1);
@@ -134,7 +124,7 @@ impl Traffic {
         self.bytes.add(bytes as u64);
     }
 
-    /// For the shard, from time to time: whether this broker leads the partition, for which alone the load counts.
+    /// Called periodically by the shard. Load is measured only on the leader.
     pub fn measure(&self, leads: bool, now: Time) {
         let (mut leading, bytes, fetches) = (self.leading(), self.bytes.get(), self.fetches.get());
         let begin = || Leading { load: Load::begin(bytes, now), fetches: (fetches, now), now };
@@ -144,17 +134,17 @@ impl Traffic {
         }
     }
 
-    /// Bytes a second that clients wrote and read lately, by the last measurement; 0 where this broker does not lead.
+    /// The recent rate of client writes and reads, as of the last measurement; 0 unless this broker leads.
     pub fn bytes_per_second(&self) -> u64 {
         self.leading().as_ref().map_or(0, |leading| leading.load.bytes_per_second())
     }
 
-    /// For how long no client had asked for records at the last measurement; zero where this broker does not lead.
+    /// The time since the last fetch, as of the last measurement; zero unless this broker leads.
     pub fn not_fetched(&self) -> Duration {
         self.leading().as_ref().map_or(Duration::ZERO, |leading| leading.now.since(leading.fetches.1))
     }
 
-    /// Its parts are independent of each other, so a panic elsewhere does not spoil them.
+    /// The fields are independent of each other, so poisoning is ignored.
     fn leading(&self) -> MutexGuard<'_, Option<Leading>> {
         self.leading.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -176,7 +166,7 @@ mod tests {
         assert_eq!(traffic.bytes_per_second(), 1_000);
         traffic.measure(false, at(25));
         assert_eq!(traffic.bytes_per_second(), 0);
-        // As new as its leadership.
+        // The average restarts with the leadership.
         traffic.measure(true, at(30));
         traffic.fetched(1, 40_000);
         traffic.measure(true, at(50));
@@ -192,7 +182,7 @@ mod tests {
             traffic.not_fetched().as_secs()
         };
         assert_eq!((not_fetched(10), not_fetched(25)), (0, 15));
-        // Also a read that finds nothing new shows that somebody is there.
+        // An empty fetch also shows that a consumer is there.
         traffic.fetched(0, 0);
         assert_eq!((not_fetched(30), not_fetched(70)), (0, 40));
         traffic.measure(false, at(80));

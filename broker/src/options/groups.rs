@@ -9,11 +9,10 @@ use vltava_node::config::{GroupsConfig, Range};
 /// The node's configs about groups. The defaults are Kafka's.
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
-    /// The coordinators' settings.
     pub settings: Settings,
-    /// The least and the most that can be set for a single group.
+    /// The minimum and maximum that can be set for a single group.
     pub allowed: (GroupConfigs, GroupConfigs),
-    /// `offsets.commit.timeout.ms`: how long records may take to every in-sync replica.
+    /// `offsets.commit.timeout.ms`: how long records may take to reach every in-sync replica.
     pub commit_timeout: Duration,
     /// `offsets.retention.check.interval.ms`.
     pub retention_check_interval: Duration,

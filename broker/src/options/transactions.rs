@@ -3,10 +3,9 @@
 use vltava_coordinator::transactions::Settings;
 use vltava_node::config::TransactionsConfig;
 
-/// The node's configs about transactions. The defaults are Kafka's, but for the segments' size.
+/// The node's configs about transactions. The defaults are Kafka's, except for the segment size.
 #[derive(Clone, Debug)]
 pub struct TransactionOptions {
-    /// The coordinators' settings.
     pub settings: Settings,
     /// `transaction.state.log.num.partitions`.
     pub topic_partitions: u32,

@@ -1,5 +1,5 @@
-//! Reports damaged replicas, and those that started empty, to the active controller until committed metadata confirm
-//! it.
+//! Reports damaged and recreated replicas to the active controller until committed metadata confirm the
+//! report.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use vltava_proto::v1::{ReplicaReport, ReportReplicasRequest};
 use crate::damages::Report;
 use crate::state::BrokerState;
 
-/// How soon a report that was not recorded is sent again.
+/// The delay before an unconfirmed report is sent again.
 const AGAIN: Duration = Duration::from_millis(300);
 
-/// How many replicas one request names.
+/// The most replicas in one request.
 const REPORTS_MAX: usize = 2_000;
 
 /// Runs until the task is aborted.
@@ -33,7 +33,7 @@ pub async fn run(state: Arc<BrokerState>) {
         reports.truncate(REPORTS_MAX);
         match tell(&state, &reports).await {
             Ok(known_from) => {
-                // Metadata that come late only make it say the same again.
+                // Late metadata only cause a repeated report.
                 let _ = tokio::time::timeout(AGAIN, state.wait_for_metadata(known_from)).await;
             }
             Err(status) => {
@@ -44,7 +44,7 @@ pub async fn run(state: Arc<BrokerState>) {
     }
 }
 
-/// From which metadata offset on everything is known.
+/// Returns the metadata offset from which the reports are visible.
 async fn tell(state: &BrokerState, reports: &[Report]) -> Result<MetadataOffset, Status> {
     let replicas = reports.iter().map(|report| ReplicaReport {
         topic_id: report.partition.topic.to_bytes().to_vec().into(),

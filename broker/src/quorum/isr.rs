@@ -1,7 +1,7 @@
-//! Sends the shards' ISR proposals to the active controller, many in one call, and returns the answers.
+//! Sends the shards' ISR proposals to the active controller in batches, and returns the responses.
 //!
-//! If an answer is lost, the change is reported as failed. The partition's state machine proposes it again, and the
-//! controller's compare-and-set makes that safe.
+//! If a response is lost, the change is reported as failed. The partition's state machine proposes it again,
+//! and the controller's compare-and-set makes that safe.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,11 +20,11 @@ use crate::shard::convert::partition_state;
 use crate::shard::proposal::Proposal;
 use crate::state::BrokerState;
 
-/// How many partitions go into one call.
+/// The most partitions in one request.
 const BATCH: usize = 5_000;
 
-/// How long one call may take. A proposal may wait for one call before its own, and its machine relies on nothing being
-/// executed more than ten seconds after it was proposed.
+/// A proposal may wait for one request before its own, and the state machine relies on no proposal being
+/// executed more than ten seconds after it was made.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs until all shards are gone.

@@ -17,8 +17,8 @@ use crate::channel;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the others are waited for once one has answered. Those that are gone would cost a whole timeout, while the next
-/// leader may be elected any moment.
+/// How long to wait for the other controllers after the first response. Dead ones would cost a whole timeout,
+/// while a leader may be elected at any moment.
 const OTHERS: Duration = Duration::from_millis(200);
 
 /// How many controller addresses are remembered beyond the configured ones.
@@ -27,7 +27,6 @@ const KNOWN_MAX: usize = 64;
 /// The controller that its quorum believes to be active.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Located {
-    /// Its number.
     pub node: NodeId,
     /// `HOST:PORT` of its CONTROLLER listener.
     pub address: String,
@@ -44,18 +43,17 @@ pub struct Locator {
 }
 
 impl Locator {
-    /// Starts from the configured addresses.
     pub fn new(configured: &[String], dialer: Dialer) -> Self {
         let configured: BTreeSet<String> = configured.iter().cloned().collect();
         Self { known: configured.clone(), configured, dialer, outage: Outage::default() }
     }
 
-    /// Asks every known controller; the answer with the highest term wins. `None` when none knows a leader now; the log says why
-    /// when that lasts.
+    /// Queries every known controller; the response with the highest term wins. `None` if none knows a
+    /// leader; the reason is logged if that persists.
     ///
-    /// `cluster` is the one that this broker's directories belong to. A controller of another cluster counts only when most of
-    /// the configured addresses are that cluster's: then the config file is wrong, and registering there says so. Otherwise it
-    /// has taken over the address of a controller that moved.
+    /// `cluster` is the one that this broker's directories belong to. A controller of another cluster counts
+    /// only if most of the configured addresses are that cluster's: then the config file is wrong, and the
+    /// registration there reports it. Otherwise it has taken over the address of a controller that moved.
     pub async fn locate(&mut self, cluster: Option<ClusterId>) -> Option<Located> {
         let mut asked = JoinSet::new();
         for address in self.known.clone() {
@@ -91,7 +89,7 @@ impl Locator {
             until = until.min(Instant::now() + OTHERS);
             self.remember(&answer);
             keep_newest(&mut choice.best, &answer);
-            // A leader that names itself needs no second opinion: waiting for dead peers would cost a second.
+            // A leader that names itself needs no confirmation: waiting for dead peers would cost a second.
             if answer.leader_id == Some(answer.node_id) {
                 break;
             }
@@ -122,11 +120,10 @@ impl Locator {
     }
 }
 
-/// What the answers of one round come to.
 #[derive(Default)]
 struct Choice {
     best: Option<Located>,
-    /// How many of the configured addresses are another cluster's, and its leader.
+    /// How many of the configured addresses belong to another cluster.
     foreign: usize,
     best_foreign: Option<Located>,
 }
@@ -137,7 +134,7 @@ impl Choice {
     }
 }
 
-/// The other cluster that an answer comes from.
+/// The responder's cluster, if it is not ours.
 fn foreign(ours: Option<ClusterId>, answer: &IdentifyResponse) -> Option<ClusterId> {
     ClusterId::from_slice(&answer.cluster_id).filter(|theirs| ours.is_some_and(|ours| ours != *theirs))
 }

@@ -1,5 +1,5 @@
-//! The broker's side of the controller quorum: finding the active controller, the session with it, following the
-//! metadata log, and asking it for changes.
+//! The broker's side of the controller quorum: finding the active controller, the session with it, following
+//! the metadata log, and asking it for changes.
 //!
 //! Nothing here decides anything about the cluster: it acts on committed metadata only.
 

@@ -1,8 +1,8 @@
-//! Applies committed metadata to this broker: opens, promotes, demotes, closes and deletes partitions, and only then
-//! publishes the new image to requests.
+//! Applies committed metadata to this broker: opens, promotes, demotes, closes and deletes partitions, and
+//! only then publishes the new image to requests.
 //!
-//! The only writer of the visible image, the partitions and the configs. Nothing is published before this broker has
-//! caught up with the metadata that were committed when it registered.
+//! The only writer of the visible image, the partitions and the configs. Nothing is published before this
+//! broker has caught up with the metadata that were committed when it registered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,42 +21,37 @@ use crate::shard::handle::PartitionHandle;
 use crate::shard::shared::PartitionShared;
 use crate::state::BrokerState;
 
-/// How many entries of the feed may wait; the session ends when there are more.
+/// The capacity of the feed's queue; the session ends when it overflows.
 pub const FEED_QUEUE: usize = 4096;
 
-/// How many records are acted on together at most, if the last ones are not more.
+/// Queued records are merged into one batch until it has this many.
 const TOGETHER_MAX: usize = 1_000;
 
-/// What the session passes on.
+/// What the session passes to the reconciler.
 pub enum FeedEvent {
-    /// A session began; what was committed then must be applied before anything is shown.
-    Registered {
-        /// How many records were committed.
-        high_watermark: MetadataOffset,
-    },
+    /// A session began. All that was committed by then must be applied before an image is published.
+    Registered { high_watermark: MetadataOffset },
     /// The next records.
     Records {
-        /// How many records lie before them.
+        /// The offset of the first record.
         base: MetadataOffset,
-        /// The facts.
         records: Vec<MetadataRecord>,
     },
-    /// The whole state.
+    /// A complete image.
     Snapshot(MetadataSnapshot),
 }
 
-/// Whether the image has been shown yet.
+/// Whether an image has been published yet.
 enum Phase {
-    /// Not yet: it is behind what was committed at the registration.
+    /// The image is behind the high watermark at registration.
     CatchingUp {
-        /// How far it must come; unknown before the first registration.
+        /// Unknown before the first registration.
         target: Option<MetadataOffset>,
     },
-    /// It follows entry by entry.
+    /// Each change is applied and published.
     Following,
 }
 
-/// See the module.
 pub struct Reconciler {
     state: Arc<BrokerState>,
     shards: Shards,
@@ -66,7 +61,7 @@ pub struct Reconciler {
 }
 
 impl Reconciler {
-    /// Starts from nothing. Replicas whose directory the cluster does not know are named on `moved`.
+    /// Starts from an empty image. Replicas whose directory differs from the metadata are sent to `moved`.
     pub fn new(
         state: Arc<BrokerState>,
         shards: Shards,
@@ -75,8 +70,8 @@ impl Reconciler {
         Self { state, shards, image: Image::empty(), phase: Phase::CatchingUp { target: None }, moved }
     }
 
-    /// Runs until the session's end is dropped. A record that can't be replayed ends the process: going on would mean to
-    /// act on something that was never committed.
+    /// Runs until the feed's sender is dropped. A record that cannot be replayed ends the process: continuing
+    /// would act on a state that was never committed.
     pub async fn run(mut self, mut feed: mpsc::Receiver<FeedEvent>) {
         let mut held = None;
         while let Some(event) = next(&mut held, &mut feed).await {
@@ -183,8 +178,8 @@ impl Reconciler {
         wait_all(waiting).await;
     }
 
-    /// What the shards are told: changed replicas, those whose configs changed, and those led here whose followers'
-    /// brokers changed.
+    /// The assignments for the shards: changed replicas, those whose configs changed, and those led here
+    /// whose followers' brokers changed.
     fn assigns(&mut self, delta: &Delta, changes: &LocalChanges) -> Vec<Assign> {
         let mut of: BTreeMap<TopicPartition, Arc<PartitionImage>> = BTreeMap::new();
         for LocalPartition { partition, after, .. } in changes.followers.iter().chain(&changes.leaders) {
@@ -197,7 +192,7 @@ impl Reconciler {
             }
         }
         if self.is_raised() {
-            // Some of the config file's values hold from now on.
+            // Some values of the config file take effect at the new level.
             for topic in self.image.topics() {
                 for (index, partition) in
                     topic.partitions().filter(|(_, partition)| partition.has_replica(me))
@@ -283,7 +278,7 @@ impl Reconciler {
         self.state.partitions.store(Arc::new(partitions));
     }
 
-    /// Whether the cluster's feature level is higher than in what requests see yet.
+    /// Whether the feature level is higher than in the published image.
     fn is_raised(&self) -> bool {
         self.image.level() > self.state.image().level()
     }
@@ -316,16 +311,17 @@ impl Reconciler {
             }
         }
         self.state.configs.store(Arc::new(resolved));
-        // First, so that nobody sees a topic by the rights that were in force before it.
+        // First, so that no request sees a new topic under the old ACLs.
         self.state.access().follow(image.access());
         self.state.image.store(Arc::new(image.clone()));
         self.state.published.send_replace(image.offset());
-        // Last: whoever is let in finds everything there.
+        // Last, so that admitted clients find everything published.
         self.state.admission.follow(image, self.state.node_id, self.state.broker_epoch());
     }
 }
 
-/// The next event, and the records behind it that are there already: each change waits for disks, and so they all wait once.
+/// The next event, merged with contiguous records that are already queued. Each change waits for disks, so a
+/// batch waits only once.
 async fn next(held: &mut Option<FeedEvent>, feed: &mut mpsc::Receiver<FeedEvent>) -> Option<FeedEvent> {
     let mut event = match held.take() {
         Some(event) => event,
@@ -347,7 +343,7 @@ async fn next(held: &mut Option<FeedEvent>, feed: &mut mpsc::Receiver<FeedEvent>
     Some(event)
 }
 
-/// Waits for shards; one that is gone has nothing left to do.
+/// Waits for the shards. One that has exited counts as done.
 async fn wait_all(waiting: Vec<oneshot::Receiver<()>>) {
     for finished in waiting {
         let _ = finished.await;
@@ -366,7 +362,7 @@ mod tests {
             records: vec![MetadataRecord::default(); count],
         };
         let registered = || FeedEvent::Registered { high_watermark: MetadataOffset::new(7) };
-        // The last ones overlap what was there before, as after a new session.
+        // The last records overlap earlier ones, as after a new session.
         for event in [records(0, 2), records(2, 1), registered(), records(3, 1), records(2, 2)] {
             events.try_send(event).unwrap_or_else(|_| panic!("there is room"));
         }

@@ -1,7 +1,8 @@
 //! The session with the active controller: registration, heartbeats, and the metadata feed, on one stream.
 //!
-//! When the stream ends the broker looks for the active controller again and resumes with the same incarnation, which
-//! keeps its broker epoch. Messages of a controller with an older term than one seen before are refused.
+//! When the stream ends the broker looks for the active controller again and resumes with the same
+//! incarnation, which keeps its broker epoch. Messages of a controller with an older term than one seen
+//! before are refused.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,20 +34,20 @@ use crate::state::BrokerState;
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// How often a broker that was decommissioned asks whether it may come back.
+/// How often a decommissioned broker retries its registration.
 const UNWANTED_PAUSE: Duration = Duration::from_secs(5);
 
 /// How long opening a session may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a broker without a session looks whether its disks answer.
+/// How often a broker without a session checks whether its disks still hang.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// What the rest of the broker wants of its session, and what it learns from it.
+/// Controlled shutdown, as negotiated through the session.
 pub struct SessionControl {
     /// Set when the broker wants to stop.
     pub wants_shutdown: watch::Receiver<bool>,
-    /// Told when the controller allows it.
+    /// Set when the controller allows the shutdown.
     pub may_shut_down: watch::Sender<bool>,
 }
 
@@ -71,7 +72,7 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
                 Ok(()) => return,
                 Err(status) => {
                     let reason = (located.node, status.message().to_owned());
-                    // The end of a session is news; the same refusal again is not.
+                    // Log the end of a session, but not the same refusal repeatedly.
                     if started.elapsed() > OPEN_TIMEOUT || reported.as_ref() != Some(&reason) {
                         report(&located, &status);
                         reported = Some(reason);
@@ -99,7 +100,8 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
     }
 }
 
-/// Without a session the controller fences this broker, and others lead: as long as one of its shards waits for a disk in vain.
+/// Waits while a shard is stuck in a disk call. Without a session the controller fences this broker, and
+/// others lead.
 async fn wait_while_it_stands(state: &BrokerState, standstill: &mut Standstill) {
     let mut told = false;
     while look(state, standstill) == Finding::Stands {
@@ -118,7 +120,8 @@ async fn wait_while_it_stands(state: &BrokerState, standstill: &mut Standstill) 
     }
 }
 
-/// Why no later attempt can end better: nobody may take this for a broker that will serve soon.
+/// The errors that no retry can fix. The process must exit, so that it is not mistaken for a broker that will
+/// serve soon.
 fn hopeless(status: &Status) -> Option<(FatalReason, String)> {
     let detail = status::detail_of(status);
     match status::code_of(&detail) {
@@ -126,7 +129,7 @@ fn hopeless(status: &Status) -> Option<(FatalReason, String)> {
             let why = format!("{}: correct `log.dirs` or `controller.quorum.voters`", detail.message);
             Some((FatalReason::ForeignData, why))
         }
-        // A status without details is not a controller's.
+        // A status without details does not come from a controller.
         ErrorCode::UnsupportedVersion if !status.details().is_empty() => {
             Some((FatalReason::FeatureLevel, detail.message))
         }
@@ -221,7 +224,7 @@ async fn session(
                 }
                 send(&out, heartbeat(state, control))?;
             }
-            // News that the controller waits for goes out at once.
+            // Changes that the controller waits for are sent at once.
             changed = published.changed(), if !state.is_active() => {
                 if changed.is_ok() && *published.borrow_and_update() >= target_high {
                     send(&out, heartbeat(state, control))?;
@@ -241,12 +244,11 @@ async fn session(
     }
 }
 
-/// What the controller says of signs of life.
+/// The session's timing, as set by the controller.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Pace {
-    /// How often this broker gives one.
     heartbeat: Duration,
-    /// After how long a silence the session is over, for both sides.
+    /// Both sides end the session after this long without a message.
     silence: Duration,
 }
 
@@ -303,7 +305,7 @@ fn registration(state: &BrokerState) -> RegisterBroker {
         directories: state.working_directories().iter().map(|id| id.to_bytes().to_vec().into()).collect(),
         previous_broker_epoch: state.clean_epoch.map(BrokerEpoch::get),
         metadata_offset: state.fed_offset().get(),
-        // What controllers of release 0.1.0 look at.
+        // Controllers of release 0.1.0 read this field.
         features: [(METADATA_VERSION.to_owned(), Level::HIGHEST.get())].into(),
         levels: Some(LevelRange::SUPPORTED.into()),
     }
@@ -354,7 +356,7 @@ fn take(
         controller_message::Message::Heartbeat(reply) => {
             let is_active = reply.state() == WireState::Active;
             if is_active {
-                // From now on, the metadata have all brokers.
+                // Once this broker is unfenced, its image has all brokers.
                 state.clock.heard(state.node_id, &reply.clocks, state.image().brokers().count());
             }
             state.set_active(is_active);

@@ -1,6 +1,7 @@
 //! Describes the controller quorum, also while it has no leader.
 //!
-//! Only the active controller knows the log ends of the others. Without one, each voter is asked for its own state.
+//! Only the active controller knows the log ends of the others. Without one, each voter is asked for its own
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,16 +17,14 @@ use vltava_proto::v1::{DescribeQuorumRequest, DescribeQuorumResponse};
 use crate::channel;
 use crate::state::BrokerState;
 
-/// How long a controller may take to answer.
+/// How long a controller may take to respond.
 const ANSWER: Duration = Duration::from_secs(1);
 
-/// How many controllers are asked, at most.
+/// The most controllers that are queried.
 const ASKED_MAX: usize = 64;
 
-/// Describes the quorum, within seconds, and says which of its members do not answer.
-///
-/// # Errors
-/// When no controller answers: which were asked, and why each did not.
+/// Describes the quorum within seconds, including which members do not respond. If none does, the error lists
+/// each address with its failure.
 pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Refusal> {
     let mut answers = Vec::new();
     // Its address need not be among the configured ones.
@@ -47,7 +46,7 @@ pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Ref
             });
         }
         while let Some(Ok((address, answer))) = asking.join_next().await {
-            // A controller of 0.1.0 that is not active refuses: so it is there.
+            // An inactive controller of release 0.1.0 returns an error, which shows that it is running.
             let silence =
                 answer.as_ref().err().filter(|status| status.details().is_empty()).map(status::cause_of);
             if let Ok(answer) = &answer {
@@ -56,7 +55,7 @@ pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Ref
             asked.insert(address, silence);
             answers.extend(answer);
         }
-        // They may name others that came later.
+        // The responses may name controllers that were added later.
         let named = answers.iter().flat_map(|answer| answer.voters.iter().chain(&answer.observers));
         let named =
             named.map(|replica| &replica.address).filter(|it| !it.is_empty() && !asked.contains_key(*it));
@@ -72,7 +71,7 @@ pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Ref
     };
     for replica in quorum.voters.iter_mut().chain(&mut quorum.observers) {
         replica.silence = asked.get(&replica.address).cloned().flatten();
-        // A controller of release 0.2.0 does not say which one it is.
+        // A controller of release 0.2.0 does not send its directory id.
         let is_other = |id: &&bytes::Bytes| !id.is_empty() && **id != replica.directory_id;
         replica.answering_directory_id =
             directories.get(&replica.address).filter(is_other).cloned().unwrap_or_default();
@@ -88,14 +87,15 @@ async fn ask(channel: Channel) -> Result<DescribeQuorumResponse, Status> {
     }
 }
 
-/// The newest answer, the leader's own where there is one. What it lacks of the others, they tell themselves.
+/// Takes the newest response, the leader's if there is one, and fills in missing log ends from the other
+/// responses.
 fn together(answers: Vec<DescribeQuorumResponse>) -> Option<DescribeQuorumResponse> {
     let ends: BTreeMap<_, _> = answers
         .iter()
         .flat_map(|answer| answer.voters.iter().chain(&answer.observers))
         .filter_map(|replica| Some(((replica.id, replica.directory_id.clone()), replica.log_end_offset?)))
         .collect();
-    // A controller that is cut off counts terms up, and knows no leader.
+    // A partitioned controller keeps raising its term, and knows no leader.
     let weight = |answer: &DescribeQuorumResponse| {
         let told = answer.voters.iter().filter(|voter| voter.log_end_offset.is_some()).count();
         (answer.leader_id.is_some(), answer.high_watermark, answer.leader_epoch, told)

@@ -1,7 +1,8 @@
 //! The follower's side of replication streams: one task for each broker that leads a partition followed here.
 //!
-//! Shards request subscriptions and report progress. The task maintains the stream, reconnects with backoff, and passes
-//! data to the shards. Data that are read but not yet appended are limited by the bytes granted to the leader.
+//! Shards request subscriptions and report progress. The task maintains the stream, reconnects with backoff,
+//! and passes data to the shards. Data that are read but not yet appended are limited by the bytes granted to
+//! the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,59 +36,46 @@ use crate::shard::handle::ShardHandle;
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(1000);
 
-/// After a refusal a subscription is tried again this much later: the leader may not have heard of its election yet.
+/// The backoff after a refused subscription: the leader may not know of its election yet.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 
-/// A stream on which nobody follows anything is closed after this time.
+/// A stream without subscriptions is closed after this time.
 const IDLE_CLOSE: Duration = Duration::from_secs(30);
 
 /// Messages that may wait for the connection.
 const OUT_QUEUE: usize = 16;
 
-/// What a shard wants followed, as of now.
+/// A shard's request to follow a partition, with the current state of the local log.
 #[derive(Clone)]
 pub struct FollowSpec {
-    /// The partition.
     pub partition: TopicPartition,
-    /// Who owns it here.
     pub shard: ShardHandle,
-    /// The epoch in which the leader leads.
+    /// The leader's epoch.
     pub epoch: LeaderEpoch,
-    /// The first offset held here.
     pub log_start: Offset,
-    /// Where the log ends here.
     pub log_end: Offset,
-    /// Up to where it is on stable storage.
     pub durable_end: Offset,
-    /// The leader epoch of the last record here.
+    /// The leader epoch of the last local record.
     pub last_epoch: Option<LeaderEpoch>,
-    /// The directory that holds it.
     pub directory: DirectoryId,
 }
 
-/// A partition that a shard cannot have followed for now.
+/// A partition that a shard temporarily cannot follow.
 #[derive(Clone)]
 pub struct SuspendSpec {
-    /// The partition.
     pub partition: TopicPartition,
-    /// Who owns it here.
     pub shard: ShardHandle,
-    /// The epoch in which the leader leads.
+    /// The leader's epoch.
     pub epoch: LeaderEpoch,
-    /// The directory that holds it here.
     pub directory: DirectoryId,
 }
 
-/// How far a partition has come here.
+/// The progress of a local follower replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// In which epoch it is followed.
     pub epoch: LeaderEpoch,
-    /// The first offset.
     pub log_start: Offset,
-    /// Where the log ends.
     pub log_end: Offset,
-    /// Up to where it is on stable storage.
     pub durable_end: Offset,
 }
 
@@ -97,23 +85,24 @@ pub struct Followers {
     runtime: tokio::runtime::Handle,
 }
 
-/// What the tasks share.
+/// Shared by the tasks of all streams.
 struct Own {
     streams: Mutex<Streams>,
-    /// Connections made so far, to whomever: a leader that gets something of an earlier one late must know that it is old.
+    /// Numbers the connections to all leaders, so that a leader can recognise a late message of an earlier
+    /// one as stale.
     connections: AtomicU64,
     registration: Arc<Registration>,
-    /// Names the leaders' addresses.
+    /// Has the leaders' addresses.
     image: Arc<ArcSwap<Image>>,
     dialer: Dialer,
-    /// How many bytes a leader may have under way to this broker.
+    /// How many bytes a leader may have in flight to this broker.
     window: u64,
 }
 
 #[derive(Default)]
 struct Streams {
     by_leader: BTreeMap<NodeId, Arc<Stream>>,
-    /// No more are begun.
+    /// No new streams are started.
     closed: bool,
 }
 
@@ -122,7 +111,7 @@ struct Wishes {
     follow: BTreeMap<TopicPartition, FollowSpec>,
     unfollow: BTreeSet<TopicPartition>,
     progress: BTreeMap<TopicPartition, Report>,
-    /// Said once: whoever wants it said again says so.
+    /// Sent once; the shard repeats it if needed.
     suspend: BTreeMap<TopicPartition, SuspendSpec>,
     ended: bool,
 }
@@ -138,7 +127,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Followers {
-    /// No streams yet. Tasks run on the runtime that this is called on.
+    /// The streams' tasks will run on the caller's runtime.
     pub fn new(
         registration: Arc<Registration>,
         image: Arc<ArcSwap<Image>>,
@@ -160,7 +149,7 @@ impl Followers {
         }
     }
 
-    /// Begins to follow, or follows anew. Called from shard threads.
+    /// Subscribes or resubscribes. Called from shard threads.
     pub fn follow(&self, leader: NodeId, spec: FollowSpec) {
         self.on_stream(leader, |wishes| {
             wishes.unfollow.remove(&spec.partition);
@@ -170,7 +159,7 @@ impl Followers {
         });
     }
 
-    /// Follows no more for now, and tells the leader so. Called from shard threads.
+    /// Stops following temporarily, and tells the leader. Called from shard threads.
     pub fn suspend(&self, leader: NodeId, spec: SuspendSpec) {
         self.on_stream(leader, |wishes| {
             wishes.follow.remove(&spec.partition);
@@ -180,7 +169,7 @@ impl Followers {
         });
     }
 
-    /// Changes what is wished of a leader, to which there is a stream from then on.
+    /// Changes the pending updates for a leader, and starts a stream to it if there is none.
     fn on_stream(&self, leader: NodeId, change: impl FnOnce(&mut Wishes)) {
         let mut streams = lock(&self.own.streams);
         if streams.closed {
@@ -195,7 +184,6 @@ impl Followers {
         stream.returned.changed.notify_one();
     }
 
-    /// Follows no more.
     pub fn unfollow(&self, leader: NodeId, partition: TopicPartition) {
         self.with(leader, |wishes| {
             wishes.follow.remove(&partition);
@@ -205,7 +193,7 @@ impl Followers {
         });
     }
 
-    /// Reports how far partitions have come; a later report replaces an earlier one. Each stream is woken once.
+    /// Reports the progress of partitions; a later report replaces an earlier one. Each stream is woken once.
     pub fn progress(&self, reports: impl IntoIterator<Item = (NodeId, TopicPartition, Report)>) {
         let streams = &lock(&self.own.streams).by_leader;
         let mut woken = BTreeSet::new();
@@ -229,13 +217,13 @@ impl Followers {
     }
 }
 
-/// What is followed on one connection.
+/// The subscriptions on one connection.
 #[derive(Default)]
 struct Slots {
     next: u32,
     by_slot: BTreeMap<u32, Followed>,
     by_partition: BTreeMap<TopicPartition, u32>,
-    /// What the leader was told is not followed for now.
+    /// Partitions that were reported to the leader as suspended.
     suspended: BTreeMap<TopicPartition, Followed>,
 }
 
@@ -282,7 +270,7 @@ async fn run(stream: Arc<Stream>, own: Arc<Own>) {
     }
 }
 
-/// Takes an idle stream out of the register, unless a wish came meanwhile.
+/// Removes an idle stream, unless an update was queued meanwhile.
 fn retire(stream: &Arc<Stream>, own: &Own) -> bool {
     let streams = &mut lock(&own.streams).by_leader;
     let wishes = lock(&stream.wishes);
@@ -335,7 +323,8 @@ async fn connection(
                     return Ok(Ended::Closed);
                 }
                 if own.registration.epoch() != broker_epoch {
-                    // It left the cluster and came back: the leader knows this stream as that of a broker that is gone.
+                    // This broker left the cluster and came back: the leader knows this stream under the old
+                    // broker epoch.
                     return Err(Status::aborted("this broker registered anew"));
                 }
                 let message = collect(stream, slots);
@@ -367,7 +356,7 @@ fn hello(own: &Own, leader: NodeId, broker_epoch: BrokerEpoch) -> ReplicaHello {
     }
 }
 
-/// Turns the shards' wishes into one message.
+/// Drains the pending updates into one message.
 fn collect(stream: &Stream, slots: &mut Slots) -> FollowerMessage {
     let mut wishes = lock(&stream.wishes);
     let mut message = FollowerMessage::default();
@@ -432,7 +421,7 @@ async fn receive(stream: &Arc<Stream>, slots: &mut Slots, message: LeaderMessage
     }
     for data in message.data.chunk_by(|one, next| one.slot == next.slot) {
         let Some(followed) = slots.by_slot.get(&data[0].slot) else {
-            // Unfollowed while it was under way: the bytes are spent all the same.
+            // Unfollowed while the data was in flight: its bytes still have to be released.
             stream.returned.add(length(data));
             continue;
         };
@@ -453,7 +442,7 @@ async fn receive(stream: &Arc<Stream>, slots: &mut Slots, message: LeaderMessage
         let Some(suspended) = slots.suspended.get(&partition) else { continue };
         if suspended.epoch == LeaderEpoch::new(begins.leader_epoch) {
             let log_start = Offset::new(begins.log_start_offset);
-            // No more than that is said to be committed.
+            // Only the log start is known to be committed.
             tell(suspended, LeaderAnswer::Watermark { high_watermark: log_start, log_start }).await;
         }
     }
@@ -465,12 +454,13 @@ async fn tell(followed: &Followed, answer: LeaderAnswer) {
     followed.shard.send_patiently(command).await;
 }
 
-/// How many bytes of batches pieces of one partition hold.
+/// The total size of the batches in `pieces`, in bytes.
 fn length(pieces: &[ReplicaData]) -> u64 {
     pieces.iter().map(|piece| piece.batches.len() as u64).sum()
 }
 
-/// What one message holds of one partition: pieces that follow on each other, the last of which knows the watermarks best.
+/// Converts one partition's contiguous pieces of a message to a command. The last piece has the newest
+/// watermarks.
 fn batches(stream: &Arc<Stream>, followed: &Followed, pieces: &[ReplicaData]) -> Result<Command, Status> {
     let receipt = Receipt::new(length(pieces), stream.returned.clone());
     let mut batches = Vec::with_capacity(pieces.len());

@@ -1,7 +1,8 @@
-//! The leader's side of a replication stream: receives subscriptions and progress, pushes batches and watermarks.
+//! The leader's side of a replication stream: receives subscriptions and progress, pushes batches and
+//! watermarks.
 //!
-//! Two tasks for each stream: one receives from the follower, one sends (`sender`). So a follower that is slow to take
-//! data can always report progress.
+//! Two tasks for each stream: one receives from the follower, one sends (`sender`). So a follower that is
+//! slow to take data can always report progress.
 
 mod bound;
 mod copies;
@@ -40,13 +41,11 @@ const OUT_QUEUE: usize = 4;
 /// How many accepted subscriptions may wait for the sender.
 const JOIN_QUEUE: usize = 1024;
 
-/// Followed partitions on one stream: more is a broken peer.
+/// The most subscriptions on one stream; more indicates a broken peer.
 const SLOTS_MAX: usize = 200_000;
 
-/// Serves one stream until it ends; the receiver is the response stream.
-///
-/// # Errors
-/// When the first message is no valid hello.
+/// Serves one stream until it ends, and returns the response stream. Fails if the first message is not a
+/// valid hello.
 pub async fn serve(
     state: Arc<BrokerState>,
     mut inbound: Streaming<FollowerMessage>,
@@ -68,7 +67,7 @@ pub async fn serve(
         sending.abort();
         if let Err(status) = ended {
             tracing::debug!(%status, "replication stream ended");
-            // The peer may be gone: whether this arrives does not matter.
+            // Best effort: the peer may be gone.
             let _ = out.try_send(Err(status));
         }
     });
@@ -97,7 +96,7 @@ fn check_hello(state: &BrokerState, hello: &ReplicaHello) -> Result<Peer, Status
     })
 }
 
-/// Who is at the other end of a stream.
+/// The broker at the other end of a stream.
 #[derive(Clone, Copy)]
 struct Peer {
     node: NodeId,
@@ -115,7 +114,7 @@ struct Reader {
     slots: BTreeMap<u32, Accepted>,
 }
 
-/// A partition that this follower was let in to.
+/// An accepted subscription, as the receiving task knows it.
 struct Accepted {
     handle: PartitionHandle,
     epoch: LeaderEpoch,
@@ -185,7 +184,7 @@ impl Reader {
             return Err(bad("an id is not 16 bytes long"));
         };
         let partition = TopicPartition::new(topic, PartitionIndex::new(suspension.partition));
-        // Where the partition is not known yet, this is said again.
+        // If the partition is not known yet, the follower will repeat the suspension.
         let Some(handle) = self.state.partition(partition) else { return Ok(()) };
         let Peer { node, broker_epoch, .. } = self.follower;
         let leader_epoch = LeaderEpoch::new(suspension.leader_epoch);
@@ -193,7 +192,7 @@ impl Reader {
             FollowerSuspended { follower: ReplicaIdentity { node, broker_epoch, directory }, leader_epoch };
         handle.send_patiently(Command::FollowerSuspended { partition, word }).await;
         let log_start = handle.shared().log_start();
-        // Only now: a shard stops leading before it shows what comes after.
+        // Check after reading the offset: a shard gives up leadership before it publishes later offsets.
         if handle.shared().leader_epoch() != Some(leader_epoch) {
             return Ok(());
         }
@@ -207,7 +206,7 @@ impl Reader {
     }
 
     async fn progress(&self, progress: Progress) {
-        // A slot that is unknown was unfollowed a moment ago.
+        // An unknown slot was just unfollowed.
         let Some(accepted) = self.slots.get(&progress.slot) else { return };
         self.flight.synced(progress.slot, Offset::new(progress.synced_end_offset));
         let log_start = Offset::new(progress.log_start_offset);
@@ -283,7 +282,7 @@ impl Reader {
                     shared: handle.shared().clone(),
                     reader,
                     epoch,
-                    // Below its start nothing is read; what is there comes with the batch that reaches over it.
+                    // Nothing is read below the log start; earlier records come with the batch that spans it.
                     next: from.max(log_start),
                     log_end: from,
                     sent_watermark: high_watermark,

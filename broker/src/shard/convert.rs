@@ -1,4 +1,5 @@
-//! Converts between the types of metadata, configs and logs and those of a partition's state machine. Decides nothing.
+//! Converts between the types of metadata, configs and logs and those of a partition's state machine. Decides
+//! nothing.
 
 use std::time::Duration;
 
@@ -29,9 +30,9 @@ pub(super) fn local_log(log: &Log, high_watermark: Offset) -> LocalLog {
     }
 }
 
-/// What a topic's configuration means for a log.
+/// The log's part of a topic's config.
 pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
-    // All of them, so that a new one does not compile before somebody reads it.
+    // Exhaustive, so that a new config does not compile until it is handled.
     let &TopicConfig {
         retention_ms,
         retention_bytes,
@@ -43,26 +44,26 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         preallocate,
         cleanup,
         max_compaction_lag_ms,
-        // Whoever asks groups how far they have read: `host.rs`.
+        // Read by retention: `host/upkeep.rs`.
         retention_until_consumed: _,
         retention_until_consumed_max_bytes: _,
-        // Whoever takes clients' batches: `requests/append.rs`.
+        // Read when a client's batch is checked: `requests/append.rs`.
         compression: _,
         max_message_bytes: _,
         timestamp_type: _,
         timestamp_before_max_ms: _,
         timestamp_after_max_ms: _,
-        // The partition's machine: `settings`.
+        // Read by the partition's state machine: `settings`.
         min_insync_replicas: _,
         unclean_leader_election: _,
-        // Whoever syncs relaxed logs: `host/flush.rs`.
+        // Read when relaxed logs are synced: `host/flush.rs`.
         flush_messages: _,
         flush_ms: _,
-        // Whoever compacts logs: `compaction.rs`.
+        // Read by `compaction.rs`.
         delete_retention_ms: _,
         min_cleanable_dirty_ppm: _,
         min_compaction_lag_ms: _,
-        // The controller, when somebody wants to delete the topic.
+        // Read by the controller when the topic is to be deleted.
         is_delete_protected: _,
     } = config;
     // The active segment is never compacted.
@@ -81,22 +82,22 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
     }
 }
 
-/// What a topic and the cluster are configured to.
+/// The state machine's part of the topic's and the cluster's configs.
 pub(super) fn settings(assign: &Assign) -> Settings {
     let durability = if assign.config.is_synced() { Durability::Synced } else { Durability::Relaxed };
     let unclean_election = match assign.config.unclean_leader_election {
         true => UncleanElection::Allowed,
         false => UncleanElection::Forbidden,
     };
-    // All of them, so that a new one does not compile before somebody reads it.
+    // Exhaustive, so that a new config does not compile until it is handled.
     let ClusterConfig {
         replica_lag_time_max_ms,
         replica_stall_time_max_ms,
-        // Whoever creates topics: `kafka/metadata.rs`, and the controller.
+        // Read when topics are created: `kafka/metadata.rs`, and the controller.
         auto_create_topics: _,
         num_partitions: _,
         default_replication_factor: _,
-        // The controller.
+        // Read by the controller.
         auto_leader_rebalance: _,
         leader_imbalance_check_interval_ms: _,
         broker_session_timeout_ms: _,
@@ -111,12 +112,12 @@ pub(super) fn settings(assign: &Assign) -> Settings {
     }
 }
 
-/// What metadata say of a partition and of those that hold it.
+/// A partition's state and its eligible replicas, from metadata.
 pub(super) fn assignment(assign: &Assign) -> Assignment {
     Assignment { state: partition_state(&assign.image), eligible: assign.eligible.clone() }
 }
 
-/// A partition's metadata as its machine takes it.
+/// Converts a partition's metadata for its state machine.
 pub fn partition_state(image: &PartitionImage) -> PartitionState {
     PartitionState {
         leader: image.leader,

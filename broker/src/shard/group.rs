@@ -11,55 +11,46 @@ use vltava_threads::queue::Sender;
 
 use crate::directories::Directories;
 
-/// Up to where a partition is durable.
+/// The position up to which a group makes a partition durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Durable {
-    /// Which partition.
     pub partition: TopicPartition,
-    /// Where its log ended when the group was handed over.
+    /// The log end when the group was submitted.
     pub up_to: LogPosition,
 }
 
-/// News from the journal's threads.
+/// A result from the journal's threads.
 pub enum Completion {
-    /// A group.
+    /// A journal group was synced.
     Group {
-        /// Of which directory.
         directory: DirectoryId,
         /// What it made durable, or why the directory failed.
         outcome: Result<Vec<Durable>, String>,
     },
     /// A sync of a relaxed log.
     Sync {
-        /// Of which directory.
         directory: DirectoryId,
-        /// Which log.
         partition: TopicPartition,
-        /// Of which host: another may have taken its place.
+        /// Identifies the host, which may have been replaced since.
         host: Token,
-        /// What was synced.
         point: SyncPoint,
-        /// Where the log ended by then.
+        /// The log end when the sync began.
         up_to: LogPosition,
-        /// Whether it worked.
         outcome: Result<(), String>,
     },
     /// The leader epochs of a log were saved.
     Epochs {
-        /// Which log's.
         partition: TopicPartition,
-        /// Of which host: another may have taken its place.
+        /// Identifies the host, which may have been replaced since.
         host: Token,
-        /// Those that were.
         epochs: UnsavedEpochs,
-        /// Whether it worked.
         outcome: io::Result<()>,
-        /// The sync of a relaxed log for whose end that had to be.
+        /// The sync of a relaxed log whose completion waits for this save.
         flushed: Option<(SyncPoint, LogPosition)>,
     },
 }
 
-/// So many entries of one directory are handed over without waiting for the turn to end.
+/// A directory's group is submitted at this many entries, without waiting for the turn to end.
 const ENTRIES_MAX: usize = 4096;
 
 /// Entries of one turn, by directory.
@@ -75,30 +66,29 @@ struct Group {
 }
 
 impl Groups {
-    /// Adds a change; says whether it is the group's first of that partition.
+    /// Adds a change; returns whether it is the partition's first in the group.
     pub fn add(&mut self, directory: DirectoryId, entry: JournalEntry, durable: Durable) -> bool {
         let group = self.by_directory.entry(directory).or_default();
         group.entries.push(entry);
         group.durable.insert(durable.partition, durable).is_none()
     }
 
-    /// Whether a group is as large as it should get.
+    /// Whether any group has reached [`ENTRIES_MAX`].
     pub fn are_large(&self) -> bool {
         self.by_directory.values().any(|group| group.entries.len() >= ENTRIES_MAX)
     }
 
-    /// Whether nothing waits.
     pub fn is_empty(&self) -> bool {
         self.by_directory.is_empty()
     }
 
-    /// Hands all groups to their journals; what a full journal refuses stays for the next turn.
+    /// Submits all groups to their journals. A group that a full journal refuses stays for the next turn.
     pub fn submit(&mut self, directories: &Directories, done: &Sender<Completion>) {
         let mut refused = BTreeMap::new();
         for (directory, group) in std::mem::take(&mut self.by_directory) {
             let Group { entries, durable } = group;
             let failed = |reason: String| {
-                // A shard that is gone needs no news.
+                // The shard may have exited.
                 let _ = done.send(Completion::Group { directory, outcome: Err(reason) });
             };
             let Some(journal) = directories.journal(directory) else {
@@ -129,7 +119,8 @@ impl Groups {
     }
 }
 
-/// Takes the marks of one partition out of what was put aside: how many there were. `None` when a group failed.
+/// Removes one partition's marks from the stashed completions, and returns their number; `None` if a group
+/// failed.
 pub fn take_marks(stash: &mut VecDeque<Completion>, partition: TopicPartition) -> Option<u32> {
     let mut taken = 0;
     for completion in stash {

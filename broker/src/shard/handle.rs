@@ -9,31 +9,27 @@ use vltava_threads::queue::{Refused, Sender};
 use super::command::Command;
 use super::shared::PartitionShared;
 
-/// How long a sender that must not give up waits before it tries a full queue again.
+/// The delay before a full queue is retried.
 const PATIENCE: Duration = Duration::from_micros(500);
 
-/// The queue of a shard is full: nothing was done, the request may be sent again.
+/// The shard's queue is full. Nothing was done, and the request may be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the shard's queue is full")]
 pub struct QueueFull;
 
-/// The way to one shard.
+/// Sends commands to one shard.
 #[derive(Clone)]
 pub struct ShardHandle {
     queue: Sender<Command>,
 }
 
 impl ShardHandle {
-    /// Wraps the sending end of a shard's queue.
     pub(crate) fn new(queue: Sender<Command>) -> Self {
         Self { queue }
     }
 
-    /// Hands over a client's request, or refuses it when the queue is full. A closed shard drops the command, and with it
-    /// the one-shot channel on which the asker waits.
-    ///
-    /// # Errors
-    /// When the queue is full.
+    /// Queues a client's request, or fails if the queue is full. A closed shard drops the command, and with
+    /// it the one-shot channel on which the caller waits.
     pub fn send(&self, command: Command) -> Result<(), QueueFull> {
         match self.queue.send(command) {
             Ok(()) | Err(Refused::Disconnected(_)) => Ok(()),
@@ -41,8 +37,8 @@ impl ShardHandle {
         }
     }
 
-    /// Hands over what must not be lost, waiting for room. The waiting is the backpressure on the stream that it came
-    /// from.
+    /// Queues a command that must not be lost, and waits while the queue is full. The wait is the
+    /// backpressure on the stream that it came from.
     pub async fn send_patiently(&self, command: Command) {
         let mut command = command;
         loop {
@@ -54,13 +50,13 @@ impl ShardHandle {
         }
     }
 
-    /// How many commands wait.
+    /// The number of queued commands.
     pub fn depth(&self) -> usize {
         self.queue.len()
     }
 }
 
-/// The way to one partition.
+/// A partition's shared state, and the shard that owns it.
 #[derive(Clone)]
 pub struct PartitionHandle {
     shared: Arc<PartitionShared>,
@@ -68,25 +64,20 @@ pub struct PartitionHandle {
 }
 
 impl PartitionHandle {
-    /// A partition and its owner.
     pub(crate) fn new(shared: Arc<PartitionShared>, shard: ShardHandle) -> Self {
         Self { shared, shard }
     }
 
-    /// Which partition.
     pub fn partition(&self) -> TopicPartition {
         self.shared.partition()
     }
 
-    /// What may be read without asking the shard.
+    /// The state that can be read without asking the shard.
     pub fn shared(&self) -> &Arc<PartitionShared> {
         &self.shared
     }
 
     /// As [`ShardHandle::send`].
-    ///
-    /// # Errors
-    /// When the queue is full.
     pub fn send(&self, command: Command) -> Result<(), QueueFull> {
         self.shard.send(command)
     }

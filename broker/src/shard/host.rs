@@ -28,18 +28,18 @@ use super::turn::{Ack, Shortage, Turn};
 use crate::replication::follower::Report;
 use crate::wake::WakeSet;
 
-/// Who waits for an answer.
+/// A request that waits for its response.
 enum Reply {
     Produce {
         reply: oneshot::Sender<Result<Produced, Unacknowledged>>,
-        /// Where its batch is in the log; `None` when the machine gave it no place.
+        /// The batch's base offset; `None` if the state machine assigned none.
         place: Option<Offset>,
     },
     Subscribe(Box<Subscribe>),
     Delete(oneshot::Sender<Result<Offset, ErrorCode>>),
 }
 
-/// A follower's stream that has to be woken when there is news.
+/// A follower's stream, to be woken when there is something to send.
 struct Subscriber {
     follower: NodeId,
     subscription: Token,
@@ -47,40 +47,40 @@ struct Subscriber {
     wake: Arc<WakeSet>,
 }
 
-/// Whether the effects of a step could be carried out so far.
+/// Whether the effects of a step have succeeded so far.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Carried {
     #[default]
     Out,
-    /// One failed: nothing that is left of the step may be done.
+    /// An effect failed: the rest of the step must be skipped.
     Failed,
 }
 
-/// A deletion of records that waits until no in-sync replica has them: else the next leader could bring them back.
+/// A deletion of records that waits until no in-sync replica has them. Otherwise the next leader could bring
+/// them back.
 struct Deletion {
     log_start: Offset,
     deadline: Time,
     reply: oneshot::Sender<Result<Offset, ErrorCode>>,
 }
 
-/// For how long at least nothing is appended after an append found no room: a disk that says that it has some may have too
-/// little.
+/// The shortest suspension after an append ran out of space: a disk that reports free space may still have
+/// too little.
 const HINDERED_MIN: Duration = Duration::from_millis(500);
 
 /// How long a deletion waits for the in-sync replicas.
 const DELETION_WAIT: Duration = Duration::from_secs(30);
 
-/// What events bring along for the effects that they cause.
+/// The data that a step's effects need besides the effects themselves.
 #[derive(Default)]
 pub struct Payload {
-    /// Clients' batches, or the leader's: where they belong in the log, in order.
+    /// Batches from clients or the leader, in order, with their offsets set.
     pub batches: Vec<Batch>,
-    /// The requests that end with this step.
+    /// The requests that this step completes.
     acks: Vec<Ack>,
     carried: Carried,
 }
 
-/// See the module.
 pub struct Host {
     partition: TopicPartition,
     shared: Arc<PartitionShared>,
@@ -88,31 +88,32 @@ pub struct Host {
     log: Log,
     reader: LogReader,
     directory: DirectoryId,
-    /// Tells this host from one that held the same partition before.
+    /// Distinguishes this host from earlier hosts of the same partition.
     id: Token,
     assign: Assign,
     replies: BTreeMap<Token, Reply>,
     subscribers: Vec<Subscriber>,
     following: Option<NodeId>,
     flush: Flush,
-    /// When the oldest record was appended that no sync has covered or is about to; only of a relaxed log.
+    /// For a relaxed log: when the oldest record was appended that no finished or running sync covers.
     unsynced_since: Option<Time>,
-    /// Whether the shard is to remind it of that.
+    /// Whether the shard has a flush timer for that record.
     has_alarm: bool,
     epochs: Epochs,
-    /// Groups that hold something of this partition and are not durable yet, the one being gathered among them.
+    /// The journal groups with entries of this partition that are not durable yet, including the one being
+    /// built.
     in_flight: u32,
-    /// Where the log ended when it was last looked whether it is idle.
+    /// The log end at the last idle check.
     idle_end: Option<Offset>,
-    /// Since when nothing is appended, because there was no room on the disk, or no descriptor.
+    /// Since when appends are suspended for lack of disk space or file descriptors.
     hindered: Option<Time>,
     deletions: Vec<Deletion>,
-    /// Where the logs of followers begin, as they said last.
+    /// The log starts that followers last reported.
     follower_starts: BTreeMap<NodeId, Offset>,
 }
 
 impl Host {
-    /// A partition whose log was just opened and synced.
+    /// `log` must have just been opened and made durable.
     pub fn new(turn: &mut Turn<'_>, log: Log, directory: DirectoryId, assign: Assign) -> Self {
         let local =
             ReplicaIdentity { node: turn.state.node_id, broker_epoch: turn.state.broker_epoch(), directory };
@@ -141,22 +142,21 @@ impl Host {
         }
     }
 
-    /// Its directory.
     pub fn directory(&self) -> DirectoryId {
         self.directory
     }
 
-    /// Tells this host from one that held the same partition before.
+    /// Distinguishes this host from earlier hosts of the same partition.
     pub fn id(&self) -> Token {
         self.id
     }
 
-    /// Whether a reader reads this log, and not one that is gone.
+    /// Whether `reader` reads this log, and not a deleted one.
     pub fn is_read_by(&self, reader: &LogReader) -> bool {
         self.reader.is_of_same_log(reader)
     }
 
-    /// The newest leader epoch that it has known.
+    /// The newest leader epoch that this replica has seen.
     pub fn newest_epoch(&self) -> LeaderEpoch {
         let acted_in = match self.machine.standing() {
             Role::Leading { epoch, .. } | Role::Following { epoch, .. } => Some(epoch),
@@ -165,7 +165,7 @@ impl Host {
         acted_in.max(Some(self.epoch())).unwrap_or_default()
     }
 
-    /// What it was told last.
+    /// The latest assignment.
     pub fn assigned(&self) -> &Assign {
         &self.assign
     }
@@ -175,29 +175,28 @@ impl Host {
         self.log.would_save_epochs(to)
     }
 
-    /// Its log.
     pub fn log(&mut self) -> &mut Log {
         &mut self.log
     }
 
-    /// Gives the log back for closing.
+    /// Returns the log for closing.
     pub fn into_log(self) -> Log {
         self.log
     }
 
-    /// Whether something of it is not durable yet.
+    /// Whether any of its journal entries is not durable yet.
     pub fn is_in_flight(&self) -> bool {
         self.in_flight > 0
     }
 
-    /// Whether ticks have something to do.
+    /// Whether a tick has work to do.
     pub fn wants_tick(&self, now: Time) -> bool {
         self.hindered.is_some()
             || !self.deletions.is_empty()
             || self.machine.next_tick().is_some_and(|due| due <= now)
     }
 
-    /// When its machine wants a tick even if nothing happens.
+    /// The state machine's next timer.
     pub fn next_tick(&self) -> Option<Time> {
         self.machine.next_tick()
     }
@@ -206,11 +205,11 @@ impl Host {
         matches!(self.machine.standing(), Role::Leading { .. })
     }
 
-    /// Committed metadata about it.
+    /// Applies committed metadata.
     pub fn assign(&mut self, turn: &mut Turn<'_>, assign: Assign) {
         let before = settings(&self.assign);
         let after = settings(&assign);
-        // One that was set for a longer time comes too late.
+        // A timer for the old `flush.ms` may fire too late.
         self.has_alarm &= assign.config.flush_ms == self.assign.config.flush_ms;
         self.assign = assign;
         self.configure_log();
@@ -225,8 +224,8 @@ impl Host {
         self.step(turn, Event::Assigned(assignment), Payload::default());
     }
 
-    /// The topic's settings, for the part that this replica plays: from followers nobody reads what was written last, and
-    /// memory that is given back soon is had again without the kernel clearing more of it.
+    /// Applies the topic's config for the current role. Followers get no tail cache: nobody reads their
+    /// newest batches, and memory that is freed soon is reused without the kernel zeroing new pages.
     fn configure_log(&mut self) {
         let mut config = log_config(&self.assign.config);
         if !self.leads() {
@@ -235,8 +234,8 @@ impl Host {
         self.log.configure(config);
     }
 
-    /// Where later appends are not journaled, what is must not be replayed over them; where they are from now on, what is not
-    /// must not be missing before them.
+    /// Journals a sync of the segments. If later appends bypass the journal, old frames must not be replayed
+    /// over them. If they are journaled from now on, the unjournaled records before them must not be missing.
     fn hand_over_to_segments(&mut self, turn: &mut Turn<'_>) {
         match self.log.sync_point() {
             Ok(point) => {
@@ -251,26 +250,27 @@ impl Host {
         self.assign.image.leader_epoch
     }
 
-    /// Feeds the machine and does what it says.
+    /// Steps the state machine and runs its effects.
     pub fn step(&mut self, turn: &mut Turn<'_>, event: Event, payload: Payload) {
         let mut effects = turn.take_effects();
         self.machine.step(event, turn.now, &mut effects);
         self.carry_out(turn, effects, payload);
     }
 
-    /// Does what the machine says after one event or several.
+    /// Runs the effects of one or more events.
     fn carry_out(&mut self, turn: &mut Turn<'_>, mut effects: Vec<Effect>, mut payload: Payload) {
         payload.acks = turn.take_acks();
         for effect in effects.drain(..) {
             self.run(turn, effect, &mut payload);
         }
         turn.give_effects(effects);
-        // After a failure the machine believes more than was done. It is told right after this; until then nobody is to hear of it.
+        // After a failure the state machine is ahead of the log. It is corrected right after this; until then
+        // its offsets must not be published.
         let is_done = payload.carried == Carried::Out;
         if is_done {
             self.publish(turn);
         }
-        // Now that others find what was written.
+        // Acknowledge only after the new offsets are visible to readers.
         for (token, result) in payload.acks.drain(..) {
             self.acknowledge(turn, token, result);
         }
@@ -280,7 +280,7 @@ impl Host {
         }
     }
 
-    /// Shows the new offsets, and wakes followers' streams.
+    /// Publishes the new offsets, and wakes followers' streams.
     fn publish(&mut self, turn: &mut Turn<'_>) {
         let offsets = self.machine.offsets();
         self.shared.set_durable_end(offsets.durable_end);
@@ -301,7 +301,7 @@ impl Host {
             self.report(turn);
         }
         if !began_later && !grew {
-            // Of a watermark alone streams take notice by themselves: most go out with the next data.
+            // Streams poll for a new watermark themselves: it usually goes out with the next data.
             return;
         }
         for subscriber in &self.subscribers {
@@ -309,7 +309,7 @@ impl Host {
         }
     }
 
-    /// Tells the leader how far this replica is.
+    /// Reports this replica's progress to the leader.
     fn report(&self, turn: &mut Turn<'_>) {
         if let Role::Following { leader, epoch } = self.machine.standing() {
             let offsets = self.machine.offsets();
@@ -323,13 +323,12 @@ impl Host {
         }
     }
 
-    /// A follower reports.
     pub fn follower_progress(&mut self, turn: &mut Turn<'_>, progress: FollowerProgress, log_start: Offset) {
         self.follower_starts.insert(progress.follower.node, log_start);
         self.step(turn, Event::FollowerProgress(progress), Payload::default());
     }
 
-    /// Answers deletions that every in-sync replica has made, or that have waited too long.
+    /// Completes deletions that every in-sync replica has applied, or that have timed out.
     fn complete_deletions(&mut self, turn: &Turn<'_>) {
         if self.deletions.is_empty() {
             return;
@@ -353,7 +352,6 @@ impl Host {
         }
     }
 
-    /// A follower subscribes.
     pub fn subscribe(&mut self, turn: &mut Turn<'_>, request: Subscribe) {
         let token = turn.token();
         let event = Event::FollowerSubscribe(FollowerSubscribe {
@@ -371,13 +369,13 @@ impl Host {
         self.step(turn, event, Payload::default());
     }
 
-    /// Where the first batch begins, as far as that matters to a follower whose log ends at `log_end`.
+    /// The base offset of the first batch, if it matters to a follower whose log ends at `log_end`.
     fn first_batch(&self, log_end: Offset) -> Offset {
         let log_start = self.machine.offsets().log_start;
         if log_end > log_start {
             return log_start;
         }
-        // Empty; or it can't be read, which the follower is told when it reads.
+        // The log is empty, or unreadable, which the follower learns when it reads.
         self.reader.base_of(log_start, self.log.log_end()).ok().flatten().unwrap_or(log_start)
     }
 
@@ -391,7 +389,7 @@ impl Host {
         }
     }
 
-    /// The leader sent batches.
+    /// Appends batches from the leader.
     pub fn leader_data(
         &mut self,
         turn: &mut Turn<'_>,
@@ -401,7 +399,7 @@ impl Host {
         log_start: Offset,
     ) {
         if !turn.state.directories.has_room(self.directory) {
-            // Not taken: the leader goes on without this replica until there is room.
+            // Drop the data: the leader continues without this replica until there is space.
             return self.suspend_appends(turn, Shortage::DiskSpace);
         }
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
@@ -427,7 +425,7 @@ impl Host {
         self.step(turn, event, Payload { batches, ..Payload::default() });
     }
 
-    /// Appends nothing for a while, and tells the other replicas.
+    /// Suspends appends temporarily, and tells the other replicas.
     pub fn suspend_appends(&mut self, turn: &mut Turn<'_>, shortage: Shortage) {
         let why = match shortage {
             Shortage::DiskSpace => {
@@ -442,7 +440,6 @@ impl Host {
         }
     }
 
-    /// Time passed.
     pub fn tick(&mut self, turn: &mut Turn<'_>) {
         let is_over = self.hindered.is_some_and(|since| turn.now.since(since) >= HINDERED_MIN);
         if is_over && turn.state.directories.has_room(self.directory) {
@@ -453,7 +450,7 @@ impl Host {
         self.step(turn, Event::Tick, Payload::default());
     }
 
-    /// Records below an offset are to go.
+    /// Deletes the records below `before`, or below the high watermark.
     pub fn delete_records(
         &mut self,
         turn: &mut Turn<'_>,
@@ -465,13 +462,13 @@ impl Host {
         self.step(turn, Event::DeleteRecords { token, before }, Payload::default());
     }
 
-    /// A group that held something of this partition is durable.
+    /// A journal group with entries of this partition is durable.
     pub fn durable(&mut self, turn: &mut Turn<'_>, mark: Durable) {
         self.in_flight -= 1;
         self.step(turn, Event::Durable(mark.up_to), Payload::default());
     }
 
-    /// Serves nobody any more.
+    /// Takes the replica offline.
     pub fn stop(&mut self, turn: &mut Turn<'_>) {
         self.unsynced_since = None;
         self.step(turn, Event::StorageFailed, Payload::default());
@@ -479,6 +476,6 @@ impl Host {
 }
 
 fn answer<T>(reply: oneshot::Sender<T>, outcome: T) {
-    // Whoever asked may have gone.
+    // The caller may be gone.
     let _ = reply.send(outcome);
 }

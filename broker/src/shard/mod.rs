@@ -1,8 +1,8 @@
 //! Shards: threads that own partitions.
 //!
-//! A partition has exactly one writer, its shard. A shard drains its queue, steps the state machines, writes their
-//! appends, submits all of them to the journal as one group, and continues while that syncs. Disk I/O never runs on a
-//! runtime worker.
+//! A partition has exactly one writer, its shard. A shard drains its queue, steps the state machines, writes
+//! their appends, submits all of them to the journal as one group, and continues while that syncs. Disk I/O
+//! never runs on a runtime worker.
 
 pub mod command;
 pub mod convert;
@@ -21,17 +21,15 @@ use vltava_model::TopicPartition;
 
 use handle::ShardHandle;
 
-/// How often recovery points are saved, relaxed logs synced, and logs asked for the memory that they keep while idle.
+/// How often recovery points are saved, relaxed logs are synced, and idle logs release their tail cache.
 pub const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// All shards of a broker.
 #[derive(Clone)]
 pub struct Shards {
     handles: Vec<ShardHandle>,
 }
 
 impl Shards {
-    /// Wraps the handles; there is at least one.
     pub(crate) fn new(handles: Vec<ShardHandle>) -> Self {
         assert!(!handles.is_empty(), "a broker has at least one shard");
         Self { handles }
@@ -49,12 +47,10 @@ impl Shards {
         &self.handles[self.index(partition)]
     }
 
-    /// A shard by its number.
     pub fn get(&self, index: usize) -> &ShardHandle {
         &self.handles[index]
     }
 
-    /// All shards.
     pub fn iter(&self) -> impl Iterator<Item = &ShardHandle> {
         self.handles.iter()
     }

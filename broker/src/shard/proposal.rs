@@ -6,7 +6,7 @@ use vltava_partition::ProposalId;
 
 use super::handle::ShardHandle;
 
-/// An ISR that a leader wants recorded.
+/// A leader's proposal for a new ISR.
 pub struct Proposal {
     pub partition: TopicPartition,
     pub id: ProposalId,
@@ -18,5 +18,5 @@ pub struct Proposal {
     pub shard: ShardHandle,
 }
 
-/// The shards' end. One proposal for each partition is under way at most, so the queue is bounded by the partitions.
+/// The shards' end of the queue. At most one proposal per partition is in flight, which bounds the queue.
 pub type Proposals = mpsc::UnboundedSender<Proposal>;

@@ -1,7 +1,8 @@
-//! The state of a partition that can be read without asking its shard: role, epoch, offsets, and access to its log.
+//! The state of a partition that can be read without asking its shard: role, epoch, offsets, and access to
+//! its log.
 //!
-//! Written by the owning shard only. Readers see a consistent snapshot of (role, epoch, log) and watermarks that only
-//! rise within it.
+//! Written by the owning shard only. Readers see a consistent snapshot of (role, epoch, log) and watermarks
+//! that only rise within it.
 
 use std::io;
 use std::sync::Arc;
@@ -18,45 +19,38 @@ use crate::metrics::traffic::{TopicTraffic, Traffic};
 /// Which records a reader gets: Kafka's `isolation.level`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Isolation {
-    /// All that are replicated, whatever becomes of their transactions.
+    /// All replicated records, regardless of their transactions' outcome.
     ReadUncommitted,
     /// Those below the last stable offset, without those of aborted transactions.
     ReadCommitted,
 }
 
-/// What this broker is to a partition.
+/// This broker's role for a partition.
 #[derive(Clone)]
 pub enum Standing {
-    /// It leads.
     Leading {
-        /// In this epoch.
         epoch: LeaderEpoch,
-        /// Where the log ended when it was elected. Until the watermark reaches it, the end that clients may see is not
-        /// known.
+        /// The log end at the election. Until the high watermark reaches it, the end that clients may see is
+        /// unknown.
         epoch_start: Offset,
-        /// The way to the bytes.
         reader: LogReader,
     },
-    /// It follows.
     Following {
-        /// In this epoch.
         epoch: LeaderEpoch,
-        /// Whom.
         leader: Option<NodeId>,
-        /// The way to the bytes.
         reader: LogReader,
     },
     /// Its directory failed, or it is damaged or of a later release.
     Offline,
 }
 
-/// Tells the shard of what a reader found that keeps the replica from being served.
+/// Reports to the shard that a reader found damage, or data of a later release.
 pub type DamageHook = Box<dyn Fn(TopicPartition, LogReader, Cause, String) + Send + Sync>;
 
-/// What Linux says of a sector that can't be read.
+/// Linux's error for an unreadable sector.
 const EIO: i32 = 5;
 
-/// Stands for the first unstable offset where there is none.
+/// The value of `first_unstable` when no transaction is open.
 const STABLE: u64 = u64::MAX;
 
 /// Whether a file, or a part of it, is not there.
@@ -79,7 +73,7 @@ pub struct PartitionShared {
 }
 
 impl PartitionShared {
-    /// A partition that is being opened, of the topic whose traffic is counted there.
+    /// A partition that is being opened. Its traffic is counted in `topic`.
     pub fn new(partition: TopicPartition, topic: TopicTraffic, on_damage: DamageHook) -> Self {
         Self {
             partition,
@@ -95,32 +89,29 @@ impl PartitionShared {
         }
     }
 
-    /// Which partition.
     pub fn partition(&self) -> TopicPartition {
         self.partition
     }
 
-    /// The topic's name.
     pub fn topic_name(&self) -> &Arc<str> {
         self.traffic.topic().topic()
     }
 
-    /// Topic and partition as people know them, for the log.
+    /// `topic-partition`, for log lines.
     pub fn name(&self) -> String {
         format!("{}-{}", self.topic_name(), self.partition.partition)
     }
 
-    /// What clients write and read of it.
+    /// The counters of client traffic.
     pub fn traffic(&self) -> &Traffic {
         &self.traffic
     }
 
-    /// What this broker is to it.
     pub fn standing(&self) -> Arc<Standing> {
         self.standing.load_full()
     }
 
-    /// The way to its bytes, whatever this broker is to it; `None` when it is offline.
+    /// The log's reader in any role; `None` if the replica is offline.
     pub fn reader(&self) -> Option<LogReader> {
         match &**self.standing.load() {
             Standing::Leading { reader, .. } | Standing::Following { reader, .. } => Some(reader.clone()),
@@ -146,7 +137,8 @@ impl PartitionShared {
         Offset::new(self.high_watermark.load(Ordering::Acquire))
     }
 
-    /// The last stable offset: all transactions that have records below it have ended. Never above the high watermark.
+    /// The last stable offset: all transactions that have records below it have ended. Never above the high
+    /// watermark.
     pub fn last_stable(&self) -> Offset {
         // In this order: a transaction that begins meanwhile lies above this watermark.
         let committed = self.high_watermark();
@@ -162,7 +154,6 @@ impl PartitionShared {
         }
     }
 
-    /// Where the log ends.
     pub fn log_end(&self) -> Offset {
         Offset::new(self.log_end.load(Ordering::Acquire))
     }
@@ -172,13 +163,13 @@ impl PartitionShared {
         Offset::new(self.durable_end.load(Ordering::Acquire))
     }
 
-    /// The next change of standing or watermark. Take it before looking, then await it.
+    /// Completes at the next change of role or watermark. Call it before reading the state, then await it.
     pub fn moved(&self) -> tokio::sync::futures::Notified<'_> {
         self.moved.notified()
     }
 
-    /// A reader met damage, or could not read: the shard decides what that means. What can't be read at all is as good
-    /// as damaged; but that this process may open no more files, for instance, says nothing about the log.
+    /// Passes damage that a reader found to the shard. Missing or unreadable data counts as damage; other
+    /// errors, such as too many open files, say nothing about the log.
     pub fn report_read_error(&self, reader: &LogReader, error: &ReadError) {
         let cause = match error {
             ReadError::Corrupt(_) => Some(Cause::Damage),
@@ -196,19 +187,19 @@ impl PartitionShared {
         }
     }
 
-    /// For the shard: a new standing.
+    /// Called by the shard.
     pub fn set_standing(&self, standing: Standing) {
         self.standing.store(Arc::new(standing));
         self.moved.notify_waiters();
     }
 
-    /// For the shard: the first offset of a transaction that may be open. Comes before the offsets after the same step: a watermark
-    /// must not show a transaction before this does.
+    /// Called by the shard with the first offset of a transaction that may be open. Must precede
+    /// [`Self::set_offsets`] of the same step, so that the watermark never exposes an open transaction.
     pub fn set_first_unstable(&self, first: Option<Offset>) {
         self.first_unstable.store(first.map_or(STABLE, Offset::get), Ordering::Release);
     }
 
-    /// For the shard: offsets after a step. Wakes readers when the watermark or the log start moved.
+    /// Called by the shard after a step. Wakes readers if the watermark or the log start moved.
     pub fn set_offsets(&self, log_start: Offset, high_watermark: Offset, log_end: Offset) {
         self.log_end.store(log_end.get(), Ordering::Release);
         let started = self.log_start.swap(log_start.get(), Ordering::AcqRel) != log_start.get();
@@ -219,15 +210,13 @@ impl PartitionShared {
         }
     }
 
-    /// For the shard: what is on stable storage after a step.
+    /// Called by the shard after a step.
     pub fn set_durable_end(&self, durable_end: Offset) {
         self.durable_end.store(durable_end.get(), Ordering::Release);
     }
 
-    /// Access as a leader, in the epoch that the client believes in.
-    ///
-    /// # Errors
-    /// The code that tells the client whom to ask, or to wait.
+    /// Checks that this broker leads in the epoch that the client expects, and returns the epoch, its start
+    /// offset and a reader. The error tells the client to refresh its metadata or to retry.
     pub fn lead(&self, expected: Option<LeaderEpoch>) -> Result<(LeaderEpoch, Offset, LogReader), ErrorCode> {
         match &**self.standing.load() {
             Standing::Leading { epoch, epoch_start, reader } => match expected {

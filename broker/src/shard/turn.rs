@@ -1,4 +1,5 @@
-//! The resources that a partition may use during a turn of its shard, and the work that it leaves for after the turn.
+//! The resources that a partition may use during a turn of its shard, and the work that it leaves for after
+//! the turn.
 //!
 //! Knows nothing of when a turn begins or ends.
 
@@ -20,29 +21,27 @@ use crate::shard::proposal::Proposals;
 use crate::state::BrokerState;
 use crate::wake::WakeSet;
 
-/// How soon a group that a full journal refused is offered again.
+/// The delay before a group that a full journal refused is submitted again.
 pub(super) const OFFER_AGAIN: Duration = Duration::from_millis(1);
 
-/// What a host may use while it works.
+/// The resources that a host may use during a turn.
 pub struct Turn<'a> {
-    /// The broker.
     pub state: &'a Arc<BrokerState>,
-    /// This shard, for answers that come back to it.
+    /// This shard, for responses that come back to it.
     pub shard: &'a ShardHandle,
-    /// Where ISR changes are proposed.
     pub proposals: &'a Proposals,
-    /// What this turn has changed.
+    /// This turn's journal entries.
     pub groups: &'a mut Groups,
     /// Monotonic time.
     pub now: Time,
-    /// The cluster's time in milliseconds since 1970: when something is appended.
+    /// The cluster's time in milliseconds since 1970, for append times.
     pub wall_ms: i64,
     /// Recovery points that moved.
     pub points: &'a mut Vec<(DirectoryId, TopicPartition, Offset)>,
     pub(super) tools: &'a mut Tools,
 }
 
-/// What to do with a host when it is not at work.
+/// Work that runs once the host's current call has returned.
 pub(super) enum After {
     Fail(TopicPartition, DirectoryId, String),
     Damaged(TopicPartition, Cause, String),
@@ -51,17 +50,17 @@ pub(super) enum After {
     Settled(TopicPartition),
 }
 
-/// What keeps a partition from appending for a while.
+/// Why a partition temporarily cannot append.
 #[derive(Clone, Copy, Debug)]
 pub enum Shortage {
     DiskSpace,
     FileDescriptors,
 }
 
-/// The end of a request.
+/// The result of a request.
 pub(super) type Ack = (Token, Result<Acked, ErrorCode>);
 
-/// What a shard keeps from turn to turn for its hosts.
+/// The buffers, queues and timers that a shard keeps between turns for its hosts.
 pub(super) struct Tools {
     pub origin: Instant,
     pub tokens: u64,
@@ -71,16 +70,16 @@ pub(super) struct Tools {
     pub done: Sender<Completion>,
     pub completions: Receiver<Completion>,
     pub stash: VecDeque<Completion>,
-    /// When relaxed logs are to be synced at the latest: one entry for each that has something unsynced, and few besides.
+    /// Flush deadlines: one for each relaxed log with unsynced records, and a few stale ones.
     pub alarms: BTreeSet<(Time, TopicPartition)>,
     /// Streams to followers that have something to send.
     pub wakes: Vec<Arc<WakeSet>>,
-    /// What leaders are to be told.
+    /// Progress reports for leaders.
     pub reports: Vec<(NodeId, TopicPartition, Report)>,
 }
 
 impl Tools {
-    /// Wakes whoever sends what this turn has brought.
+    /// Wakes the streams that have data or reports from this turn to send.
     pub fn tell_peers(&mut self, state: &BrokerState) {
         for wake in self.wakes.drain(..) {
             wake.wake();
@@ -92,61 +91,59 @@ impl Tools {
 }
 
 impl Turn<'_> {
-    /// A name for a request.
+    /// A unique id for a request.
     pub fn token(&mut self) -> Token {
         self.tools.tokens += 1;
         Token::new(self.tools.tokens)
     }
 
-    /// A point in time as the machines count it.
+    /// Converts an instant to the state machines' time.
     pub fn at(&self, instant: Instant) -> Time {
         Time::new(instant.saturating_duration_since(self.tools.origin))
     }
 
-    /// An empty list that keeps its memory.
+    /// An empty buffer, reused to avoid allocations.
     pub fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.tools.effects)
     }
 
-    /// Gives it back.
     pub fn give_effects(&mut self, effects: Vec<Effect>) {
         self.tools.effects = effects;
     }
 
-    /// An empty list that keeps its memory, too.
+    /// An empty buffer, reused to avoid allocations.
     pub(super) fn take_acks(&mut self) -> Vec<Ack> {
         std::mem::take(&mut self.tools.acks)
     }
 
-    /// Gives it back.
     pub(super) fn give_acks(&mut self, acks: Vec<Ack>) {
         self.tools.acks = acks;
     }
 
-    /// A follower's stream has something to send; it is told once, when the turn ends.
+    /// Marks a follower's stream as having data; it is woken once, when the turn ends.
     pub fn wake_later(&mut self, wake: &Arc<WakeSet>, slot: u32) {
         if wake.note(slot) && !self.tools.wakes.iter().any(|known| Arc::ptr_eq(known, wake)) {
             self.tools.wakes.push(wake.clone());
         }
     }
 
-    /// A leader is to be told how far this replica is, when the turn ends.
+    /// Queues a progress report to a leader until the turn ends.
     pub fn report_later(&mut self, leader: NodeId, partition: TopicPartition, report: Report) {
         self.tools.reports.push((leader, partition, report));
     }
 
-    /// Tells peers at once what they were to be told when the turn ends.
+    /// Sends the queued wake-ups and reports now.
     pub fn tell_peers(&mut self) {
         self.tools.tell_peers(self.state);
     }
 
-    /// The directory fails when the host is done with what it does now.
+    /// Defers failing the directory.
     pub fn fail_later(&mut self, partition: TopicPartition, directory: DirectoryId, reason: String) {
         self.tools.after.push(After::Fail(partition, directory, reason));
     }
 
-    /// A change of the log failed: damage and a later release's files cost the replica, want of room a pause, everything else its
-    /// directory, when the host is done with what it does now.
+    /// Defers the handling of a failed change of the log. Damage and a later release's files take the replica
+    /// offline, lack of space suspends appends, and any other error fails the directory.
     pub fn blame_later(&mut self, partition: TopicPartition, directory: DirectoryId, error: &LogError) {
         let is_blamed = |after: &After| match after {
             After::Fail(of, ..) | After::Damaged(of, ..) => *of == partition,
@@ -164,7 +161,7 @@ impl Turn<'_> {
                 self.tools.after.push(After::Damaged(partition, Cause::Damage, what));
             }
             LogError::NoRoom => {
-                // In this order: until it is made anew, the machine believes in a change that was not made.
+                // In this order: until it is rebuilt, the state machine assumes a change that was not made.
                 self.rebuild_later(partition);
                 self.suspend_appends_later(partition, Shortage::DiskSpace);
             }
@@ -175,27 +172,26 @@ impl Turn<'_> {
         }
     }
 
-    /// The host appends nothing for a while when it is done with what it does now.
+    /// Defers [`Host::suspend_appends`](super::host::Host::suspend_appends).
     pub fn suspend_appends_later(&mut self, partition: TopicPartition, shortage: Shortage) {
         self.tools.after.push(After::SuspendAppends(partition, shortage));
     }
 
-    /// The host's machine is made anew when the host is done with what it does now.
+    /// Defers rebuilding the state machine from the log.
     pub fn rebuild_later(&mut self, partition: TopicPartition) {
         self.tools.after.push(After::Rebuild(partition));
     }
 
-    /// The host is told that all it has is durable when it is done with what it does now.
+    /// Defers telling the state machine that the whole log is durable.
     pub fn settled_later(&mut self, partition: TopicPartition) {
         self.tools.after.push(After::Settled(partition));
     }
 
-    /// The shard lets the partition flush what is due then.
     pub fn ring_at(&mut self, at: Time, partition: TopicPartition) {
         self.tools.alarms.insert((at, partition));
     }
 
-    /// Has a relaxed log synced; false when the journal is too busy now.
+    /// Starts the sync of a relaxed log; `false` if the journal is too busy.
     pub fn sync(
         &mut self,
         (directory, partition, host): (DirectoryId, TopicPartition, Token),
@@ -206,13 +202,14 @@ impl Turn<'_> {
         let (files, done) = (point.files.clone(), self.tools.done.clone());
         let tell = move |result: Result<(), vltava_commitlog::durability::JournalError>| {
             let outcome = result.map_err(|error| error.to_string());
-            // A shard that is gone needs no news.
+            // The shard may have exited.
             let _ = done.send(Completion::Sync { directory, partition, host, point, up_to, outcome });
         };
         journal.sync_files(files, Box::new(tell)).is_ok()
     }
 
-    /// Has a log's epochs saved, which the shard would have to wait for; false when the journal is too busy now.
+    /// Saves a log's epochs on the journal's thread, so that the shard does not block; `false` if the journal
+    /// is too busy.
     pub fn save_epochs(
         &mut self,
         (directory, partition, host): (DirectoryId, TopicPartition, Token),
@@ -223,17 +220,17 @@ impl Turn<'_> {
         let done = self.tools.done.clone();
         let save = move || {
             let outcome = epochs.save();
-            // A shard that is gone needs no news.
+            // The shard may have exited.
             let _ = done.send(Completion::Epochs { partition, host, epochs, outcome, flushed });
         };
         journal.at_leisure(Box::new(save)).is_ok()
     }
 
-    /// Submits what was gathered and waits for news of `partition`: how many of its groups are durable now. `None` when
-    /// its directory failed.
+    /// Submits the pending groups and waits briefly for completions. Returns how many groups of `partition`
+    /// became durable; `None` if its directory failed.
     pub fn wait_for(&mut self, partition: TopicPartition) -> Option<u32> {
         self.groups.submit(&self.state.directories, &self.tools.done);
-        // Another partition's wait may have put aside what this one waits for.
+        // A wait for another partition may have stashed this one's completions.
         match group::take_marks(&mut self.tools.stash, partition) {
             Some(0) => {}
             found => return found,

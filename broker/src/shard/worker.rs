@@ -1,4 +1,5 @@
-//! The thread of a shard: processes commands and completions in turns, and submits each turn's changes to the journals.
+//! The thread of a shard: processes commands and completions in turns, and submits each turn's changes to the
+//! journals.
 
 mod open;
 mod upkeep;
@@ -20,16 +21,15 @@ use super::turn::{After, OFFER_AGAIN, Tools, Turn};
 use crate::shard::proposal::Proposals;
 use crate::state::BrokerState;
 
-/// How often machines that want it are told that time has passed.
+/// The tick interval of state machines that need one.
 const TICK: Duration = Duration::from_millis(200);
 
-/// How long at most nobody looks whether one wants it, while nothing happens and none says that it will: an idle node sleeps.
+/// The longest time between ticks when no partition has a timer, so that an idle node sleeps.
 const TICK_CALM: Duration = Duration::from_secs(5);
 
-/// Commands taken in one turn, so that the journals and the peers get to know of them in time.
+/// The most commands in one turn, so that journals and peers get their changes promptly.
 const TURN_MAX: usize = 64;
 
-/// See the module.
 pub struct Worker {
     state: Arc<BrokerState>,
     shard: ShardHandle,
@@ -39,27 +39,25 @@ pub struct Worker {
     commands: Receiver<Command>,
     tools: Tools,
     hosts: HashMap<TopicPartition, Host>,
-    /// Replicas that are not served, as metadata have them: damaged ones, and those for which there is no room.
+    /// The assignments of offline replicas: damaged ones, and those that wait for disk space.
     waiting: BTreeMap<TopicPartition, Assign>,
-    /// Those of them that could not be opened for want of room.
+    /// The offline replicas that wait for disk space.
     roomless: BTreeSet<TopicPartition>,
-    /// What clients sent in this turn: each partition's is appended together when the turn ends.
+    /// This turn's produce requests; each partition's are appended together when the turn ends.
     produced: BTreeMap<TopicPartition, VecDeque<Produce>>,
     groups: Groups,
     points: Vec<(DirectoryId, TopicPartition, Offset)>,
     next_tick: Instant,
-    /// See [`crate::clock::Clock::corrected_ms`]: as far as the logs know of it.
+    /// The last [`crate::clock::Clock::corrected_ms`] that was applied to the logs.
     restamped_ms: Option<i64>,
 }
 
-/// Whether the thread goes on.
 enum Flow {
     On,
     End,
 }
 
 impl Worker {
-    /// A shard without partitions.
     pub fn new(
         state: Arc<BrokerState>,
         shard: ShardHandle,
@@ -67,7 +65,7 @@ impl Worker {
         (bell, commands): (Bell, Receiver<Command>),
         origin: Instant,
     ) -> Self {
-        // Bounded by the groups that the journals take.
+        // Bounded by the groups that the journals accept.
         let (done, completions) = queue::unbounded(&bell);
         let tools = Tools {
             origin,
@@ -100,7 +98,7 @@ impl Worker {
         }
     }
 
-    /// Runs until it is told to close, or everybody who could tell is gone.
+    /// Runs until [`Command::Close`], or until all senders are dropped.
     pub fn run(mut self) {
         loop {
             if let Flow::End = self.turn() {
@@ -110,7 +108,8 @@ impl Worker {
     }
 
     fn turn(&mut self) -> Flow {
-        // While a journal refuses, no new work is taken: the queue fills and refuses in its turn.
+        // Backpressure: while a journal is full, no commands are taken, so the queue fills and refuses
+        // requests.
         let blocked = !self.groups.is_empty();
         let alarm = self.tools.alarms.first().map(|(at, _)| self.tools.origin + at.since_start());
         let due = alarm.map_or(self.next_tick, |alarm| alarm.min(self.next_tick));
@@ -142,7 +141,7 @@ impl Worker {
             calm = false;
         }
         self.append_produced();
-        // First the peers: the way to them is longer than the one to the disk.
+        // Peers first: their latency is higher than the disk's.
         self.tools.tell_peers(&self.state);
         self.groups.submit(&self.state.directories, &self.tools.done);
         self.ring();
@@ -158,12 +157,12 @@ impl Worker {
     }
 
     fn next_completion(&mut self) -> Option<Completion> {
-        // This thread holds a sender of its own, so that the queue is never without one.
+        // This thread holds a sender itself, so the queue never disconnects.
         let next = || self.tools.completions.try_recv().ok().flatten();
         self.tools.stash.pop_front().or_else(next)
     }
 
-    /// The hosts, and what one of them may use.
+    /// Splits the worker into its hosts and the resources that they use.
     fn parts(&mut self) -> (&mut HashMap<TopicPartition, Host>, Turn<'_>) {
         let turn = Turn {
             state: &self.state,
@@ -178,7 +177,8 @@ impl Worker {
         (&mut self.hosts, turn)
     }
 
-    /// Lets one host work, then does what had to wait until it was done.
+    /// Runs `act` on a partition's host, then the work that it deferred. Returns `false` if there is no such
+    /// host.
     fn with(&mut self, partition: TopicPartition, act: impl FnOnce(&mut Host, &mut Turn<'_>)) -> bool {
         let (hosts, mut turn) = self.parts();
         let Some(host) = hosts.get_mut(&partition) else { return false };
@@ -189,7 +189,8 @@ impl Worker {
         true
     }
 
-    /// Not a part of [`Self::with`], which is compiled for each closure that it takes: that would not end.
+    /// Separate from [`Self::with`], which is instantiated for each closure and would recurse endlessly at
+    /// compile time.
     fn act_on(&mut self, after: After) {
         match after {
             After::Fail(of, directory, reason) => {
@@ -249,7 +250,7 @@ impl Worker {
         }
     }
 
-    /// Syncs relaxed logs whose time has come.
+    /// Syncs the relaxed logs whose flush timers have expired.
     fn ring(&mut self) {
         let now = Time::new(self.tools.origin.elapsed());
         while let Some((_, partition)) = self.tools.alarms.first().filter(|(at, _)| *at <= now).copied() {
@@ -258,7 +259,7 @@ impl Worker {
         }
     }
 
-    /// Ticks the machines that want it; returns when to look again if nothing happens.
+    /// Ticks the state machines that need it, and returns the delay until the next tick if nothing happens.
     fn tick(&mut self) -> Duration {
         let now = Time::new(self.tools.origin.elapsed());
         let due = |(of, host): (&TopicPartition, &Host)| host.wants_tick(now).then_some(*of);
@@ -308,7 +309,8 @@ impl Worker {
                 }
             }
             Command::Inspect { partition, look } => {
-                // A partition that is gone drops the question, and with it the channel on which the asker waits.
+                // If the partition is gone, the callback is dropped, and with it the channel on which the
+                // caller waits.
                 self.with(partition, |host, _| look(host.log()));
             }
             Command::Install { partition, reader, compacted, reply } => {
@@ -383,7 +385,7 @@ impl Worker {
             while !requests.is_empty() {
                 if !self.with(partition, |host, turn| host.produce(turn, &mut requests)) {
                     for request in requests.drain(..) {
-                        // Whoever asked may have gone.
+                        // The caller may be gone.
                         let refused = Unacknowledged::Refused(ErrorCode::NotLeaderOrFollower);
                         let _ = request.reply.send(Err(refused));
                     }
@@ -399,7 +401,7 @@ impl Worker {
                 host.settle(turn);
             });
         }
-        // Nobody is to claim anything of them once they are gone.
+        // No recovery point may be saved for a deleted partition.
         self.points.retain(|(_, of, _)| !partitions.contains(of));
         for partition in partitions {
             drop(self.hosts.remove(partition));
@@ -407,10 +409,10 @@ impl Worker {
             self.roomless.remove(partition);
             self.state.damages.forget(*partition);
         }
-        // One that was never opened, for damage or because its directory failed, has files all the same.
+        // A replica that was never opened, for damage or a failed directory, still has files.
         let remains = self.state.directories.delete(partitions);
         let state = self.state.clone();
-        // Nobody waits for the room that they take, and all would wait for this thread.
+        // Free the space on another thread: nobody waits for it, but all partitions wait for this thread.
         let freeing = vltava_threads::spawn("deletions", move || state.directories.free(remains));
         if let Err(error) = freeing {
             tracing::warn!(%error, "no thread frees what deleted partitions took: the next start does it");

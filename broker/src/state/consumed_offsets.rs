@@ -1,5 +1,6 @@
 //! `retention.until.consumed`: how far the groups named there have read the partitions that are led here.
-//! [`groups::consumed`](crate::groups::consumed) asks their coordinators, and shards read it before retention deletes records.
+//! [`groups::consumed`](crate::groups::consumed) asks their coordinators, and shards read it before retention
+//! deletes records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use vltava_model::{Offset, TopicPartition};
 
-/// How long retention may delete by an answer, from the request on.
+/// How long retention may rely on a response, counted from the request.
 pub const VALIDITY: Duration = Duration::from_secs(5);
 
-/// The answers of the coordinators. A partition that is missing is kept whole.
+/// The coordinators' responses. Retention deletes nothing of a missing partition.
 pub type ConsumedOffsets = BTreeMap<TopicPartition, ConsumedOffset>;
 
 /// How far groups had read a partition when their coordinators were asked.

@@ -1,7 +1,8 @@
-//! The partitions led here that the transaction coordinator has verified to be part of a producer's open transaction (KIP-890), so that
-//! it is asked once and not for each batch.
+//! The partitions led here that the transaction coordinator has verified to be part of a producer's open
+//! transaction (KIP-890), so that it is asked once and not for each batch.
 //!
-//! An entry goes when an end marker of the producer is written. It may go too early: then the coordinator is asked again.
+//! An entry is removed when an end marker of the producer is written. Removing it early is safe: the
+//! coordinator is then asked again.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -11,7 +12,7 @@ use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartitio
 
 const ENTRIES_MAX: usize = 50_000;
 
-/// Where the log of a partition that is led here ended at some log_end.
+/// The log end of a partition that is led here, at some point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
     pub epoch: LeaderEpoch,
@@ -29,7 +30,7 @@ struct Entry {
 }
 
 impl VerifiedPartitions {
-    /// Where the log ended when the coordinator was asked, if it has confirmed this producer, and in this leader epoch.
+    /// The log end when the coordinator was asked, if it has confirmed this producer in this leader epoch.
     pub fn confirmed(
         &self,
         partition: TopicPartition,
@@ -42,7 +43,7 @@ impl VerifiedPartitions {
         holds.then_some(entry.asked_at)
     }
 
-    /// The coordinator is about to be asked.
+    /// Call before sending the verification request.
     pub fn ask(&self, partition: TopicPartition, producer: Producer, asked_at: LogEnd) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= ENTRIES_MAX {
@@ -54,7 +55,8 @@ impl VerifiedPartitions {
         );
     }
 
-    /// The coordinator has said yes. Returns whether that can be relied on: no marker was written meanwhile.
+    /// Records the coordinator's confirmation. Returns whether it is valid, which it is unless a marker was
+    /// written meanwhile.
     pub fn confirm(&self, partition: TopicPartition, producer: Producer, asked_at: LogEnd) -> bool {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = all.get_mut(&(partition, producer.id));

@@ -1,4 +1,4 @@
-//! Starts on a disk without a free byte.
+//! Startup on a completely full disk.
 
 use vltava_storage::RESERVE;
 
@@ -8,7 +8,7 @@ fn fill(storage: &MemoryStorage) {
     storage.set_capacity(Some(storage.used()));
 }
 
-/// Three logs with records in segments and in the journal, of a process that was killed at any moment.
+/// Three logs with records in segments and in the journal, from a process that was killed at various points.
 #[test]
 fn a_start_on_a_full_disk_has_everything_and_can_delete_it() {
     let storage = MemoryStorage::recording();
@@ -41,7 +41,7 @@ fn a_start_on_a_full_disk_has_everything_and_can_delete_it() {
     }
 }
 
-/// Power was lost, and another program has taken the room of what the journal alone has now.
+/// After a power loss, another program has taken the space of the records that only the journal has now.
 #[test]
 fn what_the_journal_has_of_a_log_is_kept_until_there_is_room_to_open_it() {
     let storage = MemoryStorage::new();
@@ -57,13 +57,13 @@ fn what_the_journal_has_of_a_log_is_kept_until_there_is_room_to_open_it() {
         assert!(matches!(open_log(&again, 0), Err(OpenLogError::NoRoom)));
     }
     again.replay_done();
-    // Others write, for long enough that the journal uses its files again if it may.
+    // Another log writes enough that the journal would reuse its files if it could.
     lost.set_capacity(None);
     let mut other = open_log(&again, 1).unwrap();
     append(&again, &mut other, 1, 400);
     let once_more = open(&survivor(&lost, 3, CrashMode::LoseUnsynced));
     assert_eq!(open_log(&once_more, 0).unwrap().log_end(), Offset::new(6));
-    // There is room, and it is opened after all.
+    // With space available, the log opens.
     let mut log = open_log(&again, 0).unwrap();
     assert_eq!(log.log_end(), Offset::new(6));
     secure(&again, &mut log, 0, Journaling::Each);

@@ -1,4 +1,4 @@
-//! Brokers that end after a failed sync and restart without a reboot, before the power fails.
+//! Brokers that exit after a failed sync and restart without a reboot, before the power fails.
 
 use std::io::ErrorKind;
 
@@ -6,14 +6,14 @@ use vltava_storage::{Fault, FaultPoint};
 
 use super::*;
 
-/// A broker, as far as its directory goes, with one log.
+/// A broker reduced to its directory and one log.
 struct Broker {
     directories: Directories,
     log: Log,
 }
 
 impl Broker {
-    /// Starts as a broker does: what recovery found is synced before it counts, or the journal has it.
+    /// Starts like a broker: recovered records count only once they are synced or in the journal.
     fn start(storage: &MemoryStorage) -> Self {
         let directories = open(storage);
         let mut log = open_log(&directories, 0).unwrap();
@@ -31,14 +31,14 @@ impl Broker {
         self.directories.save_points(&[(id, partition(0), self.log.recovery_point())]);
     }
 
-    /// Appends so many batches, each acknowledged when the journal has it; stops at the first error.
+    /// Appends batches, each acknowledged when it is journaled; stops at the first error.
     fn append(&mut self, batches: u64) -> Result<(), ()> {
         for _ in 0..batches {
             let mut builder = BatchBuilder::new(Compression::None);
             builder.append(1_000, None, Some(&[b'v'; 700]), &[]).unwrap();
             let batch = Batch::parse(builder.build()).unwrap();
             let batch = batch.with_position(self.log.log_end(), LeaderEpoch::new(1));
-            // A file whose sync has failed takes no more.
+            // A file whose sync has failed rejects writes.
             let appended = self.log.append(&batch, 5).map_err(drop)?;
             let body = EntryBody::Append {
                 base_offset: appended.base,
@@ -60,7 +60,8 @@ impl Broker {
     }
 }
 
-/// One sync fails, the broker goes, comes back to the same page cache, and counts what it finds; then the power fails.
+/// One sync fails. The broker exits, restarts with the same page cache, and counts the records that it finds.
+/// Then the power fails.
 fn all_that_was_counted_is_there(path: &str, after: u64) {
     let storage = MemoryStorage::new();
     let mut broker = Broker::start(&storage);
@@ -90,7 +91,7 @@ fn all_that_was_counted_is_there(path: &str, after: u64) {
 
 #[test]
 fn a_failed_sync_of_the_journal_takes_nothing_that_is_counted_after_a_restart() {
-    // The header of the second file, when it is made and each time it is begun anew, among them.
+    // Includes the syncs of the second file's header, at its creation and at each reuse.
     for file in ["1.journal", "2.journal", "3.journal"] {
         (0..6).for_each(|after| all_that_was_counted_is_there(file, after));
     }

@@ -1,13 +1,13 @@
-//! A fixed bound for the bytes that are sent in a second. Pure: time comes in.
+//! A configured limit on the bytes sent per second. Pure: the time is an argument.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The longest wait that is told: the rate may be another one by then.
+/// The longest wait that is returned, since the rate may change meanwhile.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// What was sent beyond what the time since has allowed. It has no rate of its own, so that a new one holds at once.
+/// The bytes sent in excess of the rate. The rate is not stored, so that a new one takes effect at once.
 #[derive(Debug, Default)]
 pub(super) struct Bound {
     owed: f64,
@@ -15,12 +15,11 @@ pub(super) struct Bound {
 }
 
 impl Bound {
-    /// So many bytes are sent.
     pub(super) fn sent(&mut self, bytes: u64) {
         self.owed += bytes as f64;
     }
 
-    /// When something may be sent again, at so many bytes a second; `None` if now.
+    /// When sending may resume at `rate` bytes per second; `None` if now.
     pub(super) fn free_at(&mut self, rate: u64, now: Instant) -> Option<Instant> {
         let passed = self.at.replace(now).map_or(Duration::ZERO, |at| now - at);
         let rate = rate.max(1) as f64;

@@ -1,6 +1,8 @@
-//! Replicas that a reassignment adds, on one stream: they are copied one after the other, and stand behind everything else.
+//! Schedules the copying of replicas that a reassignment adds, on one stream: one replica at a time, at the
+//! lowest priority.
 //!
-//! [`Flight`] is what both tasks of the stream know of it, [`Copier`] what its sender decides by. Reads and sends nothing.
+//! [`Flight`] is shared by both tasks of the stream, and [`Copier`] makes the sender's decisions. Reads and
+//! sends nothing.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,19 +20,21 @@ use super::pace::{Beside, Leave, Pace};
 use super::subscription::Subscription;
 use crate::state::BrokerState;
 
-/// After this time it is another replica's turn: one that producers outrun, as far as a bound lets them, must not hold up the others.
+/// After this time the next replica gets its turn: a throttled copy that producers outrun must not starve the
+/// others.
 const TURN: Duration = Duration::from_secs(60);
 
-/// A copy that had everything so short a time ago is about to join the ISR: producers wait for it by then, so nothing else may.
+/// A copy that is at most this far behind is about to join the ISR. Producers then wait for it, so it must
+/// not be throttled.
 const ABOUT_TO_JOIN: Duration = Duration::from_millis(500);
 
-/// How long it has for that.
+/// How long such a copy stays unthrottled.
 const JOINING_MAX: Duration = Duration::from_secs(5);
 
-/// How often bounds and producers are looked for.
+/// How often the throttle rate and producer activity are sampled.
 const LOOK_UP: Duration = Duration::from_secs(1);
 
-/// When the second look follows the first one: only that can tell whether somebody produces.
+/// The delay of the second sample, which is the first that can detect producers.
 const LOOK_TWICE: Duration = Duration::from_millis(100);
 
 /// Pieces that were sent and are not synced yet.
@@ -38,7 +42,7 @@ const LOOK_TWICE: Duration = Duration::from_millis(100);
 pub(super) struct Flight {
     is_any: AtomicBool,
     inner: Mutex<InFlight>,
-    /// Told when something was synced.
+    /// Notified when a piece was synced.
     pub(super) landed: Notify,
 }
 
@@ -57,7 +61,7 @@ struct Piece {
 impl Flight {
     /// The follower has synced a partition up to `end`.
     pub(super) fn synced(&self, slot: u32, end: Offset) {
-        // Mostly nothing is copied.
+        // Usually no copy is running.
         if !self.is_any.load(Ordering::Acquire) {
             return;
         }
@@ -81,7 +85,7 @@ impl Flight {
         self.is_any.store(true, Ordering::Release);
     }
 
-    /// Nothing more is heard of a partition.
+    /// Drops the pieces of a partition that will report no more progress.
     fn forget(&self, slot: u32) {
         let InFlight { pace, by_slot } = &mut *lock(&self.inner);
         for piece in by_slot.remove(&slot).into_iter().flatten() {
@@ -91,39 +95,37 @@ impl Flight {
     }
 }
 
-/// See the module.
 pub(super) struct Copier {
     state: Arc<BrokerState>,
     follower: NodeId,
     flight: Arc<Flight>,
-    /// Replicas to be copied; it is the first one's turn.
+    /// The slots of the replicas to copy; the first has the turn.
     line: VecDeque<u32>,
     turn: Option<Turn>,
-    /// What is being read, and since when.
+    /// The slot being read, and since when.
     reading: Option<(u32, Instant)>,
-    /// What was sent while a bound was configured.
+    /// Counts only bytes sent while a rate was configured.
     bound: Bound,
     looked: Option<Looked>,
 }
 
-/// What a look around found.
+/// A sample of the throttle rate and of producer activity.
 #[derive(Clone, Copy)]
 struct Looked {
-    /// When the next one is due.
+    /// When the next sample is due.
     again: Instant,
-    /// The bound that is configured, in bytes a second.
+    /// The configured throttle, in bytes per second.
     rate: Option<u64>,
     /// How many produce requests this broker had acknowledged.
     acknowledged: u64,
 }
 
-/// A replica's turn.
 struct Turn {
     since: Instant,
     lap: Lap,
 }
 
-/// From where a copy was to where the leader's log ended then.
+/// One round of catching up: from the copy's position at some time to the leader's log end at that time.
 #[derive(Clone, Copy, Debug)]
 struct Lap {
     at: Instant,
@@ -132,8 +134,8 @@ struct Lap {
 }
 
 impl Lap {
-    /// Whether the copy does not gain on the producers: for each record that they add, two are to be copied, whatever else waits. So it
-    /// has arrived, at the latest, when they have written as much again as there was.
+    /// Whether the copy gains too little on the producers. Two records must be copied for each new one,
+    /// regardless of other traffic, so the copy finishes at the latest when the log has doubled.
     fn is_outrun(&self, next: Offset, end: Offset) -> bool {
         next.since(self.from) < 2 * end.since(self.to)
     }
@@ -157,34 +159,31 @@ impl Copier {
         is_copy
     }
 
-    /// Counts bytes that went to a copy.
     pub(super) fn count(&self, bytes: u64) {
         self.state.metrics.moved_bytes.add(bytes);
     }
 
-    /// Waits until something was synced.
+    /// Waits until a piece was synced.
     pub(super) async fn landed(&self) {
         self.flight.landed.notified().await;
     }
 
-    /// Whether something is to be copied.
     pub(super) fn has_work(&self) -> bool {
         !self.line.is_empty()
     }
 
-    /// Whether a piece of this one is being read.
+    /// Whether a piece of this slot is being read.
     pub(super) fn reads(&self, slot: u32) -> bool {
         self.reading.is_some_and(|(reading, _)| reading == slot)
     }
 
-    /// Puts a replica into the line, unless it stands there.
+    /// Queues a replica, unless it is queued already.
     pub(super) fn line_up(&mut self, slot: u32) {
         if !self.line.contains(&slot) {
             self.line.push_back(slot);
         }
     }
 
-    /// Takes it out.
     pub(super) fn leave_line(&mut self, slot: u32) {
         if self.line.front() == Some(&slot) {
             self.turn = None;
@@ -192,13 +191,13 @@ impl Copier {
         self.line.retain(|waiting| *waiting != slot);
     }
 
-    /// It is followed no more.
+    /// The subscription has ended.
     pub(super) fn forget(&mut self, slot: u32) {
         self.leave_line(slot);
         self.flight.forget(slot);
     }
 
-    /// Whose turn it is.
+    /// The slot that has the turn.
     pub(super) fn first(&mut self, now: Instant) -> Option<u32> {
         if self.turn.as_ref().is_some_and(|turn| now - turn.since >= TURN) {
             self.turn = None;
@@ -207,7 +206,8 @@ impl Copier {
         self.line.front().copied()
     }
 
-    /// What may be sent of the replica whose turn it is, which has everything below `next` of a log that ends at `end`.
+    /// What may be sent of the current replica, which has everything below `next` of a log that ends at
+    /// `end`.
     pub(super) fn leave(&mut self, next: Offset, end: Offset, now: Instant) -> Leave {
         let lap = Lap { at: now, from: next, to: end };
         let turn = self.turn.get_or_insert(Turn { since: now, lap });
@@ -217,13 +217,13 @@ impl Copier {
             return Leave::At(at);
         }
         match lock(&self.flight.inner).pace.leave(is_outrun, now) {
-            // Smaller pieces at a lower rate: a quarter of a second for each.
+            // Smaller pieces at a lower rate: a quarter of a second's worth each.
             Leave::Send(bytes) => Leave::Send(rate.map_or(bytes, |rate| bytes.min((rate / 4).max(1)))),
             later => later,
         }
     }
 
-    /// The bound that is configured. Sees from time to time whether there are producers to spare.
+    /// Returns the configured throttle. Periodically checks whether there are producers to yield to.
     fn look_around(&mut self, now: Instant) -> Option<u64> {
         if let Some(Looked { again, rate, .. }) = self.looked
             && now < again
@@ -242,21 +242,20 @@ impl Copier {
         rate
     }
 
-    /// A piece is being read.
     pub(super) fn begin(&mut self, slot: u32, now: Instant) {
         self.reading = Some((slot, now));
     }
 
-    /// Reading has ended.
+    /// Returns when the read began.
     pub(super) fn end(&mut self) -> Instant {
         self.reading.take().map_or_else(Instant::now, |(_, begun)| begun)
     }
 
-    /// It was sent.
+    /// Records a piece that was sent.
     pub(super) fn sent(&mut self, slot: u32, subscription: &mut Subscription, bytes: u64, begun: Instant) {
         let (now, end) = (Instant::now(), subscription.next);
         self.flight.sent(slot, Piece { end, bytes, begun });
-        // What went without a bound is owed to none that comes later.
+        // Bytes sent without a throttle do not count against a later one.
         if self.looked.is_some_and(|looked| looked.rate.is_some()) {
             self.bound.sent(bytes);
         }

@@ -1,8 +1,10 @@
-//! How fast a follower is sent the replicas that a reassignment adds: by what its disk, and the way there, have left.
+//! Congestion control for copying the replicas that a reassignment adds: uses the spare capacity of the
+//! follower's disk and of the network.
 //!
-//! In the manner of LEDBAT (RFC 6817): the more bytes may be under way, the longer each piece takes, and everything else with
-//! it. So they become more while pieces take little longer than the quickest one of late, and fewer when somebody else needs
-//! the disk. Below the smallest piece it is the pauses between pieces that grow. Pure: time comes in.
+//! Like LEDBAT (RFC 6817): the more bytes are in flight, the longer each piece takes, and all other traffic
+//! with it. So the window grows while pieces take little longer than the recent minimum, and shrinks when
+//! others need the disk. Below the smallest piece, the pauses between pieces grow instead. Pure: the time is
+//! an argument.
 
 use std::time::Duration;
 
@@ -11,26 +13,27 @@ use tokio::time::Instant;
 /// The smallest piece: below it each byte costs more in messages and syncs than in copying.
 const PIECE_MIN: u64 = 64 * 1024;
 
-/// Below the smallest piece there are pauses, of three times at most what a piece took: copies always advance.
+/// Below the smallest piece there are pauses, of at most three times a piece's latency, so copies always
+/// advance.
 const WINDOW_MIN: u64 = PIECE_MIN / 4;
 
-/// The longest pause. A follower that stood still for a minute is not spared for three.
+/// The longest pause: a follower that stalled for a minute does not get a pause of three.
 const REST_MAX: Duration = Duration::from_secs(1);
 
-/// For how long the quickest piece counts, at least.
+/// How long a minimum latency is remembered, at least.
 const LATELY: Duration = Duration::from_secs(60);
 
-/// Whom copies have to spare.
+/// The traffic that copies must yield to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Beside {
-    /// Nobody who is known to wait for disks.
+    /// None that is known to wait for disks.
     Nobody,
-    /// Producers, who wait for every sync.
+    /// Producers, which wait for every sync.
     Producers,
 }
 
 impl Beside {
-    /// The largest piece: whatever else the follower gets waits behind it, on the connection and for its sync.
+    /// The largest piece. Other data for the follower waits behind it, on the connection and for its sync.
     const fn piece_max(self) -> u64 {
         match self {
             Self::Nobody => 512 * 1024,
@@ -38,12 +41,12 @@ impl Beside {
         }
     }
 
-    /// What may be under way: enough to keep an idle disk busy while the next piece is read.
+    /// The most bytes in flight: enough to keep an idle disk busy while the next piece is read.
     const fn window_max(self) -> u64 {
         8 * self.piece_max()
     }
 
-    /// How long a piece may take when the quickest one took so long: a sync takes now more, now less time.
+    /// The target latency of a piece, given the minimum. The margin allows for the jitter of syncs.
     fn due(self, quickest: Duration) -> Duration {
         match self {
             Self::Nobody => 2 * quickest + Duration::from_millis(4),
@@ -52,22 +55,21 @@ impl Beside {
     }
 }
 
-/// What may be done now.
+/// Whether the next piece may be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Leave {
-    /// To send so many bytes at most.
+    /// Send at most this many bytes.
     Send(u64),
-    /// Nothing before then.
+    /// Wait until this time.
     At(Instant),
-    /// Nothing before something is synced.
+    /// Wait until a piece is synced.
     WhenSynced,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Pace {
     beside: Beside,
-    /// How many bytes may be under way: sent, and not synced by the follower.
+    /// The limit on bytes in flight: sent, and not synced by the follower.
     window: u64,
     under_way: u64,
     quickest: Quickest,
@@ -75,7 +77,6 @@ pub(super) struct Pace {
 }
 
 impl Default for Pace {
-    /// That of a follower of which nothing is known yet.
     fn default() -> Self {
         Self {
             beside: Beside::Nobody,
@@ -88,19 +89,19 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// Whom to spare from now on.
     pub(super) fn spare(&mut self, beside: Beside) {
         self.beside = beside;
         self.window = self.window.min(beside.window_max());
     }
 
-    /// What may be sent now; `in_haste` without regard for others.
+    /// What may be sent now. `is_urgent` disregards other traffic.
     pub(super) fn leave(&self, in_haste: bool, now: Instant) -> Leave {
         let (window, piece_max) = match in_haste {
             true => (Beside::Nobody.window_max(), Beside::Nobody.piece_max()),
             false => (self.window.max(PIECE_MIN), self.beside.piece_max()),
         };
-        // Two at a time, so that one is read while the other is synced. Whatever room there is would be filled by ever smaller ones.
+        // Two pieces at a time, so that one is read while the other is synced. Filling any free room would
+        // make pieces ever smaller.
         let piece = (window / 2).clamp(PIECE_MIN, piece_max);
         match self.rests_until {
             Some(until) if until > now && !in_haste => Leave::At(until),
@@ -109,12 +110,11 @@ impl Pace {
         }
     }
 
-    /// So many bytes are sent.
     pub(super) fn sent(&mut self, bytes: u64) {
         self.under_way += bytes;
     }
 
-    /// So many bytes are synced, and took so long.
+    /// Records a synced piece and its latency.
     pub(super) fn synced(&mut self, bytes: u64, took: Duration, now: Instant) {
         self.under_way -= bytes;
         let quickest = self.quickest.with(took, now);
@@ -128,13 +128,14 @@ impl Pace {
         }
     }
 
-    /// So many bytes are not to be heard of any more.
+    /// Records bytes whose sync will never be reported.
     pub(super) fn lost(&mut self, bytes: u64) {
         self.under_way -= bytes;
     }
 }
 
-/// The shortest time that a piece took in this minute and the last one: the way there may become longer.
+/// The minimum latency of a piece in this minute and the previous one. It expires because the path may get
+/// slower.
 #[derive(Debug, Default)]
 struct Quickest {
     since: Option<Instant>,

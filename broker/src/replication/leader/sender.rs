@@ -1,8 +1,8 @@
-//! Sends batches and watermarks to a follower as they come, limited by its grant.
+//! Sends batches and watermarks to a follower as they arrive, limited by its credit.
 //!
-//! Replicas that a reassignment adds get what the others leave: see `copies`.
+//! Replicas that a reassignment adds get the remaining capacity: see `copies`.
 //!
-//! One task for each stream. Which replicas may follow, and how far they are, is not its concern.
+//! One task for each stream. It does not decide which replicas may follow, and does not track their progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,13 +28,13 @@ use crate::wake::WakeSet;
 /// How many bytes of batches go into one message.
 const MESSAGE_BYTES: usize = 512 * 1024;
 
-/// A watermark that moved is sent with the next data, or alone when none came for this time.
+/// A new watermark is sent with the next data, or alone if no data came for this time.
 const WATERMARK_DELAY: Duration = Duration::from_millis(3);
 
-/// As long as what was sent does not become committed, it is looked at less and less often, at least once in this time.
+/// While sent data stays uncommitted, the watermark is polled with a backoff of up to this time.
 const WATERMARK_DELAY_MAX: Duration = Duration::from_millis(48);
 
-/// How many bytes the follower takes.
+/// The bytes that the follower has granted.
 #[derive(Default)]
 pub(super) struct Credit {
     bytes: AtomicU64,
@@ -42,7 +42,7 @@ pub(super) struct Credit {
 }
 
 impl Credit {
-    /// The follower takes so many more. One that grants without end gains nothing: messages stay small, and few wait.
+    /// Unlimited grants are harmless: messages stay small, and few are queued.
     pub(super) fn grant(&self, bytes: u64) {
         self.change(|credit| credit.saturating_add(bytes));
         self.granted.notify_one();
@@ -57,33 +57,33 @@ impl Credit {
     }
 
     fn change(&self, change: impl Fn(u64) -> u64) {
-        // It always is something.
+        // The closure never returns `None`.
         let _ = self.bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, |credit| Some(change(credit)));
     }
 }
 
-/// What the other task of the stream has to say.
+/// Messages from the stream's receiving task.
 pub(super) enum ToSender {
-    /// The follower was let in to a partition, which has this slot from now on.
+    /// A subscription was accepted, in this slot.
     Join(u32, Subscription),
-    /// It follows no more.
+    /// The follower unsubscribed.
     Leave(u32),
-    /// An answer, behind all that was said before.
+    /// A response, ordered after all earlier messages.
     Reply(FollowReply),
-    /// Where a log begins that the follower can't follow for now.
+    /// The log start of a partition that the follower has suspended.
     LogStart(LogStart),
 }
 
-/// See the module.
 pub(super) struct Sender {
     slots: BTreeMap<u32, Subscription>,
     /// Slots that may have data to send.
     backlog: BTreeSet<u32>,
-    /// Slots whose watermark moved without data, or will. A shard does not wake this task for it, since more data comes mostly.
+    /// Slots whose watermark moved without data, or will. Shards do not wake this task for that, since more
+    /// data usually follows.
     unsettled: BTreeSet<u32>,
-    /// Slots that ended before this task heard of their beginning.
+    /// Slots that the shard ended before their `Join` arrived.
     ended: BTreeSet<u32>,
-    /// How soon they are looked at.
+    /// The current polling interval for `unsettled`.
     look_again: Duration,
     wake: Arc<WakeSet>,
     credit: Arc<Credit>,
@@ -91,11 +91,10 @@ pub(super) struct Sender {
     out: mpsc::Sender<Result<LeaderMessage, Status>>,
 }
 
-/// A read from disk under way for a slot that has fallen behind.
+/// A disk read in flight for a slot that has fallen behind.
 type ColdRead = JoinHandle<(u32, Result<ReadBatches, ReadError>)>;
 
 impl Sender {
-    /// One that has nothing to send. What it sends goes to `out`.
     pub(super) fn new(
         wake: Arc<WakeSet>,
         credit: Arc<Credit>,
@@ -107,7 +106,7 @@ impl Sender {
         Self { slots, backlog, unsettled, ended, look_again, wake, credit, copier, out }
     }
 
-    /// Sends until nobody is there who could say something, or take it.
+    /// Runs until the control channel or the outgoing stream closes.
     pub(super) async fn run(mut self, mut joined: mpsc::Receiver<ToSender>) {
         let (mut cold, mut copy): (Option<ColdRead>, Option<ColdRead>) = (None, None);
         let mut copy_at: Option<Instant> = None;
@@ -144,7 +143,7 @@ impl Sender {
             }
             self.fill(&mut message, &mut cold);
             copy_at = None;
-            // Copies stand behind all others: as long as one of those has something to send, there is another turn.
+            // Copies have the lowest priority. While another slot has data to send, the loop runs again.
             if message.data.is_empty() && cold.is_none() && copy.is_none() && self.copier.has_work() {
                 (copy, copy_at) = self.begin_copy();
             }
@@ -182,7 +181,7 @@ impl Sender {
         let mut filled: usize = message.data.iter().map(|data| data.batches.len()).sum();
         for slot in self.backlog.clone() {
             if filled >= MESSAGE_BYTES {
-                // What is left is sent by the next turn of the loop.
+                // The next iteration sends the rest.
                 self.wake.mark(slot);
                 break;
             }
@@ -208,13 +207,13 @@ impl Sender {
             }
             let max = (MESSAGE_BYTES - filled).min(usize::try_from(credit).unwrap_or(usize::MAX));
             let Subscription { next, log_end, .. } = *subscription;
-            // Where a follower's log ends within a batch, only a part of that is for it.
+            // If the follower's log ends inside a batch, it needs only a part of that batch.
             let read = subscription.reader.tail_batches(next, max, end).filter(|read| read.first >= log_end);
             if let Some(read) = read {
                 filled += read.batches.iter().map(Bytes::len).sum::<usize>();
                 self.ship(slot, read.batches, read.end, message);
             } else if self.copier.reads(slot) {
-                // What comes next is known when that is sent.
+                // The next offset is known only once that read is sent.
                 self.backlog.remove(&slot);
             } else if self.copier.is_copy(subscription) && !subscription.joins_now() {
                 self.copier.line_up(slot);
@@ -229,7 +228,8 @@ impl Sender {
         }
     }
 
-    /// Begins to read a piece of a copy, if there may be one now; else says when to look again, if time alone brings that.
+    /// Starts reading a piece of a copy, if one is allowed now. Otherwise returns when to retry, if only time
+    /// has to pass.
     fn begin_copy(&mut self) -> (Option<ColdRead>, Option<Instant>) {
         let now = Instant::now();
         while let Some(slot) = self.copier.first(now) {
@@ -244,7 +244,7 @@ impl Sender {
             };
             let (next, log_end, end) =
                 (subscription.next, subscription.log_end, subscription.shared.log_end());
-            // The other half is for those that are in sync, or were.
+            // The other half is reserved for replicas that are or were in sync.
             let granted = self.credit.left().div_ceil(2);
             let bytes = match self.copier.leave(next, end, now) {
                 Leave::Send(bytes) => bytes.min(granted),
@@ -283,7 +283,7 @@ impl Sender {
         match read {
             Ok(read) => self.ship(slot, vec![read.bytes], read.end, message),
             Err(ReadError::OutOfRange { .. }) => {
-                // Retention passed by: the follower subscribes anew and is told where to start.
+                // Retention deleted the offset: the follower resubscribes and is told where to start.
                 self.drop_slot(slot, message);
             }
             Err(error) => {
@@ -293,10 +293,10 @@ impl Sender {
         }
     }
 
-    /// Puts batches up to `end` into the message, each piece as it lies in memory.
+    /// Puts the batches up to `end` into the message, without copying the pieces.
     fn ship(&mut self, slot: u32, pieces: Vec<Bytes>, end: Offset, message: &mut LeaderMessage) {
         let Some(subscription) = self.slots.get_mut(&slot) else { return };
-        // Also the batches were read before this is asked.
+        // This leadership check also covers the batches, which were read before it.
         let Some(watermark) = subscription.take_watermark(slot) else {
             self.drop_slot(slot, message);
             return;
@@ -320,7 +320,7 @@ impl Sender {
         self.wake.mark(slot);
     }
 
-    /// The shard has ended these.
+    /// Drops the slots that the shard has ended.
     fn end(&mut self, slots: BTreeSet<u32>, message: &mut LeaderMessage) {
         for slot in slots {
             if self.slots.contains_key(&slot) {
@@ -340,7 +340,8 @@ impl Sender {
         message.replies.push(FollowReply { slot, outcome: Some(follow_reply::Outcome::Error(detail)) });
     }
 
-    /// Tells what moved of partitions that got no data lately, and keeps those of which more is to be told.
+    /// Sends the new watermarks of partitions without recent data, and keeps the slots whose watermark will
+    /// move again.
     fn flush_watermarks(&mut self, message: &mut LeaderMessage) {
         let now = Instant::now();
         let (slots, told, mut ended) = (&mut self.slots, message.watermarks.len(), Vec::new());

@@ -1,5 +1,5 @@
-//! Carries out the effects of a partition's state machine, in order: on the log, the journal, followers and waiting
-//! requests.
+//! Carries out the effects of a partition's state machine, in order: on the log, the journal, followers and
+//! waiting requests.
 //!
 //! A failure ends the step: its remaining effects are dropped. Decides nothing by itself.
 
@@ -21,14 +21,14 @@ use crate::shard::turn::{Shortage, Turn};
 impl Host {
     pub(super) fn run(&mut self, turn: &mut Turn<'_>, effect: Effect, payload: &mut Payload) {
         if payload.carried == Carried::Failed {
-            // Nobody is told of what was never written.
+            // Never acknowledge what was not written.
             if let Effect::Ack { token, .. } = effect {
                 payload.acks.push((token, Err(ErrorCode::KafkaStorageError)));
             }
             return;
         }
         match effect {
-            // The first one appends what all events of this step have brought.
+            // The first `Append` writes the batches of all events of this step.
             Effect::Append { .. } => self.append_all(turn, payload),
             Effect::AppendReplicated { .. } => {
                 let bytes = payload.batches.iter().map(|batch| batch.bytes().len() as u64).sum();
@@ -85,7 +85,7 @@ impl Host {
                 turn.state.followers.suspend(leader, spec);
             }
             Effect::ReportProgress { .. } => self.report(turn),
-            // Shown once, after the step.
+            // Published once, after the step.
             Effect::WatermarkMoved { .. } => {}
             Effect::StandingChanged(role) => self.show_role(turn, role),
             Effect::Alarm(alarm) => {
@@ -106,7 +106,7 @@ impl Host {
         }
     }
 
-    /// Appends as many batches as one write takes; says how many.
+    /// Appends as many batches as fit into one write, and returns their number.
     fn append(&mut self, turn: &mut Turn<'_>, batches: &[Batch], payload: &mut Payload) -> usize {
         match self.log.append_run(batches, turn.wall_ms) {
             Ok(run) => {
@@ -118,7 +118,7 @@ impl Host {
             Err(AppendError::DiskFull) => {
                 payload.carried = Carried::Failed;
                 self.refuse_unwritten();
-                // In this order: until it is made anew, the machine believes in records that are not there.
+                // In this order: until it is rebuilt, the state machine counts records that were not written.
                 turn.rebuild_later(self.partition);
                 turn.suspend_appends_later(self.partition, Shortage::DiskSpace);
             }
@@ -138,7 +138,8 @@ impl Host {
         0
     }
 
-    /// Refuses the requests whose batches the log has just refused, as long as it is certain that it has none of them.
+    /// Refuses the requests whose batches the log has just rejected, while it is still certain that none was
+    /// written.
     fn refuse_unwritten(&mut self) {
         let end = self.log.log_end();
         let is_unwritten =
@@ -159,8 +160,8 @@ impl Host {
         let Appended { base, end, bytes, segment, .. } = appended;
         if self.assign.config.is_synced() {
             let body = EntryBody::Append { base_offset: base, end_offset: end, bytes, segment };
-            // The epoch in which it is done, not that of the batch: a follower gets batches of older leaders, too, and what
-            // comes after a cut must not look as if it had come before.
+            // The current epoch, not the batch's: a follower also gets batches of older leaders, and appends
+            // after a truncation must not look as if they preceded it.
             self.journal(turn, self.epoch(), body);
             return;
         }
@@ -172,7 +173,8 @@ impl Host {
         }
     }
 
-    /// Syncs a relaxed log that got as many records as its topic allows. Not before the log has all that the machine counts.
+    /// Syncs a relaxed log that has reached `flush.messages`. Call only when the log has all records that the
+    /// state machine counts.
     pub(super) fn flush_if_due(&mut self, turn: &mut Turn<'_>) {
         if let Flush::Idle { records } = self.flush
             && !self.assign.config.is_synced()
@@ -190,14 +192,14 @@ impl Host {
         }
     }
 
-    /// A log is cut when nothing of it is under way and the journal knows of the cut: one that outlived a crash without
-    /// its frame would look like a loss.
+    /// Truncates the log once none of its writes is in flight and the truncation is journaled. A truncation
+    /// that survived a crash without its frame would look like data loss.
     fn truncate(&mut self, turn: &mut Turn<'_>, to: Offset, payload: &mut Payload) {
         self.settle(turn);
         self.journal(turn, self.epoch(), EntryBody::Truncate { to });
         self.settle(turn);
         turn.state.directories.forget_synced(self.partition);
-        // Every new follower cuts its log; most have nothing to lose by it.
+        // Every new follower truncates its log; most lose nothing.
         if to < self.log.log_end() {
             tracing::info!(partition = self.shared.name(), from = %self.log.log_end(), %to, "cutting the log to where it agrees with the leader's");
         }
@@ -205,7 +207,8 @@ impl Host {
         turn.points.push((self.directory, self.partition, self.log.recovery_point()));
         match cut {
             Ok(end) if end == to => turn.settled_later(self.partition),
-            // The cut went through a batch, so more went than was meant: the machine begins anew from what is left.
+            // The offset was inside a batch, so more was removed than requested: rebuild the state machine
+            // from the log.
             Ok(_) => {
                 payload.carried = Carried::Failed;
                 turn.rebuild_later(self.partition);
@@ -214,8 +217,8 @@ impl Host {
         }
     }
 
-    /// The log could not be cut, or emptied, though the journal says that it was to be. For want of room it is as it was: a replay
-    /// must not make up for it later, when the log may have gone on.
+    /// A journaled truncation or reset failed. After `NoRoom` the log is unchanged, and a replay must not
+    /// apply the frame later, when the log may have grown.
     fn not_cut(&mut self, turn: &mut Turn<'_>, payload: &mut Payload, error: &LogError) {
         if let LogError::NoRoom = error {
             self.hand_over_to_segments(turn);
@@ -231,7 +234,8 @@ impl Host {
         tracing::info!(partition = self.shared.name(), %offset, "beginning anew where the leader's log begins");
         match self.log.delete_all_and_start_at(offset, self.epoch()) {
             Ok(()) => {
-                // What comes next may be journaled in the same epoch: a replay is to know that it came after.
+                // Later appends may be journaled in the same epoch: a replay must see that they follow the
+                // reset.
                 self.journal(turn, self.epoch(), EntryBody::StartOffset { to: offset });
                 self.settle(turn);
                 turn.settled_later(self.partition);
@@ -240,13 +244,14 @@ impl Host {
         }
     }
 
-    /// All that was under way was waited for, and a cut is durable by itself: the machine may count what is left.
+    /// No write is in flight, and a truncation is durable by itself: the state machine may count the rest of
+    /// the log as durable.
     pub fn settled(&mut self, turn: &mut Turn<'_>) {
         let all = self.machine.log_position();
         self.step(turn, Event::Durable(all), Payload::default());
     }
 
-    /// Waits until nothing of this partition is under way.
+    /// Waits until none of this partition's journal entries is in flight.
     pub fn settle(&mut self, turn: &mut Turn<'_>) {
         vltava_storage::calls::noted(|| {
             while self.in_flight > 0 {
@@ -256,7 +261,7 @@ impl Host {
         });
     }
 
-    /// After the log did not become what the machine thought it would: tells the machine what it is.
+    /// Resets the state machine to the actual log, after a change did not have the expected result.
     pub fn rebuild(&mut self, turn: &mut Turn<'_>) {
         self.settle(turn);
         let committed = self.machine.offsets().high_watermark.min(self.log.log_end());
@@ -313,13 +318,14 @@ impl Host {
         answer(request.reply, outcome);
     }
 
-    /// Ends what is sent to a follower.
+    /// Ends a follower's subscription.
     fn drop_subscriber(&mut self, subscription: Token) {
         let Some(place) = self.subscribers.iter().position(|known| known.subscription == subscription) else {
             return;
         };
         let Subscriber { wake, slot, .. } = self.subscribers.swap_remove(place);
-        // Of another leader it hears by the metadata; of this one it would wait for ever for what is not sent.
+        // A follower learns of a new leader from metadata. Under the same leader it would wait forever for
+        // data.
         if self.leads() {
             wake.end(slot);
         }
@@ -331,7 +337,7 @@ impl Host {
         {
             turn.state.followers.unfollow(other, self.partition);
         }
-        // What was reported before must not come after.
+        // Earlier progress reports must not arrive after the subscription.
         turn.tell_peers();
         turn.state.followers.follow(leader, spec);
     }
@@ -348,15 +354,15 @@ impl Host {
             Role::Failed => Standing::Offline,
         };
         self.configure_log();
-        // Offsets first: whoever sees the new role must not read the old role's watermarks.
+        // Offsets first: a reader that sees the new role must not read the old role's watermarks.
         let offsets = self.machine.offsets();
         self.shared.set_durable_end(offsets.durable_end);
-        // Who is alone in sync has committed its whole log by taking the lead.
+        // The only in-sync replica commits its whole log by becoming the leader.
         self.log.commit(offsets.high_watermark);
         self.shared.set_first_unstable(self.log.first_unstable());
         self.shared.set_offsets(offsets.log_start, offsets.high_watermark, offsets.log_end);
         self.shared.set_standing(standing);
-        // Their streams see that the epoch in which they were let in is over.
+        // Wake the streams, so that they see that their leader epoch has ended.
         for subscriber in self.subscribers.drain(..) {
             subscriber.wake.mark(subscriber.slot);
         }

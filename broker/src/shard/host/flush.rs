@@ -1,5 +1,5 @@
-//! Syncs a partition's log without the journal, and saves its leader epochs: the log may not count as synced beyond an
-//! epoch's start before that epoch is saved.
+//! Syncs a partition's log without the journal, and saves its leader epochs: the log may not count as synced
+//! beyond an epoch's start before that epoch is saved.
 //!
 //! Decides when, and applies the result to the partition; the journal's thread does the work.
 
@@ -14,14 +14,14 @@ use super::{Host, Payload};
 use crate::shard::MAINTENANCE_INTERVAL;
 use crate::shard::turn::Turn;
 
-/// How soon a sync is tried again for which the journal had no time.
+/// The delay before a sync is retried that the journal was too busy for.
 const FLUSH_AGAIN: Duration = Duration::from_millis(20);
 
-/// Where syncing of a relaxed log stands.
+/// The sync state of a relaxed log.
 pub(super) enum Flush {
-    /// So many records since the last sync.
+    /// `records` were appended since the last sync.
     Idle { records: u64 },
-    /// Under way; so many records since it began.
+    /// `records` were appended since the running sync began.
     UnderWay { records: u64 },
 }
 
@@ -33,7 +33,8 @@ pub(super) enum Epochs {
 }
 
 impl Host {
-    /// Has its leader epochs saved, unless they are being saved; `flushed` is for when that is done. False when it is not to be.
+    /// Starts saving the leader epochs; `flushed` is completed afterwards. Returns `false` if a save is
+    /// already running or the journal is busy.
     pub fn save_epochs(&mut self, turn: &mut Turn<'_>, flushed: Option<(SyncPoint, LogPosition)>) -> bool {
         if self.epochs == Epochs::UnderWay {
             return false;
@@ -46,7 +47,7 @@ impl Host {
         begun
     }
 
-    /// Its leader epochs are saved, or could not be.
+    /// Saving the leader epochs has finished or failed.
     pub fn epochs_saved(
         &mut self,
         turn: &mut Turn<'_>,
@@ -57,7 +58,7 @@ impl Host {
         self.epochs = Epochs::Idle;
         match outcome {
             Ok(()) => self.log.epochs_saved(epochs),
-            // There may be room the next time.
+            // There may be space next time.
             Err(error) if is_full(&error) => {}
             Err(error) => return turn.blame_later(self.partition, self.directory, &error.into()),
         }
@@ -78,7 +79,8 @@ impl Host {
         if let Flush::UnderWay { records } = self.flush {
             self.flush = Flush::Idle { records };
         }
-        // The log forgets a cut at the second advance behind it, for which what the first one gave must be durable.
+        // The log forgets a truncation at the second advance past it, so the recovery point of the first
+        // advance must be durable by then.
         if self.log.remembers_cuts() && turn.points.iter().any(|(_, of, _)| *of == self.partition) {
             let points = std::mem::take(turn.points);
             let saved = turn.state.directories.save_points(&points);
@@ -92,13 +94,13 @@ impl Host {
         }
         turn.points.push((self.directory, self.partition, self.log.recovery_point()));
         self.step(turn, Event::Durable(up_to), Payload::default());
-        // What came meanwhile may be due by now.
+        // Records appended during the sync may be due by now.
         self.flush_if_due(turn);
         self.set_alarm(turn);
     }
 
-    /// Has the shard call [`Self::flush_in_time`] when `flush.ms` is over for the oldest unsynced record, unless all logs are synced
-    /// before that.
+    /// Schedules [`Self::flush_in_time`] for when the oldest unsynced record is `flush.ms` old, unless
+    /// maintenance syncs all logs sooner.
     pub(super) fn set_alarm(&mut self, turn: &mut Turn<'_>) {
         let wait = Duration::from_millis(self.assign.config.flush_ms);
         if let Some(since) = self.unsynced_since
@@ -110,14 +112,14 @@ impl Host {
         }
     }
 
-    /// Syncs a relaxed log if its `flush.ms` is over.
+    /// Syncs a relaxed log if its `flush.ms` has passed.
     pub fn flush_in_time(&mut self, turn: &mut Turn<'_>) {
         self.has_alarm = false;
         let Some(since) = self.unsynced_since else { return };
         if turn.now.since(since) < Duration::from_millis(self.assign.config.flush_ms) {
             return self.set_alarm(turn);
         }
-        // After one that is under way it is looked at again.
+        // A running sync checks again when it finishes.
         if let Flush::Idle { .. } = self.flush {
             self.begin_flush(turn);
             if self.unsynced_since.is_some() {
@@ -127,8 +129,8 @@ impl Host {
         }
     }
 
-    /// Syncs a relaxed log that has something unsynced; called every so often, whatever `flush.ms` says: what a start has to read
-    /// is bounded by it.
+    /// Syncs a relaxed log that has unsynced records. Called periodically regardless of `flush.ms`, which
+    /// bounds what recovery has to read.
     pub fn flush_old(&mut self, turn: &mut Turn<'_>) {
         if let Flush::Idle { records: 1.. } = self.flush {
             self.begin_flush(turn);
@@ -145,7 +147,7 @@ impl Host {
                 }
             }
             Err(error) => {
-                // There is nothing to be tried again.
+                // There is nothing to retry.
                 self.unsynced_since = None;
                 turn.blame_later(self.partition, self.directory, &error);
             }

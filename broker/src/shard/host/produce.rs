@@ -1,7 +1,7 @@
 //! Appends the batches that clients sent in one turn together, by two writes for all of them.
 //!
-//! Each batch is checked as if the ones before it were in the log. If only the log can decide, those are appended
-//! first.
+//! Each batch is checked as if the ones before it were in the log. If only the log can decide, those are
+//! appended first.
 
 use std::collections::VecDeque;
 
@@ -34,10 +34,11 @@ impl Host {
         self.carry_out(turn, effects, payload);
     }
 
-    /// What is to be done with a batch behind those that are about to be appended; `None` where that is to be asked again after.
+    /// Checks a batch as if the pending ones were appended; `None` if it must be checked again after they
+    /// are.
     fn check(&self, pending: &Payload, request: &Produce) -> Option<ProducerCheck> {
         if !self.leads() {
-            // The machine says why not.
+            // The state machine returns the error.
             return Some(ProducerCheck::Append);
         }
         let (producers, pending) = (self.log.producers(), &pending.batches);
@@ -52,7 +53,7 @@ impl Host {
         }
     }
 
-    /// Has the machine give a batch its place in the log, or find where it is already.
+    /// Has the state machine assign a batch its offset, or wait for the original of a duplicate.
     fn place(
         &mut self,
         turn: &mut Turn<'_>,

@@ -1,6 +1,6 @@
-//! Upkeep of a partition's log: retention, the installation of compacted segments, and memory given back.
+//! Maintenance of a partition's log: retention, installing compacted segments, and releasing memory.
 //!
-//! Decides nothing about when: the shard calls it from time to time, and compaction when it has something.
+//! Does not decide when: the shard calls it periodically, and compaction when a segment is ready.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ use super::{Host, Payload};
 use crate::shard::turn::Turn;
 
 impl Host {
-    /// Gives back the memory of a log that got nothing since this was called last.
+    /// Frees the tail cache of a log without appends since the last call.
     pub fn give_back_idle(&mut self) {
         let end = self.log.log_end();
         if self.idle_end.replace(end) == Some(end) {
@@ -21,19 +21,19 @@ impl Host {
         }
     }
 
-    /// Measures how much clients write and read of it.
+    /// Measures the partition's client traffic.
     pub fn measure_load(&self, turn: &Turn<'_>) {
         self.shared.traffic().measure(self.leads(), turn.now);
     }
 
-    /// What was appended until now was stamped too early.
+    /// Corrects the append times so far, which were too early.
     pub fn restamp(&mut self, turn: &mut Turn<'_>, at_ms: i64) {
         if let Err(error) = self.log.restamp(at_ms) {
             turn.blame_later(self.partition, self.directory, &error);
         }
     }
 
-    /// Removes the files of segments that were deleted a while ago; at once where there is no room.
+    /// Removes the files of segments that were deleted a while ago, or at once if the disk is full.
     pub fn remove_deleted(&mut self, turn: &mut Turn<'_>) {
         let has_room = turn.state.directories.has_room(self.directory);
         if let Err(error) = self.log.remove_deleted(has_room.then(|| turn.now.since_start())) {
@@ -41,8 +41,8 @@ impl Host {
         }
     }
 
-    /// Deletes what retention allows: nothing for its age while the time is not certain. A follower deletes what its leader has
-    /// deleted, of which it is told also while it can't follow.
+    /// Applies retention; nothing is deleted by age while the time is uncertain. A follower deletes what its
+    /// leader has deleted, which it learns even while it is suspended.
     pub fn retain(&mut self, turn: &mut Turn<'_>, now_ms: Option<i64>) {
         if let Some(now_ms) = now_ms {
             self.log.expire_producers(now_ms);
@@ -77,7 +77,7 @@ impl Host {
                 self.step(turn, Event::LogStartMoved { log_start: to }, Payload::default());
                 self.remove_deleted(turn);
             }
-            // The next time there may be some; reading goes on.
+            // There may be space next time; reads still work.
             Err(error @ LogError::NoRoom) => {
                 tracing::warn!(partition = self.shared.name(), %error, "retention could not delete old segments");
             }
@@ -85,15 +85,15 @@ impl Host {
         }
     }
 
-    /// Puts compacted segments in their place; says whether they are there.
+    /// Installs a compacted segment, and returns whether that succeeded.
     pub fn install(&mut self, turn: &mut Turn<'_>, compacted: Compacted) -> bool {
         if !self.assign.config.cleanup.compact {
-            // It was when this was begun.
+            // The policy has changed since this compaction began.
             return false;
         }
         match self.log.install(compacted) {
             Ok(is_installed) => is_installed,
-            // The segments are as they were.
+            // The segments are unchanged.
             Err(error @ LogError::NoRoom) => {
                 tracing::warn!(partition = self.shared.name(), %error, "a compacted segment could not take its place");
                 false
@@ -109,7 +109,8 @@ impl Host {
         self.leads() && !self.assign.config.retention_until_consumed.is_empty()
     }
 
-    /// Up to where retention may delete, when all groups that it waits for have read up to `consumed`.
+    /// The offset up to which retention may delete, if all groups that it waits for have read up to
+    /// `consumed`.
     fn may_go(&self, consumed: Offset) -> Result<Offset, LogError> {
         let high_watermark = self.machine.offsets().high_watermark;
         if !self.waits_for_groups() {
@@ -119,7 +120,7 @@ impl Host {
             Some(bytes) => self.log.start_of_newest(bytes)?,
             None => Offset::ZERO,
         };
-        // What was deleted on request goes in any case.
+        // Records below the log start were deleted on request, and go in any case.
         Ok(consumed.max(too_much).max(self.log.log_start()).min(high_watermark))
     }
 }

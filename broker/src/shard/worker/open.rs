@@ -1,7 +1,8 @@
-//! Opens replicas, takes damaged ones out of service, and replaces them by empty ones when another replica has their
-//! records.
+//! Opens replicas, takes damaged ones out of service, and replaces them by empty ones when another replica
+//! has their records.
 //!
-//! Nothing is deleted before committed metadata show that the replica does not count and that another one leads.
+//! Nothing is deleted before committed metadata show that the replica does not count and that another one
+//! leads.
 
 use std::collections::BTreeMap;
 
@@ -43,14 +44,14 @@ impl Worker {
         }
     }
 
-    /// Committed metadata about a partition.
+    /// Applies committed metadata to a partition.
     pub(super) fn assign(&mut self, assign: Assign) {
         if !self.with(assign.partition, |host, turn| host.assign(turn, assign.clone())) {
             self.begin(assign);
         }
     }
 
-    /// Serves a replica, if that may be.
+    /// Opens a replica, unless damage or a failed directory prevents it.
     fn begin(&mut self, assign: Assign) {
         let partition = assign.partition;
         let works = |directory: &DirectoryId| !self.state.directories.has_failed(*directory);
@@ -85,7 +86,7 @@ impl Worker {
         self.waiting.insert(assign.partition, assign);
     }
 
-    /// Tries again what could not be done when metadata allowed it.
+    /// Retries recreating the damaged replicas that metadata already allow to be deleted.
     pub(super) fn try_again(&mut self) {
         let me = self.state.node_id;
         let due = |assign: &&Assign| {
@@ -97,7 +98,7 @@ impl Worker {
         }
     }
 
-    /// Tries again to open what there was no room for.
+    /// Retries opening the replicas that wait for disk space.
     pub(super) fn open_roomless(&mut self) {
         for partition in std::mem::take(&mut self.roomless) {
             if let Some(assign) = self.waiting.get(&partition).cloned() {
@@ -106,7 +107,8 @@ impl Worker {
         }
     }
 
-    /// Whether the only replica that had everything was restored, as somebody says who removed the mark.
+    /// Whether this was the only complete replica, and an operator has removed its damage marker after
+    /// restoring it.
     fn may_be_restored(&self, assign: &Assign, directory: DirectoryId) -> bool {
         let (partition, me) = (assign.partition, self.state.node_id);
         let counts = assign.image.damaged.iter().any(|damaged| damaged.node == me && damaged.was_eligible);
@@ -157,13 +159,13 @@ impl Worker {
         self.with(partition, |host, turn| host.assign(turn, assign));
     }
 
-    /// Above which leader epoch the controller has to have recorded that a replica can't be opened: this process has told
-    /// nobody of it.
+    /// The leader epoch above which the controller must have recorded that a replica cannot be opened. This
+    /// process has not reported the replica to any leader.
     fn untold(&self, assign: &Assign) -> Option<LeaderEpoch> {
         (!assign.image.is_damaged(self.state.node_id)).then_some(assign.image.leader_epoch)
     }
 
-    /// Opens a log, and sees to it that all of it is on stable storage: only that counts.
+    /// Opens a log and ensures that all of it is on stable storage, since only durable records count.
     fn open_log(&mut self, assign: &Assign, directory: DirectoryId, scan: Scan) -> Result<Log, OpenLogError> {
         let config = log_config(&assign.config);
         let directories = &self.state.directories;
@@ -181,7 +183,8 @@ impl Worker {
         Ok(log)
     }
 
-    /// A served replica is damaged, or partly of a later release: it serves nobody any more, and the controller is told.
+    /// Takes a replica offline that is damaged or has data of a later release, and has it reported to the
+    /// controller.
     pub(super) fn damaged(&mut self, partition: TopicPartition, cause: Cause, what: &str) {
         self.with(partition, |host, turn| {
             host.stop(turn);
@@ -195,9 +198,10 @@ impl Worker {
         self.wait(assign);
     }
 
-    /// If somebody restores it, all of the log must be there: a shorter one is not what it was.
+    /// Saves the log end as the recovery point, so that a restored log is rejected if it is shorter.
     fn claim(&mut self, directory: DirectoryId, partition: TopicPartition, log: &mut Log) {
-        // A log whose change failed gives no files: what it lacks then is noticed, and not repaired from the journal.
+        // A log whose last change failed returns no files: missing records are then detected, not repaired
+        // from the journal.
         if let Ok(point) = log.sync_point()
             && let Err(error) = point.files.iter().try_for_each(|file| file.sync_data())
         {
@@ -240,7 +244,7 @@ impl Worker {
         }
     }
 
-    /// So that the next start does not trust it either.
+    /// Writes the damage marker, so that the next start does not trust the replica either.
     pub(super) fn mark_damaged(&self, directory: DirectoryId, replica: &PartitionShared, what: &str) {
         if let Err(error) = self.state.directories.mark_damaged(directory, replica.partition(), what) {
             // The controller's record says the same, and the damage itself can be found again.
@@ -250,7 +254,7 @@ impl Worker {
 
     fn begin_anew(&mut self, assign: Assign, directory: DirectoryId) {
         let partition = assign.partition;
-        // What is not saved yet is of the log that goes.
+        // Unsaved recovery points belong to the log that is being deleted.
         self.points.retain(|(_, of, _)| *of != partition);
         match self.state.directories.begin_anew(directory, partition) {
             Ok(()) => {
@@ -273,12 +277,12 @@ impl Worker {
         }
     }
 
-    /// Says once what an operator can do.
+    /// Logs once what an operator can do.
     fn advise(&self, assign: &Assign, directory: DirectoryId) {
         let (partition, topic) = (assign.partition, &assign.topic_name);
         let known = assign.image.damaged.iter().find(|damaged| damaged.node == self.state.node_id);
         let what = known.map_or("", |damaged| &damaged.what);
-        // After a start it is known from metadata only.
+        // After a restart the damage is known only from metadata.
         self.state.damages.found(partition, None, Cause::Damage, what);
         let Some(what) = self.state.damages.advise_once(partition) else { return };
         let mark = self.state.directories.damage_mark_path(directory, partition);

@@ -1,5 +1,5 @@
-//! The state that a shard leaves on disk at each moment, through power cuts. The tests take the place of the shard's
-//! thread.
+//! The state that a shard leaves on disk at each moment, through power cuts. The tests drive the worker in
+//! place of its thread.
 
 mod full_disk;
 mod produce;
@@ -43,13 +43,13 @@ struct Follower {
     config: TopicConfig,
     epoch: u32,
     shared: Arc<PartitionShared>,
-    // Kept: what they stand for must not look as if it had ended.
+    // Kept alive, so that the worker does not see them closed.
     _proposed: tokio::sync::mpsc::UnboundedReceiver<crate::shard::proposal::Proposal>,
     runtime: tokio::runtime::Runtime,
 }
 
 impl Follower {
-    /// Its topic syncs when so many records have come; 1 journals each.
+    /// The topic syncs after `flush_messages` records; 1 journals every append.
     fn new(flush_messages: u64) -> Self {
         let storage = MemoryStorage::new();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -77,7 +77,7 @@ impl Follower {
         assert!(matches!(self.worker.take(command), Flow::On));
     }
 
-    /// Metadata say that it follows in an epoch.
+    /// Assigns it as a follower in `epoch`.
     fn assign(&mut self, epoch: u32) {
         self.assign_led_by(LEADER, vec![LEADER, ME], epoch);
     }
@@ -116,14 +116,14 @@ impl Follower {
         self.answer(LeaderAnswer::Watermark { high_watermark: Offset::ZERO, log_start: Offset::ZERO });
     }
 
-    /// The leader's log is the same up to `end` only, where it has had `epoch` so far.
+    /// The leader's log matches only up to `end`, where `epoch` ends in it.
     fn diverge(&mut self, epoch: u32, end: u64) {
         self.answer(LeaderAnswer::Diverging { epoch: LeaderEpoch::new(epoch), end: Offset::new(end) });
         assert_eq!(self.shared.log_end(), Offset::new(end));
         self.agree();
     }
 
-    /// Records of an epoch come from the leader.
+    /// Receives records of an epoch from the leader.
     fn get(&mut self, offsets: std::ops::Range<u64>, epoch: u32) {
         for offset in offsets.clone() {
             self.get_batch(batch().with_position(Offset::new(offset), LeaderEpoch::new(epoch)));
@@ -131,7 +131,7 @@ impl Follower {
         assert_eq!(self.shared.log_end(), Offset::new(offsets.end));
     }
 
-    /// A batch comes from the leader, which has committed nothing yet.
+    /// Receives a batch from the leader, which has committed nothing yet.
     fn get_batch(&mut self, batch: Batch) {
         let (start, current) = (Offset::ZERO, LeaderEpoch::new(self.epoch));
         let _entered = self.runtime.enter();
@@ -185,7 +185,7 @@ fn what_follows_on_a_cut_is_journaled_in_the_epoch_of_the_cut_whoever_wrote_it()
     let mut journal = Journal::recover(&disk, &std::path::Path::new(DIR).join("journal")).unwrap();
     let frames = journal.take(partition());
     let appends = frames.iter().filter(|frame| matches!(frame.body, RecoveredBody::Append { .. }));
-    // Were those of the last three of epoch 2, the note of the cut would void them once its frame is gone.
+    // If the last three had epoch 2, the record of the truncation would void them once its frame is gone.
     let epochs: Vec<u32> = appends.map(|frame| frame.leader_epoch.get()).collect();
     assert_eq!(epochs, [1, 1, 1, 3, 3, 3]);
 }
@@ -239,7 +239,7 @@ fn a_shard_does_not_wait_for_leader_epochs_to_be_saved() {
     follower.agree();
     follower.get(0..2, 1);
     while is_saving.try_recv().is_err() {
-        // So that it has no reason to sleep.
+        // Keeps the turn from sleeping.
         assert!(follower.worker.shard.send(Command::Maintain { retention: false }).is_ok());
         let _entered = follower.runtime.enter();
         assert!(matches!(follower.worker.turn(), Flow::On));
@@ -257,11 +257,11 @@ fn a_relaxed_log_is_synced_when_flush_ms_is_over() {
     follower.agree();
     let began = Instant::now();
     follower.get(0..5, 1);
-    // Nobody maintains this shard: nothing else would sync it.
+    // This shard gets no maintenance, so only the timer can sync it.
     follower.wait_until_durable(5);
     assert!(began.elapsed() >= Duration::from_millis(100));
     assert_eq!(follower.after_power_cut().log_end(), Offset::new(5));
-    // What comes later has its own time, also when it is changed.
+    // Later records get their own timer, with the changed config.
     follower.config.flush_ms = 0;
     follower.assign(1);
     follower.get(5..6, 1);
@@ -330,7 +330,7 @@ fn a_follower_that_subscribes_on_another_stream_is_told_that_the_subscription_be
     let wakes: Vec<_> = (0..3).map(|_| Arc::new(WakeSet::default())).collect();
     let ended = || wakes.iter().map(|wake| wake.take_ended().len()).collect::<Vec<_>>();
     let (broker_epoch, directory) = (BrokerEpoch::new(9), DirectoryId::new(9));
-    // The first one, the third, and the second one late.
+    // The first stream, the third, and then the second, late.
     for (stream, accepted, told) in [(0, true, [0, 0, 0]), (2, true, [1, 0, 0]), (1, false, [0, 0, 0])] {
         let (reply, mut answered) = tokio::sync::oneshot::channel();
         alone.take(Command::Subscribe(Box::new(Subscribe {
@@ -351,7 +351,7 @@ fn a_follower_that_subscribes_on_another_stream_is_told_that_the_subscription_be
     }
 }
 
-/// The name may be gone after a power cut, so nothing that is written below it could be promised.
+/// The directory entry may be lost in a power cut, so nothing written below it could be acknowledged.
 #[test]
 fn a_partition_whose_name_is_not_durable_is_not_served() {
     let mut follower = Follower::new(1);

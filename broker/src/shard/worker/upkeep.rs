@@ -1,6 +1,6 @@
-//! Upkeep of all logs of a shard: recovery points, times of appends, retention, and their end.
+//! Maintenance of all logs of a shard: recovery points, append times, retention, and closing.
 //!
-//! What is done to one log is in `host/upkeep.rs`.
+//! The work on a single log is in `host/upkeep.rs`.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use vltava_model::TopicPartition;
 use super::Worker;
 use crate::shard::host::Host;
 
-/// How long logs are closed at the end whose records the journal has.
+/// The time budget at shutdown for closing logs whose records the journal has.
 const CLOSING: Duration = Duration::from_secs(2);
 
 impl Worker {
@@ -36,12 +36,13 @@ impl Worker {
     pub(super) fn maintain(&mut self, retention: bool) {
         let now_ms = self.state.clock.certain_ms().ok();
         let corrected_ms = self.state.clock.corrected_ms();
-        // Before anything can be taken for older than it is.
+        // Restamp before retention can overestimate the age of a record.
         let restamp_ms = corrected_ms.filter(|_| corrected_ms != self.restamped_ms);
         self.restamped_ms = corrected_ms;
-        // Before any of them moves again.
+        // Save the recovery points before any of them moves again.
         self.save_points();
-        // After a start, or when many leaders changed, that is all of them: clients would wait meanwhile.
+        // Skip logs whose epochs must be saved first. After a start or many leader changes that is all of
+        // them, and clients would wait meanwhile.
         let (hosts, mut unsaved) = (&self.hosts, Vec::new());
         let synced = self.state.directories.take_synced(|partition, end| {
             let Some(host) = hosts.get(&partition) else { return false };
@@ -53,7 +54,7 @@ impl Worker {
         });
         for partition in unsaved {
             self.with(partition, |host, turn| {
-                // If not now, the next time.
+                // If this fails, the next maintenance retries.
                 host.save_epochs(turn, None);
             });
         }
@@ -77,7 +78,7 @@ impl Worker {
                 host.give_back_idle();
                 host.remove_deleted(turn);
             });
-            // On a full disk what may go goes at once.
+            // On a full disk, retention runs at once.
             self.with(partition, |host, turn| {
                 if retention || !turn.state.directories.has_room(host.directory()) {
                     host.retain(turn, now_ms);
@@ -88,11 +89,11 @@ impl Worker {
         if retention {
             self.save_last_appends();
         }
-        // What has gone may be room enough.
+        // Retention may have freed enough space.
         self.open_roomless();
     }
 
-    /// So that idle logs grow old also where the node restarts often. Not while the time is in doubt.
+    /// Lets idle logs age even if the node restarts often. Skipped while the time is uncertain.
     fn save_last_appends(&mut self) {
         if self.state.clock.certain_ms().is_err() {
             return;
@@ -104,8 +105,8 @@ impl Worker {
         self.state.directories.save_last_appends(&appends);
     }
 
-    /// Closes all logs, those first whose records are not in the journal. A stop must not take longer than a crash and the start after
-    /// it, so that of the others as many are closed as there is time for.
+    /// Closes all logs, starting with those whose records are not journaled. The journaled ones are closed
+    /// only as time allows, since a shutdown must not take longer than a crash and its recovery.
     pub(super) fn close(&mut self) {
         self.save_points();
         self.save_last_appends();

@@ -1,20 +1,20 @@
-//! Copies beside others on a simulated disk, which takes one write after the other.
+//! Copies competing with other traffic on a simulated disk, which executes one write at a time.
 
 use std::collections::VecDeque;
 
 use super::*;
 
-/// Bytes a millisecond: 400 MB/s.
+/// Bytes per millisecond: 400 MB/s.
 const RATE: u64 = 400_000;
 
-/// What a sync takes besides writing.
+/// The latency of a sync, on top of the write.
 const SYNC: Duration = Duration::from_millis(1);
 
-/// A disk, and what is copied to it.
+/// A disk, and the copy to it.
 struct Disk {
     start: Instant,
     now: Instant,
-    /// When it has done all that it was given.
+    /// When its queue is empty.
     free: Instant,
     pace: Pace,
     under_way: VecDeque<(Instant, u64, Instant)>,
@@ -31,8 +31,8 @@ impl Disk {
         self.free
     }
 
-    /// Lets so many milliseconds pass, in each of which others want as much of the disk's time as `others` says. Gives how many
-    /// bytes were copied, and how long others waited at most for copies that were there before them.
+    /// Simulates `ms` milliseconds, in each of which other traffic needs the disk time that `others` returns.
+    /// Returns the bytes copied, and the longest time that other traffic queued behind copies.
     fn run(&mut self, ms: u64, others: impl Fn(u64) -> Duration) -> (u64, Duration) {
         let (mut copied, mut waited) = (0, Duration::ZERO);
         for _ in 0..ms * 10 {
@@ -61,7 +61,7 @@ fn nobody(_: u64) -> Duration {
     Duration::ZERO
 }
 
-/// Others need all of the disk, except for a moment now and then.
+/// Other traffic saturates the disk, except for brief gaps.
 fn many(ms: u64) -> Duration {
     if ms % 100 < 5 { Duration::ZERO } else { Duration::from_micros(1040) }
 }

@@ -11,7 +11,7 @@ use crate::shard::shared::{PartitionShared, Standing};
 
 const EPOCH: LeaderEpoch = LeaderEpoch::new(1);
 
-/// Longer than anything here takes.
+/// Longer than any step of these tests takes.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A partition that is led here, with one record that is not committed yet.
@@ -41,7 +41,7 @@ async fn next(responses: &mut mpsc::Receiver<Result<LeaderMessage, Status>>) -> 
     message.map(|message| message.expect("the stream is in order"))
 }
 
-/// A stream to a follower of that partition, in slot 3, which has everything but the watermark.
+/// A stream to a follower of that partition, in slot 3, which has the record but not the watermark.
 struct Streamed {
     log: Log,
     shared: Arc<PartitionShared>,
@@ -87,7 +87,7 @@ async fn streamed() -> Streamed {
 #[tokio::test]
 async fn a_watermark_is_told_without_more_data_and_without_a_wake() {
     let Streamed { log, shared, mut responses, joins, sending, .. } = streamed().await;
-    // As a shard shows it, which does not wake the stream for a watermark.
+    // Like a shard, which does not wake the stream for a watermark.
     shared.set_offsets(Offset::ZERO, log.log_end(), log.log_end());
     let told = next(&mut responses).await.unwrap();
     assert!(told.data.is_empty());
@@ -99,7 +99,8 @@ async fn a_watermark_is_told_without_more_data_and_without_a_wake() {
     sending.await.unwrap();
 }
 
-/// Else a follower that has not heard of the next leader takes it for committed what it alone has.
+/// Otherwise a follower that does not know the new leader yet would consider records committed that only it
+/// has.
 #[tokio::test]
 async fn a_watermark_from_after_this_broker_led_is_not_told() {
     let Streamed { log, shared, mut responses, joins, sending, .. } = streamed().await;
@@ -117,7 +118,7 @@ async fn a_watermark_from_after_this_broker_led_is_not_told() {
     sending.await.unwrap();
 }
 
-/// Else a follower whose subscription was replaced or dropped would wait for ever on a stream that works.
+/// Otherwise a follower whose subscription was replaced or dropped would wait forever on a healthy stream.
 #[tokio::test]
 async fn a_subscription_that_the_shard_ends_is_told_to_have_ended() {
     let is_ended = |message: &LeaderMessage, of: u32| {
@@ -131,7 +132,7 @@ async fn a_subscription_that_the_shard_ends_is_told_to_have_ended() {
     let Streamed { log, shared, wake, mut responses, joins, sending } = streamed().await;
     wake.end(3);
     is_ended(&next(&mut responses).await.unwrap(), 3);
-    // The shard may be quicker than the stream's reader, which tells the sender of a new one.
+    // The shard may end a subscription before the stream's reader has passed it to the sender.
     wake.end(4);
     assert!(joins.send(ToSender::Join(4, subscription(&log, &shared))).await.is_ok());
     is_ended(&next(&mut responses).await.unwrap(), 4);

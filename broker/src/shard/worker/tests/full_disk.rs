@@ -1,11 +1,11 @@
-//! A disk without a free byte, of which nothing was set aside either: what a shard can't do waits, and no directory fails.
+//! A completely full disk without a reserve: operations that need space wait, and no directory fails.
 
 use vltava_storage::{RESERVE, Storage};
 
 use super::*;
 
 impl Follower {
-    /// Leaves no room, and nothing that was set aside.
+    /// Removes the reserve and all free space.
     fn fill(&self) {
         self.storage.remove_dir_all(&std::path::Path::new(DIR).join(RESERVE)).unwrap();
         self.storage.set_capacity(Some(self.storage.used()));
@@ -15,7 +15,7 @@ impl Follower {
         assert_eq!(self.worker.state.directories.failed(), []);
     }
 
-    /// Lets time pass and the leader answer the same, until the log ends there.
+    /// Runs turns and repeats the leader's response until the log ends at `end`.
     fn wait_for_end(&mut self, end: u64, answer: impl Fn() -> LeaderAnswer) {
         let deadline = Instant::now() + Duration::from_secs(20);
         while self.shared.log_end() != Offset::new(end) {
@@ -28,7 +28,7 @@ impl Follower {
     }
 }
 
-/// One with five records, each in a segment of its own, whose leader has changed.
+/// A follower with five records, each in its own segment, whose leader has changed.
 fn follower() -> Follower {
     let mut follower = Follower::new(1);
     follower.config.segment_bytes = 100;
@@ -48,7 +48,7 @@ fn a_cut_waits_for_room() {
     follower.answer(answer());
     follower.assert_works();
     assert_eq!(follower.shared.log_end(), Offset::new(5));
-    // Nor is it made by a start: the replica may have led meanwhile.
+    // Recovery must not truncate either: the replica may have led meanwhile.
     assert_eq!(follower.after_power_cut().log_end(), Offset::new(5));
     follower.storage.set_capacity(None);
     follower.wait_for_end(2, answer);

@@ -17,7 +17,7 @@ pub(super) fn alone() -> Follower {
     alone
 }
 
-/// One record, of an idempotent producer if it has a number.
+/// One record, from an idempotent producer if it has a sequence number.
 fn numbered(sequence: Option<u32>) -> Batch {
     let stamp = |sequence| ProducerStamp {
         id: ProducerId::new(3),
@@ -124,7 +124,7 @@ fn what_was_never_written_is_told_from_what_may_have_been() {
 #[test]
 fn a_relaxed_log_counts_as_durable_only_what_was_synced() {
     let mut follower = Follower::new(2);
-    // A batch each.
+    // One batch per segment.
     follower.config.segment_bytes = 100;
     follower.assign(1);
     follower.agree();

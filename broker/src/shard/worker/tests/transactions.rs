@@ -1,4 +1,5 @@
-//! Transactions on a leader's shard: what it takes, and what readers of committed records may see meanwhile.
+//! Transactions on a leader's shard: which batches it accepts, and what `read_committed` consumers see
+//! meanwhile.
 
 use vltava_commitlog::log::EpochRule;
 use vltava_model::batch::{EndMarker, ProducerStamp, TransactionResult};
@@ -10,7 +11,7 @@ use crate::shard::shared::Isolation;
 
 const ID: ProducerId = ProducerId::new(3);
 
-/// A record of a transaction, and where the log ended when the coordinator was asked for it.
+/// A transactional record, and the log end when the coordinator was asked about it.
 fn part(epoch: u16, sequence: u32, joined_at: Option<u64>) -> (Batch, Origin) {
     let (epoch, base_sequence) = (ProducerEpoch::new(epoch), Sequence::new(sequence));
     let stamp = ProducerStamp { id: ID, epoch, base_sequence };
@@ -19,7 +20,7 @@ fn part(epoch: u16, sequence: u32, joined_at: Option<u64>) -> (Batch, Origin) {
     (builder.build_batch(), Origin::Client { joined_at: joined_at.map(Offset::new) })
 }
 
-/// A marker, as from the second version of the protocol on.
+/// An abort marker, as in version 2 of the transaction protocol.
 fn end(epoch: u16, coordinator_epoch: u32) -> (Batch, Origin) {
     let marker = EndMarker {
         producer: ID,
@@ -30,7 +31,7 @@ fn end(epoch: u16, coordinator_epoch: u32) -> (Batch, Origin) {
     (marker.to_batch(1_000), Origin::Coordinator { marker, rule: EpochRule::Raised })
 }
 
-/// Whoever writes without transactions.
+/// A non-transactional record.
 fn other() -> (Batch, Origin) {
     (batch(), Origin::Client { joined_at: None })
 }
@@ -81,7 +82,7 @@ fn committed_records_are_read_up_to_the_first_open_transaction() {
     assert_eq!(aborted.iter().map(|it| (it.first.get(), it.marker.get())).collect::<Vec<_>>(), [(1, 3)]);
 }
 
-/// The leader went before it could say that the marker was committed, and nobody writes any more.
+/// The old leader failed before it reported the marker as committed, and no more records are written.
 #[test]
 fn a_new_leader_shows_the_last_transaction() {
     let mut follower = Follower::new(1);
