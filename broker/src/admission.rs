@@ -48,19 +48,19 @@ impl Admission {
     pub fn follow(&self, image: &Image, node: NodeId, epoch: BrokerEpoch) {
         match image.broker(node) {
             Some(broker) if broker.broker_epoch == epoch && broker.state != BrokerState::Fenced => {
-                self.change(Phase::Serving);
+                self.set_phase(Phase::Serving);
             }
-            None if self.phase() == Phase::Serving => self.change(Phase::Left),
+            None if self.phase() == Phase::Serving => self.set_phase(Phase::Left),
             Some(_) | None => {}
         }
     }
 
     /// Records that the controller refuses to register this broker again.
     pub fn leave(&self) {
-        self.change(Phase::Left);
+        self.set_phase(Phase::Left);
     }
 
-    fn change(&self, to: Phase) {
+    fn set_phase(&self, to: Phase) {
         if to == Phase::Serving {
             self.outage().over();
         }
@@ -68,7 +68,7 @@ impl Admission {
     }
 
     /// Records a rejected client. Returns how long clients have been rejected, if a log line is due.
-    pub fn turned_away(&self, why: &str) -> Option<Duration> {
+    pub fn record_rejection(&self, why: &str) -> Option<Duration> {
         self.outage().lasts(why)
     }
 
@@ -98,14 +98,18 @@ mod tests {
             admission.phase()
         };
         assert_eq!(after(None), Phase::Starting, "it is not registered");
-        assert_eq!(after(Some((3, BrokerState::Active))), Phase::Starting, "that was the process before");
+        assert_eq!(
+            after(Some((3, BrokerState::Active))),
+            Phase::Starting,
+            "that epoch is the previous process's"
+        );
         assert_eq!(after(Some((7, BrokerState::Fenced))), Phase::Starting);
         assert_eq!(after(Some((7, BrokerState::Active))), Phase::Serving);
         assert_eq!(after(Some((7, BrokerState::Fenced))), Phase::Serving, "it has lost its session");
         assert_eq!(after(Some((7, BrokerState::ShuttingDown))), Phase::Serving);
         assert_eq!(after(None), Phase::Left);
         assert_eq!(after(Some((7, BrokerState::Fenced))), Phase::Left);
-        assert_eq!(after(Some((7, BrokerState::Active))), Phase::Serving, "it was let in again");
+        assert_eq!(after(Some((7, BrokerState::Active))), Phase::Serving, "it has registered again");
         admission.leave();
         assert_eq!(admission.phase(), Phase::Left);
     }

@@ -21,14 +21,14 @@ use vltava_transport::{Listener, Places};
 use crate::admission::{Admission, Phase};
 use crate::clock::Clock;
 use crate::controller_client::{ControllerChannel, ProducerIds, ReadIndex, producer_ids};
-use crate::damages::Damages;
+use crate::damages::DamageTracker;
 use crate::directories::{Directories, OpenError, OpenInput};
 use crate::groups::topic::OFFSETS;
 use crate::groups::{GroupCoordinators, consumed, lag};
 use crate::grpc::log::LogService;
 use crate::kafka::server::KafkaServer;
 use crate::metrics::BrokerMetrics;
-use crate::metrics::topics::Topics;
+use crate::metrics::topics::TopicMetrics;
 use crate::options::{BrokerOptions, FatalReason};
 use crate::peers::Peers;
 use crate::quorum::reconcile::{FEED_QUEUE, Reconciler};
@@ -51,10 +51,10 @@ use crate::transactions::{TOPIC as TRANSACTIONS, open};
 use crate::{compaction, connections, kafka, listener};
 
 /// How long in-flight requests get to finish at shutdown.
-const DRAIN: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a pending shutdown logs what it waits for.
-const PROGRESS: Duration = Duration::from_secs(2);
+const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why a broker does not start.
 #[derive(Debug, thiserror::Error)]
@@ -84,7 +84,7 @@ pub struct BrokerHandle {
     threads: Vec<JoinHandle>,
     tasks: JoinSet<()>,
     /// How many of `tasks` run until they are aborted.
-    lasting: usize,
+    permanent_tasks: usize,
     wants_shutdown: watch::Sender<bool>,
     may_shut_down: watch::Receiver<bool>,
     stopping: watch::Sender<bool>,
@@ -109,12 +109,12 @@ impl Broker {
         tasks.spawn(isr::run(state.clone(), proposed));
         let (shards, threads) = start_shards(&state, &proposals)?;
         let (moved, moves) = mpsc::unbounded_channel();
-        tasks.spawn(tell_directories(state.clone(), moves));
-        let (feed, fed) = mpsc::channel(FEED_QUEUE);
-        tasks.spawn(Reconciler::new(state.clone(), shards.clone(), moved).run(fed));
-        let (wants_shutdown, wanted) = watch::channel(false);
+        tasks.spawn(report_directories(state.clone(), moves));
+        let (feed, received) = mpsc::channel(FEED_QUEUE);
+        tasks.spawn(Reconciler::new(state.clone(), shards.clone(), moved).run(received));
+        let (wants_shutdown, shutdown_requests) = watch::channel(false);
         let (allowed, may_shut_down) = watch::channel(false);
-        let control = SessionControl { wants_shutdown: wanted, may_shut_down: allowed };
+        let control = SessionControl { wants_shutdown: shutdown_requests, may_shut_down: allowed };
         tasks.spawn(session::run(state.clone(), feed, control));
         tasks.spawn(damage::run(state.clone()));
         let services = Services::new(state.clone());
@@ -131,7 +131,7 @@ impl Broker {
         tasks.spawn(TRANSACTIONS.keep_replicated(state.clone()));
         tasks.spawn(open::run(transactions));
         tasks.spawn(producer_ids::keep_reserve(state.producer_ids.clone()));
-        let lasting = tasks.len();
+        let permanent_tasks = tasks.len();
         let (stopping, stop) = watch::channel(false);
         tasks.spawn(listen(services.clone(), listener, stop));
         let kafka = Arc::new(KafkaServer::new(services.clone()));
@@ -142,7 +142,7 @@ impl Broker {
             shards,
             threads,
             tasks,
-            lasting,
+            permanent_tasks,
             wants_shutdown,
             may_shut_down,
             stopping,
@@ -177,12 +177,12 @@ pub(crate) fn new_state(
         verified_partitions: VerifiedPartitions::default(),
         consumed: ArcSwap::default(),
         metrics: BrokerMetrics::default(),
-        topics: Topics::new(options.topic_metrics_max),
-        damages: Damages::default(),
+        topics: TopicMetrics::new(options.topic_metrics_max),
+        damages: DamageTracker::default(),
         shard_calls: Default::default(),
         clock: Clock::default(),
         directories,
-        fed: AtomicU64::new(0),
+        received: AtomicU64::new(0),
         active: watch::Sender::new(false),
         image,
         published,
@@ -217,7 +217,7 @@ fn start_shards(
 }
 
 /// Reports the directory of each replica to the controller, and retries until it succeeds.
-async fn tell_directories(
+async fn report_directories(
     state: Arc<BrokerState>,
     mut moves: mpsc::UnboundedReceiver<Vec<vltava_model::TopicPartition>>,
 ) {
@@ -246,18 +246,18 @@ async fn tell_directories(
             broker_epoch: state.broker_epoch().get(),
             assignments: assignments.collect(),
         };
-        let told = match state.controller.controller().await {
+        let reported = match state.controller.controller().await {
             Ok(mut controller) => controller.assign_directories(request).await.map(drop),
             Err(status) => Err(status),
         };
-        match told {
+        match reported {
             Ok(()) => {
                 for partition in batch {
                     pending.remove(&partition);
                 }
             }
             Err(status) => {
-                tracing::debug!(%status, "the controller does not know yet where replicas lie");
+                tracing::debug!(%status, "cannot report the replicas' directories to the controller yet");
                 tokio::time::sleep(Duration::from_millis(500)).await;
                 // A topic may have been deleted meanwhile.
                 let image = state.image();
@@ -271,15 +271,16 @@ async fn maintain(groups: Arc<GroupCoordinators>, shards: Shards) {
     let state = &groups.state;
     let mut ticks = tokio::time::interval(MAINTENANCE_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut retained, mut asker) = (Instant::now(), consumed::Asker::default());
+    let mut last_retention = Instant::now();
+    let mut asker = consumed::Asker::default();
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
             () = state.clock.corrected.notified() => {}
         }
-        let retention = retained.elapsed() >= state.options.retention_interval;
+        let retention = last_retention.elapsed() >= state.options.retention_interval;
         if retention {
-            retained = Instant::now();
+            last_retention = Instant::now();
             state.clock.report();
             let image = state.image();
             state.topics.forget(|topic| image.topic_named(topic).is_some());
@@ -289,8 +290,8 @@ async fn maintain(groups: Arc<GroupCoordinators>, shards: Shards) {
             shard.send_patiently(Command::Maintain { retention }).await;
         }
         let directories = state.directories.clone();
-        let setting_aside = vltava_threads::offload_waiting(move || directories.set_room_aside());
-        if let Err(error) = setting_aside.await {
+        let reserving = vltava_threads::offload_waiting(move || directories.set_room_aside());
+        if let Err(error) = reserving.await {
             std::panic::resume_unwind(error.into_panic());
         }
     }
@@ -324,7 +325,8 @@ async fn watch_directories(state: Arc<BrokerState>, shards: Shards) {
 async fn listen(services: Services, listener: Listener, stop: watch::Receiver<bool>) {
     let state = &services.state;
     let (reporter, health) = tonic_health::server::health_reporter();
-    let (mut activity, mut phases) = (state.activity(), state.admission.phases());
+    let mut activity = state.activity();
+    let mut phases = state.admission.phases();
     let reporting = tokio::spawn(async move {
         loop {
             let is_active = *activity.borrow_and_update();
@@ -373,10 +375,11 @@ impl BrokerHandle {
 
     /// All metrics of the broker.
     pub fn samples(&self) -> Vec<Sample> {
-        let (mut samples, image) = (self.state.metrics.samples(), self.state.image());
+        let mut samples = self.state.metrics.samples();
+        let image = self.state.image();
         samples.extend(self.state.topics.samples(|topic| image.topic_named(topic).is_some()));
-        let gauge = |name, help, value| Sample { name, help, value: Value::Gauge(value) };
-        let (partitions, leading) = (self.state.partitions(), led(&self.state));
+        let partitions = self.state.partitions();
+        let leading = leader_count(&self.state);
         samples.push(gauge("vltava_broker_partitions", "Partitions held here.", partitions.len() as f64));
         samples.push(gauge("vltava_broker_leaders", "Partitions led here.", leading as f64));
         let offset = image.offset().get() as f64;
@@ -409,7 +412,6 @@ impl BrokerHandle {
         samples.extend(file_samples(&self.state.directories.file_metrics()));
         samples.extend(connections::samples(&self.state.places));
         let journals = self.state.directories.journal_metrics();
-        let counter = |name, help, value: u64| Sample { name, help, value: Value::Counter(value as f64) };
         let sum = |of: fn(&vltava_commitlog::durability::JournalMetricsSnapshot) -> u64| {
             journals.iter().map(|(_, metrics)| of(metrics)).sum::<u64>()
         };
@@ -444,10 +446,11 @@ impl BrokerHandle {
         let handed_over = self.hand_over().await;
         self.stopping.send_replace(true);
         self.state.followers.close();
-        let lasting = self.lasting;
-        let drained = async { while self.tasks.len() > lasting && self.tasks.join_next().await.is_some() {} };
+        let permanent_tasks = self.permanent_tasks;
+        let drained =
+            async { while self.tasks.len() > permanent_tasks && self.tasks.join_next().await.is_some() {} };
         // Streams still open after the timeout are aborted.
-        let _ = tokio::time::timeout(DRAIN, drained).await;
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
         let began = Instant::now();
         tracing::info!(logs = self.state.partitions().len(), "closing the logs");
         let mut closing = Vec::new();
@@ -462,7 +465,8 @@ impl BrokerHandle {
         }
         tracing::info!(took_ms = began.elapsed().as_millis() as u64, "closed the logs");
         self.tasks.shutdown().await;
-        let (state, threads) = (self.state.clone(), std::mem::take(&mut self.threads));
+        let state = self.state.clone();
+        let threads = std::mem::take(&mut self.threads);
         let closing = vltava_threads::offload_waiting(move || {
             for thread in threads {
                 if thread.join().is_err() {
@@ -482,8 +486,8 @@ impl BrokerHandle {
             return HandOver::NotDone;
         }
         self.wants_shutdown.send_replace(true);
-        let patience = self.state.options.shutdown_timeout;
-        let allowed = tokio::time::timeout(patience, self.may_shut_down.wait_for(|allowed| *allowed));
+        let timeout = self.state.options.shutdown_timeout;
+        let allowed = tokio::time::timeout(timeout, self.may_shut_down.wait_for(|allowed| *allowed));
         let mut allowed = std::pin::pin!(allowed);
         loop {
             tokio::select! {
@@ -491,27 +495,25 @@ impl BrokerHandle {
                     if allowed.is_ok() {
                         return HandOver::Done;
                     }
-                    tracing::warn!("the controller did not take over all leaderships in time: stopping all the same");
+                    tracing::warn!("the controller did not take over all leaderships in time: stopping anyway");
                     return HandOver::NotDone;
                 }
-                () = tokio::time::sleep(PROGRESS) => {
-                    tracing::info!(leads = led(&self.state), "waiting for other brokers to take over the leaderships");
+                () = tokio::time::sleep(PROGRESS_LOG_INTERVAL) => {
+                    tracing::info!(leads = leader_count(&self.state), "waiting for other brokers to take over the leaderships");
                 }
             }
         }
     }
 }
 
-fn led(state: &BrokerState) -> usize {
+fn leader_count(state: &BrokerState) -> usize {
     state.partitions().values().filter(|handle| handle.shared().leader_epoch().is_some()).count()
 }
 
 fn file_samples(files: &FilePoolMetrics) -> Vec<Sample> {
-    let gauge = |name, help, value: u64| Sample { name, help, value: Value::Gauge(value as f64) };
-    let counter = |name, help, value: u64| Sample { name, help, value: Value::Counter(value as f64) };
     vec![
-        gauge("vltava_files_open", "Files of logs that are open.", files.open),
-        gauge("vltava_files_max", "Files of logs that may be open at once.", files.max),
+        gauge("vltava_files_open", "Files of logs that are open.", files.open as f64),
+        gauge("vltava_files_max", "Files of logs that may be open at once.", files.max as f64),
         counter("vltava_files_closed_total", "Files of logs that were closed to open others.", files.closed),
         counter(
             "vltava_files_synced_total",
@@ -520,4 +522,12 @@ fn file_samples(files: &FilePoolMetrics) -> Vec<Sample> {
         ),
         counter("vltava_files_exhausted_total", "Times that the system gave no descriptor.", files.exhausted),
     ]
+}
+
+fn gauge(name: &'static str, help: &'static str, value: f64) -> Sample {
+    Sample { name, help, value: Value::Gauge(value) }
+}
+
+fn counter(name: &'static str, help: &'static str, value: u64) -> Sample {
+    Sample { name, help, value: Value::Counter(value as f64) }
 }

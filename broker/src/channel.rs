@@ -36,29 +36,29 @@ pub const KEEPALIVE: Duration = Duration::from_secs(5);
 
 /// Ping interval and timeout of a connection to a leader. One that carries nothing in either direction is
 /// closed after their sum, and reconnected as soon as possible.
-const WATCH: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(2));
+const FAST_KEEPALIVE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(2));
 
 /// A channel to `HOST:PORT` that connects when first used.
 pub fn lazy(dialer: &Dialer, address: &str) -> Result<Channel, tonic::transport::Error> {
-    probed(dialer, address, (KEEPALIVE, KEEPALIVE))
+    with_keepalive(dialer, address, (KEEPALIVE, KEEPALIVE))
 }
 
 /// Like [`lazy`] with faster failure detection, for a peer whose silence delays others.
 pub fn watched(dialer: &Dialer, address: &str) -> Result<Channel, tonic::transport::Error> {
-    probed(dialer, address, WATCH)
+    with_keepalive(dialer, address, FAST_KEEPALIVE)
 }
 
-fn probed(
+fn with_keepalive(
     dialer: &Dialer,
     address: &str,
-    (every, answer): (Duration, Duration),
+    (interval, timeout): (Duration, Duration),
 ) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
     let endpoint = endpoint
         .connect_timeout(Duration::from_secs(1))
         .tcp_nodelay(true)
-        .http2_keep_alive_interval(every)
-        .keep_alive_timeout(answer)
+        .http2_keep_alive_interval(interval)
+        .keep_alive_timeout(timeout)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)

@@ -8,26 +8,26 @@ use tokio::sync::Notify;
 use vltava_model::NodeId;
 use vltava_proto::v1::BrokerClock;
 
-use crate::cluster_time::{ClusterTime, Hold, JUMP_MS};
+use crate::cluster_time::{ClusterTime, HoldReason, JUMP_MS};
 
 pub struct Clock {
     /// [`ClusterTime`] minus the monotonic clock. Atomic, because appends read the time and must not wait for
     /// a lock.
     lead: AtomicI64,
-    known: Mutex<Known>,
+    state: Mutex<ClockState>,
     /// Notified when [`Self::corrected_ms`] changes.
     pub corrected: Notify,
 }
 
-struct Known {
+struct ClockState {
     time: ClusterTime,
     /// What [`Clock::report`] logged last.
-    told: Told,
+    logged: LoggedStatus,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-struct Told {
-    hold: Option<Hold>,
+struct LoggedStatus {
+    hold: Option<HoldReason>,
     is_wrong: bool,
 }
 
@@ -61,14 +61,14 @@ fn own_lead() -> i64 {
 impl Default for Clock {
     fn default() -> Self {
         let own = own_lead();
-        let known = Known { time: ClusterTime::new(own), told: Told::default() };
-        Self { lead: AtomicI64::new(own), known: Mutex::new(known), corrected: Notify::new() }
+        let state = ClockState { time: ClusterTime::new(own), logged: LoggedStatus::default() };
+        Self { lead: AtomicI64::new(own), state: Mutex::new(state), corrected: Notify::new() }
     }
 }
 
 impl Clock {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, ClockState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The cluster's time, in milliseconds since 1970.
@@ -78,7 +78,7 @@ impl Clock {
 
     /// Updates the time from the brokers' clocks, as sent by the active controller. `registered` is the
     /// number of brokers in the cluster.
-    pub fn heard(&self, me: NodeId, clocks: &[BrokerClock], registered: usize) {
+    pub fn update(&self, me: NodeId, clocks: &[BrokerClock], registered: usize) {
         let now = monotonic_ms();
         let others = || clocks.iter().filter(|clock| clock.broker_id != me.get());
         let leads: Vec<i64> =
@@ -88,46 +88,48 @@ impl Clock {
         let silent = others().filter(|clock| clock.wall_clock_ms.is_none()).count();
         let brokers = if clocks.is_empty() { 1 } else { registered.saturating_sub(silent) };
         let own = own_lead();
-        let mut known = self.known();
-        let before = known.time.corrected_ms();
-        known.time.compare(now, own, &leads, brokers);
-        self.lead.store(known.time.at(0), Ordering::Relaxed);
-        if known.time.corrected_ms() != before {
+        let mut state = self.state();
+        let before = state.time.corrected_ms();
+        state.time.compare(now, own, &leads, brokers);
+        self.lead.store(state.time.at(0), Ordering::Relaxed);
+        if state.time.corrected_ms() != before {
             self.corrected.notify_one();
         }
     }
 
     /// The time until which appends got timestamps that were too early, if any did.
     pub fn corrected_ms(&self) -> Option<i64> {
-        self.known().time.corrected_ms()
+        self.state().time.corrected_ms()
     }
 
     /// The time that retention may use, in milliseconds since 1970, or why retention by time is on hold.
-    pub fn certain_ms(&self) -> Result<i64, Hold> {
-        let (now, own) = (monotonic_ms(), own_lead());
-        let mut known = self.known();
-        let certain = known.time.certain(now, own);
-        self.lead.store(known.time.at(0), Ordering::Relaxed);
+    pub fn certain_ms(&self) -> Result<i64, HoldReason> {
+        let now = monotonic_ms();
+        let own = own_lead();
+        let mut state = self.state();
+        let certain = state.time.certain(now, own);
+        self.lead.store(state.time.at(0), Ordering::Relaxed);
         certain
     }
 
     /// How far this machine's wall clock is ahead of the cluster's time.
     pub fn error_ms(&self) -> i64 {
         let own = own_lead();
-        self.known().time.error_ms(own)
+        self.state().time.error_ms(own)
     }
 
     /// Logs changes since the last call: whether retention by time is on hold, and whether this machine's
     /// clock is wrong.
     pub fn report(&self) {
-        let (hold, error_ms) = (self.certain_ms().err(), self.error_ms());
+        let hold = self.certain_ms().err();
+        let error_ms = self.error_ms();
         let is_wrong = error_ms.saturating_abs() > JUMP_MS;
-        let before = std::mem::replace(&mut self.known().told, Told { hold, is_wrong });
+        let before = std::mem::replace(&mut self.state().logged, LoggedStatus { hold, is_wrong });
         match hold {
             Some(reason) if before.hold != hold => {
                 tracing::warn!(%reason, "retention by time is on hold: no record is deleted for its age");
             }
-            None if before.hold.is_some() => tracing::info!("retention by time goes on"),
+            None if before.hold.is_some() => tracing::info!("retention by time resumes"),
             Some(_) | None => {}
         }
         if is_wrong && !before.is_wrong {
@@ -147,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_goes_on_while_the_machine_sleeps() {
+    fn the_clock_includes_time_in_suspend() {
         // `/proc/uptime` includes the time in suspend, too.
         let shown = std::fs::read_to_string("/proc/uptime").unwrap();
         let seconds: f64 = shown.split_whitespace().next().unwrap().parse().unwrap();

@@ -13,7 +13,7 @@ const AGREEMENT_MS: i64 = 60_000;
 
 /// Why retention by time is on hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Hold {
+pub enum HoldReason {
     /// No majority has agreed on the time since this process started.
     #[error(
         "no majority of the brokers agrees on the time: set their clocks, and unregister brokers that are gone"
@@ -28,9 +28,9 @@ pub enum Hold {
 
 /// Where the time comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Basis {
+enum TimeSource {
     /// This machine's clock as it was at startup, not confirmed yet.
-    Guess,
+    Unconfirmed,
     /// This machine's clock, because there is no other.
     Own,
     /// The same, after it jumped.
@@ -42,14 +42,14 @@ enum Basis {
 #[derive(Clone, Debug)]
 pub struct ClusterTime {
     lead: i64,
-    basis: Basis,
+    source: TimeSource,
     corrected_ms: Option<i64>,
 }
 
 impl ClusterTime {
     /// `own` is the lead of this machine's wall clock at startup.
     pub fn new(own: i64) -> Self {
-        Self { lead: own, basis: Basis::Guess, corrected_ms: None }
+        Self { lead: own, source: TimeSource::Unconfirmed, corrected_ms: None }
     }
 
     /// The time when the monotonic clock shows `monotonic_ms`.
@@ -66,15 +66,15 @@ impl ClusterTime {
     /// vote, including this one.
     pub fn compare(&mut self, monotonic_ms: i64, own: i64, others: &[i64], brokers: usize) {
         if brokers <= 1 {
-            return self.look_at_own(own);
+            return self.follow_own_clock(own);
         }
         let mut leads: Vec<i64> = others.iter().copied().chain([own]).collect();
         leads.sort_unstable();
         let median = leads[(leads.len() - 1) / 2];
         let agrees = |lead: &&i64| lead.abs_diff(median) <= AGREEMENT_MS.unsigned_abs();
         if leads.iter().filter(agrees).count() * 2 <= brokers {
-            if self.basis != Basis::Median {
-                self.basis = Basis::Guess;
+            if self.source != TimeSource::Median {
+                self.source = TimeSource::Unconfirmed;
             }
             return;
         }
@@ -82,17 +82,17 @@ impl ClusterTime {
             self.corrected_ms = Some(monotonic_ms.saturating_add(median));
         }
         self.lead = median;
-        self.basis = Basis::Median;
+        self.source = TimeSource::Median;
     }
 
     /// Without other brokers, the local clock is the source unless it jumps.
-    fn look_at_own(&mut self, own: i64) {
-        if self.basis == Basis::Jumped || self.error_ms(own).saturating_abs() > JUMP_MS {
-            self.basis = Basis::Jumped;
+    fn follow_own_clock(&mut self, own: i64) {
+        if self.source == TimeSource::Jumped || self.error_ms(own).saturating_abs() > JUMP_MS {
+            self.source = TimeSource::Jumped;
             // Either may be right. The later one makes no record look too old.
             self.lead = self.lead.max(own);
         } else {
-            self.basis = Basis::Own;
+            self.source = TimeSource::Own;
             self.lead = own;
         }
     }
@@ -104,14 +104,14 @@ impl ClusterTime {
     }
 
     /// The time that retention may use, or why retention by time is on hold.
-    pub fn certain(&mut self, monotonic_ms: i64, own: i64) -> Result<i64, Hold> {
-        if self.basis == Basis::Own {
-            self.look_at_own(own);
+    pub fn certain(&mut self, monotonic_ms: i64, own: i64) -> Result<i64, HoldReason> {
+        if self.source == TimeSource::Own {
+            self.follow_own_clock(own);
         }
-        match self.basis {
-            Basis::Guess => Err(Hold::Unconfirmed),
-            Basis::Jumped => Err(Hold::Jumped),
-            Basis::Own | Basis::Median => Ok(self.at(monotonic_ms)),
+        match self.source {
+            TimeSource::Unconfirmed => Err(HoldReason::Unconfirmed),
+            TimeSource::Jumped => Err(HoldReason::Jumped),
+            TimeSource::Own | TimeSource::Median => Ok(self.at(monotonic_ms)),
         }
     }
 }
@@ -127,10 +127,10 @@ mod tests {
     const ERRORS: [i64; 6] = [120_000, -120_000, 30 * DAY, -30 * DAY, 3_650 * DAY, -3_650 * DAY];
 
     #[test]
-    fn one_wrong_clock_of_three_decides_nothing_whoever_has_it() {
+    fn one_wrong_clock_of_three_is_outvoted_on_every_broker() {
         for error in ERRORS {
             let mut wrong = ClusterTime::new(RIGHT + error);
-            assert_eq!(wrong.certain(5, RIGHT + error), Err(Hold::Unconfirmed));
+            assert_eq!(wrong.certain(5, RIGHT + error), Err(HoldReason::Unconfirmed));
             wrong.compare(10, RIGHT + error, &[RIGHT, RIGHT], 3);
             assert_eq!(wrong.certain(20, RIGHT + error), Ok(RIGHT + 20));
             assert_eq!(wrong.error_ms(RIGHT + error), error);
@@ -152,29 +152,29 @@ mod tests {
     }
 
     #[test]
-    fn two_wrong_clocks_of_five_are_outvoted_or_nothing_is_known() {
+    fn two_wrong_clocks_of_five_are_outvoted_or_the_time_is_unconfirmed() {
         for error in ERRORS {
             let wrong = RIGHT + error;
             let mut time = ClusterTime::new(wrong);
             time.compare(10, wrong, &[wrong, RIGHT], 5);
             time.compare(20, wrong, &[wrong, RIGHT, RIGHT], 5);
-            assert_eq!(time.certain(30, wrong), Err(Hold::Unconfirmed));
+            assert_eq!(time.certain(30, wrong), Err(HoldReason::Unconfirmed));
             time.compare(40, wrong, &[wrong, RIGHT, RIGHT, RIGHT], 5);
             assert_eq!(time.certain(50, wrong), Ok(RIGHT + 50));
         }
     }
 
     #[test]
-    fn of_two_that_disagree_nobody_is_believed() {
+    fn two_clocks_that_disagree_confirm_nothing() {
         let mut time = ClusterTime::new(RIGHT);
         time.compare(10, RIGHT, &[RIGHT + DAY], 2);
-        assert_eq!(time.certain(20, RIGHT), Err(Hold::Unconfirmed));
+        assert_eq!(time.certain(20, RIGHT), Err(HoldReason::Unconfirmed));
         time.compare(30, RIGHT, &[RIGHT + 100], 2);
         assert_eq!(time.certain(40, RIGHT), Ok(RIGHT + 40));
     }
 
     #[test]
-    fn it_is_known_until_when_appends_were_stamped_too_early() {
+    fn a_forward_correction_records_its_time() {
         let mut late = ClusterTime::new(RIGHT - 30 * DAY);
         assert_eq!(late.at(5), RIGHT - 30 * DAY + 5);
         late.compare(10, RIGHT - 30 * DAY, &[RIGHT, RIGHT], 3);
@@ -190,13 +190,13 @@ mod tests {
         for error in ERRORS {
             let mut time = ClusterTime::new(RIGHT);
             time.compare(10, RIGHT, &[], 1);
-            assert_eq!(time.certain(20, RIGHT + 300), Ok(RIGHT + 320), "it may be set by a little");
-            assert_eq!(time.certain(30, RIGHT + error), Err(Hold::Jumped), "before any heartbeat");
+            assert_eq!(time.certain(20, RIGHT + 300), Ok(RIGHT + 320), "a small adjustment is no jump");
+            assert_eq!(time.certain(30, RIGHT + error), Err(HoldReason::Jumped), "before any heartbeat");
             time.compare(40, RIGHT, &[], 1);
-            assert_eq!(time.certain(50, RIGHT), Err(Hold::Jumped), "nor when it returns");
+            assert_eq!(time.certain(50, RIGHT), Err(HoldReason::Jumped), "nor when it returns");
             assert!(time.at(50) >= RIGHT + 50, "what is appended now does not seem old after a restart");
             time.compare(60, RIGHT, &[RIGHT, RIGHT], 3);
-            assert_eq!(time.certain(70, RIGHT), Ok(RIGHT + 70), "others answer for it");
+            assert_eq!(time.certain(70, RIGHT), Ok(RIGHT + 70), "other brokers confirm the time");
         }
     }
 }

@@ -4,7 +4,7 @@
 //! Decides when and in which order. `vltava_commitlog::log::Compactor` does the work, and the shard installs
 //! the results. `tombstones` finds the tombstones that other replicas still need.
 
-mod meter;
+mod rate_limiter;
 mod tombstones;
 
 use std::io::ErrorKind;
@@ -21,7 +21,7 @@ use vltava_model::DirectoryId;
 use vltava_model::configs::TopicConfig;
 use vltava_storage::{is_full, is_out_of_descriptors};
 
-use self::meter::Meter;
+use self::rate_limiter::RateLimiter;
 use self::tombstones::Tombstones;
 pub use self::tombstones::describe;
 pub use crate::options::CompactionPace as Pace;
@@ -30,7 +30,7 @@ use crate::shard::command::Command;
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 
-struct Found {
+struct Candidate {
     handle: PartitionHandle,
     reader: LogReader,
     config: Arc<TopicConfig>,
@@ -43,17 +43,17 @@ struct Found {
 pub async fn run(state: Arc<BrokerState>) {
     let directories = state.directories.working();
     let buffer_bytes = state.options.compaction.buffer_bytes / directories.len().max(1);
-    let meter = Arc::new(Meter::new(state.options.compaction.bytes_per_second));
+    let limiter = Arc::new(RateLimiter::new(state.options.compaction.bytes_per_second));
     let mut all = JoinSet::new();
     // A slow disk delays only its own logs.
     for directory in directories {
         let cleaner = Cleaner {
             state: state.clone(),
             directory,
-            meter: meter.clone(),
+            limiter: limiter.clone(),
             buffer_bytes,
             tombstones: Tombstones::default(),
-            lacks_room: false,
+            is_out_of_space: false,
         };
         all.spawn(cleaner.run());
     }
@@ -68,33 +68,33 @@ pub async fn run(state: Arc<BrokerState>) {
 struct Cleaner {
     state: Arc<BrokerState>,
     directory: DirectoryId,
-    meter: Arc<Meter>,
+    limiter: Arc<RateLimiter>,
     /// Memory for the map of keys.
     buffer_bytes: usize,
     tombstones: Tombstones,
     /// Whether the last pass failed for lack of disk space.
-    lacks_room: bool,
+    is_out_of_space: bool,
 }
 
 impl Cleaner {
     async fn run(mut self) {
         loop {
             tokio::time::sleep(self.state.options.compaction.backoff).await;
-            self.round().await;
+            self.run_round().await;
         }
     }
 
-    async fn round(&mut self) {
-        let mut found = Vec::new();
+    async fn run_round(&mut self) {
+        let mut candidates = Vec::new();
         for (partition, handle) in self.state.partitions().iter() {
             if self.state.directories.of(*partition) == Some(self.directory) {
-                found.extend(look(&self.state, handle).await);
+                candidates.extend(candidate(&self.state, handle).await);
             }
         }
-        let with_old_tombstones = found.iter().filter(|log| has_old_tombstones(&log.dirt, log.now_ms));
+        let with_old_tombstones = candidates.iter().filter(|log| has_old_tombstones(&log.dirt, log.now_ms));
         let with_old_tombstones = with_old_tombstones.map(|log| log.handle.partition()).collect();
         self.tombstones.survey(&self.state, with_old_tombstones).await;
-        let mut due: Vec<_> = found
+        let mut due: Vec<_> = candidates
             .into_iter()
             .filter(|log| self.is_due(log))
             .map(|log| (log.dirt.dirty_ppm(), log.handle))
@@ -103,7 +103,7 @@ impl Cleaner {
         due.sort_by_key(|(dirty_ppm, _)| std::cmp::Reverse(*dirty_ppm));
         for (_, handle) in due {
             // The previous logs may have taken hours, during which the topic's configs may have changed.
-            if let Some(log) = look(&self.state, &handle).await
+            if let Some(log) = candidate(&self.state, &handle).await
                 && self.is_due(&log)
             {
                 self.compact(log).await;
@@ -111,18 +111,18 @@ impl Cleaner {
         }
     }
 
-    fn is_due(&self, log: &Found) -> bool {
-        is_due(&log.dirt, &log.config, log.now_ms, self.tombstones.may_go(log.handle.partition()))
+    fn is_due(&self, log: &Candidate) -> bool {
+        is_due(&log.dirt, &log.config, log.now_ms, self.tombstones.has_removable(log.handle.partition()))
     }
 
     /// Compacts one log. A failure is harmless: the next round retries.
-    async fn compact(&mut self, log: Found) {
-        let Found { handle, reader, config, dirt, .. } = log;
+    async fn compact(&mut self, log: Candidate) {
+        let Candidate { handle, reader, config, dirt, .. } = log;
         let settings = CompactionSettings {
             now_ms: self.state.clock.certain_ms().ok(),
             delete_retention: Duration::from_millis(config.delete_retention_ms),
             buffer_bytes: self.buffer_bytes,
-            tombstones_below: self.tombstones.may_go_below(handle.partition()),
+            tombstones_below: self.tombstones.removable_below(handle.partition()),
         };
         let (sender, made) = oneshot::channel();
         let look = Box::new(move |log: &vltava_commitlog::log::Log| {
@@ -131,8 +131,9 @@ impl Cleaner {
         });
         handle.send_patiently(Command::Inspect { partition: handle.partition(), look }).await;
         let Ok(mut compactor) = made.await else { return };
-        let (directories, directory) = (self.state.directories.clone(), self.directory);
-        compactor.limit_room(move || directories.spare(directory));
+        let directories = self.state.directories.clone();
+        let directory = self.directory;
+        compactor.limit_room(move || directories.spare_bytes(directory));
         let mut next = Some(compactor);
         while let Some(compactor) = next.take() {
             let (rest, step) = step(compactor).await;
@@ -140,7 +141,7 @@ impl Cleaner {
             match step {
                 Ok((CompactionStep::More, bytes)) => {
                     self.state.metrics.compaction_bytes.add(bytes as u64);
-                    tokio::time::sleep_until(self.meter.took(bytes)).await;
+                    tokio::time::sleep_until(self.limiter.reserve(bytes)).await;
                 }
                 Ok((CompactionStep::Ready(compacted), _)) => {
                     if !install(&handle, &reader, compacted).await {
@@ -151,16 +152,16 @@ impl Cleaner {
                         return;
                     }
                 }
-                Ok((CompactionStep::Done(stats), _)) => self.finished(&handle, stats),
-                Err(error) => self.failed(&handle, &reader, error),
+                Ok((CompactionStep::Done(stats), _)) => self.on_finished(&handle, stats),
+                Err(error) => self.on_failed(&handle, &reader, error),
             }
         }
     }
 
-    fn finished(&mut self, handle: &PartitionHandle, stats: CompactionStats) {
+    fn on_finished(&mut self, handle: &PartitionHandle, stats: CompactionStats) {
         let CompactionStats { removed_records, bytes_before, bytes_after, held_tombstone } = stats;
-        self.lacks_room = false;
-        self.tombstones.passed(handle.partition(), held_tombstone);
+        self.is_out_of_space = false;
+        self.tombstones.record_pass(handle.partition(), held_tombstone);
         let metrics = &self.state.metrics;
         metrics.compactions.add(1);
         metrics.compacted_records.add(removed_records);
@@ -174,15 +175,17 @@ impl Cleaner {
         );
     }
 
-    fn failed(&mut self, handle: &PartitionHandle, reader: &LogReader, error: CompactError) {
+    fn on_failed(&mut self, handle: &PartitionHandle, reader: &LogReader, error: CompactError) {
         let partition = || handle.shared().name();
         match error {
             CompactError::Changed | CompactError::Read(ReadError::OutOfRange { .. }) => {
                 tracing::debug!(partition = partition(), "the log changed while it was compacted");
             }
-            CompactError::Read(error) => scrubber::found(&self.state, handle.shared(), reader, &error),
-            CompactError::NoRoom => self.out_of_room(handle),
-            CompactError::Write(error) if is_full(&error) => self.out_of_room(handle),
+            CompactError::Read(error) => {
+                scrubber::handle_read_error(&self.state, handle.shared(), reader, &error)
+            }
+            CompactError::NoRoom => self.warn_out_of_space(handle),
+            CompactError::Write(error) if is_full(&error) => self.warn_out_of_space(handle),
             // The partition may have been deleted, and its directory with it.
             CompactError::Write(error)
                 if is_out_of_descriptors(&error) || error.kind() == ErrorKind::NotFound =>
@@ -196,8 +199,8 @@ impl Cleaner {
         }
     }
 
-    fn out_of_room(&mut self, handle: &PartitionHandle) {
-        if !std::mem::replace(&mut self.lacks_room, true) {
+    fn warn_out_of_space(&mut self, handle: &PartitionHandle) {
+        if !std::mem::replace(&mut self.is_out_of_space, true) {
             tracing::warn!(
                 partition = handle.shared().name(),
                 "the disk has no room for compaction, which takes as much as the log's largest segment above \
@@ -208,9 +211,10 @@ impl Cleaner {
 }
 
 /// Measures the dirty part of a log; `None` if its topic is not compacted.
-async fn look(state: &BrokerState, handle: &PartitionHandle) -> Option<Found> {
+async fn candidate(state: &BrokerState, handle: &PartitionHandle) -> Option<Candidate> {
     let now_ms = state.clock.certain_ms().ok();
-    let (shared, config) = (handle.shared(), state.topic_config(handle.partition().topic));
+    let shared = handle.shared();
+    let config = state.topic_config(handle.partition().topic);
     let reader = shared.reader().filter(|_| config.cleanup.compact)?;
     let limit = shared.last_stable().min(shared.durable_end());
     let appended_before = match (config.min_compaction_lag_ms, now_ms) {
@@ -222,28 +226,28 @@ async fn look(state: &BrokerState, handle: &PartitionHandle) -> Option<Found> {
     let own = reader.clone();
     let looked = vltava_threads::offload(move || own.dirt(limit, appended_before)).await;
     match looked.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic())) {
-        Ok(dirt) => Some(Found { handle: handle.clone(), reader, config, dirt, now_ms }),
+        Ok(dirt) => Some(Candidate { handle: handle.clone(), reader, config, dirt, now_ms }),
         Err(error) => {
-            scrubber::found(state, shared, &reader, &error);
+            scrubber::handle_read_error(state, shared, &reader, &error);
             None
         }
     }
 }
 
-fn has_waited(now_ms: Option<i64>, since: i64, most: u64) -> bool {
-    now_ms.is_some_and(|now| now >= since.saturating_add_unsigned(most))
+fn has_elapsed(now_ms: Option<i64>, since: i64, duration_ms: u64) -> bool {
+    now_ms.is_some_and(|now| now >= since.saturating_add_unsigned(duration_ms))
 }
 
 /// Whether a log has tombstones that consumers had time to see.
 fn has_old_tombstones(dirt: &Dirt, now_ms: Option<i64>) -> bool {
-    dirt.clean_bytes > 0 && has_waited(now_ms, dirt.tombstones_due_ms, 0)
+    dirt.clean_bytes > 0 && has_elapsed(now_ms, dirt.tombstones_due_ms, 0)
 }
 
 /// Whether a log should be compacted now. `can_remove_tombstones` is set if no other replica needs them.
-fn is_due(dirt: &Dirt, config: &TopicConfig, now_ms: Option<i64>, tombstones_may_go: bool) -> bool {
+fn is_due(dirt: &Dirt, config: &TopicConfig, now_ms: Option<i64>, can_remove_tombstones: bool) -> bool {
     let is_dirty = dirt.dirty_ppm() > config.min_cleanable_dirty_ppm
-        || dirt.oldest_ms.is_some_and(|oldest| has_waited(now_ms, oldest, config.max_compaction_lag_ms));
-    (dirt.dirty_bytes > 0 && is_dirty) || (tombstones_may_go && has_old_tombstones(dirt, now_ms))
+        || dirt.oldest_ms.is_some_and(|oldest| has_elapsed(now_ms, oldest, config.max_compaction_lag_ms));
+    (dirt.dirty_bytes > 0 && is_dirty) || (can_remove_tombstones && has_old_tombstones(dirt, now_ms))
 }
 
 /// Runs one step on the blocking pool. After its last step the compactor is dropped there too, since that
@@ -260,10 +264,11 @@ async fn step(
 }
 
 async fn install(handle: &PartitionHandle, reader: &LogReader, compacted: Box<Compacted>) -> bool {
-    let (reply, answered) = oneshot::channel();
-    let (partition, reader) = (handle.partition(), reader.clone());
+    let (reply, response) = oneshot::channel();
+    let partition = handle.partition();
+    let reader = reader.clone();
     handle.send_patiently(Command::Install { partition, reader, compacted, reply }).await;
-    answered.await.unwrap_or(false)
+    response.await.unwrap_or(false)
 }
 
 #[cfg(test)]
@@ -278,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_due_when_enough_of_it_is_new() {
+    fn a_log_is_due_above_the_dirty_ratio() {
         let config = TopicConfig::default();
         let due = |clean, dirty| is_due(&dirt(clean, dirty), &config, Some(2_000), false);
         assert!(!due(0, 0) && !due(100, 0) && !due(100, 100) && due(100, 101) && due(0, 1));
@@ -287,14 +292,14 @@ mod tests {
     }
 
     #[test]
-    fn records_wait_no_longer_than_they_may_if_the_time_is_certain() {
+    fn the_max_compaction_lag_applies_if_the_time_is_certain() {
         let config = TopicConfig { max_compaction_lag_ms: 500, ..TopicConfig::default() };
         let due = |now| is_due(&dirt(1_000, 1), &config, now, false);
         assert!(!due(Some(1_499)) && due(Some(1_500)) && !due(None));
     }
 
     #[test]
-    fn tombstones_go_in_time_also_where_nothing_new_comes() {
+    fn expired_tombstones_make_an_idle_log_due() {
         let config = TopicConfig::default();
         let kept = Dirt { tombstones_due_ms: 5_000, ..dirt(1_000, 0) };
         let due = |now| is_due(&kept, &config, now, true);

@@ -85,7 +85,7 @@ pub fn effective(image: &Image, options: &BrokerOptions, target: &ConfigTarget) 
     });
     let mut all: Vec<Effective> = shared.collect();
     if let ConfigTarget::Broker(_) = target {
-        all.extend(options.properties.iter().filter_map(of_node));
+        all.extend(options.properties.iter().filter_map(node_property));
         all.sort_unstable_by_key(|config| config.name);
     }
     all
@@ -96,8 +96,8 @@ fn is_former(key: &'static ConfigKey) -> bool {
 }
 
 /// A property of the node itself; `None` for those that it shares with the cluster.
-fn of_node(held: &InForce) -> Option<Effective> {
-    let InForce { property: Property { name, kind, doc, .. }, value, origin } = held;
+fn node_property(entry: &InForce) -> Option<Effective> {
+    let InForce { property: Property { name, kind, doc, .. }, value, origin } = entry;
     if let Kind::Shared(_) = kind {
         return None;
     }
@@ -128,7 +128,7 @@ fn layers(
         ConfigTarget::Cluster => None,
         ConfigTarget::Group(_) => {
             add(key.cluster_name, set(target, key.cluster_name), ConfigSource::Group);
-            layers.extend(of_all_groups(options, key));
+            layers.extend(group_defaults(options, key));
             return layers;
         }
     };
@@ -138,7 +138,7 @@ fn layers(
     add(name, set(&ConfigTarget::Cluster, name), ConfigSource::Cluster);
     add(name, options.static_configs.get(name).cloned(), ConfigSource::File);
     add(name, Some(key.default.to_owned()), ConfigSource::Default);
-    let is_override = |held: &InForce| held.property.name == name && held.origin == Origin::Override;
+    let is_override = |entry: &InForce| entry.property.name == name && entry.origin == Origin::Override;
     if options.properties.iter().any(is_override) {
         let of_file = layers.iter_mut().filter(|layer| layer.source == ConfigSource::File);
         of_file.for_each(|layer| layer.is_override = true);
@@ -147,34 +147,22 @@ fn layers(
 }
 
 /// The value for groups that have none of their own: the node's property.
-fn of_all_groups(options: &BrokerOptions, key: &'static ConfigKey) -> Vec<Layer> {
-    let named = |held: &&InForce| held.property.name.strip_prefix("group.") == Some(key.cluster_name);
-    let held = options.properties.iter().find(named).and_then(of_node);
-    held.map_or_else(
+fn group_defaults(options: &BrokerOptions, key: &'static ConfigKey) -> Vec<Layer> {
+    let named = |entry: &&InForce| entry.property.name.strip_prefix("group.") == Some(key.cluster_name);
+    let entry = options.properties.iter().find(named).and_then(node_property);
+    entry.map_or_else(
         || {
-            let (value, source) = (Some(key.default.to_owned()), ConfigSource::Default);
+            let value = Some(key.default.to_owned());
+            let source = ConfigSource::Default;
             vec![Layer { name: key.cluster_name, value, source, is_override: false }]
         },
-        |held| held.layers,
+        |entry| entry.layers,
     )
 }
 
 /// All configs of a target, each with the source of its value.
 pub fn describe(image: &Image, options: &BrokerOptions, target: &ConfigTarget) -> Vec<ConfigEntry> {
-    let describe = |config: Effective| {
-        let Layer { value, source, is_override, .. } = config.holds().clone();
-        ConfigEntry {
-            name: config.name.to_owned(),
-            source: source.into(),
-            documentation: config.doc.to_owned(),
-            read_only: config.is_read_only,
-            overridden: is_override,
-            secret: value.is_none(),
-            without_effect: matches!(config.kind, Kind::Shared(key) if !key.is_read),
-            value: value.unwrap_or_default(),
-        }
-    };
-    effective(image, options, target).into_iter().map(describe).collect()
+    effective(image, options, target).into_iter().map(config_entry).collect()
 }
 
 /// Rejects, with `INVALID_CONFIG`, group configs outside the range that the node's config file allows.
@@ -182,18 +170,19 @@ pub fn check_allowed<'a>(
     options: &BrokerOptions,
     set: impl IntoIterator<Item = (&'a String, &'a String)>,
 ) -> Result<(), Refusal> {
-    let (least, most) = &options.groups.allowed;
+    let (min, max) = &options.groups.allowed;
     for (name, value) in set {
         let Ok(value_ms) = value.trim().parse().map(Duration::from_millis) else { continue };
-        let (Some(least), Some(most)) = (groups::config(least, name), groups::config(most, name)) else {
+        let (Some(min), Some(max)) = (groups::config(min, name), groups::config(max, name)) else {
             continue;
         };
-        if value_ms < least || value_ms > most {
-            let (stem, what) = ("group.consumer", name.trim_start_matches("consumer."));
+        if value_ms < min || value_ms > max {
+            let stem = "group.consumer";
+            let what = name.trim_start_matches("consumer.");
             let message = format!(
                 "{name} is from {} to {} here, not {value}: {stem}.min.{what} and {stem}.max.{what} in the nodes' config files say so",
-                least.as_millis(),
-                most.as_millis()
+                min.as_millis(),
+                max.as_millis()
             );
             return Err(Refusal::new(ErrorCode::InvalidConfig, message));
         }
@@ -222,4 +211,18 @@ pub fn check_changeable<'a>(names: impl IntoIterator<Item = &'a String>) -> Resu
         }
     }
     Ok(())
+}
+
+fn config_entry(config: Effective) -> ConfigEntry {
+    let Layer { value, source, is_override, .. } = config.holds().clone();
+    ConfigEntry {
+        name: config.name.to_owned(),
+        source: source.into(),
+        documentation: config.doc.to_owned(),
+        read_only: config.is_read_only,
+        overridden: is_override,
+        secret: value.is_none(),
+        without_effect: matches!(config.kind, Kind::Shared(key) if !key.is_read),
+        value: value.unwrap_or_default(),
+    }
 }

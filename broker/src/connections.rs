@@ -4,17 +4,19 @@ use vltava_node::metrics::{Sample, Value};
 use vltava_transport::Places;
 
 /// The advice that is logged when the limit is reached.
-const REMEDY: &str = "raise the limit of open files, of which a quarter is for connections (`ulimit -n`, with systemd LimitNOFILE), or \
+const ADVICE: &str = "raise the limit of open files, of which a quarter is for connections (`ulimit -n`, with systemd LimitNOFILE), or \
                       have `max.connections.per.ip` keep one address from taking all of them";
 
 /// The connection slots of one listener, by its name in the config file.
 pub fn places(all: &Places, listener: &str) -> Places {
-    all.for_listener(listener, REMEDY)
+    all.for_listener(listener, ADVICE)
 }
 
 pub fn samples(places: &Places) -> Vec<Sample> {
     const LABELS: &[&str] = &["listener"];
-    let (mut open, mut most, mut refused) = (Vec::new(), Vec::new(), Vec::new());
+    let mut open = Vec::new();
+    let mut most = Vec::new();
+    let mut refused = Vec::new();
     for usage in places.usage() {
         let label = || vec![usage.listener.clone()];
         open.push((label(), usage.open as f64));

@@ -32,41 +32,41 @@ pub enum Cause {
 
 /// The progress of a replica's repair.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
+enum RepairStage {
     /// The replica is not served. The controller has recorded the damage once it lists the replica as damaged
     /// in a leader epoch above `above`: the newest epoch in which this process may have reported its log end
     /// to a leader.
-    Found { above: Option<LeaderEpoch>, cause: Cause },
+    Detected { above: Option<LeaderEpoch>, cause: Cause },
     /// The replica was recreated empty in this partition epoch.
-    BegunAnew { seen: PartitionEpoch },
+    Recreated { seen: PartitionEpoch },
     /// A full scan found the replica intact in this partition epoch.
     Restored { seen: PartitionEpoch },
 }
 
-struct Finding {
+struct DamageRecord {
     what: Arc<str>,
-    stage: Stage,
-    advised: bool,
+    stage: RepairStage,
+    is_advice_logged: bool,
 }
 
 /// What may be done with a replica now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum RepairAction {
     /// No damage is known.
     Open,
     /// Damaged, and other replicas have its records: it may be deleted.
-    BeginAnew,
+    Recreate,
     /// Damaged, and the controller has not recorded that yet.
     Unrecorded,
     /// Damaged, and the partition has no leader: this may be the only complete replica.
     Leaderless,
     /// Written by a later release: it is neither served nor modified.
-    LeftAlone,
+    NewerFormat,
 }
 
 /// A report to the controller about one replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Report {
+pub struct DamageReport {
     pub partition: TopicPartition,
     pub leader_epoch: LeaderEpoch,
     pub condition: ReplicaCondition,
@@ -74,119 +74,128 @@ pub struct Report {
 }
 
 #[derive(Default)]
-pub struct Damages {
-    known: Mutex<BTreeMap<TopicPartition, Finding>>,
-    news: Notify,
+pub struct DamageTracker {
+    records: Mutex<BTreeMap<TopicPartition, DamageRecord>>,
+    changed: Notify,
 }
 
-impl Damages {
+impl DamageTracker {
     /// Records damage; returns `false` if it was already known. `above` is the newest leader epoch in which
     /// this process may have reported the replica's log end to a leader; `None` if the log was never opened.
-    pub fn found(
+    pub fn record_damage(
         &self,
         partition: TopicPartition,
         above: Option<LeaderEpoch>,
         cause: Cause,
         what: &str,
     ) -> bool {
-        let mut known = lock(&self.known);
-        let is_known = matches!(known.get(&partition), Some(Finding { stage: Stage::Found { .. }, .. }));
+        let mut records = lock(&self.records);
+        let is_known =
+            matches!(records.get(&partition), Some(DamageRecord { stage: RepairStage::Detected { .. }, .. }));
         if !is_known {
-            let finding = Finding { what: what.into(), stage: Stage::Found { above, cause }, advised: false };
-            known.insert(partition, finding);
+            let record = DamageRecord {
+                what: what.into(),
+                stage: RepairStage::Detected { above, cause },
+                is_advice_logged: false,
+            };
+            records.insert(partition, record);
         }
-        drop(known);
-        self.news.notify_one();
+        drop(records);
+        self.changed.notify_one();
         !is_known
     }
 
     /// What may be done with `node`'s replica, according to committed metadata.
-    pub fn verdict(&self, partition: TopicPartition, node: NodeId, image: &PartitionImage) -> Verdict {
-        let recorded = match lock(&self.known).get(&partition).map(|finding| finding.stage) {
-            Some(Stage::Found { cause: Cause::NewerFormat, .. }) => return Verdict::LeftAlone,
-            Some(Stage::Found { above, cause: Cause::Damage }) => {
+    pub fn action(&self, partition: TopicPartition, node: NodeId, image: &PartitionImage) -> RepairAction {
+        let recorded = match lock(&self.records).get(&partition).map(|record| record.stage) {
+            Some(RepairStage::Detected { cause: Cause::NewerFormat, .. }) => {
+                return RepairAction::NewerFormat;
+            }
+            Some(RepairStage::Detected { above, cause: Cause::Damage }) => {
                 image.is_damaged(node) && above.is_none_or(|above| image.leader_epoch > above)
             }
             // The metadata will catch up.
-            Some(Stage::BegunAnew { .. } | Stage::Restored { .. }) => return Verdict::Open,
+            Some(RepairStage::Recreated { .. } | RepairStage::Restored { .. }) => return RepairAction::Open,
             None if image.is_damaged(node) => true,
-            None => return Verdict::Open,
+            None => return RepairAction::Open,
         };
         match image.leader {
-            _ if !recorded => Verdict::Unrecorded,
-            Some(leader) if leader != node => Verdict::BeginAnew,
-            Some(_) | None => Verdict::Leaderless,
+            _ if !recorded => RepairAction::Unrecorded,
+            Some(leader) if leader != node => RepairAction::Recreate,
+            Some(_) | None => RepairAction::Leaderless,
         }
     }
 
     /// The replica was recreated empty in partition epoch `seen`.
-    pub fn begun_anew(&self, partition: TopicPartition, seen: PartitionEpoch) {
-        self.advance(partition, Stage::BegunAnew { seen });
+    pub fn recreated(&self, partition: TopicPartition, seen: PartitionEpoch) {
+        self.advance(partition, RepairStage::Recreated { seen });
     }
 
     /// A full scan found the replica intact in partition epoch `seen`.
     pub fn restored(&self, partition: TopicPartition, seen: PartitionEpoch) {
-        self.advance(partition, Stage::Restored { seen });
+        self.advance(partition, RepairStage::Restored { seen });
     }
 
-    fn advance(&self, partition: TopicPartition, stage: Stage) {
-        let mut known = lock(&self.known);
-        let what = known.remove(&partition).map_or_else(|| "".into(), |finding| finding.what);
-        known.insert(partition, Finding { what, stage, advised: false });
-        drop(known);
-        self.news.notify_one();
+    fn advance(&self, partition: TopicPartition, stage: RepairStage) {
+        let mut records = lock(&self.records);
+        let what = records.remove(&partition).map_or_else(|| "".into(), |record| record.what);
+        records.insert(partition, DamageRecord { what, stage, is_advice_logged: false });
+        drop(records);
+        self.changed.notify_one();
     }
 
     /// The replica was removed from this broker.
     pub fn forget(&self, partition: TopicPartition) {
-        lock(&self.known).remove(&partition);
+        lock(&self.records).remove(&partition);
     }
 
     /// A description of the damage that keeps a replica offline.
     pub fn what(&self, partition: TopicPartition) -> Option<Arc<str>> {
-        let known = lock(&self.known);
-        let finding = known.get(&partition)?;
-        matches!(finding.stage, Stage::Found { .. }).then(|| finding.what.clone())
+        let records = lock(&self.records);
+        let record = records.get(&partition)?;
+        matches!(record.stage, RepairStage::Detected { .. }).then(|| record.what.clone())
     }
 
     /// Returns the description of the damage on the first call only, so that advice is logged once.
     pub fn advise_once(&self, partition: TopicPartition) -> Option<Arc<str>> {
-        let mut known = lock(&self.known);
-        let finding = known.get_mut(&partition)?;
-        (!std::mem::replace(&mut finding.advised, true)).then(|| finding.what.clone())
+        let mut records = lock(&self.records);
+        let record = records.get_mut(&partition)?;
+        (!std::mem::replace(&mut record.is_advice_logged, true)).then(|| record.what.clone())
     }
 
     /// The number of replicas that are offline for damage.
     pub fn count(&self) -> usize {
-        let known = lock(&self.known);
-        known.values().filter(|finding| matches!(finding.stage, Stage::Found { .. })).count()
+        let records = lock(&self.records);
+        records.values().filter(|record| matches!(record.stage, RepairStage::Detected { .. })).count()
     }
 
     /// The reports that committed metadata do not reflect yet. Drops finished repairs.
-    pub fn pending(&self, node: NodeId, image: &Image) -> Vec<Report> {
+    pub fn pending(&self, node: NodeId, image: &Image) -> Vec<DamageReport> {
         let mut reports = Vec::new();
-        lock(&self.known).retain(|of, finding| {
+        lock(&self.records).retain(|of, record| {
             let Some(partition) = image.partition(*of) else { return true };
             let is_damaged = partition.is_damaged(node);
-            let condition = match finding.stage {
-                Stage::Found { above, .. } => {
+            let condition = match record.stage {
+                RepairStage::Detected { above, .. } => {
                     // Metadata older than the damage cannot confirm it.
                     let is_behind = above.is_some_and(|above| partition.leader_epoch < above);
                     let recorded = is_damaged && above.is_none_or(|above| partition.leader_epoch > above);
                     (!is_behind && !recorded).then_some(ReplicaCondition::Damaged)
                 }
-                Stage::BegunAnew { seen } | Stage::Restored { seen } if partition.partition_epoch < seen => {
+                RepairStage::Recreated { seen } | RepairStage::Restored { seen }
+                    if partition.partition_epoch < seen =>
+                {
                     None
                 }
-                Stage::BegunAnew { .. } | Stage::Restored { .. } if !is_damaged => return false,
-                Stage::BegunAnew { .. } => Some(ReplicaCondition::BegunAnew),
-                Stage::Restored { .. } => Some(ReplicaCondition::Whole),
+                RepairStage::Recreated { .. } | RepairStage::Restored { .. } if !is_damaged => return false,
+                RepairStage::Recreated { .. } => Some(ReplicaCondition::BegunAnew),
+                RepairStage::Restored { .. } => Some(ReplicaCondition::Whole),
             };
-            reports.extend(condition.map(|condition| Report {
+            reports.extend(condition.map(|condition| DamageReport {
                 partition: *of,
                 leader_epoch: partition.leader_epoch,
                 condition,
-                what: finding.what.clone(),
+                what: record.what.clone(),
             }));
             true
         });
@@ -194,8 +203,8 @@ impl Damages {
     }
 
     /// Waits for a change since the last call.
-    pub async fn news(&self) {
-        self.news.notified().await;
+    pub async fn changed(&self) {
+        self.changed.notified().await;
     }
 }
 

@@ -16,28 +16,28 @@ use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, TopicPartition};
 use vltava_storage::{FilePool, FilePoolMetrics, Storage};
 use vltava_threads::lock;
 
-mod appends;
-mod damaged;
-mod deleted;
-mod logs;
-mod opened;
-mod placed;
-mod points;
+mod damage;
+mod deletion;
+mod durability;
+mod last_appends;
+mod open_log;
+mod placement;
+mod recovery_points;
 mod replay;
 mod space;
-mod start;
-mod synced;
+mod startup;
+mod synced_offsets;
 
-use appends::Appends;
-pub use damaged::BeginAnewError;
-pub use logs::OpenLogError;
-pub use opened::Journaling;
-use placed::Placed;
-use points::Points;
-use replay::Replay;
+pub use damage::RecreateError;
+pub use durability::Journaling;
+use last_appends::LastAppends;
+pub use open_log::OpenLogError;
+use placement::Placement;
+use recovery_points::RecoveryPoints;
+use replay::ReplayProgress;
 pub use space::Usage;
-pub use start::{OpenError, OpenInput};
-use synced::Synced;
+pub use startup::{OpenError, OpenInput};
+use synced_offsets::Synced;
 
 struct Directory {
     path: PathBuf,
@@ -45,10 +45,10 @@ struct Directory {
     handle: Mutex<LogDirectory>,
     journal: Mutex<Option<Arc<Journal>>>,
     synced: Arc<Synced>,
-    points: Mutex<Points>,
-    appends: Mutex<Appends>,
+    points: Mutex<RecoveryPoints>,
+    appends: Mutex<LastAppends>,
     /// The broker epoch of the previous process, if it shut down cleanly.
-    clean: Option<BrokerEpoch>,
+    clean_epoch: Option<BrokerEpoch>,
     /// Whether that process closed all logs.
     are_logs_closed: bool,
     /// Whether this process's shutdown left logs unclosed, to be recovered from the journal.
@@ -56,14 +56,14 @@ struct Directory {
     /// Logs that were not opened and made durable since an unclean shutdown. Their state predates the crash,
     /// so no clean-shutdown marker may be written while there are any.
     unopened: Mutex<BTreeSet<TopicPartition>>,
-    replay: Mutex<Replay>,
+    replay: Mutex<ReplayProgress>,
     space: Mutex<Option<(Instant, u64)>>,
 }
 
 pub struct Directories {
     all: BTreeMap<DirectoryId, Directory>,
     configured: usize,
-    placed: Mutex<Placed>,
+    placed: Mutex<Placement>,
     frames: Mutex<BTreeMap<TopicPartition, Vec<RecoveredFrame>>>,
     failed: watch::Sender<BTreeSet<DirectoryId>>,
     tails: TailBudget,
@@ -74,7 +74,7 @@ pub struct Directories {
 impl Directories {
     /// The broker epoch of the last clean shutdown, if all directories have a marker with the same epoch.
     pub fn left_cleanly(&self) -> Option<BrokerEpoch> {
-        let mut epochs = self.all.values().map(|directory| directory.clean);
+        let mut epochs = self.all.values().map(|directory| directory.clean_epoch);
         let first = epochs.next().flatten()?;
         epochs.all(|epoch| epoch == Some(first)).then_some(first)
     }
@@ -89,7 +89,7 @@ impl Directories {
 
     /// [`Self::bind`] on the blocking pool: a shard may hold a directory's lock for as long as its disk takes
     /// to create or delete something.
-    pub async fn adopt(self: &Arc<Self>, cluster: ClusterId) -> Result<(), String> {
+    pub async fn bind_async(self: &Arc<Self>, cluster: ClusterId) -> Result<(), String> {
         let this = self.clone();
         let binding = vltava_threads::offload_waiting(move || this.bind(cluster));
         binding.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
@@ -135,18 +135,18 @@ impl Directories {
             return Some(known);
         }
         let failed = self.failed.borrow();
-        let all_work = failed.is_empty() && self.all.len() == self.configured;
-        let wanted = match recorded {
+        let are_all_online = failed.is_empty() && self.all.len() == self.configured;
+        let chosen = match recorded {
             Some(recorded) if self.all.contains_key(&recorded) => {
                 (!failed.contains(&recorded)).then_some(recorded)?
             }
-            Some(_) if !all_work => return None,
+            Some(_) if !are_all_online => return None,
             Some(_) | None => {
                 *self.all.keys().filter(|id| !failed.contains(id)).min_by_key(|id| placed.load(**id))?
             }
         };
-        placed.insert(partition, wanted);
-        Some(wanted)
+        placed.insert(partition, chosen);
+        Some(chosen)
     }
 
     fn get(&self, id: DirectoryId) -> &Directory {
@@ -174,13 +174,13 @@ impl Directories {
 
     /// A log was closed, but there was no space to record that: the next start recovers the whole directory
     /// as after a crash.
-    pub fn not_closed(&self, id: DirectoryId, partition: TopicPartition) {
+    pub fn mark_unclosed(&self, id: DirectoryId, partition: TopicPartition) {
         lock(&self.get(id).unopened).insert(partition);
     }
 
     /// A log was not closed, and the journal has everything that it may lack: the next start replays that, as
     /// after a crash.
-    pub fn left_to_journal(&self, id: DirectoryId) {
+    pub fn leave_to_journal(&self, id: DirectoryId) {
         self.get(id).has_left_logs.store(true, Ordering::Relaxed);
     }
 
@@ -189,7 +189,7 @@ impl Directories {
         for (id, directory) in &self.all {
             let Some(journal) = lock(&directory.journal).take() else { continue };
             let Some(journal) = Arc::into_inner(journal) else {
-                tracing::warn!(directory = %directory.path.display(), "the journal is still in use: no clean end");
+                tracing::warn!(directory = %directory.path.display(), "the journal is still in use: the shutdown is not clean");
                 continue;
             };
             let has_left_logs = directory.has_left_logs.load(Ordering::Relaxed);
@@ -199,15 +199,15 @@ impl Directories {
             }
             let unopened = lock(&directory.unopened).len();
             if unopened > 0 {
-                tracing::info!(directory = %directory.path.display(), unopened, "logs were not opened since a crash, or not closed for want of room: the next start will look at all of them");
+                tracing::info!(directory = %directory.path.display(), unopened, "logs were not opened since a crash, or not closed for lack of space: the next start recovers all logs");
             }
-            let is_well = !self.failed.borrow().contains(id) && unopened == 0;
-            let Some(epoch) = epoch.filter(|_| is_well) else { continue };
+            let is_clean = !self.failed.borrow().contains(id) && unopened == 0;
+            let Some(epoch) = epoch.filter(|_| is_clean) else { continue };
             let handle = lock(&directory.handle);
             let marked =
                 if has_left_logs { handle.mark_clean_but_open(epoch) } else { handle.mark_clean(epoch) };
             if let Err(error) = marked {
-                tracing::warn!(%error, "cannot leave the mark of a clean end");
+                tracing::warn!(%error, "cannot write the clean-shutdown marker");
             }
         }
     }

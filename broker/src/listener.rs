@@ -48,7 +48,8 @@ pub async fn serve(
     stop: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
     let state = services.state.clone();
-    let (places, gate) = (connections::places(&state.places, GRPC), Gate::new(state.options.door.clone()));
+    let places = connections::places(&state.places, GRPC);
+    let gate = Gate::new(state.options.door.clone());
     Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE))

@@ -2,12 +2,12 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`traffic`] | what clients write and read, counted for partitions and topics |
-//! | [`topics`] | the same as `/metrics` shows it, by topic |
-//! | [`load`] | bytes a second of late |
-//! | [`filling`] | when a disk will be full |
+//! | [`traffic`] | client traffic, counted for partitions and topics |
+//! | [`topics`] | its export to `/metrics`, by topic |
+//! | [`load`] | the recent rate in bytes per second |
+//! | [`free_space`] | when a disk will be full |
 
-pub mod filling;
+pub mod free_space;
 pub mod load;
 pub mod topics;
 pub mod traffic;
@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use vltava_node::metrics::{Distribution, Sample, Value};
 
-use self::filling::FreeSpace;
+use self::free_space::FreeSpace;
 
 /// A monotonic counter.
 #[derive(Default)]
@@ -61,7 +61,7 @@ pub struct BrokerMetrics {
     /// Bytes read by the scrubber.
     pub scrubbed_bytes: Counter,
     /// Damage found by the scrubber that no other replica could repair.
-    pub scrubber_left: Counter,
+    pub unrepairable_damage: Counter,
     /// Times that a log was compacted.
     pub compactions: Counter,
     /// Records that compaction removed.
@@ -71,18 +71,13 @@ pub struct BrokerMetrics {
     /// Bytes that compaction read and wrote.
     pub compaction_bytes: Counter,
     /// Damaged replicas that were deleted and recreated empty.
-    pub begun_anew: Counter,
+    pub recreated: Counter,
     /// The free space of the log directories' disks.
     pub free_space: Mutex<BTreeMap<PathBuf, FreeSpace>>,
 }
 
 impl BrokerMetrics {
     pub fn samples(&self) -> Vec<Sample> {
-        let counter = |name, help, counter: &Counter| Sample {
-            name,
-            help,
-            value: Value::Counter(counter.get() as f64),
-        };
         vec![
             counter(
                 "vltava_broker_replicated_bytes_total",
@@ -132,7 +127,7 @@ impl BrokerMetrics {
             counter(
                 "vltava_scrubber_left_total",
                 "Times that damage was met in that search in a replica that no other could replace: see the log.",
-                &self.scrubber_left,
+                &self.unrepairable_damage,
             ),
             counter("vltava_compaction_passes_total", "Times that a log was compacted.", &self.compactions),
             counter(
@@ -153,7 +148,7 @@ impl BrokerMetrics {
             counter(
                 "vltava_broker_begun_anew_total",
                 "Damaged replicas that were deleted, to be copied anew from their leaders.",
-                &self.begun_anew,
+                &self.recreated,
             ),
             counter(
                 "vltava_broker_promotions_total",
@@ -167,4 +162,8 @@ impl BrokerMetrics {
             },
         ]
     }
+}
+
+fn counter(name: &'static str, help: &'static str, counter: &Counter) -> Sample {
+    Sample { name, help, value: Value::Counter(counter.get() as f64) }
 }

@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Notify;
 
 /// Released bytes get a message of their own from this amount on.
-const WORTH_A_MESSAGE: u64 = 64 * 1024;
+const GRANT_THRESHOLD: u64 = 64 * 1024;
 
 /// Bytes of the window that can be granted to the leader again.
 #[derive(Default)]
-pub struct Returned {
+pub struct ReleasedBytes {
     bytes: AtomicU64,
     /// Notified when there is something to send to the leader.
     pub changed: Notify,
 }
 
-impl Returned {
+impl ReleasedBytes {
     /// Releases bytes that will not be appended.
     pub fn add(&self, bytes: u64) {
         self.bytes.fetch_add(bytes, Ordering::AcqRel);
@@ -29,23 +29,23 @@ impl Returned {
 }
 
 /// Received bytes that the shard has not appended yet. Dropping it lets the leader send as many again.
-pub struct Receipt {
+pub struct WindowPermit {
     bytes: u64,
-    returned: Arc<Returned>,
+    released: Arc<ReleasedBytes>,
 }
 
-impl Receipt {
-    pub fn new(bytes: u64, returned: Arc<Returned>) -> Self {
-        Self { bytes, returned }
+impl WindowPermit {
+    pub fn new(bytes: u64, released: Arc<ReleasedBytes>) -> Self {
+        Self { bytes, released }
     }
 }
 
-impl Drop for Receipt {
+impl Drop for WindowPermit {
     fn drop(&mut self) {
-        let before = self.returned.bytes.fetch_add(self.bytes, Ordering::AcqRel);
+        let before = self.released.bytes.fetch_add(self.bytes, Ordering::AcqRel);
         // Small amounts are sent with the next progress report.
-        if before < WORTH_A_MESSAGE && before + self.bytes >= WORTH_A_MESSAGE {
-            self.returned.changed.notify_one();
+        if before < GRANT_THRESHOLD && before + self.bytes >= GRANT_THRESHOLD {
+            self.released.changed.notify_one();
         }
     }
 }

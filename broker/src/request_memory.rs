@@ -38,7 +38,7 @@ impl RequestMemory {
 
     async fn acquire_of(&self, memory: &Arc<Semaphore>, bytes: usize) -> MemoryPermit {
         let permits = permits(kib(bytes).min(self.max));
-        memory.clone().acquire_many_owned(permits).await.expect("nobody closes it")
+        memory.clone().acquire_many_owned(permits).await.expect("the semaphore is never closed")
     }
 
     /// Reserves memory for records to be read, and returns how many bytes may be read. Never waits, and takes
@@ -80,7 +80,9 @@ mod tests {
     #[test]
     fn responses_get_smaller_when_others_are_not_read() {
         let memory = RequestMemory::new(1 << 20);
-        let (mut first, mut second, mut third) = (None, None, None);
+        let mut first = None;
+        let mut second = None;
+        let mut third = None;
         assert_eq!(memory.take_for_records(1000, &mut first), 1000);
         assert_eq!(memory.take_for_records(50 << 20, &mut second), 512 << 10);
         assert_eq!(memory.take_for_records(50 << 20, &mut third), 256 << 10);

@@ -23,7 +23,7 @@ const FIRST_ROUND_MAX: Duration = Duration::from_secs(600);
 
 impl Pace {
     /// The pause after reading `bytes`.
-    fn rest(&self, bytes: usize) -> Duration {
+    fn pause(&self, bytes: usize) -> Duration {
         Duration::from_secs_f64(bytes as f64 / self.bytes_per_second.get() as f64)
     }
 }
@@ -66,13 +66,13 @@ async fn scrub(state: &BrokerState, shared: &PartitionShared, pace: Pace) {
             Ok(read) => {
                 state.metrics.scrubbed_bytes.add(read.bytes.len() as u64);
                 next = read.end;
-                tokio::time::sleep(pace.rest(read.bytes.len())).await;
+                tokio::time::sleep(pace.pause(read.bytes.len())).await;
             }
             // Retention deleted the offset.
             Err(ReadError::OutOfRange { start, .. }) if start > next => next = start,
             // The log was truncated.
             Err(ReadError::OutOfRange { .. }) => return,
-            Err(error) => return found(state, shared, &reader, &error),
+            Err(error) => return handle_read_error(state, shared, &reader, &error),
         }
     }
 }
@@ -84,13 +84,18 @@ async fn read(reader: &LogReader, from: Offset, end: Offset) -> Result<ReadBatch
 }
 
 /// Handles a read error of a background task: takes the replica offline if another one can replace it.
-pub(crate) fn found(state: &BrokerState, shared: &PartitionShared, reader: &LogReader, error: &ReadError) {
+pub(crate) fn handle_read_error(
+    state: &BrokerState,
+    shared: &PartitionShared,
+    reader: &LogReader,
+    error: &ReadError,
+) {
     let image = state.image();
     let isr = image.partition(shared.partition()).map(|known| &known.isr[..]).unwrap_or_default();
     if can_be_replaced(isr, state.node_id) {
         return shared.report_read_error(reader, error);
     }
-    state.metrics.scrubber_left.add(1);
+    state.metrics.unrepairable_damage.add(1);
     tracing::error!(
         partition = shared.name(),
         %error,
@@ -111,13 +116,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rests_keep_the_rate() {
+    fn pauses_match_the_rate() {
         let pace = Pace {
             bytes_per_second: NonZeroU64::new(4 << 20).expect("it is not 0"),
             interval: Duration::from_secs(1),
         };
-        assert_eq!(pace.rest(PIECE_BYTES), Duration::from_millis(250));
-        assert_eq!(pace.rest(0), Duration::ZERO);
+        assert_eq!(pace.pause(PIECE_BYTES), Duration::from_millis(250));
+        assert_eq!(pace.pause(0), Duration::ZERO);
     }
 
     #[test]

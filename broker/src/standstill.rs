@@ -39,21 +39,21 @@ mod tests {
     fn the_longest_wait_of_any_shard_counts() {
         let calls = Arc::new(ShardCalls::default());
         assert_eq!(calls.longest(), None);
-        let (hang_up, hangs) = std::sync::mpsc::channel::<()>();
-        let (tell, told) = std::sync::mpsc::channel();
+        let (release, hangs) = std::sync::mpsc::channel::<()>();
+        let (entered, has_entered) = std::sync::mpsc::channel();
         let of_thread = calls.clone();
         let shard = std::thread::spawn(move || {
             of_thread.attend();
             vltava_storage::calls::noted(|| {
-                tell.send(()).unwrap();
+                entered.send(()).unwrap();
                 let _ = hangs.recv();
             });
         });
-        told.recv().unwrap();
+        has_entered.recv().unwrap();
         // Another shard, which is not blocked.
         calls.attend();
         assert!(calls.longest().is_some());
-        drop(hang_up);
+        drop(release);
         shard.join().unwrap();
         assert_eq!(calls.longest(), None);
     }

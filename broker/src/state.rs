@@ -22,10 +22,10 @@ use vltava_transport::Places;
 use crate::admission::{Admission, Phase};
 use crate::clock::Clock;
 use crate::controller_client::{ControllerChannel, ProducerIds, ReadIndex};
-use crate::damages::Damages;
+use crate::damages::DamageTracker;
 use crate::directories::Directories;
 use crate::metrics::BrokerMetrics;
-use crate::metrics::topics::Topics;
+use crate::metrics::topics::TopicMetrics;
 use crate::options::BrokerOptions;
 use crate::peers::Peers;
 use crate::registration::Registration;
@@ -67,14 +67,14 @@ pub struct BrokerState {
     pub producer_ids: Arc<ProducerIds>,
     pub metrics: BrokerMetrics,
     /// Client traffic by topic.
-    pub topics: Topics,
-    pub damages: Damages,
+    pub topics: TopicMetrics,
+    pub damages: DamageTracker,
     /// The shards' disk calls in progress.
     pub shard_calls: ShardCalls,
     /// The time for retention and timestamps.
     pub clock: Clock,
     pub directories: Arc<Directories>,
-    pub(crate) fed: AtomicU64,
+    pub(crate) received: AtomicU64,
     pub(crate) active: watch::Sender<bool>,
     pub(crate) image: Arc<ArcSwap<Image>>,
     pub(crate) published: watch::Sender<MetadataOffset>,
@@ -107,7 +107,7 @@ impl BrokerState {
                  controller.quorum.voters and log.dirs"
             ));
         }
-        self.directories.adopt(cluster).await?;
+        self.directories.bind_async(cluster).await?;
         self.registration.set_epoch(epoch);
         Ok(())
     }
@@ -134,7 +134,7 @@ impl BrokerState {
             }
             _ if self.controller.node().is_none() => "no session with an active controller",
             _ if !self.is_active() => "fenced by the controller",
-            Phase::Starting => "about to hear that it is unfenced",
+            Phase::Starting => "waiting for the metadata that unfence it",
             Phase::Left => "not a part of the cluster any more",
             Phase::Serving => return Ok(()),
         };
@@ -147,8 +147,8 @@ impl BrokerState {
         if self.admission.phase() == Phase::Serving {
             return Ok(());
         }
-        let why = self.check_ready().err().unwrap_or_else(|| "it has just begun to".to_owned());
-        if let Some(lasted) = self.admission.turned_away(&why) {
+        let why = self.check_ready().err().unwrap_or_else(|| "it is just starting".to_owned());
+        if let Some(lasted) = self.admission.record_rejection(&why) {
             tracing::warn!("clients have been turned away for {} s: {why}", lasted.as_secs());
         }
         let message = format!("node {} serves no clients now: {why}; ask another broker", self.node_id);
@@ -158,12 +158,14 @@ impl BrokerState {
     /// Fails with `BROKER_NOT_AVAILABLE` on an empty image, from which nothing may be concluded.
     pub fn check_metadata(&self, image: &Image) -> Result<(), Refusal> {
         match image.offset() {
-            MetadataOffset::ZERO => Err(self.unsure("it has not received the cluster's metadata yet")),
+            MetadataOffset::ZERO => {
+                Err(self.stale_metadata("it has not received the cluster's metadata yet"))
+            }
             _ => Ok(()),
         }
     }
 
-    fn unsure(&self, why: &str) -> Refusal {
+    fn stale_metadata(&self, why: &str) -> Refusal {
         let message = format!("node {} can't tell now what exists: {why}; ask another broker", self.node_id);
         Refusal::new(ErrorCode::BrokerNotAvailable, message)
     }
@@ -174,9 +176,9 @@ impl BrokerState {
     pub fn check_current(&self, image: &Image) -> Result<(), Refusal> {
         self.check_metadata(image)?;
         match self.controller.committed() {
-            None => Err(self.unsure("it has no session with an active controller")),
+            None => Err(self.stale_metadata("it has no session with an active controller")),
             Some(committed) if image.offset() < committed => {
-                Err(self.unsure("it is catching up with the metadata log"))
+                Err(self.stale_metadata("it is catching up with the metadata log"))
             }
             Some(_) => Ok(()),
         }
@@ -187,17 +189,17 @@ impl BrokerState {
     pub fn missing(&self, image: &Image, code: ErrorCode, message: String) -> Refusal {
         match self.check_current(image) {
             Ok(()) => Refusal::new(code, message),
-            Err(unsure) => Refusal { code: ErrorCode::LeaderNotAvailable, ..unsure },
+            Err(stale_metadata) => Refusal { code: ErrorCode::LeaderNotAvailable, ..stale_metadata },
         }
     }
 
     /// How many metadata records were received.
-    pub fn fed_offset(&self) -> MetadataOffset {
-        MetadataOffset::new(self.fed.load(Ordering::Acquire))
+    pub fn received_offset(&self) -> MetadataOffset {
+        MetadataOffset::new(self.received.load(Ordering::Acquire))
     }
 
-    pub fn fed(&self, offset: MetadataOffset) {
-        self.fed.store(offset.get(), Ordering::Release);
+    pub fn set_received_offset(&self, offset: MetadataOffset) {
+        self.received.store(offset.get(), Ordering::Release);
     }
 
     /// Watches the offset of the published image.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use tonic::service::{Interceptor, InterceptorLayer};
 use vltava_access::Door;
 use vltava_access::grpc::ON_BEHALF;
-use vltava_metadata::{BrokerImage, BrokerState as Standing, Image, PartitionImage, record};
+use vltava_metadata::{BrokerImage, BrokerState as BrokerStatus, Image, PartitionImage, record};
 use vltava_model::batch::{BatchBuilder, Compression};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::{
@@ -102,7 +102,7 @@ pub fn state(storage: &MemoryStorage) -> Arc<BrokerState> {
 }
 
 /// An image in which this broker is registered with the given epoch and state, or not registered.
-pub fn registered(broker: Option<(u64, Standing)>) -> Image {
+pub fn registered(broker: Option<(u64, BrokerStatus)>) -> Image {
     let mut records = vec![record::cluster(ClusterId::new(5)), record::level(Level::HIGHEST)];
     records.extend(broker.map(|(epoch, state)| {
         record::broker(&BrokerImage {
@@ -122,7 +122,7 @@ pub fn registered(broker: Option<(u64, Standing)>) -> Image {
 /// Makes a broker serve clients, regardless of its metadata.
 pub fn serve_clients(state: &BrokerState) {
     let epoch = state.broker_epoch();
-    state.admission.follow(&registered(Some((epoch.get(), Standing::Active))), ME, epoch);
+    state.admission.follow(&registered(Some((epoch.get(), BrokerStatus::Active))), ME, epoch);
 }
 
 /// A layer for a controller's server that counts the requests which a broker forwards for its clients.
@@ -171,7 +171,8 @@ pub async fn lead(state: &Arc<BrokerState>, partition: TopicPartition, topic: &s
     let worker = Worker::new(state.clone(), shard.clone(), proposals, (bell, commands), Instant::now());
     let runtime = tokio::runtime::Handle::current();
     std::thread::spawn(move || {
-        let (_entered, _proposed) = (runtime.enter(), proposed);
+        let _entered = runtime.enter();
+        let _proposed = proposed;
         worker.run();
     });
     let shared = Arc::new(PartitionShared::new(partition, topic.into(), Box::new(|_, _, _, _| ())));

@@ -17,7 +17,7 @@ pub struct WakeSet {
 
 #[derive(Default)]
 struct Marks {
-    news: BTreeSet<u32>,
+    ready: BTreeSet<u32>,
     ended: BTreeSet<u32>,
 }
 
@@ -42,7 +42,7 @@ impl WakeSet {
     /// Marks `slot` without waking the task; a [`Self::wake`] must follow soon. Returns whether the mark is
     /// new.
     pub fn note(&self, slot: u32) -> bool {
-        self.marks().news.insert(slot)
+        self.marks().ready.insert(slot)
     }
 
     pub fn wake(&self) {
@@ -51,7 +51,7 @@ impl WakeSet {
 
     /// Takes all marked slots, without waiting.
     pub fn take(&self) -> BTreeSet<u32> {
-        std::mem::take(&mut self.marks().news)
+        std::mem::take(&mut self.marks().ready)
     }
 
     /// Takes all ended slots, without waiting.
@@ -65,7 +65,7 @@ impl WakeSet {
             let notified = self.notify.notified();
             {
                 let marks = self.marks();
-                if !marks.news.is_empty() || !marks.ended.is_empty() {
+                if !marks.ready.is_empty() || !marks.ended.is_empty() {
                     return;
                 }
             }

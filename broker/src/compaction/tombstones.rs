@@ -17,16 +17,16 @@ use vltava_proto::v1::{CompactionQuery, DescribeCompactionRequest, DescribeCompa
 use crate::state::BrokerState;
 
 /// How long a broker may take to respond.
-const ANSWER: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The most partitions in one request.
-const TOGETHER: usize = 10_000;
+const PARTITIONS_PER_REQUEST: usize = 10_000;
 
 #[derive(Default)]
 pub struct Tombstones {
     surveys: BTreeMap<TopicPartition, TombstoneSurvey>,
     /// The offset below which tombstones can be removed, as of the last survey.
-    may_go: BTreeMap<TopicPartition, Offset>,
+    removable: BTreeMap<TopicPartition, Offset>,
     /// The first tombstone that the last pass had to keep for other replicas.
     held: BTreeMap<TopicPartition, Offset>,
 }
@@ -34,29 +34,29 @@ pub struct Tombstones {
 impl Tombstones {
     /// Queries the replicas of `partitions`, which have expired tombstones, and forgets all other partitions.
     pub async fn survey(&mut self, state: &Arc<BrokerState>, partitions: Vec<TopicPartition>) {
-        let mut found = ask_all(state, &partitions).await;
+        let mut found = query_replicas(state, &partitions).await;
         let mut before = std::mem::take(&mut self.surveys);
-        self.may_go.clear();
+        self.removable.clear();
         for partition in partitions {
             let mut survey = before.remove(&partition).unwrap_or_default();
             let below = survey.take(found.remove(&partition).unwrap_or_default());
-            self.may_go.insert(partition, below);
+            self.removable.insert(partition, below);
             self.surveys.insert(partition, survey);
         }
         self.held.retain(|partition, _| self.surveys.contains_key(partition));
     }
 
-    pub fn may_go_below(&self, partition: TopicPartition) -> Offset {
-        self.may_go.get(&partition).copied().unwrap_or_default()
+    pub fn removable_below(&self, partition: TopicPartition) -> Offset {
+        self.removable.get(&partition).copied().unwrap_or_default()
     }
 
     /// Whether a pass could remove a tombstone. The last pass may have shown that none is removable.
-    pub fn may_go(&self, partition: TopicPartition) -> bool {
-        self.may_go_below(partition) > self.held.get(&partition).copied().unwrap_or_default()
+    pub fn has_removable(&self, partition: TopicPartition) -> bool {
+        self.removable_below(partition) > self.held.get(&partition).copied().unwrap_or_default()
     }
 
     /// `held` is the first tombstone that the pass had to keep for other replicas.
-    pub fn passed(&mut self, partition: TopicPartition, held: Option<Offset>) {
+    pub fn record_pass(&mut self, partition: TopicPartition, held: Option<Offset>) {
         match held {
             Some(first) => self.held.insert(partition, first),
             None => self.held.remove(&partition),
@@ -65,14 +65,14 @@ impl Tombstones {
 }
 
 /// The registered brokers that hold a replica.
-fn holders(image: &Image, partition: TopicPartition) -> impl Iterator<Item = NodeId> {
+fn replica_brokers(image: &Image, partition: TopicPartition) -> impl Iterator<Item = NodeId> {
     let replicas = image.partition(partition).map(|known| known.replicas.clone()).unwrap_or_default();
     replicas.into_iter().filter(|node| image.broker(*node).is_some())
 }
 
 /// Each replica's compaction state. Omits a partition if one of its replicas does not respond, and all
 /// partitions if the metadata are not current.
-async fn ask_all(
+async fn query_replicas(
     state: &Arc<BrokerState>,
     partitions: &[TopicPartition],
 ) -> BTreeMap<TopicPartition, BTreeMap<NodeId, CompactedReplica>> {
@@ -83,34 +83,34 @@ async fn ask_all(
     }
     let mut by_broker: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
     for partition in partitions {
-        for node in holders(&image, *partition) {
+        for node in replica_brokers(&image, *partition) {
             by_broker.entry(node).or_default().push(*partition);
         }
     }
-    let mut asking = JoinSet::new();
+    let mut requests = JoinSet::new();
     for (node, partitions) in by_broker {
         let state = state.clone();
-        asking.spawn(async move {
-            let mut said = Vec::new();
-            for some in partitions.chunks(TOGETHER) {
+        requests.spawn(async move {
+            let mut reports = Vec::new();
+            for some in partitions.chunks(PARTITIONS_PER_REQUEST) {
                 match ask(&state, node, some).await {
-                    Ok(replicas) => said.extend(some.iter().copied().zip(replicas)),
+                    Ok(replicas) => reports.extend(some.iter().copied().zip(replicas)),
                     Err(refusal) => {
-                        tracing::debug!(%node, %refusal, "tombstones stay: a broker does not say how far its replicas are compacted");
+                        tracing::debug!(%node, %refusal, "keeping tombstones: a broker does not report how far its replicas are compacted");
                         break;
                     }
                 }
             }
-            (node, said)
+            (node, reports)
         });
     }
     let mut found: BTreeMap<TopicPartition, BTreeMap<NodeId, CompactedReplica>> = BTreeMap::new();
-    for (node, said) in asking.join_all().await {
-        for (partition, replica) in said {
+    for (node, reports) in requests.join_all().await {
+        for (partition, replica) in reports {
             found.entry(partition).or_default().insert(node, replica);
         }
     }
-    found.retain(|partition, said| said.len() == holders(&image, *partition).count());
+    found.retain(|partition, reports| reports.len() == replica_brokers(&image, *partition).count());
     found
 }
 
@@ -119,26 +119,25 @@ async fn ask(
     node: NodeId,
     partitions: &[TopicPartition],
 ) -> Result<Vec<CompactedReplica>, Refusal> {
-    let query = |partition: &TopicPartition| CompactionQuery {
-        topic_id: partition.topic.to_bytes().to_vec().into(),
-        partition: partition.partition.get(),
-    };
     let request = DescribeCompactionRequest {
         broker_id: node.get(),
-        partitions: partitions.iter().map(query).collect(),
+        partitions: partitions.iter().map(compaction_query).collect(),
     };
-    let answer = if node == state.node_id {
+    let response = if node == state.node_id {
         describe(state, &request)?
     } else {
-        let question = async |channel| ReplicaClient::new(channel).describe_compaction(request).await;
-        state.peers.ask(node, ANSWER, question).await?
+        let call = async |channel| ReplicaClient::new(channel).describe_compaction(request).await;
+        state.peers.ask(node, REQUEST_TIMEOUT, call).await?
     };
-    let ends = answer.compacted_end_offsets;
-    match IncarnationId::from_slice(&answer.incarnation_id) {
+    let ends = response.compacted_end_offsets;
+    match IncarnationId::from_slice(&response.incarnation_id) {
         Some(process) if ends.len() == partitions.len() => {
             Ok(ends.into_iter().map(|end| CompactedReplica { process, end: Offset::new(end) }).collect())
         }
-        _ => Err(Refusal::new(ErrorCode::UnknownServerError, format!("broker {node} gave half an answer"))),
+        _ => Err(Refusal::new(
+            ErrorCode::UnknownServerError,
+            format!("broker {node} sent an incomplete response"),
+        )),
     }
 }
 
@@ -147,13 +146,12 @@ pub fn describe(
     state: &BrokerState,
     request: &DescribeCompactionRequest,
 ) -> Result<DescribeCompactionResponse, Refusal> {
-    let refused = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     if request.broker_id != state.node_id.get() {
-        return Err(refused(format!("this is node {}, not {}", state.node_id, request.broker_id)));
+        return Err(invalid_request(format!("this is node {}, not {}", state.node_id, request.broker_id)));
     }
     let end = |query: &CompactionQuery| {
         let topic = TopicId::from_slice(&query.topic_id)
-            .ok_or_else(|| refused("a topic id has 16 bytes".to_owned()))?;
+            .ok_or_else(|| invalid_request("a topic id has 16 bytes".to_owned()))?;
         let replica = state.partition(TopicPartition::new(topic, PartitionIndex::new(query.partition)));
         let reader = replica.and_then(|replica| replica.shared().reader());
         Ok(reader.map_or(0, |reader| reader.compacted_to().get()))
@@ -164,22 +162,33 @@ pub fn describe(
     })
 }
 
+fn compaction_query(partition: &TopicPartition) -> CompactionQuery {
+    CompactionQuery {
+        topic_id: partition.topic.to_bytes().to_vec().into(),
+        partition: partition.partition.get(),
+    }
+}
+
+fn invalid_request(message: String) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, message)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_pass_is_worth_it_when_more_may_go_than_it_left_last() {
+    fn a_pass_is_due_when_a_kept_tombstone_becomes_removable() {
         let partition = TopicPartition::new(TopicId::new(1), PartitionIndex::new(0));
         let mut tombstones = Tombstones::default();
-        assert!(!tombstones.may_go(partition));
-        tombstones.may_go.insert(partition, Offset::new(50));
-        assert!(tombstones.may_go(partition));
-        tombstones.passed(partition, Some(Offset::new(50)));
-        assert!(!tombstones.may_go(partition));
-        tombstones.may_go.insert(partition, Offset::new(51));
-        assert!(tombstones.may_go(partition));
-        tombstones.passed(partition, None);
-        assert!(tombstones.may_go(partition));
+        assert!(!tombstones.has_removable(partition));
+        tombstones.removable.insert(partition, Offset::new(50));
+        assert!(tombstones.has_removable(partition));
+        tombstones.record_pass(partition, Some(Offset::new(50)));
+        assert!(!tombstones.has_removable(partition));
+        tombstones.removable.insert(partition, Offset::new(51));
+        assert!(tombstones.has_removable(partition));
+        tombstones.record_pass(partition, None);
+        assert!(tombstones.has_removable(partition));
     }
 }

@@ -20,14 +20,14 @@ use vltava_proto::v1::controller_client::ControllerClient;
 use crate::channel::MAX_MESSAGE_BYTES;
 
 /// How long a request waits for an active controller to appear.
-const WAIT: Duration = Duration::from_secs(10);
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout of one forwarded request.
-const CALL: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often a request is sent while the response is `NOT_CONTROLLER`, before the caller gets that error.
-const ATTEMPTS: usize = 20;
-const PAUSE: Duration = Duration::from_millis(150);
+const ATTEMPTS_MAX: usize = 20;
+const RETRY_BACKOFF: Duration = Duration::from_millis(150);
 
 /// The active controller and the connection to it.
 #[derive(Clone)]
@@ -88,7 +88,7 @@ impl ControllerChannel {
     /// Waits a limited time for an active controller, then fails with a retriable status.
     pub async fn target(&self) -> Result<Target, Status> {
         let mut current = self.current.subscribe();
-        let found = tokio::time::timeout(WAIT, current.wait_for(Option::is_some)).await;
+        let found = tokio::time::timeout(CONTROLLER_TIMEOUT, current.wait_for(Option::is_some)).await;
         match found {
             Ok(Ok(target)) => target.clone().ok_or_else(no_controller),
             Ok(Err(_)) | Err(_) => Err(no_controller()),
@@ -114,19 +114,19 @@ impl ControllerChannel {
             attempt += 1;
             let target = self.target().await.map_err(|status| status::refusal_of(&status))?;
             let mut request = Request::new(message.clone());
-            request.set_timeout(CALL);
+            request.set_timeout(REQUEST_TIMEOUT);
             on_behalf(caller, &mut request);
             match call(target.channel, request).await {
                 Ok(response) => return Ok(response.into_inner()),
                 Err(status) => {
                     let refusal = status::refusal_of(&status);
                     // After `NOT_CONTROLLER` the request certainly had no effect, so it is safe to retry.
-                    if refusal.code != ErrorCode::NotController || attempt == ATTEMPTS {
+                    if refusal.code != ErrorCode::NotController || attempt == ATTEMPTS_MAX {
                         return Err(refusal);
                     }
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 

@@ -15,10 +15,10 @@ use crate::registration::Registration;
 
 /// How long a producer waits for the controller. Other responses on its connection wait meanwhile, and it
 /// retries.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REFILL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The backoff after a failed allocation.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Producer ids that this broker may assign. It prefetches the next block, so that producers can start while
 /// there is no active controller.
@@ -29,7 +29,7 @@ pub struct ProducerIds {
     /// Wakes [`keep_reserve`].
     used: Notify,
     // An async lock held across the request on purpose: one request to the controller serves all waiters.
-    asking: tokio::sync::Mutex<()>,
+    allocation: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -62,8 +62,13 @@ impl Blocks {
 
 impl ProducerIds {
     pub fn new(controller: Arc<ControllerChannel>, registration: Arc<Registration>) -> Self {
-        let (blocks, used, asking) = Default::default();
-        Self { controller, registration, blocks, used, asking }
+        Self {
+            controller,
+            registration,
+            blocks: Mutex::default(),
+            used: Notify::new(),
+            allocation: tokio::sync::Mutex::default(),
+        }
     }
 
     /// A unique id. Fails if a new block is needed and no controller grants one.
@@ -92,16 +97,16 @@ impl ProducerIds {
         if is_enough() {
             return Ok(());
         }
-        let asking = tokio::time::timeout(PATIENCE, self.ask(is_enough));
-        asking.await.unwrap_or_else(|_| {
+        let allocation = tokio::time::timeout(REFILL_TIMEOUT, self.allocate(is_enough));
+        allocation.await.unwrap_or_else(|_| {
             let message = "no controller has granted producer ids in time: try again";
             Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, message))
         })
     }
 
     /// Requests a new block, unless there are enough ids once this caller has the lock.
-    async fn ask(&self, is_enough: impl Fn() -> bool) -> Result<(), Refusal> {
-        let _asking = self.asking.lock().await;
+    async fn allocate(&self, is_enough: impl Fn() -> bool) -> Result<(), Refusal> {
+        let _allocation = self.allocation.lock().await;
         if is_enough() {
             return Ok(());
         }
@@ -135,9 +140,9 @@ impl ProducerIds {
 pub async fn keep_reserve(ids: Arc<ProducerIds>) {
     loop {
         while ids.blocks().is_low() {
-            if let Err(refusal) = ids.ask(|| !ids.blocks().is_low()).await {
+            if let Err(refusal) = ids.allocate(|| !ids.blocks().is_low()).await {
                 tracing::debug!(%refusal, "no reserve of producer ids yet");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
         }
         ids.used.notified().await;
@@ -151,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_block_is_asked_for_while_half_of_one_is_left() {
+    fn a_new_block_is_requested_when_half_of_one_is_left() {
         let registration = Registration::new(NodeId::new(1), IncarnationId::new(1), None);
         let ids = ProducerIds::new(Arc::default(), Arc::new(registration));
         assert!(ids.blocks().is_low() && ids.take().is_none());

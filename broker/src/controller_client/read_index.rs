@@ -80,7 +80,8 @@ impl ReadIndex {
         }
         self.controller.node()?;
         let requested_at = Instant::now();
-        let (node, request) = (Caller::node(), DescribeClusterRequest {});
+        let node = Caller::node();
+        let request = DescribeClusterRequest {};
         let response = self.controller.ask(&node, &request, |channel, request| async move {
             controller_channel::admin(channel).describe_cluster(request).await
         });

@@ -45,73 +45,76 @@ fn image(states: &[PartitionImage]) -> Image {
     image
 }
 
-fn conditions(damages: &Damages, image: &Image) -> Vec<ReplicaCondition> {
+fn conditions(damages: &DamageTracker, image: &Image) -> Vec<ReplicaCondition> {
     damages.pending(ME, image).iter().map(|report| report.condition).collect()
 }
 
 #[test]
 fn nothing_is_deleted_before_a_newer_epoch_names_it_and_another_leads() {
-    let damages = Damages::default();
-    assert_eq!(damages.verdict(of(), ME, &partition(Some(2), 5, 9, false)), Verdict::Open);
-    assert!(damages.found(of(), Some(LeaderEpoch::new(5)), Cause::Damage, "a bit"));
-    assert!(!damages.found(of(), Some(LeaderEpoch::new(5)), Cause::Damage, "another bit"), "said once");
+    let damages = DamageTracker::default();
+    assert_eq!(damages.action(of(), ME, &partition(Some(2), 5, 9, false)), RepairAction::Open);
+    assert!(damages.record_damage(of(), Some(LeaderEpoch::new(5)), Cause::Damage, "a bit"));
+    assert!(
+        !damages.record_damage(of(), Some(LeaderEpoch::new(5)), Cause::Damage, "another bit"),
+        "already known"
+    );
     assert_eq!(damages.what(of()).as_deref(), Some("a bit"));
     let cases = [
-        (partition(Some(2), 5, 9, false), Verdict::Unrecorded),
+        (partition(Some(2), 5, 9, false), RepairAction::Unrecorded),
         // Earlier damage, recorded in the epoch in which this log was followed.
-        (partition(Some(2), 5, 9, true), Verdict::Unrecorded),
-        (partition(Some(2), 6, 10, false), Verdict::Unrecorded),
-        (partition(None, 6, 10, true), Verdict::Leaderless),
-        (partition(Some(2), 6, 10, true), Verdict::BeginAnew),
+        (partition(Some(2), 5, 9, true), RepairAction::Unrecorded),
+        (partition(Some(2), 6, 10, false), RepairAction::Unrecorded),
+        (partition(None, 6, 10, true), RepairAction::Leaderless),
+        (partition(Some(2), 6, 10, true), RepairAction::Recreate),
     ];
     for (state, expected) in cases {
-        assert_eq!(damages.verdict(of(), ME, &state), expected, "{state:?}");
+        assert_eq!(damages.action(of(), ME, &state), expected, "{state:?}");
     }
-    damages.begun_anew(of(), PartitionEpoch::new(10));
-    assert_eq!(damages.verdict(of(), ME, &partition(Some(2), 6, 10, true)), Verdict::Open);
+    damages.recreated(of(), PartitionEpoch::new(10));
+    assert_eq!(damages.action(of(), ME, &partition(Some(2), 6, 10, true)), RepairAction::Open);
     assert_eq!((damages.what(of()), damages.count()), (None, 0));
 }
 
 #[test]
-fn what_a_later_release_wrote_is_told_of_and_left_alone() {
-    let damages = Damages::default();
-    assert!(damages.found(of(), Some(LeaderEpoch::new(0)), Cause::NewerFormat, "version 2"));
+fn a_replica_of_a_later_release_is_reported_and_not_modified() {
+    let damages = DamageTracker::default();
+    assert!(damages.record_damage(of(), Some(LeaderEpoch::new(0)), Cause::NewerFormat, "version 2"));
     let recorded = partition(Some(2), 1, 1, true);
     let states = [partition(Some(1), 0, 0, false), recorded.clone()];
     assert_eq!(conditions(&damages, &image(&states[..1])), [ReplicaCondition::Damaged]);
     assert!(conditions(&damages, &image(&states)).is_empty());
-    assert_eq!(damages.verdict(of(), ME, &recorded), Verdict::LeftAlone);
+    assert_eq!(damages.action(of(), ME, &recorded), RepairAction::NewerFormat);
     assert_eq!(damages.what(of()).as_deref(), Some("version 2"));
 }
 
 #[test]
-fn a_process_that_starts_takes_the_metadatas_word() {
-    let damages = Damages::default();
-    assert_eq!(damages.verdict(of(), ME, &partition(Some(2), 6, 10, true)), Verdict::BeginAnew);
-    assert_eq!(damages.verdict(of(), ME, &partition(None, 6, 10, true)), Verdict::Leaderless);
+fn a_new_process_trusts_the_damage_in_metadata() {
+    let damages = DamageTracker::default();
+    assert_eq!(damages.action(of(), ME, &partition(Some(2), 6, 10, true)), RepairAction::Recreate);
+    assert_eq!(damages.action(of(), ME, &partition(None, 6, 10, true)), RepairAction::Leaderless);
 }
 
 #[test]
-fn the_controller_is_told_until_metadata_say_so() {
+fn reports_repeat_until_metadata_confirm_them() {
     let first = partition(Some(1), 0, 0, false);
     let moved = partition(Some(2), 1, 1, false);
     let recorded = partition(Some(2), 2, 2, true);
     let cleared = partition(Some(2), 2, 3, false);
     let at =
         |count: usize| image(&[first.clone(), moved.clone(), recorded.clone(), cleared.clone()][..count]);
-    let damages = Damages::default();
-    damages.found(of(), Some(LeaderEpoch::new(1)), Cause::Damage, "a bit");
-    assert!(conditions(&damages, &at(1)).is_empty(), "metadata that are behind say nothing");
+    let damages = DamageTracker::default();
+    damages.record_damage(of(), Some(LeaderEpoch::new(1)), Cause::Damage, "a bit");
+    assert!(conditions(&damages, &at(1)).is_empty(), "stale metadata cause no report");
     assert_eq!(conditions(&damages, &at(2)), [ReplicaCondition::Damaged]);
     assert!(conditions(&damages, &at(3)).is_empty());
-    damages.begun_anew(of(), PartitionEpoch::new(2));
-    assert!(conditions(&damages, &at(2)).is_empty(), "metadata that are behind end nothing");
+    damages.recreated(of(), PartitionEpoch::new(2));
+    assert!(conditions(&damages, &at(2)).is_empty(), "stale metadata do not end the repair");
     assert_eq!(conditions(&damages, &at(3)), [ReplicaCondition::BegunAnew]);
     // Damaged again before the controller knew that it was recreated.
-    damages.found(of(), Some(LeaderEpoch::new(2)), Cause::Damage, "another bit");
+    damages.record_damage(of(), Some(LeaderEpoch::new(2)), Cause::Damage, "another bit");
     assert_eq!(conditions(&damages, &at(3)), [ReplicaCondition::Damaged]);
     damages.restored(of(), PartitionEpoch::new(2));
     assert_eq!(conditions(&damages, &at(3)), [ReplicaCondition::Whole]);
     assert!(conditions(&damages, &at(4)).is_empty());
-    assert!(lock(&damages.known).is_empty(), "it is over");
+    assert!(lock(&damages.records).is_empty(), "the repair is finished");
 }

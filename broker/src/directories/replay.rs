@@ -11,7 +11,7 @@ use super::Directories;
 
 /// The progress of replaying one directory's journal.
 #[derive(Default)]
-pub(super) struct Replay {
+pub(super) struct ReplayProgress {
     /// Logs with journal frames that are waiting for disk space.
     waiting: BTreeSet<TopicPartition>,
     /// Whether all other logs are replayed.
@@ -45,7 +45,7 @@ impl Directories {
     }
 
     /// A log needs no more recovery: it is open and durable, marked as damaged, or deleted.
-    pub(super) fn is_settled(&self, id: DirectoryId, partition: TopicPartition) {
+    pub(super) fn finish_recovery(&self, id: DirectoryId, partition: TopicPartition) {
         let directory = self.get(id);
         lock(&directory.unopened).remove(&partition);
         let mut replay = lock(&directory.replay);

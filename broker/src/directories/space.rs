@@ -10,7 +10,7 @@ use vltava_threads::lock;
 use super::{Directories, Directory};
 
 /// How long a measurement of free space is cached.
-const SPACE_FRESH: Duration = Duration::from_millis(200);
+const FREE_SPACE_TTL: Duration = Duration::from_millis(200);
 
 /// The capacity of a log directory's disk.
 pub struct Usage {
@@ -23,7 +23,7 @@ pub struct Usage {
 }
 
 /// Free bytes on a directory's disk. If the query fails, the next write detects the broken disk.
-fn free(directory: &Path) -> u64 {
+fn free_bytes(directory: &Path) -> u64 {
     rustix::fs::statvfs(directory).map_or(u64::MAX, |stat| stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
@@ -32,11 +32,10 @@ impl Directories {
     pub fn usage(&self) -> Vec<(DirectoryId, Usage)> {
         let usage = |(id, directory): (&DirectoryId, &Directory)| {
             let stat = rustix::fs::statvfs(&directory.path).ok();
-            let bytes = |blocks: u64, size: u64| blocks.saturating_mul(size);
             let usage = Usage {
                 path: directory.path.clone(),
-                total: stat.as_ref().map_or(0, |stat| bytes(stat.f_blocks, stat.f_frsize)),
-                free: stat.as_ref().map_or(0, |stat| bytes(stat.f_bavail, stat.f_frsize)),
+                total: stat.as_ref().map_or(0, |stat| stat.f_blocks.saturating_mul(stat.f_frsize)),
+                free: stat.as_ref().map_or(0, |stat| stat.f_bavail.saturating_mul(stat.f_frsize)),
                 has_failed: self.has_failed(*id),
             };
             (*id, usage)
@@ -49,13 +48,13 @@ impl Directories {
         let directory = self.get(id);
         let mut space = lock(&directory.space);
         let free = match *space {
-            Some((looked, free)) if looked.elapsed() < SPACE_FRESH => free,
+            Some((measured_at, free)) if measured_at.elapsed() < FREE_SPACE_TTL => free,
             _ => {
-                let free = free(&directory.path);
+                let free = free_bytes(&directory.path);
                 let before = space.replace((Instant::now(), free));
-                let is_news = self.is_enough(free) != before.is_none_or(|(_, free)| self.is_enough(free));
-                if is_news {
-                    self.report_room(directory, free);
+                let has_changed = self.is_enough(free) != before.is_none_or(|(_, free)| self.is_enough(free));
+                if has_changed {
+                    self.log_space_change(directory, free);
                 }
                 free
             }
@@ -64,8 +63,8 @@ impl Directories {
     }
 
     /// How many bytes can be written before appends are refused. Queries the disk.
-    pub fn spare(&self, id: DirectoryId) -> u64 {
-        free(&self.get(id).path).saturating_sub(self.min_free_bytes.max(1))
+    pub fn spare_bytes(&self, id: DirectoryId) -> u64 {
+        free_bytes(&self.get(id).path).saturating_sub(self.min_free_bytes.max(1))
     }
 
     /// Whether a partition's disk was too full at the last measurement. Does no I/O.
@@ -78,8 +77,9 @@ impl Directories {
         free >= self.min_free_bytes.max(1)
     }
 
-    fn report_room(&self, directory: &Directory, free: u64) {
-        let (path, least) = (directory.path.display(), self.min_free_bytes);
+    fn log_space_change(&self, directory: &Directory, free: u64) {
+        let path = directory.path.display();
+        let least = self.min_free_bytes;
         if self.is_enough(free) {
             tracing::info!(directory = %path, free, "the disk has room again: writes are taken");
         } else {
@@ -99,7 +99,7 @@ impl Directories {
             // A separate statement, so that the lock is released before `fail` takes it.
             let set_aside = lock(&directory.handle).set_room_aside();
             if let Err(error) = set_aside {
-                tracing::error!(directory = %directory.path.display(), %error, "cannot set room aside: the log directory goes offline");
+                tracing::error!(directory = %directory.path.display(), %error, "cannot restore the space reserve: the log directory goes offline");
                 self.fail(*id, &error.to_string());
             }
         }

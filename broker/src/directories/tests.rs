@@ -68,7 +68,7 @@ fn append(directories: &Directories, log: &mut Log, index: u32, batches: u64) {
 }
 
 /// Appends a batch that is left to the page cache.
-fn append_unseen(log: &mut Log) {
+fn append_unjournaled(log: &mut Log) {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.append(1_000, None, Some(b"v"), &[]).unwrap();
     let batch = Batch::parse(builder.build()).unwrap();
@@ -87,7 +87,7 @@ impl Directories {
 }
 
 #[test]
-fn a_crash_at_any_point_of_beginning_anew_leaves_nothing_of_the_old_log() {
+fn a_crash_at_any_point_of_recreation_leaves_nothing_of_the_old_log() {
     let storage = MemoryStorage::recording();
     let directories = open(&storage);
     directories.replay_done();
@@ -145,7 +145,7 @@ fn synced(directories: &Directories, batches: u64) -> DirectoryId {
 /// The journal still shows the deletion, and the checkpoint the old log's recovery point. Neither may affect
 /// later appends, even those that bypass the journal.
 #[test]
-fn a_log_begun_anew_keeps_what_it_gets_through_further_crashes() {
+fn a_recreated_log_keeps_its_records_through_further_crashes() {
     for is_journaled in [true, false] {
         let storage = MemoryStorage::recording();
         let directories = open(&storage);
@@ -163,7 +163,7 @@ fn a_log_begun_anew_keeps_what_it_gets_through_further_crashes() {
             if is_journaled {
                 append(&again, &mut log, 0, 1);
             } else {
-                append_unseen(&mut log);
+                append_unjournaled(&mut log);
             }
             // Once this entry is durable, all earlier ones are.
             again.place(partition(1), None).unwrap();
@@ -178,7 +178,7 @@ fn a_log_begun_anew_keeps_what_it_gets_through_further_crashes() {
 }
 
 #[test]
-fn a_damaged_journal_costs_the_replicas_of_its_directory_not_the_start() {
+fn a_damaged_journal_marks_its_replicas_damaged_and_startup_succeeds() {
     let storage = MemoryStorage::new();
     let directories = open(&storage);
     directories.replay_done();
@@ -211,7 +211,7 @@ fn a_damaged_journal_costs_the_replicas_of_its_directory_not_the_start() {
 }
 
 #[test]
-fn what_the_journal_has_of_a_marked_replica_is_kept_for_when_it_is_restored() {
+fn the_frames_of_a_damaged_replica_are_kept_until_it_is_restored() {
     let storage = MemoryStorage::new();
     let directories = open(&storage);
     directories.replay_done();
@@ -234,7 +234,7 @@ fn what_the_journal_has_of_a_marked_replica_is_kept_for_when_it_is_restored() {
 }
 
 #[test]
-fn what_a_later_release_wrote_costs_its_replica_only_and_what_the_journal_has_is_kept() {
+fn a_newer_format_affects_only_its_replica_whose_frames_are_kept() {
     use vltava_storage::Storage;
     use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint, write_checkpoint};
 
@@ -286,7 +286,7 @@ fn lost_recovery_points_are_written_again_only_when_all_are_known() {
         directories.save_points(&[(id, partition(index), log.log_end())]);
     }
     drop(directories);
-    let file = storage.open(&Path::new(DIR).join(points::FILE)).unwrap();
+    let file = storage.open(&Path::new(DIR).join(recovery_points::FILE)).unwrap();
     file.write_at(20, &[0xff; 4]).unwrap();
 
     let directories = open(&storage);
@@ -315,7 +315,7 @@ fn an_empty_log_does_not_keep_lost_recovery_points_lost() {
     directories.save_points(&[(id, partition(0), log.log_end())]);
     open_log(&directories, 1).unwrap();
     drop((log, directories));
-    let file = storage.open(&Path::new(DIR).join(points::FILE)).unwrap();
+    let file = storage.open(&Path::new(DIR).join(recovery_points::FILE)).unwrap();
     file.write_at(20, &[0xff; 4]).unwrap();
 
     let directories = open(&storage);
@@ -330,22 +330,22 @@ fn an_empty_log_does_not_keep_lost_recovery_points_lost() {
 /// A shard holds a directory's lock for as long as the disk takes. Registration runs on the runtime, which
 /// must not block.
 #[tokio::test]
-async fn a_registration_does_not_hold_up_the_runtime_while_a_shard_uses_the_directory() {
+async fn a_registration_does_not_block_the_runtime_while_a_shard_uses_the_directory() {
     let directories = Arc::new(open(&MemoryStorage::new()));
     let id = directories.working()[0];
     let (locked, is_locked) = tokio::sync::oneshot::channel();
-    let (tell, told) = std::sync::mpsc::channel();
+    let (release, released) = std::sync::mpsc::channel();
     let shard = directories.clone();
     let shard = std::thread::spawn(move || {
         let _handle = lock(&shard.get(id).handle);
         locked.send(()).unwrap();
-        told.recv_timeout(Duration::from_secs(10))
+        released.recv_timeout(Duration::from_secs(10))
     });
     is_locked.await.unwrap();
     let registering = directories.clone();
-    let registering = tokio::spawn(async move { registering.adopt(ClusterId::new(5)).await });
+    let registering = tokio::spawn(async move { registering.bind_async(ClusterId::new(5)).await });
     tokio::task::yield_now().await;
-    tell.send(()).unwrap();
+    release.send(()).unwrap();
     assert_eq!(registering.await.unwrap(), Ok(()));
     assert_eq!(shard.join().unwrap(), Ok(()), "the runtime waited for the directory");
 }
@@ -358,7 +358,7 @@ fn secure(directories: &Directories, log: &mut Log, index: u32, journaling: Jour
 /// After a kill the journal has everything that the segments may lack: startup waits for no sync, and the
 /// journal syncs later.
 #[test]
-fn a_start_leaves_to_the_journal_what_it_has() {
+fn startup_defers_the_sync_of_journaled_records() {
     let storage = MemoryStorage::new();
     let directories = open(&storage);
     directories.replay_done();
@@ -395,15 +395,15 @@ fn a_start_leaves_to_the_journal_what_it_has() {
 /// Data that is only in the page cache, repaired data, and logs whose later appends bypass the journal are
 /// synced at once.
 #[test]
-fn a_start_syncs_what_the_journal_has_not() {
-    let started = |unseen: bool, mode| {
+fn startup_syncs_records_that_the_journal_lacks() {
+    let started = |has_unjournaled: bool, mode| {
         let storage = MemoryStorage::new();
         let directories = open(&storage);
         directories.replay_done();
         let mut log = open_log(&directories, 0).unwrap();
         append(&directories, &mut log, 0, 6);
-        if unseen {
-            append_unseen(&mut log);
+        if has_unjournaled {
+            append_unjournaled(&mut log);
         }
         survivor(&storage, 1, mode)
     };
@@ -430,7 +430,7 @@ fn log_path(directories: &Directories) -> PathBuf {
 
 /// A replica is deleted or moved away, and comes back: its old recovery point must not apply to the new log.
 #[test]
-fn a_replica_that_comes_back_after_its_deletion_is_not_missed() {
+fn a_replica_that_returns_after_its_deletion_opens_empty() {
     let storage = MemoryStorage::recording();
     let directories = open(&storage);
     directories.replay_done();
@@ -457,14 +457,15 @@ fn a_replica_that_comes_back_after_its_deletion_is_not_missed() {
 /// A crash cannot damage the clean-shutdown marker. So if the marker is damaged, an apparent torn tail is
 /// damage too, even if the recovery point says that it was never synced.
 #[test]
-fn beside_a_damaged_mark_of_a_clean_end_nothing_passes_for_a_torn_end() {
+fn with_a_damaged_shutdown_marker_a_torn_tail_counts_as_damage() {
     for is_mark_damaged in [false, true] {
         let storage = MemoryStorage::new();
         let directories = open(&storage);
         directories.replay_done();
         let mut log = open_log(&directories, 0).unwrap();
         append(&directories, &mut log, 0, 3);
-        let (path, id) = (log_path(&directories), directories.of(partition(0)).unwrap());
+        let path = log_path(&directories);
+        let id = directories.of(partition(0)).unwrap();
         log.close_clean().unwrap();
         directories.close(Some(BrokerEpoch::new(7)));
         let mark = directories.get(id).path.join("clean-shutdown");
@@ -484,13 +485,13 @@ fn beside_a_damaged_mark_of_a_clean_end_nothing_passes_for_a_torn_end() {
 
 /// A shutdown may not have time to close all logs.
 #[test]
-fn logs_that_are_left_to_the_journal_lack_nothing_and_take_no_proof_away() {
+fn logs_left_to_the_journal_lose_nothing_and_the_shutdown_stays_clean() {
     let storage = MemoryStorage::new();
     let directories = open(&storage);
     directories.replay_done();
     let mut log = open_log(&directories, 0).unwrap();
     append(&directories, &mut log, 0, 3);
-    directories.left_to_journal(directories.of(partition(0)).unwrap());
+    directories.leave_to_journal(directories.of(partition(0)).unwrap());
     drop(log);
     directories.close(Some(BrokerEpoch::new(7)));
     drop(directories);
@@ -500,7 +501,7 @@ fn logs_that_are_left_to_the_journal_lack_nothing_and_take_no_proof_away() {
 }
 
 #[test]
-fn an_end_in_order_proves_nothing_of_logs_that_were_not_opened_since_a_crash() {
+fn a_shutdown_is_not_clean_if_logs_were_not_opened_since_a_crash() {
     let storage = MemoryStorage::new();
     let directories = open(&storage);
     directories.replay_done();
@@ -510,9 +511,9 @@ fn an_end_in_order_proves_nothing_of_logs_that_were_not_opened_since_a_crash() {
     drop(log);
     // The checkpoint does not have the new end yet.
     let disk = survivor(&storage, 1, CrashMode::LoseUnsynced);
-    let told_to_end_at_once = open(&disk);
-    told_to_end_at_once.close(Some(BrokerEpoch::new(7)));
-    drop(told_to_end_at_once);
+    let stopped_at_once = open(&disk);
+    stopped_at_once.close(Some(BrokerEpoch::new(7)));
+    drop(stopped_at_once);
     let again = open(&disk);
     assert_eq!(again.left_cleanly(), None);
     let mut log = open_log(&again, 0).unwrap();
@@ -528,7 +529,7 @@ fn an_end_in_order_proves_nothing_of_logs_that_were_not_opened_since_a_crash() {
 }
 
 #[test]
-fn a_replica_that_a_start_finds_damaged_leaves_the_others_their_proof_of_a_clean_end() {
+fn a_replica_found_damaged_at_startup_does_not_prevent_a_clean_shutdown() {
     let storage = MemoryStorage::new();
     let directories = open(&storage);
     directories.replay_done();

@@ -16,7 +16,7 @@ use super::traffic::{FIGURES, Figure, Figures, TopicTraffic};
 pub const OTHERS: &str = "(others)";
 
 /// Metric name and help of each [`Figure`], in its order: for the whole broker, then by topic.
-const SHOWN: [[(&str, &str); 2]; FIGURES] = [
+const METRIC_NAMES: [[(&str, &str); 2]; FIGURES] = [
     [
         ("vltava_broker_produced_batches_total", "Batches appended by clients."),
         ("vltava_topic_produced_batches_total", "Batches appended by clients, by topic."),
@@ -47,22 +47,22 @@ const SHOWN: [[(&str, &str); 2]; FIGURES] = [
 ];
 
 /// The counters of all topics of which this broker has, or had, a replica.
-pub struct Topics {
+pub struct TopicMetrics {
     /// The most topics with their own series.
-    most: usize,
-    counted: Mutex<Counted>,
+    series_max: usize,
+    table: Mutex<TopicTable>,
 }
 
 #[derive(Default)]
-struct Counted {
+struct TopicTable {
     /// By name, so that a recreated topic continues its counters.
     topics: BTreeMap<Arc<str>, Topic>,
     /// How many of them have a series of their own.
     shown: usize,
     /// The totals of deleted topics.
-    gone: Figures,
+    deleted: Figures,
     /// The part of those totals that is in [`OTHERS`].
-    gone_in_others: Figures,
+    deleted_in_others: Figures,
 }
 
 struct Topic {
@@ -122,17 +122,17 @@ impl Topic {
     }
 }
 
-impl Counted {
+impl TopicTable {
     /// Drops deleted topics once none of their partitions can add to the counters.
     fn forget(&mut self, exists: impl Fn(&str) -> bool) {
-        let Self { topics, shown, gone, gone_in_others } = self;
+        let Self { topics, shown, deleted, deleted_in_others } = self;
         topics.retain(|name, topic| {
-            if !topic.traffic.is_over() || exists(name) {
+            if !topic.traffic.is_unique() || exists(name) {
                 return true;
             }
             let total = topic.traffic.read();
-            *gone = sum(*gone, total);
-            *gone_in_others = sum(*gone_in_others, topic.split(total).in_others);
+            *deleted = sum(*deleted, total);
+            *deleted_in_others = sum(*deleted_in_others, topic.split(total).in_others);
             *shown -= usize::from(topic.is_shown());
             false
         });
@@ -140,14 +140,14 @@ impl Counted {
 
     /// Gives the topics with the most bytes their own series. A topic needs twice the bytes of another to
     /// displace it; totals only grow, so two topics cannot keep swapping.
-    fn choose(&mut self, most: usize) {
+    fn choose(&mut self, series_max: usize) {
         if self.shown == self.topics.len() {
             return;
         }
         let (mut shown, mut others): (Vec<_>, Vec<_>) =
             self.topics.values_mut().map(|topic| (topic.bytes(), topic)).partition(|(_, it)| it.is_shown());
         shown.sort_unstable_by_key(|(bytes, _)| *bytes);
-        let room = most - self.shown;
+        let room = series_max - self.shown;
         if let (0, Some((least, _))) = (room, shown.first()) {
             // Usually this leaves nothing to sort.
             let least = least.saturating_mul(2);
@@ -169,27 +169,27 @@ impl Counted {
     }
 }
 
-impl Topics {
-    /// At most `most` topics get their own series.
-    pub fn new(most: usize) -> Self {
-        Self { most, counted: Mutex::default() }
+impl TopicMetrics {
+    /// At most `series_max` topics get their own series.
+    pub fn new(series_max: usize) -> Self {
+        Self { series_max, table: Mutex::default() }
     }
 
     /// The counters of a topic, for its partitions.
     pub fn of(&self, name: &Arc<str>) -> TopicTraffic {
-        let mut counted = self.lock();
-        if let Some(topic) = counted.topics.get(name) {
+        let mut table = self.lock();
+        if let Some(topic) = table.topics.get(name) {
             return topic.traffic.clone();
         }
         let nothing = Figures::default();
-        let series = if counted.shown < self.most {
-            counted.shown += 1;
+        let series = if table.shown < self.series_max {
+            table.shown += 1;
             Series::Own { in_others: nothing }
         } else {
             Series::Others { own: nothing }
         };
         let traffic = TopicTraffic::new(name.clone());
-        counted.topics.insert(name.clone(), Topic { traffic: traffic.clone(), series });
+        table.topics.insert(name.clone(), Topic { traffic: traffic.clone(), series });
         traffic
     }
 
@@ -199,12 +199,13 @@ impl Topics {
     }
 
     pub fn samples(&self, exists: impl Fn(&str) -> bool) -> Vec<Sample> {
-        let mut counted = self.lock();
-        counted.forget(exists);
-        counted.choose(self.most);
-        let (mut broker, mut others) = (counted.gone, counted.gone_in_others);
+        let mut table = self.lock();
+        table.forget(exists);
+        table.choose(self.series_max);
+        let mut broker = table.deleted;
+        let mut others = table.deleted_in_others;
         let mut series: [Vec<(Vec<String>, f64)>; FIGURES] = Default::default();
-        for (name, topic) in &counted.topics {
+        for (name, topic) in &table.topics {
             let total = topic.traffic.read();
             let Split { own, in_others } = topic.split(total);
             (broker, others) = (sum(broker, total), sum(others, in_others));
@@ -214,8 +215,8 @@ impl Topics {
                 }
             }
         }
-        drop(counted);
-        let figures = SHOWN.into_iter().zip(series).zip(broker.into_iter().zip(others));
+        drop(table);
+        let figures = METRIC_NAMES.into_iter().zip(series).zip(broker.into_iter().zip(others));
         let samples = figures.flat_map(|((names, mut values), (broker, others))| {
             values.push((vec![OTHERS.to_owned()], others as f64));
             let shown = [Value::Counter(broker as f64), Value::Counters { labels: &["topic"], values }];
@@ -225,8 +226,8 @@ impl Topics {
     }
 
     /// Every update leaves the state consistent, so poisoning is ignored.
-    fn lock(&self) -> MutexGuard<'_, Counted> {
-        self.counted.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, TopicTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -239,7 +240,7 @@ mod tests {
     use crate::metrics::traffic::Traffic;
 
     /// The broker's bytes read by clients, and those of each series.
-    fn fetched(topics: &Topics, exists: impl Fn(&str) -> bool) -> (f64, BTreeMap<String, f64>) {
+    fn fetched(topics: &TopicMetrics, exists: impl Fn(&str) -> bool) -> (f64, BTreeMap<String, f64>) {
         let samples = topics.samples(exists);
         let value = |name| &samples.iter().find(|sample| sample.name == name).unwrap().value;
         let Value::Counter(broker) = value("vltava_broker_fetched_bytes_total") else { panic!("a counter") };
@@ -249,13 +250,13 @@ mod tests {
         (*broker, values.iter().map(|(labels, value)| (labels[0].clone(), *value)).collect())
     }
 
-    fn topic(topics: &Topics, name: &str) -> Traffic {
+    fn topic(topics: &TopicMetrics, name: &str) -> Traffic {
         Traffic::of(topics.of(&name.into()))
     }
 
     #[test]
     fn each_figure_has_its_names() {
-        let topics = Topics::new(9);
+        let topics = TopicMetrics::new(9);
         let orders = topic(&topics, "orders");
         orders.produced(3, 100);
         orders.produced(4, 10);
@@ -282,9 +283,9 @@ mod tests {
 
     #[test]
     fn the_busiest_topics_have_the_series() {
-        let topics = Topics::new(2);
+        let topics = TopicMetrics::new(2);
         let all: Vec<_> = ["a", "b", "c", "d"].iter().map(|name| topic(&topics, name)).collect();
-        let names = |topics: &Topics| fetched(topics, |_| true).1.into_keys().collect::<Vec<_>>();
+        let names = |topics: &TopicMetrics| fetched(topics, |_| true).1.into_keys().collect::<Vec<_>>();
         assert_eq!(names(&topics), [OTHERS, "a", "b"]);
         all[0].fetched(1, 10);
         all[3].fetched(1, 5);
@@ -302,7 +303,7 @@ mod tests {
 
     #[test]
     fn without_room_everything_is_in_one_series() {
-        let topics = Topics::new(0);
+        let topics = TopicMetrics::new(0);
         topic(&topics, "a").fetched(1, 7);
         topic(&topics, "b").fetched(1, 8);
         assert_eq!(fetched(&topics, |_| true), (15.0, BTreeMap::from([(OTHERS.to_owned(), 15.0)])));
@@ -310,7 +311,7 @@ mod tests {
 
     #[test]
     fn a_topic_is_forgotten_when_it_is_deleted_and_not_when_its_partitions_move_away() {
-        let topics = Topics::new(9);
+        let topics = TopicMetrics::new(9);
         let partition = topic(&topics, "a");
         partition.fetched(1, 7);
         // A client may still be reading a topic that was just deleted.
@@ -328,10 +329,11 @@ mod tests {
     fn no_series_falls_and_all_add_up_whatever_happens() {
         for seed in 0..50 {
             let mut random = StdRng::seed_from_u64(seed);
-            let topics = Topics::new(random.random_range(0..5));
+            let topics = TopicMetrics::new(random.random_range(0..5));
             let mut held: BTreeMap<String, Traffic> = BTreeMap::new();
             // The last value of each series; deleted topics in one sum.
-            let (mut last, mut gone) = (BTreeMap::<String, f64>::new(), 0.0);
+            let mut last = BTreeMap::<String, f64>::new();
+            let mut deleted = 0.0;
             let mut bytes = 0;
             for _ in 0..300 {
                 let name = random.random_range(0..9).to_string();
@@ -342,7 +344,7 @@ mod tests {
                         // Scrape its final values before it is dropped.
                         last.extend(fetched(&topics, |_| true).1);
                         topics.forget(|topic| topic != name);
-                        gone += last.remove(&name).unwrap_or(0.0);
+                        deleted += last.remove(&name).unwrap_or(0.0);
                     }
                     _ => {
                         let more = 1 << random.random_range(0..12);
@@ -351,13 +353,13 @@ mod tests {
                     }
                 }
                 let (broker, series) = fetched(&topics, |_| true);
-                assert!(series.len() <= topics.most + 1, "seed {seed}");
+                assert!(series.len() <= topics.series_max + 1, "seed {seed}");
                 for (name, value) in series {
                     let before = last.insert(name.clone(), value).unwrap_or(0.0);
                     assert!(before <= value, "seed {seed}: {name} fell from {before} to {value}");
                 }
                 assert_eq!(broker, bytes as f64, "seed {seed}");
-                assert_eq!(last.values().sum::<f64>() + gone, broker, "seed {seed}");
+                assert_eq!(last.values().sum::<f64>() + deleted, broker, "seed {seed}");
             }
         }
     }

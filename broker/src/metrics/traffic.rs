@@ -31,16 +31,16 @@ pub enum Figure {
 
 /// The counters of one topic on this broker. Clones share them.
 #[derive(Clone)]
-pub struct TopicTraffic(Arc<Counted>);
+pub struct TopicTraffic(Arc<TopicCounters>);
 
-struct Counted {
+struct TopicCounters {
     topic: Arc<str>,
     figures: [Counter; FIGURES],
 }
 
 impl TopicTraffic {
     pub(super) fn new(topic: Arc<str>) -> Self {
-        Self(Arc::new(Counted { topic, figures: array::from_fn(|_| Counter::default()) }))
+        Self(Arc::new(TopicCounters { topic, figures: array::from_fn(|_| Counter::default()) }))
     }
 
     pub fn topic(&self) -> &Arc<str> {
@@ -52,7 +52,7 @@ impl TopicTraffic {
     }
 
     /// Whether this is the last clone, so that [`Self::read`] is final.
-    pub(super) fn is_over(&mut self) -> bool {
+    pub(super) fn is_unique(&mut self) -> bool {
         Arc::get_mut(&mut self.0).is_some()
     }
 
@@ -74,18 +74,18 @@ pub struct Traffic {
     bytes: Counter,
     fetches: Counter,
     /// Set while this broker leads the partition.
-    leading: Mutex<Option<Leading>>,
+    leading: Mutex<Option<LeaderStats>>,
 }
 
 /// Periodic measurements while this broker leads a partition.
-struct Leading {
+struct LeaderStats {
     load: Load,
     /// The fetch count at the last measurement, and the time of the measurement that last saw it change.
     fetches: (u64, Time),
     now: Time,
 }
 
-impl Leading {
+impl LeaderStats {
     fn measure(&mut self, bytes: u64, fetches: u64, now: Time) {
         self.load.measure(bytes, now);
         if self.fetches.0 != fetches {
@@ -125,12 +125,14 @@ impl Traffic {
     }
 
     /// Called periodically by the shard. Load is measured only on the leader.
-    pub fn measure(&self, leads: bool, now: Time) {
-        let (mut leading, bytes, fetches) = (self.leading(), self.bytes.get(), self.fetches.get());
-        let begin = || Leading { load: Load::begin(bytes, now), fetches: (fetches, now), now };
+    pub fn measure(&self, is_leader: bool, now: Time) {
+        let mut leading = self.leading();
+        let bytes = self.bytes.get();
+        let fetches = self.fetches.get();
+        let begin = || LeaderStats { load: Load::begin(bytes, now), fetches: (fetches, now), now };
         match &mut *leading {
-            Some(leading) if leads => leading.measure(bytes, fetches, now),
-            _ => *leading = leads.then(begin),
+            Some(leading) if is_leader => leading.measure(bytes, fetches, now),
+            _ => *leading = is_leader.then(begin),
         }
     }
 
@@ -145,7 +147,7 @@ impl Traffic {
     }
 
     /// The fields are independent of each other, so poisoning is ignored.
-    fn leading(&self) -> MutexGuard<'_, Option<Leading>> {
+    fn leading(&self) -> MutexGuard<'_, Option<LeaderStats>> {
         self.leading.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -174,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_known_how_long_nobody_has_read() {
+    fn the_time_since_the_last_fetch_is_measured() {
         let traffic = Traffic::of("t".into());
         let at = |seconds| Time::new(Duration::from_secs(seconds));
         let not_fetched = |seconds| {

@@ -26,14 +26,9 @@ pub struct GroupOptions {
 
 impl Default for GroupOptions {
     fn default() -> Self {
-        let seconds = |session, heartbeat, assignment| GroupConfigs {
-            session_timeout: Some(Duration::from_secs(session)),
-            heartbeat_interval: Some(Duration::from_secs(heartbeat)),
-            assignment_interval: Some(Duration::from_secs(assignment)),
-        };
         Self {
             settings: Settings::default(),
-            allowed: (seconds(45, 5, 0), seconds(60, 15, 15)),
+            allowed: (from_seconds(45, 5, 0), from_seconds(60, 15, 15)),
             commit_timeout: Duration::from_secs(5),
             retention_check_interval: Duration::from_secs(600),
             topic_partitions: 50,
@@ -109,5 +104,13 @@ pub fn config(configs: &GroupConfigs, name: &str) -> Option<Duration> {
         _ if name == HEARTBEAT_INTERVAL_MS.cluster_name => configs.heartbeat_interval,
         _ if name == ASSIGNMENT_INTERVAL_MS.cluster_name => configs.assignment_interval,
         _ => None,
+    }
+}
+
+fn from_seconds(session: u64, heartbeat: u64, assignment: u64) -> GroupConfigs {
+    GroupConfigs {
+        session_timeout: Some(Duration::from_secs(session)),
+        heartbeat_interval: Some(Duration::from_secs(heartbeat)),
+        assignment_interval: Some(Duration::from_secs(assignment)),
     }
 }

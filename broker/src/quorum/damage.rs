@@ -8,11 +8,11 @@ use tonic::Status;
 use vltava_model::MetadataOffset;
 use vltava_proto::v1::{ReplicaReport, ReportReplicasRequest};
 
-use crate::damages::Report;
+use crate::damages::DamageReport;
 use crate::state::BrokerState;
 
 /// The delay before an unconfirmed report is sent again.
-const AGAIN: Duration = Duration::from_millis(300);
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The most replicas in one request.
 const REPORTS_MAX: usize = 2_000;
@@ -25,27 +25,27 @@ pub async fn run(state: Arc<BrokerState>) {
         let mut reports = state.damages.pending(state.node_id, &state.image());
         if reports.is_empty() {
             tokio::select! {
-                () = state.damages.news() => {}
+                () = state.damages.changed() => {}
                 changed = published.changed() => if changed.is_err() { return },
             }
             continue;
         }
         reports.truncate(REPORTS_MAX);
-        match tell(&state, &reports).await {
+        match send_reports(&state, &reports).await {
             Ok(known_from) => {
                 // Late metadata only cause a repeated report.
-                let _ = tokio::time::timeout(AGAIN, state.wait_for_metadata(known_from)).await;
+                let _ = tokio::time::timeout(RETRY_INTERVAL, state.wait_for_metadata(known_from)).await;
             }
             Err(status) => {
-                tracing::debug!(%status, "the controller does not know yet which replicas are damaged");
-                tokio::time::sleep(AGAIN).await;
+                tracing::debug!(%status, "cannot report damaged replicas to the controller yet");
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     }
 }
 
 /// Returns the metadata offset from which the reports are visible.
-async fn tell(state: &BrokerState, reports: &[Report]) -> Result<MetadataOffset, Status> {
+async fn send_reports(state: &BrokerState, reports: &[DamageReport]) -> Result<MetadataOffset, Status> {
     let replicas = reports.iter().map(|report| ReplicaReport {
         topic_id: report.partition.topic.to_bytes().to_vec().into(),
         partition: report.partition.partition.get(),

@@ -21,7 +21,7 @@ use crate::shard::proposal::Proposal;
 use crate::state::BrokerState;
 
 /// The most partitions in one request.
-const BATCH: usize = 5_000;
+const PARTITIONS_PER_REQUEST: usize = 5_000;
 
 /// A proposal may wait for one request before its own, and the state machine relies on no proposal being
 /// executed more than ten seconds after it was made.
@@ -30,16 +30,16 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs until all shards are gone.
 pub async fn run(state: Arc<BrokerState>, mut proposals: mpsc::UnboundedReceiver<Proposal>) {
     let mut waiting = Vec::new();
-    while proposals.recv_many(&mut waiting, BATCH).await > 0 {
+    while proposals.recv_many(&mut waiting, PARTITIONS_PER_REQUEST).await > 0 {
         let batch: BTreeMap<TopicPartition, Proposal> =
             waiting.drain(..).map(|proposal| (proposal.partition, proposal)).collect();
-        let answers = match tokio::time::timeout(CALL_TIMEOUT, call(&state, batch.values())).await {
-            Ok(answers) => answers,
+        let results = match tokio::time::timeout(CALL_TIMEOUT, call(&state, batch.values())).await {
+            Ok(results) => results,
             Err(_) => {
                 Err(status::status(ErrorCode::RequestTimedOut, "the controller did not answer in time"))
             }
         };
-        deliver(batch, answers).await;
+        deliver(batch, results).await;
     }
 }
 
@@ -58,53 +58,53 @@ async fn call(
 }
 
 fn request(proposal: &Proposal) -> AlterPartition {
-    let member = |(node, epoch): &(NodeId, BrokerEpoch)| IsrMember {
-        broker_id: node.get(),
-        broker_epoch: epoch.get(),
-    };
     AlterPartition {
         topic_id: proposal.partition.topic.to_bytes().to_vec().into(),
         partition: proposal.partition.partition.get(),
         leader_epoch: proposal.leader_epoch.get(),
         partition_epoch: proposal.partition_epoch.get(),
-        new_isr: proposal.isr.iter().map(member).collect(),
+        new_isr: proposal.isr.iter().map(isr_member).collect(),
         ..AlterPartition::default()
     }
 }
 
 async fn deliver(
     batch: BTreeMap<TopicPartition, Proposal>,
-    answers: Result<Vec<AlterPartitionResult>, Status>,
+    results: Result<Vec<AlterPartitionResult>, Status>,
 ) {
-    let mut answers = match answers {
-        Ok(answers) => answers.into_iter(),
+    let mut results = match results {
+        Ok(results) => results.into_iter(),
         Err(status) => {
             let code = status::code_of(&status::detail_of(&status));
             tracing::debug!(%status, "ISR changes not recorded");
             for proposal in batch.into_values() {
-                tell(&proposal, IsrOutcome::Failed(code)).await;
+                send_outcome(&proposal, IsrOutcome::Failed(code)).await;
             }
             return;
         }
     };
     for proposal in batch.into_values() {
-        let outcome = answers.next().map_or(IsrOutcome::Failed(ErrorCode::UnknownServerError), outcome);
-        tell(&proposal, outcome).await;
+        let outcome = results.next().map_or(IsrOutcome::Failed(ErrorCode::UnknownServerError), outcome);
+        send_outcome(&proposal, outcome).await;
     }
 }
 
-async fn tell(proposal: &Proposal, outcome: IsrOutcome) {
-    let command = Command::IsrAnswer { partition: proposal.partition, proposal: proposal.id, outcome };
+async fn send_outcome(proposal: &Proposal, outcome: IsrOutcome) {
+    let command = Command::IsrResponse { partition: proposal.partition, proposal: proposal.id, outcome };
     proposal.shard.send_patiently(command).await;
 }
 
-fn outcome(answer: AlterPartitionResult) -> IsrOutcome {
-    if let Some(error) = answer.error {
+fn outcome(result: AlterPartitionResult) -> IsrOutcome {
+    if let Some(error) = result.error {
         tracing::debug!(code = error.code, reason = error.message, "an ISR change is refused");
         return IsrOutcome::Failed(status::code_of(&error));
     }
-    match answer.partition.as_ref().map(PartitionImage::from_record) {
+    match result.partition.as_ref().map(PartitionImage::from_record) {
         Some(Ok((_, image))) => IsrOutcome::Applied(partition_state(&image)),
         Some(Err(_)) | None => IsrOutcome::Failed(ErrorCode::UnknownServerError),
     }
+}
+
+fn isr_member((node, epoch): &(NodeId, BrokerEpoch)) -> IsrMember {
+    IsrMember { broker_id: node.get(), broker_epoch: epoch.get() }
 }

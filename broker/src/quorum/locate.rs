@@ -15,18 +15,18 @@ use vltava_transport::Dialer;
 
 use crate::channel;
 
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long to wait for the other controllers after the first response. Dead ones would cost a whole timeout,
 /// while a leader may be elected at any moment.
-const OTHERS: Duration = Duration::from_millis(200);
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// How many controller addresses are remembered beyond the configured ones.
 const KNOWN_MAX: usize = 64;
 
 /// The controller that its quorum believes to be active.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Located {
+pub struct ActiveController {
     pub node: NodeId,
     /// `HOST:PORT` of its CONTROLLER listener.
     pub address: String,
@@ -54,105 +54,107 @@ impl Locator {
     /// `cluster` is the one that this broker's directories belong to. A controller of another cluster counts
     /// only if most of the configured addresses are that cluster's: then the config file is wrong, and the
     /// registration there reports it. Otherwise it has taken over the address of a controller that moved.
-    pub async fn locate(&mut self, cluster: Option<ClusterId>) -> Option<Located> {
-        let mut asked = JoinSet::new();
+    pub async fn locate(&mut self, cluster: Option<ClusterId>) -> Option<ActiveController> {
+        let mut requests = JoinSet::new();
         for address in self.known.clone() {
             let dialer = self.dialer.clone();
-            asked.spawn(async move {
-                let answer = ask(&dialer, &address).await;
-                (address, answer)
+            requests.spawn(async move {
+                let response = identify(&dialer, &address).await;
+                (address, response)
             });
         }
-        let mut answers: BTreeMap<String, String> =
+        let mut responses: BTreeMap<String, String> =
             self.known.iter().map(|address| (address.clone(), "no answer".into())).collect();
-        let mut choice = Choice::default();
-        let mut until = Instant::now() + ASK_TIMEOUT;
-        while let Ok(Some(answer)) = timeout_at(until, asked.join_next()).await {
-            let Ok((address, answer)) = answer else { continue };
-            let answer = match answer {
-                Ok(answer) => answer,
+        let mut choice = Candidates::default();
+        let mut until = Instant::now() + REQUEST_TIMEOUT;
+        while let Ok(Some(response)) = timeout_at(until, requests.join_next()).await {
+            let Ok((address, response)) = response else { continue };
+            let response = match response {
+                Ok(response) => response,
                 Err(status) => {
-                    answers.insert(address, status::cause_of(&status));
+                    responses.insert(address, status::cause_of(&status));
                     continue;
                 }
             };
-            if let Some(theirs) = foreign(cluster, &answer) {
-                answers
-                    .insert(address.clone(), format!("node {} of another cluster, {theirs}", answer.node_id));
+            if let Some(theirs) = foreign_cluster(cluster, &response) {
+                responses.insert(
+                    address.clone(),
+                    format!("node {} of another cluster, {theirs}", response.node_id),
+                );
                 if self.configured.contains(&address) {
                     choice.foreign += 1;
-                    keep_newest(&mut choice.best_foreign, &answer);
+                    keep_newest(&mut choice.best_foreign, &response);
                 }
                 continue;
             }
-            answers.insert(address, format!("controller {}, which hears no leader", answer.node_id));
-            until = until.min(Instant::now() + OTHERS);
-            self.remember(&answer);
-            keep_newest(&mut choice.best, &answer);
+            responses.insert(address, format!("controller {}, which hears no leader", response.node_id));
+            until = until.min(Instant::now() + STRAGGLER_TIMEOUT);
+            self.remember(&response);
+            keep_newest(&mut choice.best, &response);
             // A leader that names itself needs no confirmation: waiting for dead peers would cost a second.
-            if answer.leader_id == Some(answer.node_id) {
+            if response.leader_id == Some(response.node_id) {
                 break;
             }
         }
-        let found = choice.made(self.configured.len());
+        let found = choice.choose(self.configured.len());
         match &found {
             Some(_) => self.outage.over(),
-            None => self.report(&answers),
+            None => self.report(&responses),
         }
         found
     }
 
-    fn remember(&mut self, answer: &IdentifyResponse) {
-        for voter in &answer.voters {
+    fn remember(&mut self, response: &IdentifyResponse) {
+        for voter in &response.voters {
             if self.known.len() < KNOWN_MAX && !voter.address.is_empty() {
                 self.known.insert(voter.address.clone());
             }
         }
     }
 
-    fn report(&mut self, answers: &BTreeMap<String, String>) {
-        let answers: Vec<_> =
-            answers.iter().map(|(address, answer)| format!("{address}: {answer}")).collect();
-        let answers = answers.join("; ");
-        if let Some(lasted) = self.outage.lasts(&answers) {
-            tracing::warn!("no active controller for {} s: {answers}", lasted.as_secs());
+    fn report(&mut self, responses: &BTreeMap<String, String>) {
+        let responses: Vec<_> =
+            responses.iter().map(|(address, response)| format!("{address}: {response}")).collect();
+        let responses = responses.join("; ");
+        if let Some(lasted) = self.outage.lasts(&responses) {
+            tracing::warn!("no active controller for {} s: {responses}", lasted.as_secs());
         }
     }
 }
 
 #[derive(Default)]
-struct Choice {
-    best: Option<Located>,
+struct Candidates {
+    best: Option<ActiveController>,
     /// How many of the configured addresses belong to another cluster.
     foreign: usize,
-    best_foreign: Option<Located>,
+    best_foreign: Option<ActiveController>,
 }
 
-impl Choice {
-    fn made(self, configured: usize) -> Option<Located> {
+impl Candidates {
+    fn choose(self, configured: usize) -> Option<ActiveController> {
         self.best.or(self.best_foreign.filter(|_| self.foreign * 2 > configured))
     }
 }
 
 /// The responder's cluster, if it is not ours.
-fn foreign(ours: Option<ClusterId>, answer: &IdentifyResponse) -> Option<ClusterId> {
-    ClusterId::from_slice(&answer.cluster_id).filter(|theirs| ours.is_some_and(|ours| ours != *theirs))
+fn foreign_cluster(ours: Option<ClusterId>, response: &IdentifyResponse) -> Option<ClusterId> {
+    ClusterId::from_slice(&response.cluster_id).filter(|theirs| ours.is_some_and(|ours| ours != *theirs))
 }
 
 /// Keeps the leader with the highest term.
-fn keep_newest(best: &mut Option<Located>, answer: &IdentifyResponse) {
-    let Some(leader) = answer.leader_id.filter(|_| !answer.leader_address.is_empty()) else { return };
-    if best.as_ref().is_none_or(|best| answer.term > best.term) {
-        let address = answer.leader_address.clone();
-        *best = Some(Located { node: NodeId::new(leader), address, term: answer.term });
+fn keep_newest(best: &mut Option<ActiveController>, response: &IdentifyResponse) {
+    let Some(leader) = response.leader_id.filter(|_| !response.leader_address.is_empty()) else { return };
+    if best.as_ref().is_none_or(|best| response.term > best.term) {
+        let address = response.leader_address.clone();
+        *best = Some(ActiveController { node: NodeId::new(leader), address, term: response.term });
     }
 }
 
-async fn ask(dialer: &Dialer, address: &str) -> Result<IdentifyResponse, Status> {
+async fn identify(dialer: &Dialer, address: &str) -> Result<IdentifyResponse, Status> {
     let channel = channel::lazy(dialer, address).map_err(|error| Status::unavailable(error.to_string()))?;
     let call = async move { ControllerClient::new(channel).identify(IdentifyRequest::default()).await };
-    match tokio::time::timeout(ASK_TIMEOUT, call).await {
-        Ok(answer) => Ok(answer?.into_inner()),
+    match tokio::time::timeout(REQUEST_TIMEOUT, call).await {
+        Ok(response) => Ok(response?.into_inner()),
         Err(_) => Err(Status::deadline_exceeded("no answer")),
     }
 }
@@ -161,7 +163,7 @@ async fn ask(dialer: &Dialer, address: &str) -> Result<IdentifyResponse, Status>
 mod tests {
     use super::*;
 
-    fn answer(cluster: u128, leader: u32, term: u64) -> IdentifyResponse {
+    fn response(cluster: u128, leader: u32, term: u64) -> IdentifyResponse {
         IdentifyResponse {
             cluster_id: cluster.to_be_bytes().to_vec().into(),
             leader_id: Some(leader),
@@ -174,25 +176,28 @@ mod tests {
     #[test]
     fn a_controller_of_another_cluster_at_one_old_address_is_ignored() {
         let ours = Some(ClusterId::new(1));
-        assert_eq!(foreign(ours, &answer(2, 1, 9)), Some(ClusterId::new(2)));
-        assert_eq!(foreign(ours, &answer(1, 1, 9)), None);
-        assert_eq!(foreign(None, &answer(2, 1, 9)), None, "a new broker takes what it is given");
-        let mut stranger = None;
-        keep_newest(&mut stranger, &answer(2, 1, 9));
-        let choice =
-            |best: Option<Located>, foreign| Choice { best, foreign, best_foreign: stranger.clone() };
-        assert_eq!(choice(None, 1).made(3), None);
-        assert_eq!(choice(None, 2).made(3), stranger, "the config file names another cluster");
+        assert_eq!(foreign_cluster(ours, &response(2, 1, 9)), Some(ClusterId::new(2)));
+        assert_eq!(foreign_cluster(ours, &response(1, 1, 9)), None);
+        assert_eq!(foreign_cluster(None, &response(2, 1, 9)), None, "a new broker accepts any cluster");
+        let mut foreign_leader = None;
+        keep_newest(&mut foreign_leader, &response(2, 1, 9));
+        let choice = |best: Option<ActiveController>, foreign| Candidates {
+            best,
+            foreign,
+            best_foreign: foreign_leader.clone(),
+        };
+        assert_eq!(choice(None, 1).choose(3), None);
+        assert_eq!(choice(None, 2).choose(3), foreign_leader, "the config file names another cluster");
         let mut own = None;
-        keep_newest(&mut own, &answer(1, 2, 3));
-        assert_eq!(choice(own.clone(), 2).made(3), own);
+        keep_newest(&mut own, &response(1, 2, 3));
+        assert_eq!(choice(own.clone(), 2).choose(3), own);
     }
 
     #[test]
     fn the_highest_term_wins() {
         let mut best = None;
         for (leader, term) in [(1, 4), (2, 5), (3, 2)] {
-            keep_newest(&mut best, &answer(1, leader, term));
+            keep_newest(&mut best, &response(1, leader, term));
         }
         assert_eq!(best.map(|best| (best.node.get(), best.address)), Some((2, "h2:1".to_owned())));
     }

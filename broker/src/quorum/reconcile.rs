@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
-use vltava_metadata::{BrokerState as Standing, Delta, Image, LocalChanges, LocalPartition, PartitionImage};
+use vltava_metadata::{
+    BrokerState as BrokerStatus, Delta, Image, LocalChanges, LocalPartition, PartitionImage,
+};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicPartition};
 use vltava_proto::v1::{MetadataRecord, MetadataSnapshot};
@@ -25,7 +27,7 @@ use crate::state::BrokerState;
 pub const FEED_QUEUE: usize = 4096;
 
 /// Queued records are merged into one batch until it has this many.
-const TOGETHER_MAX: usize = 1_000;
+const BATCH_RECORDS_MAX: usize = 1_000;
 
 /// What the session passes to the reconciler.
 pub enum FeedEvent {
@@ -42,7 +44,7 @@ pub enum FeedEvent {
 }
 
 /// Whether an image has been published yet.
-enum Phase {
+enum ReconcilerPhase {
     /// The image is behind the high watermark at registration.
     CatchingUp {
         /// Unknown before the first registration.
@@ -56,7 +58,7 @@ pub struct Reconciler {
     state: Arc<BrokerState>,
     shards: Shards,
     image: Image,
-    phase: Phase,
+    phase: ReconcilerPhase,
     moved: mpsc::UnboundedSender<Vec<TopicPartition>>,
 }
 
@@ -67,7 +69,13 @@ impl Reconciler {
         shards: Shards,
         moved: mpsc::UnboundedSender<Vec<TopicPartition>>,
     ) -> Self {
-        Self { state, shards, image: Image::empty(), phase: Phase::CatchingUp { target: None }, moved }
+        Self {
+            state,
+            shards,
+            image: Image::empty(),
+            phase: ReconcilerPhase::CatchingUp { target: None },
+            moved,
+        }
     }
 
     /// Runs until the feed's sender is dropped. A record that cannot be replayed ends the process: continuing
@@ -75,7 +83,7 @@ impl Reconciler {
     pub async fn run(mut self, mut feed: mpsc::Receiver<FeedEvent>) {
         let mut held = None;
         while let Some(event) = next(&mut held, &mut feed).await {
-            if let Err(error) = self.take(event).await {
+            if let Err(error) = self.handle(event).await {
                 let reason = FatalReason::Metadata;
                 (self.state.options.fatal)(reason, format!("cannot follow the metadata log: {error}"));
                 return;
@@ -83,10 +91,10 @@ impl Reconciler {
         }
     }
 
-    async fn take(&mut self, event: FeedEvent) -> Result<(), String> {
+    async fn handle(&mut self, event: FeedEvent) -> Result<(), String> {
         match event {
             FeedEvent::Registered { high_watermark } => {
-                if let Phase::CatchingUp { target } = &mut self.phase {
+                if let ReconcilerPhase::CatchingUp { target } = &mut self.phase {
                     *target = Some(high_watermark);
                 }
             }
@@ -108,19 +116,19 @@ impl Reconciler {
                 self.follow(delta).await;
             }
         }
-        self.maybe_show().await;
+        self.publish_if_caught_up().await;
         Ok(())
     }
 
     async fn follow(&mut self, delta: Delta) {
-        if matches!(self.phase, Phase::Following) {
+        if matches!(self.phase, ReconcilerPhase::Following) {
             self.reconcile(&delta).await;
             self.publish(&delta);
         }
     }
 
-    async fn maybe_show(&mut self) {
-        let Phase::CatchingUp { target: Some(target) } = self.phase else { return };
+    async fn publish_if_caught_up(&mut self) {
+        let ReconcilerPhase::CatchingUp { target: Some(target) } = self.phase else { return };
         if self.image.offset() < target {
             return;
         }
@@ -129,7 +137,7 @@ impl Reconciler {
         self.state.directories.remove_strays(&self.image, self.state.node_id).await;
         self.state.directories.replay_done();
         self.publish(&all);
-        self.phase = Phase::Following;
+        self.phase = ReconcilerPhase::Following;
         tracing::info!(
             metadata_offset = %self.image.offset(),
             partitions = self.state.partitions().len(),
@@ -143,14 +151,14 @@ impl Reconciler {
         let assigns = self.assigns(delta, &changes);
         let held: Vec<TopicPartition> = assigns.iter().map(|assign| assign.partition).collect();
         self.assign(assigns).await;
-        let unknown: Vec<_> = held.into_iter().filter(|of| self.directory_is_news(*of)).collect();
+        let unknown: Vec<_> = held.into_iter().filter(|of| self.has_directory_changed(*of)).collect();
         if !unknown.is_empty() {
             // The receiver lives as long as the broker.
             let _ = self.moved.send(unknown);
         }
     }
 
-    fn directory_is_news(&self, of: TopicPartition) -> bool {
+    fn has_directory_changed(&self, of: TopicPartition) -> bool {
         let recorded =
             self.image.partition(of).and_then(|partition| partition.directory_of(self.state.node_id));
         self.state.directories.of(of).is_some_and(|actual| recorded != Some(actual))
@@ -191,7 +199,7 @@ impl Reconciler {
                 of.insert(topic.name_partition(index), partition.clone());
             }
         }
-        if self.is_raised() {
+        if self.is_level_raised() {
             // Some values of the config file take effect at the new level.
             for topic in self.image.topics() {
                 for (index, partition) in
@@ -228,8 +236,8 @@ impl Reconciler {
             .entry(topic.id)
             .or_insert_with(|| Arc::new(configs::resolve(&self.image, &self.state.options, topic)))
             .clone();
-        let whole = image.replicas.iter().filter(|node| !image.is_damaged(**node));
-        let eligible = whole.filter_map(|node| self.eligible(*node)).collect();
+        let intact = image.replicas.iter().filter(|node| !image.is_damaged(**node));
+        let eligible = intact.filter_map(|node| self.eligible(*node)).collect();
         let shared = match self.state.partition(partition) {
             Some(handle) => handle.shared().clone(),
             None => {
@@ -249,7 +257,7 @@ impl Reconciler {
 
     fn eligible(&self, node: NodeId) -> Option<(NodeId, BrokerEpoch)> {
         let broker = self.image.broker(node)?;
-        (broker.state == Standing::Active).then_some((node, broker.broker_epoch))
+        (broker.state == BrokerStatus::Active).then_some((node, broker.broker_epoch))
     }
 
     async fn assign(&mut self, assigns: Vec<Assign>) {
@@ -279,13 +287,13 @@ impl Reconciler {
     }
 
     /// Whether the feature level is higher than in the published image.
-    fn is_raised(&self) -> bool {
+    fn is_level_raised(&self) -> bool {
         self.image.level() > self.state.image().level()
     }
 
     fn publish(&self, delta: &Delta) {
         let image = &self.image;
-        let everything = self.is_raised()
+        let everything = self.is_level_raised()
             || delta
                 .configs()
                 .iter()
@@ -328,7 +336,7 @@ async fn next(held: &mut Option<FeedEvent>, feed: &mut mpsc::Receiver<FeedEvent>
         None => feed.recv().await?,
     };
     if let FeedEvent::Records { base, records } = &mut event {
-        while held.is_none() && records.len() < TOGETHER_MAX {
+        while held.is_none() && records.len() < BATCH_RECORDS_MAX {
             match feed.try_recv() {
                 Ok(FeedEvent::Records { base: next, records: more })
                     if next.get() == base.get() + records.len() as u64 =>
@@ -355,7 +363,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn records_that_wait_are_taken_together_and_in_order() {
+    async fn queued_records_are_merged_in_order() {
         let (events, mut feed) = mpsc::channel(9);
         let records = |base: u64, count: usize| FeedEvent::Records {
             base: MetadataOffset::new(base),
@@ -367,7 +375,8 @@ mod tests {
             events.try_send(event).unwrap_or_else(|_| panic!("there is room"));
         }
         drop(events);
-        let (mut held, mut seen) = (None, Vec::new());
+        let mut held = None;
+        let mut seen = Vec::new();
         while let Some(event) = next(&mut held, &mut feed).await {
             seen.push(match event {
                 FeedEvent::Records { base, records } => (base.get(), records.len()),

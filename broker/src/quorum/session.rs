@@ -22,7 +22,7 @@ use vltava_proto::v1::{
 };
 use vltava_storage::calls::{Finding, Standstill};
 
-use super::locate::{Located, Locator};
+use super::locate::{ActiveController, Locator};
 use super::reconcile::FeedEvent;
 use crate::channel::{self, MAX_MESSAGE_BYTES};
 use crate::clock::wall_ms;
@@ -35,13 +35,13 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// How often a decommissioned broker retries its registration.
-const UNWANTED_PAUSE: Duration = Duration::from_secs(5);
+const REJECTED_BACKOFF: Duration = Duration::from_secs(5);
 
 /// How long opening a session may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a broker without a session checks whether its disks still hang.
-const LOOK: Duration = Duration::from_millis(100);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Controlled shutdown, as negotiated through the session.
 pub struct SessionControl {
@@ -59,7 +59,7 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
     let mut reported = None;
     let mut standstill = Standstill::new(stall_max(&state));
     loop {
-        wait_while_it_stands(&state, &mut standstill).await;
+        wait_while_disk_hangs(&state, &mut standstill).await;
         if let Some(located) = locator
             .locate(state.known_cluster_id())
             .await
@@ -74,10 +74,10 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
                     let reason = (located.node, status.message().to_owned());
                     // Log the end of a session, but not the same refusal repeatedly.
                     if started.elapsed() > OPEN_TIMEOUT || reported.as_ref() != Some(&reason) {
-                        report(&located, &status);
+                        log_session_end(&located, &status);
                         reported = Some(reason);
                     }
-                    if let Some((reason, why)) = hopeless(&status) {
+                    if let Some((reason, why)) = fatal_error(&status) {
                         (state.options.fatal)(reason, why);
                         return;
                     }
@@ -86,7 +86,7 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
                         state.set_active(false);
                         state.controller.refuse(detail.message);
                         state.admission.leave();
-                        tokio::time::sleep(UNWANTED_PAUSE).await;
+                        tokio::time::sleep(REJECTED_BACKOFF).await;
                         continue;
                     }
                 }
@@ -102,27 +102,27 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
 
 /// Waits while a shard is stuck in a disk call. Without a session the controller fences this broker, and
 /// others lead.
-async fn wait_while_it_stands(state: &BrokerState, standstill: &mut Standstill) {
-    let mut told = false;
+async fn wait_while_disk_hangs(state: &BrokerState, standstill: &mut Standstill) {
+    let mut is_logged = false;
     while look(state, standstill) == Finding::Stands {
-        if !told {
+        if !is_logged {
             let waited = state.shard_calls.longest().unwrap_or_default();
             tracing::error!(
                 ?waited,
                 "a disk does not answer: this broker leads and follows nothing until it does"
             );
-            told = true;
+            is_logged = true;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(DISK_CHECK_INTERVAL).await;
     }
-    if told {
+    if is_logged {
         tracing::info!("the disk answers again");
     }
 }
 
 /// The errors that no retry can fix. The process must exit, so that it is not mistaken for a broker that will
 /// serve soon.
-fn hopeless(status: &Status) -> Option<(FatalReason, String)> {
+fn fatal_error(status: &Status) -> Option<(FatalReason, String)> {
     let detail = status::detail_of(status);
     match status::code_of(&detail) {
         ErrorCode::InconsistentClusterId => {
@@ -146,7 +146,7 @@ fn stall_max(state: &BrokerState) -> Duration {
     Duration::from_millis(configs::cluster(&state.image(), &state.options).replica_stall_time_max_ms)
 }
 
-fn report(located: &Located, status: &Status) {
+fn log_session_end(located: &ActiveController, status: &Status) {
     let detail = status::detail_of(status);
     let address = &located.address;
     match status::code_of(&detail) {
@@ -162,7 +162,7 @@ fn report(located: &Located, status: &Status) {
 
 async fn session(
     state: &Arc<BrokerState>,
-    located: &Located,
+    located: &ActiveController,
     feed: &mpsc::Sender<FeedEvent>,
     control: &mut SessionControl,
     max_term: &AtomicU64,
@@ -195,31 +195,31 @@ async fn session(
     forward(feed, FeedEvent::Registered { high_watermark: target_high })?;
     state.controller.set(Some(Target { node: located.node, channel: lazy()?, committed: target_high }));
 
-    let mut pace = Pace::of(registered.heartbeat_interval_ms, registered.session_timeout_ms);
-    let mut beat = beat_from(Instant::now(), pace);
-    let mut heard = Instant::now();
+    let mut timing = SessionTiming::of(registered.heartbeat_interval_ms, registered.session_timeout_ms);
+    let mut beat = heartbeat_timer(Instant::now(), timing);
+    let mut last_message = Instant::now();
     let mut published = state.metadata_published();
     let mut failures = state.directories.failures();
     loop {
         tokio::select! {
             message = next(&mut inbound, max_term) => {
-                heard = Instant::now();
+                last_message = Instant::now();
                 let message = message?;
                 if let controller_message::Message::Heartbeat(reply) = &message
                     && reply.heartbeat_interval_ms > 0
                 {
-                    let now = Pace::of(reply.heartbeat_interval_ms, reply.session_timeout_ms);
-                    if std::mem::replace(&mut pace, now) != now {
-                        beat = beat_from(heard + pace.heartbeat, pace);
+                    let now = SessionTiming::of(reply.heartbeat_interval_ms, reply.session_timeout_ms);
+                    if std::mem::replace(&mut timing, now) != now {
+                        beat = heartbeat_timer(last_message + timing.heartbeat, timing);
                     }
                 }
-                take(state, feed, control, message)?;
+                handle_message(state, feed, control, message)?;
             }
             _ = beat.tick() => {
                 if look(state, standstill) == Finding::Stands {
                     return Err(Status::unavailable("a disk does not answer this broker"));
                 }
-                if heard.elapsed() > pace.silence {
+                if last_message.elapsed() > timing.timeout {
                     return Err(Status::unavailable("the controller has been silent for a whole session"));
                 }
                 send(&out, heartbeat(state, control))?;
@@ -246,23 +246,23 @@ async fn session(
 
 /// The session's timing, as set by the controller.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Pace {
+struct SessionTiming {
     heartbeat: Duration,
     /// Both sides end the session after this long without a message.
-    silence: Duration,
+    timeout: Duration,
 }
 
-impl Pace {
+impl SessionTiming {
     fn of(heartbeat_interval_ms: u32, session_timeout_ms: u32) -> Self {
         Self {
             heartbeat: Duration::from_millis(heartbeat_interval_ms.max(10).into()),
-            silence: Duration::from_millis(session_timeout_ms.max(100).into()),
+            timeout: Duration::from_millis(session_timeout_ms.max(100).into()),
         }
     }
 }
 
-fn beat_from(first: Instant, pace: Pace) -> Interval {
-    let mut beat = tokio::time::interval_at(first, pace.heartbeat);
+fn heartbeat_timer(first: Instant, timing: SessionTiming) -> Interval {
+    let mut beat = tokio::time::interval_at(first, timing.heartbeat);
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     beat
 }
@@ -275,14 +275,17 @@ async fn next(
         inbound.message().await?.ok_or_else(|| Status::unavailable("the controller closed the session"))?;
     let term = message.stamp.as_ref().map_or(0, |stamp| stamp.term);
     if max_term.fetch_max(term, Ordering::Relaxed) > term {
-        return Err(status::status(ErrorCode::NotController, "a controller of an older term speaks"));
+        return Err(status::status(
+            ErrorCode::NotController,
+            "the message is from a controller of an older term",
+        ));
     }
     message.message.ok_or_else(|| Status::internal("the controller sent a message of an unknown kind"))
 }
 
 fn send(out: &mpsc::Sender<BrokerMessage>, message: broker_message::Message) -> Result<(), Status> {
     out.try_send(BrokerMessage { message: Some(message) })
-        .map_err(|_| Status::unavailable("the connection to the controller takes no more"))
+        .map_err(|_| Status::unavailable("the send queue to the controller is full"))
 }
 
 fn forward(feed: &mpsc::Sender<FeedEvent>, event: FeedEvent) -> Result<(), Status> {
@@ -291,11 +294,6 @@ fn forward(feed: &mpsc::Sender<FeedEvent>, event: FeedEvent) -> Result<(), Statu
 }
 
 fn registration(state: &BrokerState) -> RegisterBroker {
-    let endpoint = |advertised: &crate::options::AdvertisedEndpoint| vltava_proto::v1::Endpoint {
-        listener: advertised.listener.clone(),
-        host: advertised.host.clone(),
-        port: advertised.port.into(),
-    };
     RegisterBroker {
         cluster_id: state.known_cluster_id().map(|id| id.to_bytes().to_vec().into()).unwrap_or_default(),
         node_id: state.node_id.get(),
@@ -304,7 +302,7 @@ fn registration(state: &BrokerState) -> RegisterBroker {
         rack: state.options.rack.clone(),
         directories: state.working_directories().iter().map(|id| id.to_bytes().to_vec().into()).collect(),
         previous_broker_epoch: state.clean_epoch.map(BrokerEpoch::get),
-        metadata_offset: state.fed_offset().get(),
+        metadata_offset: state.received_offset().get(),
         // Controllers of release 0.1.0 read this field.
         features: [(METADATA_VERSION.to_owned(), Level::HIGHEST.get())].into(),
         levels: Some(LevelRange::SUPPORTED.into()),
@@ -333,7 +331,7 @@ async fn accept(state: &BrokerState, registered: &Registered) -> Result<(), Stat
         .map_err(|error| status::status(ErrorCode::InconsistentClusterId, error))
 }
 
-fn take(
+fn handle_message(
     state: &BrokerState,
     feed: &mpsc::Sender<FeedEvent>,
     control: &SessionControl,
@@ -344,20 +342,20 @@ fn take(
             let base = MetadataOffset::new(records.base_offset);
             let end = MetadataOffset::new(records.base_offset + records.records.len() as u64);
             forward(feed, FeedEvent::Records { base, records: records.records })?;
-            state.fed(end);
+            state.set_received_offset(end);
             Ok(())
         }
         controller_message::Message::Snapshot(snapshot) => {
             let end = MetadataOffset::new(snapshot.offset);
             forward(feed, FeedEvent::Snapshot(snapshot))?;
-            state.fed(end);
+            state.set_received_offset(end);
             Ok(())
         }
         controller_message::Message::Heartbeat(reply) => {
             let is_active = reply.state() == WireState::Active;
             if is_active {
                 // Once this broker is unfenced, its image has all brokers.
-                state.clock.heard(state.node_id, &reply.clocks, state.image().brokers().count());
+                state.clock.update(state.node_id, &reply.clocks, state.image().brokers().count());
             }
             state.set_active(is_active);
             if reply.may_shut_down {
@@ -367,7 +365,15 @@ fn take(
         }
         controller_message::Message::Error(error) => Err(status::from_detail(error)),
         controller_message::Message::Registered(_) => {
-            Err(Status::internal("a second answer to the registration"))
+            Err(Status::internal("a second response to the registration"))
         }
+    }
+}
+
+fn endpoint(advertised: &crate::options::AdvertisedEndpoint) -> vltava_proto::v1::Endpoint {
+    vltava_proto::v1::Endpoint {
+        listener: advertised.listener.clone(),
+        host: advertised.host.clone(),
+        port: advertised.port.into(),
     }
 }

@@ -28,19 +28,19 @@ use vltava_transport::{Dialer, WithResponses};
 
 use crate::channel::broker_address;
 use crate::channel::{self, MAX_MESSAGE_BYTES};
-use crate::receipt::{Receipt, Returned};
+use crate::receipt::{ReleasedBytes, WindowPermit};
 use crate::registration::Registration;
-use crate::shard::command::{Command, LeaderAnswer};
+use crate::shard::command::{Command, LeaderResponse};
 use crate::shard::handle::ShardHandle;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(1000);
 
 /// The backoff after a refused subscription: the leader may not know of its election yet.
-const REFUSED_PAUSE: Duration = Duration::from_millis(20);
+const REFUSED_BACKOFF: Duration = Duration::from_millis(20);
 
 /// A stream without subscriptions is closed after this time.
-const IDLE_CLOSE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Messages that may wait for the connection.
 const OUT_QUEUE: usize = 16;
@@ -72,7 +72,7 @@ pub struct SuspendSpec {
 
 /// The progress of a local follower replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Report {
+pub struct ProgressReport {
     pub epoch: LeaderEpoch,
     pub log_start: Offset,
     pub log_end: Offset,
@@ -81,12 +81,12 @@ pub struct Report {
 
 /// All streams on which this broker follows.
 pub struct Followers {
-    own: Arc<Own>,
+    context: Arc<FollowerContext>,
     runtime: tokio::runtime::Handle,
 }
 
 /// Shared by the tasks of all streams.
-struct Own {
+struct FollowerContext {
     streams: Mutex<Streams>,
     /// Numbers the connections to all leaders, so that a leader can recognise a late message of an earlier
     /// one as stale.
@@ -103,14 +103,14 @@ struct Own {
 struct Streams {
     by_leader: BTreeMap<NodeId, Arc<Stream>>,
     /// No new streams are started.
-    closed: bool,
+    is_closed: bool,
 }
 
 #[derive(Default)]
-struct Wishes {
+struct PendingUpdates {
     follow: BTreeMap<TopicPartition, FollowSpec>,
     unfollow: BTreeSet<TopicPartition>,
-    progress: BTreeMap<TopicPartition, Report>,
+    progress: BTreeMap<TopicPartition, ProgressReport>,
     /// Sent once; the shard repeats it if needed.
     suspend: BTreeMap<TopicPartition, SuspendSpec>,
     ended: bool,
@@ -118,8 +118,8 @@ struct Wishes {
 
 struct Stream {
     leader: NodeId,
-    wishes: Mutex<Wishes>,
-    returned: Arc<Returned>,
+    pending: Mutex<PendingUpdates>,
+    released: Arc<ReleasedBytes>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -134,85 +134,86 @@ impl Followers {
         dialer: Dialer,
         window: u64,
     ) -> Self {
-        let (streams, connections) = (Mutex::default(), AtomicU64::new(0));
-        let own = Arc::new(Own { streams, connections, registration, image, dialer, window });
-        Self { own, runtime: tokio::runtime::Handle::current() }
+        let streams = Mutex::default();
+        let connections = AtomicU64::new(0);
+        let context = Arc::new(FollowerContext { streams, connections, registration, image, dialer, window });
+        Self { context, runtime: tokio::runtime::Handle::current() }
     }
 
     /// Ends all streams.
     pub fn close(&self) {
-        let mut streams = lock(&self.own.streams);
-        streams.closed = true;
+        let mut streams = lock(&self.context.streams);
+        streams.is_closed = true;
         for stream in std::mem::take(&mut streams.by_leader).into_values() {
-            lock(&stream.wishes).ended = true;
-            stream.returned.changed.notify_one();
+            lock(&stream.pending).ended = true;
+            stream.released.changed.notify_one();
         }
     }
 
     /// Subscribes or resubscribes. Called from shard threads.
     pub fn follow(&self, leader: NodeId, spec: FollowSpec) {
-        self.on_stream(leader, |wishes| {
-            wishes.unfollow.remove(&spec.partition);
-            wishes.progress.remove(&spec.partition);
-            wishes.suspend.remove(&spec.partition);
-            wishes.follow.insert(spec.partition, spec);
+        self.update_or_start(leader, |pending| {
+            pending.unfollow.remove(&spec.partition);
+            pending.progress.remove(&spec.partition);
+            pending.suspend.remove(&spec.partition);
+            pending.follow.insert(spec.partition, spec);
         });
     }
 
     /// Stops following temporarily, and tells the leader. Called from shard threads.
     pub fn suspend(&self, leader: NodeId, spec: SuspendSpec) {
-        self.on_stream(leader, |wishes| {
-            wishes.follow.remove(&spec.partition);
-            wishes.progress.remove(&spec.partition);
-            wishes.unfollow.insert(spec.partition);
-            wishes.suspend.insert(spec.partition, spec);
+        self.update_or_start(leader, |pending| {
+            pending.follow.remove(&spec.partition);
+            pending.progress.remove(&spec.partition);
+            pending.unfollow.insert(spec.partition);
+            pending.suspend.insert(spec.partition, spec);
         });
     }
 
     /// Changes the pending updates for a leader, and starts a stream to it if there is none.
-    fn on_stream(&self, leader: NodeId, change: impl FnOnce(&mut Wishes)) {
-        let mut streams = lock(&self.own.streams);
-        if streams.closed {
+    fn update_or_start(&self, leader: NodeId, change: impl FnOnce(&mut PendingUpdates)) {
+        let mut streams = lock(&self.context.streams);
+        if streams.is_closed {
             return;
         }
         let stream = streams.by_leader.entry(leader).or_insert_with(|| {
-            let stream = Arc::new(Stream { leader, wishes: Mutex::default(), returned: Arc::default() });
-            self.runtime.spawn(run(stream.clone(), self.own.clone()));
+            let stream = Arc::new(Stream { leader, pending: Mutex::default(), released: Arc::default() });
+            self.runtime.spawn(run(stream.clone(), self.context.clone()));
             stream
         });
-        change(&mut lock(&stream.wishes));
-        stream.returned.changed.notify_one();
+        change(&mut lock(&stream.pending));
+        stream.released.changed.notify_one();
     }
 
     pub fn unfollow(&self, leader: NodeId, partition: TopicPartition) {
-        self.with(leader, |wishes| {
-            wishes.follow.remove(&partition);
-            wishes.progress.remove(&partition);
-            wishes.suspend.remove(&partition);
-            wishes.unfollow.insert(partition);
+        self.update_existing(leader, |pending| {
+            pending.follow.remove(&partition);
+            pending.progress.remove(&partition);
+            pending.suspend.remove(&partition);
+            pending.unfollow.insert(partition);
         });
     }
 
     /// Reports the progress of partitions; a later report replaces an earlier one. Each stream is woken once.
-    pub fn progress(&self, reports: impl IntoIterator<Item = (NodeId, TopicPartition, Report)>) {
-        let streams = &lock(&self.own.streams).by_leader;
+    pub fn progress(&self, reports: impl IntoIterator<Item = (NodeId, TopicPartition, ProgressReport)>) {
+        let streams = &lock(&self.context.streams).by_leader;
         let mut woken = BTreeSet::new();
         for (leader, partition, report) in reports {
             if let Some(stream) = streams.get(&leader) {
-                lock(&stream.wishes).progress.insert(partition, report);
+                lock(&stream.pending).progress.insert(partition, report);
                 woken.insert(leader);
             }
         }
         for stream in woken.iter().filter_map(|leader| streams.get(leader)) {
-            stream.returned.changed.notify_one();
+            stream.released.changed.notify_one();
         }
     }
 
-    fn with(&self, leader: NodeId, change: impl FnOnce(&mut Wishes)) {
-        let stream = lock(&self.own.streams).by_leader.get(&leader).cloned();
+    fn update_existing(&self, leader: NodeId, change: impl FnOnce(&mut PendingUpdates)) {
+        let stream = lock(&self.context.streams).by_leader.get(&leader).cloned();
         if let Some(stream) = stream {
-            change(&mut lock(&stream.wishes));
-            stream.returned.changed.notify_one();
+            change(&mut lock(&stream.pending));
+            stream.released.changed.notify_one();
         }
     }
 }
@@ -221,14 +222,14 @@ impl Followers {
 #[derive(Default)]
 struct Slots {
     next: u32,
-    by_slot: BTreeMap<u32, Followed>,
+    by_slot: BTreeMap<u32, FollowedPartition>,
     by_partition: BTreeMap<TopicPartition, u32>,
     /// Partitions that were reported to the leader as suspended.
-    suspended: BTreeMap<TopicPartition, Followed>,
+    suspended: BTreeMap<TopicPartition, FollowedPartition>,
 }
 
 #[derive(Clone)]
-struct Followed {
+struct FollowedPartition {
     partition: TopicPartition,
     epoch: LeaderEpoch,
     shard: ShardHandle,
@@ -242,25 +243,25 @@ impl Slots {
     }
 }
 
-async fn run(stream: Arc<Stream>, own: Arc<Own>) {
+async fn run(stream: Arc<Stream>, context: Arc<FollowerContext>) {
     let mut backoff = BACKOFF_MIN;
     loop {
-        if lock(&stream.wishes).ended {
+        if lock(&stream.pending).ended {
             return;
         }
         let mut slots = Slots::default();
-        let ended = connection(&stream, &own, &mut slots, &mut backoff).await;
+        let ended = connection(&stream, &context, &mut slots, &mut backoff).await;
         for followed in slots.by_slot.into_values() {
             let lost = Command::StreamLost { partition: followed.partition, epoch: followed.epoch };
             followed.shard.send_patiently(lost).await;
         }
         match ended {
-            Ok(Ended::Idle) => {
-                if retire(&stream, &own) {
+            Ok(StreamEnd::Idle) => {
+                if retire(&stream, &context) {
                     return;
                 }
             }
-            Ok(Ended::Closed) => return,
+            Ok(StreamEnd::Closed) => return,
             Err(status) => {
                 tracing::debug!(leader = %stream.leader, %status, "replication stream lost");
                 tokio::time::sleep(backoff).await;
@@ -271,41 +272,41 @@ async fn run(stream: Arc<Stream>, own: Arc<Own>) {
 }
 
 /// Removes an idle stream, unless an update was queued meanwhile.
-fn retire(stream: &Arc<Stream>, own: &Own) -> bool {
-    let streams = &mut lock(&own.streams).by_leader;
-    let wishes = lock(&stream.wishes);
-    if !wishes.follow.is_empty() || !wishes.suspend.is_empty() {
+fn retire(stream: &Arc<Stream>, context: &FollowerContext) -> bool {
+    let streams = &mut lock(&context.streams).by_leader;
+    let pending = lock(&stream.pending);
+    if !pending.follow.is_empty() || !pending.suspend.is_empty() {
         return false;
     }
-    drop(wishes);
+    drop(pending);
     streams.remove(&stream.leader);
     true
 }
 
-enum Ended {
+enum StreamEnd {
     Idle,
     Closed,
 }
 
 async fn connection(
     stream: &Arc<Stream>,
-    own: &Own,
+    context: &FollowerContext,
     slots: &mut Slots,
     backoff: &mut Duration,
-) -> Result<Ended, Status> {
-    let address = broker_address(&own.image.load(), stream.leader)
+) -> Result<StreamEnd, Status> {
+    let address = broker_address(&context.image.load(), stream.leader)
         .ok_or_else(|| Status::unavailable("the leader's address is not known yet"))?;
-    let channel = channel::watched(&own.dialer, &address);
+    let channel = channel::watched(&context.dialer, &address);
     let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
     let mut client = ReplicaClient::new(WithResponses(channel))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let (out, outbound) = mpsc::channel(OUT_QUEUE);
-    stream.returned.take();
-    let broker_epoch = own.registration.epoch();
+    stream.released.take();
+    let broker_epoch = context.registration.epoch();
     let hello = FollowerMessage {
-        hello: Some(hello(own, stream.leader, broker_epoch)),
-        grant_bytes: own.window,
+        hello: Some(hello(context, stream.leader, broker_epoch)),
+        grant_bytes: context.window,
         ..Default::default()
     };
     out.send(hello).await.map_err(|_| Status::cancelled("closed"))?;
@@ -318,19 +319,19 @@ async fn connection(
         let idle = slots.by_slot.is_empty();
         tokio::select! {
             biased;
-            () = stream.returned.changed.notified() => {
-                if lock(&stream.wishes).ended {
-                    return Ok(Ended::Closed);
+            () = stream.released.changed.notified() => {
+                if lock(&stream.pending).ended {
+                    return Ok(StreamEnd::Closed);
                 }
-                if own.registration.epoch() != broker_epoch {
+                if context.registration.epoch() != broker_epoch {
                     // This broker left the cluster and came back: the leader knows this stream under the old
                     // broker epoch.
-                    return Err(Status::aborted("this broker registered anew"));
+                    return Err(Status::aborted("this broker has registered again"));
                 }
                 let message = collect(stream, slots);
-                let has_news = !message.follow.is_empty() || !message.unfollow.is_empty()
+                let has_updates = !message.follow.is_empty() || !message.unfollow.is_empty()
                     || !message.progress.is_empty() || !message.suspended.is_empty() || message.grant_bytes > 0;
-                if has_news && out.send(message).await.is_err() {
+                if has_updates && out.send(message).await.is_err() {
                     return Err(Status::unavailable("the connection closed"));
                 }
             }
@@ -339,45 +340,47 @@ async fn connection(
                 *backoff = BACKOFF_MIN;
                 receive(stream, slots, message).await?;
             }
-            () = tokio::time::sleep(IDLE_CLOSE), if idle => return Ok(Ended::Idle),
+            () = tokio::time::sleep(IDLE_TIMEOUT), if idle => return Ok(StreamEnd::Idle),
         }
     }
 }
 
-fn hello(own: &Own, leader: NodeId, broker_epoch: BrokerEpoch) -> ReplicaHello {
-    let me = &own.registration;
+fn hello(context: &FollowerContext, leader: NodeId, broker_epoch: BrokerEpoch) -> ReplicaHello {
+    let me = &context.registration;
     ReplicaHello {
         cluster_id: me.cluster().unwrap_or_default().to_bytes().to_vec().into(),
         follower_id: me.node_id.get(),
         broker_epoch: broker_epoch.get(),
         leader_id: leader.get(),
         incarnation_id: me.incarnation.to_bytes().to_vec().into(),
-        stream_number: own.connections.fetch_add(1, Ordering::Relaxed) + 1,
+        stream_number: context.connections.fetch_add(1, Ordering::Relaxed) + 1,
     }
 }
 
 /// Drains the pending updates into one message.
 fn collect(stream: &Stream, slots: &mut Slots) -> FollowerMessage {
-    let mut wishes = lock(&stream.wishes);
+    let mut pending = lock(&stream.pending);
     let mut message = FollowerMessage::default();
-    for partition in std::mem::take(&mut wishes.unfollow) {
+    for partition in std::mem::take(&mut pending.unfollow) {
         message.unfollow.extend(slots.remove(partition));
         slots.suspended.remove(&partition);
     }
-    for (partition, spec) in std::mem::take(&mut wishes.follow) {
+    for (partition, spec) in std::mem::take(&mut pending.follow) {
         message.unfollow.extend(slots.remove(partition));
         slots.suspended.remove(&partition);
         let slot = slots.next;
         slots.next += 1;
         message.follow.push(follow(slot, &spec));
-        slots.by_slot.insert(slot, Followed { partition, epoch: spec.epoch, shard: spec.shard });
+        slots.by_slot.insert(slot, FollowedPartition { partition, epoch: spec.epoch, shard: spec.shard });
         slots.by_partition.insert(partition, slot);
     }
-    for (partition, spec) in std::mem::take(&mut wishes.suspend) {
+    for (partition, spec) in std::mem::take(&mut pending.suspend) {
         message.suspended.push(suspension(&spec));
-        slots.suspended.insert(partition, Followed { partition, epoch: spec.epoch, shard: spec.shard });
+        slots
+            .suspended
+            .insert(partition, FollowedPartition { partition, epoch: spec.epoch, shard: spec.shard });
     }
-    for (partition, report) in std::mem::take(&mut wishes.progress) {
+    for (partition, report) in std::mem::take(&mut pending.progress) {
         let Some(slot) = slots.by_partition.get(&partition) else { continue };
         if slots.by_slot.get(slot).is_some_and(|followed| followed.epoch == report.epoch) {
             message.progress.push(Progress {
@@ -388,7 +391,7 @@ fn collect(stream: &Stream, slots: &mut Slots) -> FollowerMessage {
             });
         }
     }
-    message.grant_bytes = stream.returned.take();
+    message.grant_bytes = stream.released.take();
     message
 }
 
@@ -417,12 +420,12 @@ fn suspension(spec: &SuspendSpec) -> Suspension {
 
 async fn receive(stream: &Arc<Stream>, slots: &mut Slots, message: LeaderMessage) -> Result<(), Status> {
     for reply in message.replies {
-        answer(slots, reply).await;
+        handle_reply(slots, reply).await;
     }
     for data in message.data.chunk_by(|one, next| one.slot == next.slot) {
         let Some(followed) = slots.by_slot.get(&data[0].slot) else {
             // Unfollowed while the data was in flight: its bytes still have to be released.
-            stream.returned.add(length(data));
+            stream.released.add(length(data));
             continue;
         };
         let command = batches(stream, followed, data)?;
@@ -430,11 +433,11 @@ async fn receive(stream: &Arc<Stream>, slots: &mut Slots, message: LeaderMessage
     }
     for mark in message.watermarks {
         let Some(followed) = slots.by_slot.get(&mark.slot) else { continue };
-        let answer = LeaderAnswer::Watermark {
+        let response = LeaderResponse::Watermark {
             high_watermark: Offset::new(mark.high_watermark),
             log_start: Offset::new(mark.log_start_offset),
         };
-        tell(followed, answer).await;
+        send_to_shard(followed, response).await;
     }
     for begins in message.log_starts {
         let Some(topic) = TopicId::from_slice(&begins.topic_id) else { continue };
@@ -443,14 +446,15 @@ async fn receive(stream: &Arc<Stream>, slots: &mut Slots, message: LeaderMessage
         if suspended.epoch == LeaderEpoch::new(begins.leader_epoch) {
             let log_start = Offset::new(begins.log_start_offset);
             // Only the log start is known to be committed.
-            tell(suspended, LeaderAnswer::Watermark { high_watermark: log_start, log_start }).await;
+            send_to_shard(suspended, LeaderResponse::Watermark { high_watermark: log_start, log_start })
+                .await;
         }
     }
     Ok(())
 }
 
-async fn tell(followed: &Followed, answer: LeaderAnswer) {
-    let command = Command::LeaderAnswer { partition: followed.partition, epoch: followed.epoch, answer };
+async fn send_to_shard(followed: &FollowedPartition, response: LeaderResponse) {
+    let command = Command::LeaderResponse { partition: followed.partition, epoch: followed.epoch, response };
     followed.shard.send_patiently(command).await;
 }
 
@@ -461,8 +465,12 @@ fn length(pieces: &[ReplicaData]) -> u64 {
 
 /// Converts one partition's contiguous pieces of a message to a command. The last piece has the newest
 /// watermarks.
-fn batches(stream: &Arc<Stream>, followed: &Followed, pieces: &[ReplicaData]) -> Result<Command, Status> {
-    let receipt = Receipt::new(length(pieces), stream.returned.clone());
+fn batches(
+    stream: &Arc<Stream>,
+    followed: &FollowedPartition,
+    pieces: &[ReplicaData],
+) -> Result<Command, Status> {
+    let permit = WindowPermit::new(length(pieces), stream.released.clone());
     let mut batches = Vec::with_capacity(pieces.len());
     for piece in pieces {
         let more = Batch::split(piece.batches.clone(), MAX_MESSAGE_BYTES).map_err(|error| {
@@ -478,32 +486,32 @@ fn batches(stream: &Arc<Stream>, followed: &Followed, pieces: &[ReplicaData]) ->
         batches,
         high_watermark: marks(|piece| piece.high_watermark),
         log_start: marks(|piece| piece.log_start_offset),
-        receipt,
+        permit,
     })
 }
 
-async fn answer(slots: &mut Slots, reply: FollowReply) {
+async fn handle_reply(slots: &mut Slots, reply: FollowReply) {
     let Some(followed) = slots.by_slot.get(&reply.slot).cloned() else { return };
-    let answer = match reply.outcome {
+    let response = match reply.outcome {
         Some(follow_reply::Outcome::Accepted(mark)) => {
-            let accepted = LeaderAnswer::Watermark {
+            let accepted = LeaderResponse::Watermark {
                 high_watermark: Offset::new(mark.high_watermark),
                 log_start: Offset::new(mark.log_start_offset),
             };
-            tell(&followed, accepted).await;
+            send_to_shard(&followed, accepted).await;
             return;
         }
-        Some(follow_reply::Outcome::Diverging(diverging)) => LeaderAnswer::Diverging {
+        Some(follow_reply::Outcome::Diverging(diverging)) => LeaderResponse::Diverging {
             epoch: LeaderEpoch::new(diverging.epoch),
             end: Offset::new(diverging.end_offset),
         },
-        Some(follow_reply::Outcome::StartAt(offset)) => LeaderAnswer::StartAt(Offset::new(offset)),
+        Some(follow_reply::Outcome::StartAt(offset)) => LeaderResponse::StartAt(Offset::new(offset)),
         Some(follow_reply::Outcome::Error(detail)) => {
             slots.remove(followed.partition);
             let code = status::code_of(&detail);
             tracing::debug!(partition = %followed.partition, %code, "subscription refused");
             tokio::spawn(async move {
-                tokio::time::sleep(REFUSED_PAUSE).await;
+                tokio::time::sleep(REFUSED_BACKOFF).await;
                 let lost = Command::StreamLost { partition: followed.partition, epoch: followed.epoch };
                 followed.shard.send_patiently(lost).await;
             });
@@ -512,5 +520,5 @@ async fn answer(slots: &mut Slots, reply: FollowReply) {
         None => return,
     };
     slots.remove(followed.partition);
-    tell(&followed, answer).await;
+    send_to_shard(&followed, response).await;
 }

@@ -4,11 +4,11 @@
 //! Two tasks for each stream: one receives from the follower, one sends (`sender`). So a follower that is
 //! slow to take data can always report progress.
 
-mod bound;
-mod copies;
-mod pace;
+mod congestion_window;
+mod copier;
 mod sender;
 mod subscription;
+mod throttle;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ use vltava_proto::v1::{
     Suspension, Watermark, follow_reply,
 };
 
-use copies::{Copier, Flight};
-use sender::{Credit, Sender, ToSender};
+use copier::{Copier, InFlightCopies};
+use sender::{Credit, Sender, SenderCommand};
 use subscription::Subscription;
 
 use crate::shard::command::{Command, Subscribe, SubscribeOutcome};
@@ -50,18 +50,19 @@ pub async fn serve(
     state: Arc<BrokerState>,
     mut inbound: Streaming<FollowerMessage>,
 ) -> Result<mpsc::Receiver<Result<LeaderMessage, Status>>, Status> {
-    let first = inbound.message().await?.ok_or_else(|| bad("the stream ended before its hello"))?;
-    let hello = first.hello.clone().ok_or_else(|| bad("the first message must carry a hello"))?;
+    let first =
+        inbound.message().await?.ok_or_else(|| invalid_request("the stream ended before its hello"))?;
+    let hello = first.hello.clone().ok_or_else(|| invalid_request("the first message must carry a hello"))?;
     let follower = check_hello(&state, &hello)?;
     let (out, responses) = mpsc::channel(OUT_QUEUE);
     let (joins, joined) = mpsc::channel(JOIN_QUEUE);
     let wake = Arc::new(WakeSet::default());
     let credit = Arc::new(Credit::default());
-    let flight = Arc::new(Flight::default());
-    let copier = Copier::new(state.clone(), follower.node, flight.clone());
+    let in_flight = Arc::new(InFlightCopies::default());
+    let copier = Copier::new(state.clone(), follower.node, in_flight.clone());
     let sender = Sender::new(wake.clone(), credit.clone(), copier, out.clone());
     let sending = tokio::spawn(sender.run(joined));
-    let reader = Reader { state, follower, wake, credit, flight, joins, slots: BTreeMap::new() };
+    let reader = StreamReader { state, follower, wake, credit, in_flight, joins, slots: BTreeMap::new() };
     tokio::spawn(async move {
         let ended = reader.run(first, inbound).await;
         sending.abort();
@@ -74,7 +75,7 @@ pub async fn serve(
     Ok(responses)
 }
 
-fn bad(message: &str) -> Status {
+fn invalid_request(message: &str) -> Status {
     status::status(ErrorCode::InvalidRequest, message)
 }
 
@@ -104,13 +105,13 @@ struct Peer {
     stream: StreamNumber,
 }
 
-struct Reader {
+struct StreamReader {
     state: Arc<BrokerState>,
     follower: Peer,
     wake: Arc<WakeSet>,
     credit: Arc<Credit>,
-    flight: Arc<Flight>,
-    joins: mpsc::Sender<ToSender>,
+    in_flight: Arc<InFlightCopies>,
+    joins: mpsc::Sender<SenderCommand>,
     slots: BTreeMap<u32, Accepted>,
 }
 
@@ -121,7 +122,7 @@ struct Accepted {
     follower: ReplicaIdentity,
 }
 
-impl Reader {
+impl StreamReader {
     async fn run(
         mut self,
         first: FollowerMessage,
@@ -130,7 +131,7 @@ impl Reader {
         let mut next = Some(first);
         let ended = loop {
             if let Some(message) = next.take()
-                && let Err(status) = self.take(message).await
+                && let Err(status) = self.handle_message(message).await
             {
                 break Err(status);
             }
@@ -141,23 +142,23 @@ impl Reader {
             }
         };
         for (slot, accepted) in std::mem::take(&mut self.slots) {
-            self.gone(slot, &accepted.handle).await;
+            self.report_gone(slot, &accepted.handle).await;
         }
         ended
     }
 
-    async fn take(&mut self, message: FollowerMessage) -> Result<(), Status> {
+    async fn handle_message(&mut self, message: FollowerMessage) -> Result<(), Status> {
         if message.grant_bytes > 0 {
             self.credit.grant(message.grant_bytes);
         }
         for slot in message.unfollow {
             if let Some(accepted) = self.slots.remove(&slot) {
-                self.gone(slot, &accepted.handle).await;
-                self.tell(ToSender::Leave(slot)).await?;
+                self.report_gone(slot, &accepted.handle).await;
+                self.send_to_sender(SenderCommand::Leave(slot)).await?;
             }
         }
         for suspension in message.suspended {
-            self.suspended(&suspension).await?;
+            self.handle_suspension(&suspension).await?;
         }
         for follow in message.follow {
             self.follow(follow).await?;
@@ -168,35 +169,35 @@ impl Reader {
         Ok(())
     }
 
-    async fn tell(&self, what: ToSender) -> Result<(), Status> {
-        self.joins.send(what).await.map_err(|_| Status::cancelled("the sending side ended"))
+    async fn send_to_sender(&self, command: SenderCommand) -> Result<(), Status> {
+        self.joins.send(command).await.map_err(|_| Status::cancelled("the sending side ended"))
     }
 
-    async fn gone(&self, slot: u32, handle: &PartitionHandle) {
+    async fn report_gone(&self, slot: u32, handle: &PartitionHandle) {
         let partition = handle.partition();
         handle.send_patiently(Command::FollowerGone { partition, slot, wake: self.wake.clone() }).await;
     }
 
-    async fn suspended(&self, suspension: &Suspension) -> Result<(), Status> {
+    async fn handle_suspension(&self, suspension: &Suspension) -> Result<(), Status> {
         let (Some(topic), Some(directory)) =
             (TopicId::from_slice(&suspension.topic_id), DirectoryId::from_slice(&suspension.directory_id))
         else {
-            return Err(bad("an id is not 16 bytes long"));
+            return Err(invalid_request("an id is not 16 bytes long"));
         };
         let partition = TopicPartition::new(topic, PartitionIndex::new(suspension.partition));
         // If the partition is not known yet, the follower will repeat the suspension.
         let Some(handle) = self.state.partition(partition) else { return Ok(()) };
         let Peer { node, broker_epoch, .. } = self.follower;
         let leader_epoch = LeaderEpoch::new(suspension.leader_epoch);
-        let word =
+        let event =
             FollowerSuspended { follower: ReplicaIdentity { node, broker_epoch, directory }, leader_epoch };
-        handle.send_patiently(Command::FollowerSuspended { partition, word }).await;
+        handle.send_patiently(Command::FollowerSuspended { partition, suspension: event }).await;
         let log_start = handle.shared().log_start();
         // Check after reading the offset: a shard gives up leadership before it publishes later offsets.
         if handle.shared().leader_epoch() != Some(leader_epoch) {
             return Ok(());
         }
-        self.tell(ToSender::LogStart(LogStart {
+        self.send_to_sender(SenderCommand::LogStart(LogStart {
             topic_id: suspension.topic_id.clone(),
             partition: suspension.partition,
             leader_epoch: suspension.leader_epoch,
@@ -208,7 +209,7 @@ impl Reader {
     async fn progress(&self, progress: Progress) {
         // An unknown slot was just unfollowed.
         let Some(accepted) = self.slots.get(&progress.slot) else { return };
-        self.flight.synced(progress.slot, Offset::new(progress.synced_end_offset));
+        self.in_flight.synced(progress.slot, Offset::new(progress.synced_end_offset));
         let log_start = Offset::new(progress.log_start_offset);
         let progress = FollowerProgress {
             follower: accepted.follower,
@@ -229,25 +230,23 @@ impl Reader {
             ));
         }
         if let Some(accepted) = self.slots.remove(&slot) {
-            self.gone(slot, &accepted.handle).await;
-            self.tell(ToSender::Leave(slot)).await?;
+            self.report_gone(slot, &accepted.handle).await;
+            self.send_to_sender(SenderCommand::Leave(slot)).await?;
         }
         let outcome = match self.subscribe(&follow).await {
-            Ok(Joined { handle, follower, subscription, watermark }) => {
+            Ok(NewSubscription { handle, follower, subscription, watermark }) => {
                 self.slots.insert(slot, Accepted { handle, epoch: subscription.epoch, follower });
                 // The sender must know the slot before its reply and its data go out.
-                self.tell(ToSender::Join(slot, *subscription)).await?;
+                self.send_to_sender(SenderCommand::Join(slot, *subscription)).await?;
                 self.wake.mark(slot);
                 follow_reply::Outcome::Accepted(watermark)
             }
             Err(outcome) => *outcome,
         };
-        self.tell(ToSender::Reply(FollowReply { slot, outcome: Some(outcome) })).await
+        self.send_to_sender(SenderCommand::Reply(FollowReply { slot, outcome: Some(outcome) })).await
     }
 
-    async fn subscribe(&self, follow: &Follow) -> Result<Joined, Box<follow_reply::Outcome>> {
-        let refused =
-            |code, message: &str| Box::new(follow_reply::Outcome::Error(status::detail(code, message)));
+    async fn subscribe(&self, follow: &Follow) -> Result<NewSubscription, Box<follow_reply::Outcome>> {
         let (Some(topic), Some(directory)) =
             (TopicId::from_slice(&follow.topic_id), DirectoryId::from_slice(&follow.directory_id))
         else {
@@ -261,7 +260,7 @@ impl Reader {
         let epoch = LeaderEpoch::new(follow.leader_epoch);
         let Peer { node, broker_epoch, stream } = self.follower;
         let follower = ReplicaIdentity { node, broker_epoch, directory };
-        let (reply, answered) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let command = Command::Subscribe(Box::new(Subscribe {
             partition,
             follower,
@@ -276,7 +275,7 @@ impl Reader {
             reply,
         }));
         handle.send_patiently(command).await;
-        match answered.await {
+        match response.await {
             Ok(SubscribeOutcome::Accepted { from, high_watermark, log_start, reader }) => {
                 let subscription = Subscription {
                     shared: handle.shared().clone(),
@@ -287,16 +286,16 @@ impl Reader {
                     log_end: from,
                     sent_watermark: high_watermark,
                     sent_log_start: log_start,
-                    shipped: Instant::now(),
+                    last_sent: Instant::now(),
                     is_copy: (None, false),
-                    joins_until: None,
+                    joining_until: None,
                 };
                 let watermark = Watermark {
                     slot: follow.slot,
                     high_watermark: high_watermark.get(),
                     log_start_offset: log_start.get(),
                 };
-                Ok(Joined { handle, follower, subscription: Box::new(subscription), watermark })
+                Ok(NewSubscription { handle, follower, subscription: Box::new(subscription), watermark })
             }
             Ok(SubscribeOutcome::Diverging { epoch, end }) => {
                 let diverging = Diverging { epoch: epoch.get(), end_offset: end.get() };
@@ -311,9 +310,13 @@ impl Reader {
     }
 }
 
-struct Joined {
+struct NewSubscription {
     handle: PartitionHandle,
     follower: ReplicaIdentity,
     subscription: Box<Subscription>,
     watermark: Watermark,
+}
+
+fn refused(code: ErrorCode, message: &str) -> Box<follow_reply::Outcome> {
+    Box::new(follow_reply::Outcome::Error(status::detail(code, message)))
 }

@@ -12,7 +12,7 @@ use vltava_model::{BrokerEpoch, DirectoryId, ErrorCode, LeaderEpoch, NodeId, Off
 
 use super::shared::PartitionShared;
 use crate::damages::Cause;
-use crate::receipt::Receipt;
+use crate::receipt::WindowPermit;
 use crate::wake::WakeSet;
 
 /// When an append is acknowledged.
@@ -122,7 +122,7 @@ pub enum SubscribeOutcome {
 }
 
 /// A leader's response to this broker as a follower.
-pub enum LeaderAnswer {
+pub enum LeaderResponse {
     /// The logs agree, or watermarks moved.
     Watermark { high_watermark: Offset, log_start: Offset },
     /// The logs diverge.
@@ -164,7 +164,7 @@ pub enum Command {
     /// A follower temporarily cannot follow.
     FollowerSuspended {
         partition: TopicPartition,
-        word: FollowerSuspended,
+        suspension: FollowerSuspended,
     },
     /// A follower's stream or subscription ended.
     FollowerGone {
@@ -183,14 +183,14 @@ pub enum Command {
         high_watermark: Offset,
         log_start: Offset,
         /// Dropped once the data is appended, which lets the leader send more.
-        receipt: Receipt,
+        permit: WindowPermit,
     },
     /// A leader's response without data.
-    LeaderAnswer {
+    LeaderResponse {
         partition: TopicPartition,
         /// The leader epoch of the subscription.
         epoch: LeaderEpoch,
-        answer: LeaderAnswer,
+        response: LeaderResponse,
     },
     /// The stream to the leader, or the subscription on it, ended.
     StreamLost {
@@ -199,7 +199,7 @@ pub enum Command {
         epoch: LeaderEpoch,
     },
     /// The controller's response to an ISR proposal.
-    IsrAnswer {
+    IsrResponse {
         partition: TopicPartition,
         proposal: ProposalId,
         outcome: IsrOutcome,

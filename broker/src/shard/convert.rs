@@ -44,7 +44,7 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         preallocate,
         cleanup,
         max_compaction_lag_ms,
-        // Read by retention: `host/upkeep.rs`.
+        // Read by retention: `host/maintenance.rs`.
         retention_until_consumed: _,
         retention_until_consumed_max_bytes: _,
         // Read when a client's batch is checked: `requests/append.rs`.
@@ -68,12 +68,11 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
     } = config;
     // The active segment is never compacted.
     let segment_ms = if cleanup.compact { segment_ms.min(max_compaction_lag_ms) } else { segment_ms };
-    let narrow = |bytes: u64| u32::try_from(bytes).unwrap_or(u32::MAX);
     LogConfig {
-        segment_bytes: narrow(segment_bytes),
+        segment_bytes: saturating_u32(segment_bytes),
         segment_ms: Duration::from_millis(segment_ms),
-        index_interval_bytes: narrow(index_interval_bytes),
-        segment_index_bytes: narrow(segment_index_bytes),
+        index_interval_bytes: saturating_u32(index_interval_bytes),
+        segment_index_bytes: saturating_u32(segment_index_bytes),
         preallocate,
         file_delete_delay: Duration::from_millis(file_delete_delay_ms),
         retention_ms: retention_ms.filter(|_| cleanup.delete).map(Duration::from_millis),
@@ -132,4 +131,8 @@ pub fn partition_state(image: &PartitionImage) -> PartitionState {
             vltava_metadata::LeaderRecovery::Recovering => LeaderRecovery::Recovering,
         },
     }
+}
+
+fn saturating_u32(bytes: u64) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
 }

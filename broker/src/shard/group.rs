@@ -55,7 +55,7 @@ const ENTRIES_MAX: usize = 4096;
 
 /// Entries of one turn, by directory.
 #[derive(Default)]
-pub struct Groups {
+pub struct JournalGroups {
     by_directory: BTreeMap<DirectoryId, Group>,
 }
 
@@ -65,7 +65,7 @@ struct Group {
     durable: BTreeMap<TopicPartition, Durable>,
 }
 
-impl Groups {
+impl JournalGroups {
     /// Adds a change; returns whether it is the partition's first in the group.
     pub fn add(&mut self, directory: DirectoryId, entry: JournalEntry, durable: Durable) -> bool {
         let group = self.by_directory.entry(directory).or_default();
@@ -74,7 +74,7 @@ impl Groups {
     }
 
     /// Whether any group has reached [`ENTRIES_MAX`].
-    pub fn are_large(&self) -> bool {
+    pub fn is_any_full(&self) -> bool {
         self.by_directory.values().any(|group| group.entries.len() >= ENTRIES_MAX)
     }
 
@@ -96,12 +96,12 @@ impl Groups {
                 continue;
             };
             let marks: Vec<Durable> = durable.values().copied().collect();
-            let tell = done.clone();
+            let sender = done.clone();
             let submitted = journal.submit(
                 entries,
                 Box::new(move |result| {
                     let outcome = result.map(|()| marks).map_err(|error| error.to_string());
-                    let _ = tell.send(Completion::Group { directory, outcome });
+                    let _ = sender.send(Completion::Group { directory, outcome });
                 }),
             );
             if let Err(back) = submitted {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_partition_put_aside_is_found_by_the_next() {
+    fn completions_stashed_by_one_partition_are_found_by_the_next() {
         let group = |outcome| Completion::Group { directory: DirectoryId::new(1), outcome };
         let mut stash = VecDeque::from([group(Ok(vec![mark(1), mark(2)])), group(Ok(vec![mark(2)]))]);
         assert_eq!(take_marks(&mut stash, of(1)), Some(1));

@@ -10,7 +10,7 @@ use super::command::Command;
 use super::shared::PartitionShared;
 
 /// The delay before a full queue is retried.
-const PATIENCE: Duration = Duration::from_micros(500);
+const RETRY_DELAY: Duration = Duration::from_micros(500);
 
 /// The shard's queue is full. Nothing was done, and the request may be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -46,7 +46,7 @@ impl ShardHandle {
                 Ok(()) | Err(Refused::Disconnected(_)) => return,
                 Err(Refused::Full(back)) => command = back,
             }
-            tokio::time::sleep(PATIENCE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 

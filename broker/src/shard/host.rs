@@ -2,8 +2,8 @@
 
 mod effects;
 mod flush;
+mod maintenance;
 mod produce;
-mod upkeep;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,17 +19,17 @@ use vltava_partition::{
     Standing as Role, Time, Token,
 };
 
-use self::flush::{Epochs, Flush};
+use self::flush::{EpochSaveState, FlushState};
 use super::command::{Assign, Produced, Subscribe, Unacknowledged};
 use super::convert::{are_contiguous, assignment, local_log, log_config, settings};
 use super::group::Durable;
 use super::shared::PartitionShared;
 use super::turn::{Ack, Shortage, Turn};
-use crate::replication::follower::Report;
+use crate::replication::follower::ProgressReport;
 use crate::wake::WakeSet;
 
 /// A request that waits for its response.
-enum Reply {
+enum PendingRequest {
     Produce {
         reply: oneshot::Sender<Result<Produced, Unacknowledged>>,
         /// The batch's base offset; `None` if the state machine assigned none.
@@ -49,9 +49,9 @@ struct Subscriber {
 
 /// Whether the effects of a step have succeeded so far.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-enum Carried {
+enum StepStatus {
     #[default]
-    Out,
+    Ok,
     /// An effect failed: the rest of the step must be skipped.
     Failed,
 }
@@ -66,10 +66,10 @@ struct Deletion {
 
 /// The shortest suspension after an append ran out of space: a disk that reports free space may still have
 /// too little.
-const HINDERED_MIN: Duration = Duration::from_millis(500);
+const SUSPENSION_MIN: Duration = Duration::from_millis(500);
 
 /// How long a deletion waits for the in-sync replicas.
-const DELETION_WAIT: Duration = Duration::from_secs(30);
+const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The data that a step's effects need besides the effects themselves.
 #[derive(Default)]
@@ -78,7 +78,7 @@ pub struct Payload {
     pub batches: Vec<Batch>,
     /// The requests that this step completes.
     acks: Vec<Ack>,
-    carried: Carried,
+    status: StepStatus,
 }
 
 pub struct Host {
@@ -91,22 +91,22 @@ pub struct Host {
     /// Distinguishes this host from earlier hosts of the same partition.
     id: Token,
     assign: Assign,
-    replies: BTreeMap<Token, Reply>,
+    pending_requests: BTreeMap<Token, PendingRequest>,
     subscribers: Vec<Subscriber>,
     following: Option<NodeId>,
-    flush: Flush,
+    flush: FlushState,
     /// For a relaxed log: when the oldest record was appended that no finished or running sync covers.
     unsynced_since: Option<Time>,
     /// Whether the shard has a flush timer for that record.
-    has_alarm: bool,
-    epochs: Epochs,
+    has_flush_timer: bool,
+    epochs: EpochSaveState,
     /// The journal groups with entries of this partition that are not durable yet, including the one being
     /// built.
     in_flight: u32,
     /// The log end at the last idle check.
     idle_end: Option<Offset>,
     /// Since when appends are suspended for lack of disk space or file descriptors.
-    hindered: Option<Time>,
+    suspended_since: Option<Time>,
     deletions: Vec<Deletion>,
     /// The log starts that followers last reported.
     follower_starts: BTreeMap<NodeId, Offset>,
@@ -127,16 +127,16 @@ impl Host {
             directory,
             id: turn.token(),
             assign,
-            replies: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
             subscribers: Vec::new(),
             following: None,
-            flush: Flush::Idle { records: 0 },
+            flush: FlushState::Idle { records: 0 },
             unsynced_since: None,
-            has_alarm: false,
-            epochs: Epochs::Idle,
+            has_flush_timer: false,
+            epochs: EpochSaveState::Idle,
             in_flight: 0,
             idle_end: None,
-            hindered: None,
+            suspended_since: None,
             deletions: Vec::new(),
             follower_starts: BTreeMap::new(),
         }
@@ -191,7 +191,7 @@ impl Host {
 
     /// Whether a tick has work to do.
     pub fn wants_tick(&self, now: Time) -> bool {
-        self.hindered.is_some()
+        self.suspended_since.is_some()
             || !self.deletions.is_empty()
             || self.machine.next_tick().is_some_and(|due| due <= now)
     }
@@ -201,7 +201,7 @@ impl Host {
         self.machine.next_tick()
     }
 
-    fn leads(&self) -> bool {
+    fn is_leader(&self) -> bool {
         matches!(self.machine.standing(), Role::Leading { .. })
     }
 
@@ -210,13 +210,13 @@ impl Host {
         let before = settings(&self.assign);
         let after = settings(&assign);
         // A timer for the old `flush.ms` may fire too late.
-        self.has_alarm &= assign.config.flush_ms == self.assign.config.flush_ms;
+        self.has_flush_timer &= assign.config.flush_ms == self.assign.config.flush_ms;
         self.assign = assign;
         self.configure_log();
-        self.set_alarm(turn);
+        self.schedule_flush(turn);
         if before != after {
             if before.durability != after.durability {
-                self.hand_over_to_segments(turn);
+                self.journal_segment_sync(turn);
             }
             self.step(turn, Event::Configured(after), Payload::default());
         }
@@ -228,7 +228,7 @@ impl Host {
     /// newest batches, and memory that is freed soon is reused without the kernel zeroing new pages.
     fn configure_log(&mut self) {
         let mut config = log_config(&self.assign.config);
-        if !self.leads() {
+        if !self.is_leader() {
             config.tail_bytes_max = 0;
         }
         self.log.configure(config);
@@ -236,13 +236,13 @@ impl Host {
 
     /// Journals a sync of the segments. If later appends bypass the journal, old frames must not be replayed
     /// over them. If they are journaled from now on, the unjournaled records before them must not be missing.
-    fn hand_over_to_segments(&mut self, turn: &mut Turn<'_>) {
+    fn journal_segment_sync(&mut self, turn: &mut Turn<'_>) {
         match self.log.sync_point() {
             Ok(point) => {
                 let body = EntryBody::Sync { end_offset: self.log.log_end(), segments: point.files };
                 self.journal(turn, self.epoch(), body);
             }
-            Err(error) => turn.blame_later(self.partition, self.directory, &error),
+            Err(error) => turn.handle_error_later(self.partition, self.directory, &error),
         }
     }
 
@@ -254,19 +254,19 @@ impl Host {
     pub fn step(&mut self, turn: &mut Turn<'_>, event: Event, payload: Payload) {
         let mut effects = turn.take_effects();
         self.machine.step(event, turn.now, &mut effects);
-        self.carry_out(turn, effects, payload);
+        self.run_effects(turn, effects, payload);
     }
 
     /// Runs the effects of one or more events.
-    fn carry_out(&mut self, turn: &mut Turn<'_>, mut effects: Vec<Effect>, mut payload: Payload) {
+    fn run_effects(&mut self, turn: &mut Turn<'_>, mut effects: Vec<Effect>, mut payload: Payload) {
         payload.acks = turn.take_acks();
         for effect in effects.drain(..) {
             self.run(turn, effect, &mut payload);
         }
-        turn.give_effects(effects);
+        turn.return_effects(effects);
         // After a failure the state machine is ahead of the log. It is corrected right after this; until then
         // its offsets must not be published.
-        let is_done = payload.carried == Carried::Out;
+        let is_done = payload.status == StepStatus::Ok;
         if is_done {
             self.publish(turn);
         }
@@ -274,7 +274,7 @@ impl Host {
         for (token, result) in payload.acks.drain(..) {
             self.acknowledge(turn, token, result);
         }
-        turn.give_acks(payload.acks);
+        turn.return_acks(payload.acks);
         if is_done {
             self.complete_deletions(turn);
         }
@@ -290,17 +290,17 @@ impl Host {
         if !moved {
             return;
         }
-        let began_later = offsets.log_start != self.shared.log_start();
+        let has_log_start_moved = offsets.log_start != self.shared.log_start();
         let grew = offsets.log_end != self.shared.log_end();
         if offsets.high_watermark != self.shared.high_watermark() {
             self.log.commit(offsets.high_watermark);
         }
         self.shared.set_first_unstable(self.log.first_unstable());
         self.shared.set_offsets(offsets.log_start, offsets.high_watermark, offsets.log_end);
-        if began_later {
+        if has_log_start_moved {
             self.report(turn);
         }
-        if !began_later && !grew {
+        if !has_log_start_moved && !grew {
             // Streams poll for a new watermark themselves: it usually goes out with the next data.
             return;
         }
@@ -313,7 +313,7 @@ impl Host {
     fn report(&self, turn: &mut Turn<'_>) {
         if let Role::Following { leader, epoch } = self.machine.standing() {
             let offsets = self.machine.offsets();
-            let report = Report {
+            let report = ProgressReport {
                 epoch,
                 log_start: offsets.log_start,
                 log_end: offsets.log_end,
@@ -334,18 +334,18 @@ impl Host {
             return;
         }
         let me = turn.state.node_id;
-        let leads = self.leads();
+        let is_leader = self.is_leader();
         let isr = self.machine.isr();
         let slowest =
             isr.iter().filter(|node| **node != me).map(|node| self.follower_starts.get(node).copied());
-        let everywhere = slowest.map(Option::unwrap_or_default).min();
+        let lowest_start = slowest.map(Option::unwrap_or_default).min();
         for deletion in std::mem::take(&mut self.deletions) {
-            if everywhere.is_none_or(|everywhere| everywhere >= deletion.log_start) && leads {
-                answer(deletion.reply, Ok(deletion.log_start));
-            } else if !leads {
-                answer(deletion.reply, Err(ErrorCode::NotLeaderOrFollower));
+            if lowest_start.is_none_or(|lowest_start| lowest_start >= deletion.log_start) && is_leader {
+                respond(deletion.reply, Ok(deletion.log_start));
+            } else if !is_leader {
+                respond(deletion.reply, Err(ErrorCode::NotLeaderOrFollower));
             } else if turn.now >= deletion.deadline {
-                answer(deletion.reply, Err(ErrorCode::RequestTimedOut));
+                respond(deletion.reply, Err(ErrorCode::RequestTimedOut));
             } else {
                 self.deletions.push(deletion);
             }
@@ -365,7 +365,7 @@ impl Host {
             last_epoch: request.last_epoch,
             first_batch: self.first_batch(request.log_end),
         });
-        self.replies.insert(token, Reply::Subscribe(Box::new(request)));
+        self.pending_requests.insert(token, PendingRequest::Subscribe(Box::new(request)));
         self.step(turn, event, Payload::default());
     }
 
@@ -403,7 +403,8 @@ impl Host {
             return self.suspend_appends(turn, Shortage::DiskSpace);
         }
         let (Some(first), Some(last)) = (batches.first(), batches.last()) else { return };
-        let (base_offset, end_offset) = (first.header().base_offset, last.header().end_offset());
+        let base_offset = first.header().base_offset;
+        let end_offset = last.header().end_offset();
         if !are_contiguous(&batches) {
             tracing::error!(
                 partition = self.shared.name(),
@@ -433,18 +434,18 @@ impl Host {
             }
             Shortage::FileDescriptors => "no file can be opened",
         };
-        if self.hindered.replace(turn.now).is_none() {
-            let what = if self.leads() { "leading" } else { "following" };
+        if self.suspended_since.replace(turn.now).is_none() {
+            let what = if self.is_leader() { "leading" } else { "following" };
             tracing::warn!(partition = self.shared.name(), why, "{what} is suspended");
             self.step(turn, Event::Ability(Ability::Hindered), Payload::default());
         }
     }
 
     pub fn tick(&mut self, turn: &mut Turn<'_>) {
-        let is_over = self.hindered.is_some_and(|since| turn.now.since(since) >= HINDERED_MIN);
+        let is_over = self.suspended_since.is_some_and(|since| turn.now.since(since) >= SUSPENSION_MIN);
         if is_over && turn.state.directories.has_room(self.directory) {
-            self.hindered = None;
-            tracing::info!(partition = self.shared.name(), "appending goes on");
+            self.suspended_since = None;
+            tracing::info!(partition = self.shared.name(), "appends resume");
             self.step(turn, Event::Ability(Ability::Able), Payload::default());
         }
         self.step(turn, Event::Tick, Payload::default());
@@ -458,7 +459,7 @@ impl Host {
         reply: oneshot::Sender<Result<Offset, ErrorCode>>,
     ) {
         let token = turn.token();
-        self.replies.insert(token, Reply::Delete(reply));
+        self.pending_requests.insert(token, PendingRequest::Delete(reply));
         self.step(turn, Event::DeleteRecords { token, before }, Payload::default());
     }
 
@@ -475,7 +476,7 @@ impl Host {
     }
 }
 
-fn answer<T>(reply: oneshot::Sender<T>, outcome: T) {
+fn respond<T>(reply: oneshot::Sender<T>, outcome: T) {
     // The caller may be gone.
     let _ = reply.send(outcome);
 }

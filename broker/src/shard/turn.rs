@@ -12,17 +12,17 @@ use vltava_model::{DirectoryId, ErrorCode, NodeId, Offset, TopicPartition};
 use vltava_partition::{Acked, Effect, LogPosition, Time, Token};
 use vltava_threads::queue::{Receiver, Sender};
 
-use super::group::{self, Completion, Groups};
+use super::group::{self, Completion, JournalGroups};
 use super::handle::ShardHandle;
 use super::shared::is_missing;
 use crate::damages::Cause;
-use crate::replication::follower::Report;
+use crate::replication::follower::ProgressReport;
 use crate::shard::proposal::Proposals;
 use crate::state::BrokerState;
 use crate::wake::WakeSet;
 
 /// The delay before a group that a full journal refused is submitted again.
-pub(super) const OFFER_AGAIN: Duration = Duration::from_millis(1);
+pub(super) const RESUBMIT_DELAY: Duration = Duration::from_millis(1);
 
 /// The resources that a host may use during a turn.
 pub struct Turn<'a> {
@@ -31,18 +31,18 @@ pub struct Turn<'a> {
     pub shard: &'a ShardHandle,
     pub proposals: &'a Proposals,
     /// This turn's journal entries.
-    pub groups: &'a mut Groups,
+    pub groups: &'a mut JournalGroups,
     /// Monotonic time.
     pub now: Time,
     /// The cluster's time in milliseconds since 1970, for append times.
     pub wall_ms: i64,
     /// Recovery points that moved.
     pub points: &'a mut Vec<(DirectoryId, TopicPartition, Offset)>,
-    pub(super) tools: &'a mut Tools,
+    pub(super) resources: &'a mut TurnResources,
 }
 
 /// Work that runs once the host's current call has returned.
-pub(super) enum After {
+pub(super) enum DeferredWork {
     Fail(TopicPartition, DirectoryId, String),
     Damaged(TopicPartition, Cause, String),
     SuspendAppends(TopicPartition, Shortage),
@@ -61,26 +61,26 @@ pub enum Shortage {
 pub(super) type Ack = (Token, Result<Acked, ErrorCode>);
 
 /// The buffers, queues and timers that a shard keeps between turns for its hosts.
-pub(super) struct Tools {
+pub(super) struct TurnResources {
     pub origin: Instant,
     pub tokens: u64,
     pub effects: Vec<Effect>,
     pub acks: Vec<Ack>,
-    pub after: Vec<After>,
+    pub deferred: Vec<DeferredWork>,
     pub done: Sender<Completion>,
     pub completions: Receiver<Completion>,
     pub stash: VecDeque<Completion>,
     /// Flush deadlines: one for each relaxed log with unsynced records, and a few stale ones.
-    pub alarms: BTreeSet<(Time, TopicPartition)>,
+    pub flush_timers: BTreeSet<(Time, TopicPartition)>,
     /// Streams to followers that have something to send.
     pub wakes: Vec<Arc<WakeSet>>,
     /// Progress reports for leaders.
-    pub reports: Vec<(NodeId, TopicPartition, Report)>,
+    pub reports: Vec<(NodeId, TopicPartition, ProgressReport)>,
 }
 
-impl Tools {
+impl TurnResources {
     /// Wakes the streams that have data or reports from this turn to send.
-    pub fn tell_peers(&mut self, state: &BrokerState) {
+    pub fn notify_peers(&mut self, state: &BrokerState) {
         for wake in self.wakes.drain(..) {
             wake.wake();
         }
@@ -93,79 +93,92 @@ impl Tools {
 impl Turn<'_> {
     /// A unique id for a request.
     pub fn token(&mut self) -> Token {
-        self.tools.tokens += 1;
-        Token::new(self.tools.tokens)
+        self.resources.tokens += 1;
+        Token::new(self.resources.tokens)
     }
 
     /// Converts an instant to the state machines' time.
     pub fn at(&self, instant: Instant) -> Time {
-        Time::new(instant.saturating_duration_since(self.tools.origin))
+        Time::new(instant.saturating_duration_since(self.resources.origin))
     }
 
     /// An empty buffer, reused to avoid allocations.
     pub fn take_effects(&mut self) -> Vec<Effect> {
-        std::mem::take(&mut self.tools.effects)
+        std::mem::take(&mut self.resources.effects)
     }
 
-    pub fn give_effects(&mut self, effects: Vec<Effect>) {
-        self.tools.effects = effects;
+    pub fn return_effects(&mut self, effects: Vec<Effect>) {
+        self.resources.effects = effects;
     }
 
     /// An empty buffer, reused to avoid allocations.
     pub(super) fn take_acks(&mut self) -> Vec<Ack> {
-        std::mem::take(&mut self.tools.acks)
+        std::mem::take(&mut self.resources.acks)
     }
 
-    pub(super) fn give_acks(&mut self, acks: Vec<Ack>) {
-        self.tools.acks = acks;
+    pub(super) fn return_acks(&mut self, acks: Vec<Ack>) {
+        self.resources.acks = acks;
     }
 
     /// Marks a follower's stream as having data; it is woken once, when the turn ends.
     pub fn wake_later(&mut self, wake: &Arc<WakeSet>, slot: u32) {
-        if wake.note(slot) && !self.tools.wakes.iter().any(|known| Arc::ptr_eq(known, wake)) {
-            self.tools.wakes.push(wake.clone());
+        if wake.note(slot) && !self.resources.wakes.iter().any(|known| Arc::ptr_eq(known, wake)) {
+            self.resources.wakes.push(wake.clone());
         }
     }
 
     /// Queues a progress report to a leader until the turn ends.
-    pub fn report_later(&mut self, leader: NodeId, partition: TopicPartition, report: Report) {
-        self.tools.reports.push((leader, partition, report));
+    pub fn report_later(&mut self, leader: NodeId, partition: TopicPartition, report: ProgressReport) {
+        self.resources.reports.push((leader, partition, report));
     }
 
     /// Sends the queued wake-ups and reports now.
-    pub fn tell_peers(&mut self) {
-        self.tools.tell_peers(self.state);
+    pub fn notify_peers(&mut self) {
+        self.resources.notify_peers(self.state);
     }
 
     /// Defers failing the directory.
     pub fn fail_later(&mut self, partition: TopicPartition, directory: DirectoryId, reason: String) {
-        self.tools.after.push(After::Fail(partition, directory, reason));
+        self.resources.deferred.push(DeferredWork::Fail(partition, directory, reason));
     }
 
     /// Defers the handling of a failed change of the log. Damage and a later release's files take the replica
     /// offline, lack of space suspends appends, and any other error fails the directory.
-    pub fn blame_later(&mut self, partition: TopicPartition, directory: DirectoryId, error: &LogError) {
-        let is_blamed = |after: &After| match after {
-            After::Fail(of, ..) | After::Damaged(of, ..) => *of == partition,
-            After::SuspendAppends(..) | After::Rebuild(_) | After::Settled(_) => false,
+    pub fn handle_error_later(
+        &mut self,
+        partition: TopicPartition,
+        directory: DirectoryId,
+        error: &LogError,
+    ) {
+        let is_handled = |deferred: &DeferredWork| match deferred {
+            DeferredWork::Fail(of, ..) | DeferredWork::Damaged(of, ..) => *of == partition,
+            DeferredWork::SuspendAppends(..) | DeferredWork::Rebuild(_) | DeferredWork::Settled(_) => false,
         };
         match error {
             LogError::Corrupt(damage) => {
-                self.tools.after.push(After::Damaged(partition, Cause::Damage, damage.to_string()));
+                self.resources.deferred.push(DeferredWork::Damaged(
+                    partition,
+                    Cause::Damage,
+                    damage.to_string(),
+                ));
             }
             LogError::Io(error) if NewerFormat::of(error).is_some() => {
-                self.tools.after.push(After::Damaged(partition, Cause::NewerFormat, error.to_string()));
+                self.resources.deferred.push(DeferredWork::Damaged(
+                    partition,
+                    Cause::NewerFormat,
+                    error.to_string(),
+                ));
             }
             LogError::Io(error) if is_missing(error) => {
                 let what = format!("a file is missing: {error}");
-                self.tools.after.push(After::Damaged(partition, Cause::Damage, what));
+                self.resources.deferred.push(DeferredWork::Damaged(partition, Cause::Damage, what));
             }
             LogError::NoRoom => {
                 // In this order: until it is rebuilt, the state machine assumes a change that was not made.
                 self.rebuild_later(partition);
                 self.suspend_appends_later(partition, Shortage::DiskSpace);
             }
-            LogError::FailedBefore if self.tools.after.iter().any(is_blamed) => {}
+            LogError::FailedBefore if self.resources.deferred.iter().any(is_handled) => {}
             LogError::Io(_) | LogError::FailedBefore => {
                 self.fail_later(partition, directory, error.to_string());
             }
@@ -174,21 +187,21 @@ impl Turn<'_> {
 
     /// Defers [`Host::suspend_appends`](super::host::Host::suspend_appends).
     pub fn suspend_appends_later(&mut self, partition: TopicPartition, shortage: Shortage) {
-        self.tools.after.push(After::SuspendAppends(partition, shortage));
+        self.resources.deferred.push(DeferredWork::SuspendAppends(partition, shortage));
     }
 
     /// Defers rebuilding the state machine from the log.
     pub fn rebuild_later(&mut self, partition: TopicPartition) {
-        self.tools.after.push(After::Rebuild(partition));
+        self.resources.deferred.push(DeferredWork::Rebuild(partition));
     }
 
     /// Defers telling the state machine that the whole log is durable.
     pub fn settled_later(&mut self, partition: TopicPartition) {
-        self.tools.after.push(After::Settled(partition));
+        self.resources.deferred.push(DeferredWork::Settled(partition));
     }
 
-    pub fn ring_at(&mut self, at: Time, partition: TopicPartition) {
-        self.tools.alarms.insert((at, partition));
+    pub fn set_flush_timer(&mut self, at: Time, partition: TopicPartition) {
+        self.resources.flush_timers.insert((at, partition));
     }
 
     /// Starts the sync of a relaxed log; `false` if the journal is too busy.
@@ -199,13 +212,14 @@ impl Turn<'_> {
         up_to: LogPosition,
     ) -> bool {
         let Some(journal) = self.state.directories.journal(directory) else { return false };
-        let (files, done) = (point.files.clone(), self.tools.done.clone());
-        let tell = move |result: Result<(), vltava_commitlog::durability::JournalError>| {
+        let files = point.files.clone();
+        let done = self.resources.done.clone();
+        let callback = move |result: Result<(), vltava_commitlog::durability::JournalError>| {
             let outcome = result.map_err(|error| error.to_string());
             // The shard may have exited.
             let _ = done.send(Completion::Sync { directory, partition, host, point, up_to, outcome });
         };
-        journal.sync_files(files, Box::new(tell)).is_ok()
+        journal.sync_files(files, Box::new(callback)).is_ok()
     }
 
     /// Saves a log's epochs on the journal's thread, so that the shard does not block; `false` if the journal
@@ -217,7 +231,7 @@ impl Turn<'_> {
         flushed: Option<(SyncPoint, LogPosition)>,
     ) -> bool {
         let Some(journal) = self.state.directories.journal(directory) else { return false };
-        let done = self.tools.done.clone();
+        let done = self.resources.done.clone();
         let save = move || {
             let outcome = epochs.save();
             // The shard may have exited.
@@ -229,14 +243,14 @@ impl Turn<'_> {
     /// Submits the pending groups and waits briefly for completions. Returns how many groups of `partition`
     /// became durable; `None` if its directory failed.
     pub fn wait_for(&mut self, partition: TopicPartition) -> Option<u32> {
-        self.groups.submit(&self.state.directories, &self.tools.done);
+        self.groups.submit(&self.state.directories, &self.resources.done);
         // A wait for another partition may have stashed this one's completions.
-        match group::take_marks(&mut self.tools.stash, partition) {
+        match group::take_marks(&mut self.resources.stash, partition) {
             Some(0) => {}
             found => return found,
         }
-        let next = self.tools.completions.recv_timeout(OFFER_AGAIN);
-        self.tools.stash.extend(next.ok().flatten());
-        group::take_marks(&mut self.tools.stash, partition)
+        let next = self.resources.completions.recv_timeout(RESUBMIT_DELAY);
+        self.resources.stash.extend(next.ok().flatten());
+        group::take_marks(&mut self.resources.stash, partition)
     }
 }

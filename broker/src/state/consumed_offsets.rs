@@ -40,9 +40,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_holds_for_the_groups_that_gave_it_and_not_for_long() {
+    fn an_offset_is_valid_only_for_its_groups_and_expires() {
         let groups = |names: &[&str]| names.iter().map(|name| (*name).into()).collect::<Arc<[Arc<str>]>>();
-        let (asked_at, lowest) = (Instant::now(), Offset::new(7));
+        let asked_at = Instant::now();
+        let lowest = Offset::new(7);
         let answer = ConsumedOffset { groups: groups(&["audit", "billing"]), lowest, asked_at };
         let allowed = |names: &[&str], later| answer.deletable_below(&groups(names), asked_at + later).get();
         assert_eq!(allowed(&["billing", "audit"], Duration::ZERO), 7);

@@ -20,9 +20,9 @@ pub struct LogEnd {
 }
 
 #[derive(Default)]
-pub struct VerifiedPartitions(Mutex<HashMap<(TopicPartition, ProducerId), Entry>>);
+pub struct VerifiedPartitions(Mutex<HashMap<(TopicPartition, ProducerId), Verification>>);
 
-struct Entry {
+struct Verification {
     producer: ProducerEpoch,
     /// Where the log ended when the coordinator was asked.
     asked_at: LogEnd,
@@ -51,7 +51,7 @@ impl VerifiedPartitions {
         }
         all.insert(
             (partition, producer.id),
-            Entry { producer: producer.epoch, asked_at, is_confirmed: false },
+            Verification { producer: producer.epoch, asked_at, is_confirmed: false },
         );
     }
 
@@ -80,16 +80,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_holds_for_one_transaction_and_leader_epoch() {
+    fn a_confirmation_is_valid_for_one_transaction_and_leader_epoch() {
         let verified = VerifiedPartitions::default();
         let partition = TopicPartition::new(TopicId::new(1), PartitionIndex::new(0));
         let producer = |epoch| Producer { id: ProducerId::new(7), epoch: ProducerEpoch::new(epoch) };
-        let (first, second) = (LeaderEpoch::new(1), LeaderEpoch::new(2));
+        let first = LeaderEpoch::new(1);
+        let second = LeaderEpoch::new(2);
         let log_end = LogEnd { epoch: first, offset: Offset::new(5) };
         let known = |epoch, leader| verified.confirmed(partition, producer(epoch), leader);
 
         verified.ask(partition, producer(0), log_end);
-        assert_eq!(known(0, first), None, "nobody has answered");
+        assert_eq!(known(0, first), None, "no response yet");
         assert!(verified.confirm(partition, producer(0), log_end));
         assert_eq!(known(0, first), Some(log_end));
         assert_eq!((known(1, first), known(0, second)), (None, None));
@@ -100,7 +101,7 @@ mod tests {
         verified.forget(partition, ProducerId::new(7));
         assert!(
             !verified.confirm(partition, producer(0), log_end),
-            "the answer may be about the transaction that has ended"
+            "the response may be about the transaction that has ended"
         );
         assert_eq!(known(0, first), None);
     }

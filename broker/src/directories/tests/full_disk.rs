@@ -43,7 +43,7 @@ fn a_start_on_a_full_disk_has_everything_and_can_delete_it() {
 
 /// After a power loss, another program has taken the space of the records that only the journal has now.
 #[test]
-fn what_the_journal_has_of_a_log_is_kept_until_there_is_room_to_open_it() {
+fn the_frames_of_a_log_are_kept_until_there_is_space_to_open_it() {
     let storage = MemoryStorage::new();
     let directories = open(&storage);
     directories.replay_done();

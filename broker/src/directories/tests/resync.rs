@@ -62,10 +62,11 @@ impl Broker {
 
 /// One sync fails. The broker exits, restarts with the same page cache, and counts the records that it finds.
 /// Then the power fails.
-fn all_that_was_counted_is_there(path: &str, after: u64) {
+fn assert_counted_records_survive(path: &str, after: u64) {
     let storage = MemoryStorage::new();
     let mut broker = Broker::start(&storage);
-    let (path, error) = (path.to_owned(), ErrorKind::Other);
+    let path = path.to_owned();
+    let error = ErrorKind::Other;
     let text = format!("{path} after {after}");
     storage.inject(Fault { at: FaultPoint::SyncData, path, after, times: 1, error });
     let acknowledged = |broker: &mut Broker| (0..400).find(|_| broker.append(1).is_err()).unwrap_or(400);
@@ -90,17 +91,17 @@ fn all_that_was_counted_is_there(path: &str, after: u64) {
 }
 
 #[test]
-fn a_failed_sync_of_the_journal_takes_nothing_that_is_counted_after_a_restart() {
+fn a_failed_journal_sync_loses_nothing_that_a_restart_counts() {
     // Includes the syncs of the second file's header, at its creation and at each reuse.
     for file in ["1.journal", "2.journal", "3.journal"] {
-        (0..6).for_each(|after| all_that_was_counted_is_there(file, after));
+        (0..6).for_each(|after| assert_counted_records_survive(file, after));
     }
-    (0..100).step_by(3).for_each(|after| all_that_was_counted_is_there("journal", after));
+    (0..100).step_by(3).for_each(|after| assert_counted_records_survive("journal", after));
 }
 
 #[test]
-fn a_failed_sync_of_a_segment_takes_nothing_that_is_counted_after_a_restart() {
+fn a_failed_segment_sync_loses_nothing_that_a_restart_counts() {
     for file in [".log", ".check", "checkpoint", DIR] {
-        (0..4).for_each(|after| all_that_was_counted_is_there(file, after));
+        (0..4).for_each(|after| assert_counted_records_survive(file, after));
     }
 }

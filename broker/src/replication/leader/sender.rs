@@ -1,6 +1,6 @@
 //! Sends batches and watermarks to a follower as they arrive, limited by its credit.
 //!
-//! Replicas that a reassignment adds get the remaining capacity: see `copies`.
+//! Replicas that a reassignment adds get the remaining capacity: see `copier`.
 //!
 //! One task for each stream. It does not decide which replicas may follow, and does not track their progress.
 
@@ -20,8 +20,8 @@ use vltava_proto::status;
 use vltava_proto::v1::{FollowReply, LeaderMessage, LogStart, ReplicaData, Watermark, follow_reply};
 
 use super::SLOTS_MAX;
-use super::copies::Copier;
-use super::pace::Leave;
+use super::congestion_window::SendPermission;
+use super::copier::Copier;
 use super::subscription::Subscription;
 use crate::wake::WakeSet;
 
@@ -63,7 +63,7 @@ impl Credit {
 }
 
 /// Messages from the stream's receiving task.
-pub(super) enum ToSender {
+pub(super) enum SenderCommand {
     /// A subscription was accepted, in this slot.
     Join(u32, Subscription),
     /// The follower unsubscribed.
@@ -80,11 +80,11 @@ pub(super) struct Sender {
     backlog: BTreeSet<u32>,
     /// Slots whose watermark moved without data, or will. Shards do not wake this task for that, since more
     /// data usually follows.
-    unsettled: BTreeSet<u32>,
+    pending_watermarks: BTreeSet<u32>,
     /// Slots that the shard ended before their `Join` arrived.
     ended: BTreeSet<u32>,
-    /// The current polling interval for `unsettled`.
-    look_again: Duration,
+    /// The current polling interval for `pending_watermarks`.
+    poll_interval: Duration,
     wake: Arc<WakeSet>,
     credit: Arc<Credit>,
     copier: Copier,
@@ -101,40 +101,44 @@ impl Sender {
         copier: Copier,
         out: mpsc::Sender<Result<LeaderMessage, Status>>,
     ) -> Self {
-        let (slots, look_again) = (BTreeMap::new(), WATERMARK_DELAY);
-        let (backlog, unsettled, ended) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-        Self { slots, backlog, unsettled, ended, look_again, wake, credit, copier, out }
+        let slots = BTreeMap::new();
+        let poll_interval = WATERMARK_DELAY;
+        let backlog = BTreeSet::new();
+        let pending_watermarks = BTreeSet::new();
+        let ended = BTreeSet::new();
+        Self { slots, backlog, pending_watermarks, ended, poll_interval, wake, credit, copier, out }
     }
 
     /// Runs until the control channel or the outgoing stream closes.
-    pub(super) async fn run(mut self, mut joined: mpsc::Receiver<ToSender>) {
-        let (mut cold, mut copy): (Option<ColdRead>, Option<ColdRead>) = (None, None);
+    pub(super) async fn run(mut self, mut joined: mpsc::Receiver<SenderCommand>) {
+        let mut cold: Option<ColdRead> = None;
+        let mut copy: Option<ColdRead> = None;
         let mut copy_at: Option<Instant> = None;
         let mut flush_at: Option<Instant> = None;
         loop {
             let mut message = LeaderMessage::default();
             tokio::select! {
                 biased;
-                what = joined.recv() => match what {
-                    Some(what) => self.take(what, &mut message),
+                command = joined.recv() => match command {
+                    Some(command) => self.handle(command, &mut message),
                     None => return,
                 },
                 () = self.wake.wait() => {
                     self.backlog.extend(self.wake.take());
                     self.end(self.wake.take_ended(), &mut message);
                 }
-                read = end_of(&mut cold), if cold.is_some() => {
+                read = finish_read(&mut cold), if cold.is_some() => {
                     cold = None;
                     if let Ok((slot, read)) = read {
-                        self.ship_cold(slot, read, &mut message);
+                        self.add_cold_read(slot, read, &mut message);
                     }
                 }
-                read = end_of(&mut copy), if copy.is_some() => {
+                read = finish_read(&mut copy), if copy.is_some() => {
                     copy = None;
-                    self.ship_copy(read.ok(), &mut message);
+                    self.add_copy(read.ok(), &mut message);
                 }
                 () = self.credit.granted.notified(), if !self.backlog.is_empty() || self.copier.has_work() => {}
-                () = self.copier.landed(), if self.copier.has_work() => {}
+                () = self.copier.piece_synced(), if self.copier.has_work() => {}
                 () = sleep_until(copy_at), if copy_at.is_some() => {}
                 () = sleep_until(flush_at), if flush_at.is_some() => {
                     flush_at = None;
@@ -147,9 +151,9 @@ impl Sender {
             if message.data.is_empty() && cold.is_none() && copy.is_none() && self.copier.has_work() {
                 (copy, copy_at) = self.begin_copy();
             }
-            if !self.unsettled.is_empty() {
-                let look_again = Instant::now() + self.look_again;
-                flush_at = Some(flush_at.map_or(look_again, |at| at.min(look_again)));
+            if !self.pending_watermarks.is_empty() {
+                let poll_at = Instant::now() + self.poll_interval;
+                flush_at = Some(flush_at.map_or(poll_at, |at| at.min(poll_at)));
             }
             if message != LeaderMessage::default() && self.out.send(Ok(message)).await.is_err() {
                 return;
@@ -157,22 +161,22 @@ impl Sender {
         }
     }
 
-    fn take(&mut self, what: ToSender, message: &mut LeaderMessage) {
-        match what {
-            ToSender::Join(slot, subscription) => {
+    fn handle(&mut self, command: SenderCommand, message: &mut LeaderMessage) {
+        match command {
+            SenderCommand::Join(slot, subscription) => {
                 self.slots.insert(slot, subscription);
                 if self.ended.remove(&slot) {
                     self.drop_slot(slot, message);
                 }
             }
-            ToSender::Leave(slot) => {
+            SenderCommand::Leave(slot) => {
                 self.slots.remove(&slot);
                 self.copier.forget(slot);
                 self.backlog.remove(&slot);
-                self.unsettled.remove(&slot);
+                self.pending_watermarks.remove(&slot);
             }
-            ToSender::Reply(reply) => message.replies.push(reply),
-            ToSender::LogStart(log_start) => message.log_starts.push(log_start),
+            SenderCommand::Reply(reply) => message.replies.push(reply),
+            SenderCommand::LogStart(log_start) => message.log_starts.push(log_start),
         }
     }
 
@@ -198,7 +202,7 @@ impl Sender {
             if subscription.next >= end {
                 self.backlog.remove(&slot);
                 if subscription.awaits_watermark() {
-                    self.unsettled.insert(slot);
+                    self.pending_watermarks.insert(slot);
                 }
                 continue;
             }
@@ -211,12 +215,12 @@ impl Sender {
             let read = subscription.reader.tail_batches(next, max, end).filter(|read| read.first >= log_end);
             if let Some(read) = read {
                 filled += read.batches.iter().map(Bytes::len).sum::<usize>();
-                self.ship(slot, read.batches, read.end, message);
-            } else if self.copier.reads(slot) {
+                self.add_batches(slot, read.batches, read.end, message);
+            } else if self.copier.is_reading(slot) {
                 // The next offset is known only once that read is sent.
                 self.backlog.remove(&slot);
-            } else if self.copier.is_copy(subscription) && !subscription.joins_now() {
-                self.copier.line_up(slot);
+            } else if self.copier.is_copy(subscription) && !subscription.is_joining() {
+                self.copier.enqueue(slot);
                 self.backlog.remove(&slot);
             } else if cold.is_none() {
                 let reader = subscription.reader.clone();
@@ -235,26 +239,28 @@ impl Sender {
         while let Some(slot) = self.copier.first(now) {
             let copier = &self.copier;
             let waits = |it: &mut Subscription| {
-                it.next < it.shared.log_end() && !it.joins_now() && copier.is_copy(it)
+                it.next < it.shared.log_end() && !it.is_joining() && copier.is_copy(it)
             };
             let Some(subscription) = self.slots.get_mut(&slot).and_then(|it| waits(it).then_some(it)) else {
-                self.copier.leave_line(slot);
+                self.copier.dequeue(slot);
                 self.wake.mark(slot);
                 continue;
             };
-            let (next, log_end, end) =
-                (subscription.next, subscription.log_end, subscription.shared.log_end());
+            let next = subscription.next;
+            let log_end = subscription.log_end;
+            let end = subscription.shared.log_end();
             // The other half is reserved for replicas that are or were in sync.
             let granted = self.credit.left().div_ceil(2);
-            let bytes = match self.copier.leave(next, end, now) {
-                Leave::Send(bytes) => bytes.min(granted),
-                Leave::At(at) => return (None, Some(at)),
-                Leave::WhenSynced => return (None, None),
+            let bytes = match self.copier.permission(next, end, now) {
+                SendPermission::Send(bytes) => bytes.min(granted),
+                SendPermission::At(at) => return (None, Some(at)),
+                SendPermission::WhenSynced => return (None, None),
             };
             if bytes == 0 {
                 return (None, None);
             }
-            let (reader, max) = (subscription.reader.clone(), usize::try_from(bytes).unwrap_or(usize::MAX));
+            let reader = subscription.reader.clone();
+            let max = usize::try_from(bytes).unwrap_or(usize::MAX);
             self.copier.begin(slot, now);
             let read = move || (slot, reader.read_behind(log_end, next, max, end));
             return (Some(vltava_threads::offload(read)), None);
@@ -263,25 +269,26 @@ impl Sender {
     }
 
     /// Puts a piece of a copy into the message.
-    fn ship_copy(
-        &mut self,
-        read: Option<(u32, Result<ReadBatches, ReadError>)>,
-        message: &mut LeaderMessage,
-    ) {
+    fn add_copy(&mut self, read: Option<(u32, Result<ReadBatches, ReadError>)>, message: &mut LeaderMessage) {
         let begun = self.copier.end();
         let Some((slot, read)) = read else { return };
         let bytes = read.as_ref().map_or(0, |read| read.bytes.len() as u64);
-        self.ship_cold(slot, read, message);
+        self.add_cold_read(slot, read, message);
         if let Some(subscription) = self.slots.get_mut(&slot) {
             self.copier.sent(slot, subscription, bytes, begun);
         }
     }
 
     /// Puts what was read from disk into the message.
-    fn ship_cold(&mut self, slot: u32, read: Result<ReadBatches, ReadError>, message: &mut LeaderMessage) {
+    fn add_cold_read(
+        &mut self,
+        slot: u32,
+        read: Result<ReadBatches, ReadError>,
+        message: &mut LeaderMessage,
+    ) {
         let Some(subscription) = self.slots.get(&slot) else { return };
         match read {
-            Ok(read) => self.ship(slot, vec![read.bytes], read.end, message),
+            Ok(read) => self.add_batches(slot, vec![read.bytes], read.end, message),
             Err(ReadError::OutOfRange { .. }) => {
                 // Retention deleted the offset: the follower resubscribes and is told where to start.
                 self.drop_slot(slot, message);
@@ -294,7 +301,7 @@ impl Sender {
     }
 
     /// Puts the batches up to `end` into the message, without copying the pieces.
-    fn ship(&mut self, slot: u32, pieces: Vec<Bytes>, end: Offset, message: &mut LeaderMessage) {
+    fn add_batches(&mut self, slot: u32, pieces: Vec<Bytes>, end: Offset, message: &mut LeaderMessage) {
         let Some(subscription) = self.slots.get_mut(&slot) else { return };
         // This leadership check also covers the batches, which were read before it.
         let Some(watermark) = subscription.take_watermark(slot) else {
@@ -308,9 +315,9 @@ impl Sender {
             self.copier.count(spent);
         }
         (subscription.next, subscription.log_end) = (end, end);
-        subscription.shipped = Instant::now();
-        self.unsettled.insert(slot);
-        self.look_again = WATERMARK_DELAY;
+        subscription.last_sent = Instant::now();
+        self.pending_watermarks.insert(slot);
+        self.poll_interval = WATERMARK_DELAY;
         message.data.extend(pieces.into_iter().map(|batches| ReplicaData {
             slot,
             batches,
@@ -335,8 +342,9 @@ impl Sender {
         self.slots.remove(&slot);
         self.copier.forget(slot);
         self.backlog.remove(&slot);
-        self.unsettled.remove(&slot);
-        let detail = status::detail(ErrorCode::NotLeaderOrFollower, "the subscription ended: subscribe anew");
+        self.pending_watermarks.remove(&slot);
+        let detail =
+            status::detail(ErrorCode::NotLeaderOrFollower, "the subscription ended: subscribe again");
         message.replies.push(FollowReply { slot, outcome: Some(follow_reply::Outcome::Error(detail)) });
     }
 
@@ -344,10 +352,12 @@ impl Sender {
     /// move again.
     fn flush_watermarks(&mut self, message: &mut LeaderMessage) {
         let now = Instant::now();
-        let (slots, told, mut ended) = (&mut self.slots, message.watermarks.len(), Vec::new());
-        self.unsettled.retain(|slot| {
+        let slots = &mut self.slots;
+        let sent = message.watermarks.len();
+        let mut ended = Vec::new();
+        self.pending_watermarks.retain(|slot| {
             let Some(subscription) = slots.get_mut(slot) else { return false };
-            if now < subscription.shipped + WATERMARK_DELAY {
+            if now < subscription.last_sent + WATERMARK_DELAY {
                 return true;
             }
             if subscription.is_stale() {
@@ -359,14 +369,14 @@ impl Sender {
             subscription.awaits_watermark()
         });
         ended.into_iter().for_each(|slot| self.drop_slot(slot, message));
-        self.look_again = match message.watermarks.len() > told {
+        self.poll_interval = match message.watermarks.len() > sent {
             true => WATERMARK_DELAY,
-            false => (2 * self.look_again).min(WATERMARK_DELAY_MAX),
+            false => (2 * self.poll_interval).min(WATERMARK_DELAY_MAX),
         };
     }
 }
 
-async fn end_of(read: &mut Option<ColdRead>) -> <ColdRead as Future>::Output {
+async fn finish_read(read: &mut Option<ColdRead>) -> <ColdRead as Future>::Output {
     read.as_mut().expect("guarded by the condition").await
 }
 

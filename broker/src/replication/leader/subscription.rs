@@ -20,11 +20,11 @@ pub(super) struct Subscription {
     pub sent_watermark: Offset,
     pub sent_log_start: Offset,
     /// When data was last sent.
-    pub shipped: Instant,
+    pub last_sent: Instant,
     /// Whether a reassignment adds this replica, cached for that metadata offset.
     pub is_copy: (Option<MetadataOffset>, bool),
     /// Until when it is treated as in sync, although it is not yet.
-    pub joins_until: Option<Instant>,
+    pub joining_until: Option<Instant>,
 }
 
 impl Subscription {
@@ -40,14 +40,15 @@ impl Subscription {
     }
 
     /// Whether it is about to join the ISR.
-    pub(super) fn joins_now(&self) -> bool {
-        self.joins_until.is_some_and(|until| Instant::now() < until)
+    pub(super) fn is_joining(&self) -> bool {
+        self.joining_until.is_some_and(|until| Instant::now() < until)
     }
 
     /// The watermarks for the follower; `None` if this broker no longer leads in that epoch. It may be a
     /// follower by now, and then its watermarks belong to another log than the one that it sent.
     pub(super) fn take_watermark(&mut self, slot: u32) -> Option<Watermark> {
-        let (high_watermark, log_start) = (self.shared.high_watermark(), self.shared.log_start());
+        let high_watermark = self.shared.high_watermark();
+        let log_start = self.shared.log_start();
         // Check after reading the offsets: a shard gives up leadership before it publishes later offsets.
         if self.shared.leader_epoch() != Some(self.epoch) {
             return None;

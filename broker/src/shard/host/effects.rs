@@ -9,7 +9,9 @@ use vltava_model::batch::Batch;
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset};
 use vltava_partition::{Effect, Event, Standing as Role, SubscribeReply, Token};
 
-use super::{Carried, DELETION_WAIT, Deletion, Flush, Host, Payload, Reply, Subscriber, answer};
+use super::{
+    DELETION_TIMEOUT, Deletion, FlushState, Host, Payload, PendingRequest, StepStatus, Subscriber, respond,
+};
 use crate::replication::follower::{FollowSpec, SuspendSpec};
 use crate::shard::command::{Produced, SubscribeOutcome, Unacknowledged};
 use crate::shard::convert::local_log;
@@ -20,7 +22,7 @@ use crate::shard::turn::{Shortage, Turn};
 
 impl Host {
     pub(super) fn run(&mut self, turn: &mut Turn<'_>, effect: Effect, payload: &mut Payload) {
-        if payload.carried == Carried::Failed {
+        if payload.status == StepStatus::Failed {
             // Never acknowledge what was not written.
             if let Effect::Ack { token, .. } = effect {
                 payload.acks.push((token, Err(ErrorCode::KafkaStorageError)));
@@ -43,11 +45,12 @@ impl Host {
             },
             Effect::AssignEpoch { epoch, start } => self.log.assign_epoch(epoch, start),
             Effect::Ack { token, result } => payload.acks.push((token, result)),
-            Effect::SubscribeReply { token, reply } => self.answer_subscription(token, reply),
+            Effect::SubscribeReply { token, reply } => self.respond_to_subscription(token, reply),
             Effect::DropFollower { subscription, .. } => self.drop_subscriber(subscription),
             Effect::ProposeIsr { proposal, leader_epoch, partition_epoch, isr } => {
                 turn.state.metrics.isr_proposals.add(1);
-                let (partition, shard) = (self.partition, turn.shard.clone());
+                let partition = self.partition;
+                let shard = turn.shard.clone();
                 let proposal =
                     Proposal { partition, id: proposal, leader_epoch, partition_epoch, isr, shard };
                 // The receiver lives as long as the broker.
@@ -87,7 +90,7 @@ impl Host {
             Effect::ReportProgress { .. } => self.report(turn),
             // Published once, after the step.
             Effect::WatermarkMoved { .. } => {}
-            Effect::StandingChanged(role) => self.show_role(turn, role),
+            Effect::StandingChanged(role) => self.publish_role(turn, role),
             Effect::Alarm(alarm) => {
                 tracing::error!(partition = self.shared.name(), ?alarm, "replication alarm");
                 turn.state.metrics.alarms.add(1);
@@ -98,10 +101,10 @@ impl Host {
     fn append_all(&mut self, turn: &mut Turn<'_>, payload: &mut Payload) {
         let batches = std::mem::take(&mut payload.batches);
         let mut rest = &batches[..];
-        while !rest.is_empty() && payload.carried == Carried::Out {
+        while !rest.is_empty() && payload.status == StepStatus::Ok {
             rest = &rest[self.append(turn, rest, payload)..];
         }
-        if payload.carried == Carried::Out {
+        if payload.status == StepStatus::Ok {
             self.flush_if_due(turn);
         }
     }
@@ -116,7 +119,7 @@ impl Host {
                 return run.batches;
             }
             Err(AppendError::DiskFull) => {
-                payload.carried = Carried::Failed;
+                payload.status = StepStatus::Failed;
                 self.refuse_unwritten();
                 // In this order: until it is rebuilt, the state machine counts records that were not written.
                 turn.rebuild_later(self.partition);
@@ -124,14 +127,14 @@ impl Host {
             }
             Err(AppendError::NoDescriptors) => {
                 turn.state.metrics.refused_no_descriptors.add(1);
-                payload.carried = Carried::Failed;
+                payload.status = StepStatus::Failed;
                 self.refuse_unwritten();
                 turn.rebuild_later(self.partition);
                 turn.suspend_appends_later(self.partition, Shortage::FileDescriptors);
             }
             Err(AppendError::Failed(error)) => self.failed(turn, payload, &error),
             Err(error) => {
-                payload.carried = Carried::Failed;
+                payload.status = StepStatus::Failed;
                 turn.fail_later(self.partition, self.directory, error.to_string());
             }
         }
@@ -142,18 +145,17 @@ impl Host {
     /// written.
     fn refuse_unwritten(&mut self) {
         let end = self.log.log_end();
-        let is_unwritten =
-            |reply: &Reply| matches!(reply, Reply::Produce { place: Some(at), .. } if *at >= end);
-        for (_, reply) in self.replies.extract_if(.., |_, reply| is_unwritten(reply)) {
-            if let Reply::Produce { reply, .. } = reply {
-                answer(reply, Err(Unacknowledged::Refused(ErrorCode::KafkaStorageError)));
+        let is_unwritten = |reply: &PendingRequest| matches!(reply, PendingRequest::Produce { place: Some(at), .. } if *at >= end);
+        for (_, reply) in self.pending_requests.extract_if(.., |_, reply| is_unwritten(reply)) {
+            if let PendingRequest::Produce { reply, .. } = reply {
+                respond(reply, Err(Unacknowledged::Refused(ErrorCode::KafkaStorageError)));
             }
         }
     }
 
     fn failed(&mut self, turn: &mut Turn<'_>, payload: &mut Payload, error: &LogError) {
-        payload.carried = Carried::Failed;
-        turn.blame_later(self.partition, self.directory, error);
+        payload.status = StepStatus::Failed;
+        turn.handle_error_later(self.partition, self.directory, error);
     }
 
     fn appended(&mut self, turn: &mut Turn<'_>, appended: Appended) {
@@ -165,18 +167,18 @@ impl Host {
             self.journal(turn, self.epoch(), body);
             return;
         }
-        let (Flush::Idle { records } | Flush::UnderWay { records }) = &mut self.flush;
+        let (FlushState::Idle { records } | FlushState::InFlight { records }) = &mut self.flush;
         *records += end.since(base);
         if self.unsynced_since.is_none() {
             self.unsynced_since = Some(turn.now);
-            self.set_alarm(turn);
+            self.schedule_flush(turn);
         }
     }
 
     /// Syncs a relaxed log that has reached `flush.messages`. Call only when the log has all records that the
     /// state machine counts.
     pub(super) fn flush_if_due(&mut self, turn: &mut Turn<'_>) {
-        if let Flush::Idle { records } = self.flush
+        if let FlushState::Idle { records } = self.flush
             && !self.assign.config.is_synced()
             && records >= self.assign.config.flush_messages
         {
@@ -201,7 +203,7 @@ impl Host {
         turn.state.directories.forget_synced(self.partition);
         // Every new follower truncates its log; most lose nothing.
         if to < self.log.log_end() {
-            tracing::info!(partition = self.shared.name(), from = %self.log.log_end(), %to, "cutting the log to where it agrees with the leader's");
+            tracing::info!(partition = self.shared.name(), from = %self.log.log_end(), %to, "truncating the log to where it agrees with the leader's");
         }
         let cut = self.log.truncate_to(to, self.epoch(), turn.wall_ms);
         turn.points.push((self.directory, self.partition, self.log.recovery_point()));
@@ -210,18 +212,18 @@ impl Host {
             // The offset was inside a batch, so more was removed than requested: rebuild the state machine
             // from the log.
             Ok(_) => {
-                payload.carried = Carried::Failed;
+                payload.status = StepStatus::Failed;
                 turn.rebuild_later(self.partition);
             }
-            Err(error) => self.not_cut(turn, payload, &error),
+            Err(error) => self.truncation_failed(turn, payload, &error),
         }
     }
 
     /// A journaled truncation or reset failed. After `NoRoom` the log is unchanged, and a replay must not
     /// apply the frame later, when the log may have grown.
-    fn not_cut(&mut self, turn: &mut Turn<'_>, payload: &mut Payload, error: &LogError) {
+    fn truncation_failed(&mut self, turn: &mut Turn<'_>, payload: &mut Payload, error: &LogError) {
         if let LogError::NoRoom = error {
-            self.hand_over_to_segments(turn);
+            self.journal_segment_sync(turn);
         }
         self.failed(turn, payload, error);
     }
@@ -231,7 +233,7 @@ impl Host {
         self.journal(turn, self.epoch(), EntryBody::Empty);
         self.settle(turn);
         turn.state.directories.forget_synced(self.partition);
-        tracing::info!(partition = self.shared.name(), %offset, "beginning anew where the leader's log begins");
+        tracing::info!(partition = self.shared.name(), %offset, "deleting the log and restarting at the leader's log start");
         match self.log.delete_all_and_start_at(offset, self.epoch()) {
             Ok(()) => {
                 // Later appends may be journaled in the same epoch: a replay must see that they follow the
@@ -240,7 +242,7 @@ impl Host {
                 self.settle(turn);
                 turn.settled_later(self.partition);
             }
-            Err(error) => self.not_cut(turn, payload, &error),
+            Err(error) => self.truncation_failed(turn, payload, &error),
         }
     }
 
@@ -278,28 +280,24 @@ impl Host {
         token: Token,
         result: Result<vltava_partition::Acked, ErrorCode>,
     ) {
-        match self.replies.remove(&token) {
-            Some(Reply::Produce { reply, place }) => {
-                let produced = |acked: vltava_partition::Acked| Produced {
-                    base_offset: acked.base_offset,
-                    log_start: acked.log_start,
-                };
+        match self.pending_requests.remove(&token) {
+            Some(PendingRequest::Produce { reply, place }) => {
                 let why = if place.is_some() { Unacknowledged::InDoubt } else { Unacknowledged::Refused };
-                answer(reply, result.map(produced).map_err(why));
+                respond(reply, result.map(produced).map_err(why));
             }
-            Some(Reply::Delete(reply)) => match result {
+            Some(PendingRequest::Delete(reply)) => match result {
                 Ok(acked) => {
-                    let deadline = turn.now.after(DELETION_WAIT);
+                    let deadline = turn.now.after(DELETION_TIMEOUT);
                     self.deletions.push(Deletion { log_start: acked.log_start, deadline, reply });
                 }
-                Err(code) => answer(reply, Err(code)),
+                Err(code) => respond(reply, Err(code)),
             },
-            Some(Reply::Subscribe(_)) | None => {}
+            Some(PendingRequest::Subscribe(_)) | None => {}
         }
     }
 
-    fn answer_subscription(&mut self, token: Token, outcome: SubscribeReply) {
-        let Some(Reply::Subscribe(request)) = self.replies.remove(&token) else { return };
+    fn respond_to_subscription(&mut self, token: Token, outcome: SubscribeReply) {
+        let Some(PendingRequest::Subscribe(request)) = self.pending_requests.remove(&token) else { return };
         let outcome = match outcome {
             SubscribeReply::Accepted { from, high_watermark, log_start } => {
                 self.follower_starts.insert(request.follower.node, request.log_start);
@@ -315,7 +313,7 @@ impl Host {
             SubscribeReply::StartAt(offset) => SubscribeOutcome::StartAt(offset),
             SubscribeReply::Refused(code) => SubscribeOutcome::Refused(code),
         };
-        answer(request.reply, outcome);
+        respond(request.reply, outcome);
     }
 
     /// Ends a follower's subscription.
@@ -326,7 +324,7 @@ impl Host {
         let Subscriber { wake, slot, .. } = self.subscribers.swap_remove(place);
         // A follower learns of a new leader from metadata. Under the same leader it would wait forever for
         // data.
-        if self.leads() {
+        if self.is_leader() {
             wake.end(slot);
         }
     }
@@ -338,11 +336,11 @@ impl Host {
             turn.state.followers.unfollow(other, self.partition);
         }
         // Earlier progress reports must not arrive after the subscription.
-        turn.tell_peers();
+        turn.notify_peers();
         turn.state.followers.follow(leader, spec);
     }
 
-    fn show_role(&mut self, turn: &mut Turn<'_>, role: Role) {
+    fn publish_role(&mut self, turn: &mut Turn<'_>, role: Role) {
         let reader = self.reader.clone();
         let standing = match role {
             Role::Leading { epoch, epoch_start } => {
@@ -367,4 +365,8 @@ impl Host {
             subscriber.wake.mark(subscriber.slot);
         }
     }
+}
+
+fn produced(acked: vltava_partition::Acked) -> Produced {
+    Produced { base_offset: acked.base_offset, log_start: acked.log_start }
 }

@@ -5,21 +5,22 @@
 
 use std::collections::VecDeque;
 
+use tokio::sync::oneshot;
 use vltava_commitlog::log::ProducerCheck;
 use vltava_model::ErrorCode;
 use vltava_partition::{AwaitCommitted, Effect, Event};
 
-use super::{Host, Payload, Reply, answer};
-use crate::shard::command::{Origin, Produce, Unacknowledged};
+use super::{Host, Payload, PendingRequest, respond};
+use crate::shard::command::{Origin, Produce, Produced, Unacknowledged};
 use crate::shard::turn::{Shortage, Turn};
 
 impl Host {
     /// Takes requests from the front: as many as can be appended together, and at least one.
     pub fn produce(&mut self, turn: &mut Turn<'_>, requests: &mut VecDeque<Produce>) {
-        if self.leads() && !turn.state.directories.has_room(self.directory) {
+        if self.is_leader() && !turn.state.directories.has_room(self.directory) {
             for request in requests.drain(..) {
                 turn.state.metrics.refused_full_disk.add(1);
-                answer(request.reply, Err(Unacknowledged::Refused(ErrorCode::KafkaStorageError)));
+                respond(request.reply, Err(Unacknowledged::Refused(ErrorCode::KafkaStorageError)));
             }
             return self.suspend_appends(turn, Shortage::DiskSpace);
         }
@@ -31,17 +32,18 @@ impl Host {
         {
             self.place(turn, check, request, &mut effects, &mut payload);
         }
-        self.carry_out(turn, effects, payload);
+        self.run_effects(turn, effects, payload);
     }
 
     /// Checks a batch as if the pending ones were appended; `None` if it must be checked again after they
     /// are.
     fn check(&self, pending: &Payload, request: &Produce) -> Option<ProducerCheck> {
-        if !self.leads() {
+        if !self.is_leader() {
             // The state machine returns the error.
             return Some(ProducerCheck::Append);
         }
-        let (producers, pending) = (self.log.producers(), &pending.batches);
+        let producers = self.log.producers();
+        let pending = &pending.batches;
         match &request.origin {
             Origin::Client { joined_at } => {
                 producers.check_behind(pending, request.batch.header(), *joined_at)
@@ -65,7 +67,6 @@ impl Host {
         let Produce { batch, acks, expected_epoch, reply, .. } = request;
         let token = turn.token();
         let deadline = turn.at(request.deadline);
-        let refuse = |reply, code| answer(reply, Err(Unacknowledged::Refused(code)));
         let (mut place, event) = match check {
             ProducerCheck::Append => {
                 let produce = vltava_partition::Produce {
@@ -98,6 +99,10 @@ impl Host {
             self.shared.traffic().produced(batch.header().record_count, batch.bytes().len());
             payload.batches.push(batch);
         }
-        self.replies.insert(token, Reply::Produce { reply, place });
+        self.pending_requests.insert(token, PendingRequest::Produce { reply, place });
     }
+}
+
+fn refuse(reply: oneshot::Sender<Result<Produced, Unacknowledged>>, code: ErrorCode) {
+    respond(reply, Err(Unacknowledged::Refused(code)))
 }

@@ -11,8 +11,8 @@ use vltava_model::{DirectoryId, LeaderEpoch, TopicPartition};
 use vltava_storage::is_full;
 
 use super::Worker;
-use crate::damages::{Cause, Verdict};
-use crate::directories::{BeginAnewError, Journaling, OpenLogError};
+use crate::damages::{Cause, RepairAction};
+use crate::directories::{Journaling, OpenLogError, RecreateError};
 use crate::shard::command::Assign;
 use crate::shard::convert::log_config;
 use crate::shard::host::Host;
@@ -46,13 +46,13 @@ impl Worker {
 
     /// Applies committed metadata to a partition.
     pub(super) fn assign(&mut self, assign: Assign) {
-        if !self.with(assign.partition, |host, turn| host.assign(turn, assign.clone())) {
-            self.begin(assign);
+        if !self.with_host(assign.partition, |host, turn| host.assign(turn, assign.clone())) {
+            self.open_or_repair(assign);
         }
     }
 
     /// Opens a replica, unless damage or a failed directory prevents it.
-    fn begin(&mut self, assign: Assign) {
+    fn open_or_repair(&mut self, assign: Assign) {
         let partition = assign.partition;
         let works = |directory: &DirectoryId| !self.state.directories.has_failed(*directory);
         let Some(directory) = assign.directory.filter(works) else {
@@ -62,47 +62,47 @@ impl Worker {
             );
             return assign.shared.set_standing(Standing::Offline);
         };
-        let was_waiting = self.waiting.remove(&partition).is_some();
-        match self.state.damages.verdict(partition, self.state.node_id, &assign.image) {
-            Verdict::Open => self.open(assign, directory, Scan::Needed),
-            Verdict::BeginAnew => self.begin_anew(assign, directory),
-            Verdict::Unrecorded | Verdict::LeftAlone => self.wait(assign),
-            Verdict::Leaderless if !was_waiting && self.may_be_restored(&assign, directory) => {
+        let was_offline = self.offline.remove(&partition).is_some();
+        match self.state.damages.action(partition, self.state.node_id, &assign.image) {
+            RepairAction::Open => self.open(assign, directory, Scan::Needed),
+            RepairAction::Recreate => self.recreate(assign, directory),
+            RepairAction::Unrecorded | RepairAction::NewerFormat => self.keep_offline(assign),
+            RepairAction::Leaderless if !was_offline && self.may_be_restored(&assign, directory) => {
                 tracing::info!(
                     partition = assign.shared.name(),
                     "the replica was damaged and is not marked so any more: reading all of it"
                 );
                 self.open(assign, directory, Scan::All);
             }
-            Verdict::Leaderless => {
-                self.advise(&assign, directory);
-                self.wait(assign);
+            RepairAction::Leaderless => {
+                self.log_advice(&assign, directory);
+                self.keep_offline(assign);
             }
         }
     }
 
-    fn wait(&mut self, assign: Assign) {
+    fn keep_offline(&mut self, assign: Assign) {
         assign.shared.set_standing(Standing::Offline);
-        self.waiting.insert(assign.partition, assign);
+        self.offline.insert(assign.partition, assign);
     }
 
     /// Retries recreating the damaged replicas that metadata already allow to be deleted.
-    pub(super) fn try_again(&mut self) {
+    pub(super) fn retry_recreate(&mut self) {
         let me = self.state.node_id;
         let due = |assign: &&Assign| {
-            self.state.damages.verdict(assign.partition, me, &assign.image) == Verdict::BeginAnew
+            self.state.damages.action(assign.partition, me, &assign.image) == RepairAction::Recreate
         };
-        let due: Vec<Assign> = self.waiting.values().filter(due).cloned().collect();
+        let due: Vec<Assign> = self.offline.values().filter(due).cloned().collect();
         for assign in due {
-            self.begin(assign);
+            self.open_or_repair(assign);
         }
     }
 
     /// Retries opening the replicas that wait for disk space.
-    pub(super) fn open_roomless(&mut self) {
-        for partition in std::mem::take(&mut self.roomless) {
-            if let Some(assign) = self.waiting.get(&partition).cloned() {
-                self.begin(assign);
+    pub(super) fn retry_open(&mut self) {
+        for partition in std::mem::take(&mut self.awaiting_space) {
+            if let Some(assign) = self.offline.get(&partition).cloned() {
+                self.open_or_repair(assign);
             }
         }
     }
@@ -110,7 +110,8 @@ impl Worker {
     /// Whether this was the only complete replica, and an operator has removed its damage marker after
     /// restoring it.
     fn may_be_restored(&self, assign: &Assign, directory: DirectoryId) -> bool {
-        let (partition, me) = (assign.partition, self.state.node_id);
+        let partition = assign.partition;
+        let me = self.state.node_id;
         let counts = assign.image.damaged.iter().any(|damaged| damaged.node == me && damaged.was_eligible);
         counts && matches!(self.state.directories.damage_mark(directory, partition), Ok(None))
     }
@@ -120,24 +121,36 @@ impl Worker {
         let log = match self.open_log(&assign, directory, scan) {
             Ok(log) => log,
             Err(OpenLogError::Newer(what)) => {
-                self.found(&assign.shared, directory, self.untold(&assign), Cause::NewerFormat, &what);
-                return self.wait(assign);
+                self.record_damage(
+                    &assign.shared,
+                    directory,
+                    self.damage_epoch(&assign),
+                    Cause::NewerFormat,
+                    &what,
+                );
+                return self.keep_offline(assign);
             }
             Err(OpenLogError::Damaged(what)) => {
                 let recorded = assign.image.is_damaged(self.state.node_id);
-                self.found(&assign.shared, directory, self.untold(&assign), Cause::Damage, &what);
+                self.record_damage(
+                    &assign.shared,
+                    directory,
+                    self.damage_epoch(&assign),
+                    Cause::Damage,
+                    &what,
+                );
                 if recorded && assign.image.leader.is_none() {
-                    self.advise(&assign, directory);
+                    self.log_advice(&assign, directory);
                 }
-                return self.wait(assign);
+                return self.keep_offline(assign);
             }
             Err(OpenLogError::NoRoom) => {
                 tracing::warn!(
                     partition = assign.shared.name(),
                     "no room on the disk to open the replica: it stays offline until there is some"
                 );
-                self.roomless.insert(partition);
-                return self.wait(assign);
+                self.awaiting_space.insert(partition);
+                return self.keep_offline(assign);
             }
             Err(OpenLogError::Io(error)) => {
                 tracing::error!(partition = assign.shared.name(), %error, "cannot open the log: its directory goes offline");
@@ -147,21 +160,18 @@ impl Worker {
             }
         };
         if scan == Scan::All {
-            tracing::info!(
-                partition = assign.shared.name(),
-                "every byte of the replica is right: it counts again"
-            );
+            tracing::info!(partition = assign.shared.name(), "the replica is intact: it is back in service");
             self.state.damages.restored(partition, assign.image.partition_epoch);
         }
         let (hosts, mut turn) = self.parts();
         let host = Host::new(&mut turn, log, directory, assign.clone());
         hosts.insert(partition, host);
-        self.with(partition, |host, turn| host.assign(turn, assign));
+        self.with_host(partition, |host, turn| host.assign(turn, assign));
     }
 
     /// The leader epoch above which the controller must have recorded that a replica cannot be opened. This
     /// process has not reported the replica to any leader.
-    fn untold(&self, assign: &Assign) -> Option<LeaderEpoch> {
+    fn damage_epoch(&self, assign: &Assign) -> Option<LeaderEpoch> {
         (!assign.image.is_damaged(self.state.node_id)).then_some(assign.image.leader_epoch)
     }
 
@@ -169,7 +179,8 @@ impl Worker {
     fn open_log(&mut self, assign: &Assign, directory: DirectoryId, scan: Scan) -> Result<Log, OpenLogError> {
         let config = log_config(&assign.config);
         let directories = &self.state.directories;
-        let (partition, topic) = (assign.partition, &assign.topic_name);
+        let partition = assign.partition;
+        let topic = &assign.topic_name;
         let mut log =
             directories.open_log(directory, partition, topic, (config, scan), self.state.clock.now_ms())?;
         let report = log.recovery_report();
@@ -185,21 +196,23 @@ impl Worker {
 
     /// Takes a replica offline that is damaged or has data of a later release, and has it reported to the
     /// controller.
-    pub(super) fn damaged(&mut self, partition: TopicPartition, cause: Cause, what: &str) {
-        self.with(partition, |host, turn| {
+    pub(super) fn take_offline(&mut self, partition: TopicPartition, cause: Cause, what: &str) {
+        self.with_host(partition, |host, turn| {
             host.stop(turn);
             host.settle(turn);
         });
         let Some(mut host) = self.hosts.remove(&partition) else { return };
-        let (directory, above, assign) = (host.directory(), host.newest_epoch(), host.assigned().clone());
-        self.claim(directory, partition, host.log());
+        let directory = host.directory();
+        let above = host.newest_epoch();
+        let assign = host.assigned().clone();
+        self.save_log_end(directory, partition, host.log());
         drop(host);
-        self.found(&assign.shared, directory, Some(above), cause, what);
-        self.wait(assign);
+        self.record_damage(&assign.shared, directory, Some(above), cause, what);
+        self.keep_offline(assign);
     }
 
     /// Saves the log end as the recovery point, so that a restored log is rejected if it is shorter.
-    fn claim(&mut self, directory: DirectoryId, partition: TopicPartition, log: &mut Log) {
+    fn save_log_end(&mut self, directory: DirectoryId, partition: TopicPartition, log: &mut Log) {
         // A log whose last change failed returns no files: missing records are then detected, not repaired
         // from the journal.
         if let Ok(point) = log.sync_point()
@@ -212,7 +225,7 @@ impl Worker {
         self.save_points();
     }
 
-    fn found(
+    fn record_damage(
         &mut self,
         replica: &PartitionShared,
         directory: DirectoryId,
@@ -220,7 +233,7 @@ impl Worker {
         cause: Cause,
         what: &str,
     ) {
-        let is_new = self.state.damages.found(replica.partition(), above, cause, what);
+        let is_new = self.state.damages.record_damage(replica.partition(), above, cause, what);
         match cause {
             Cause::Damage => {
                 if is_new {
@@ -252,38 +265,39 @@ impl Worker {
         }
     }
 
-    fn begin_anew(&mut self, assign: Assign, directory: DirectoryId) {
+    fn recreate(&mut self, assign: Assign, directory: DirectoryId) {
         let partition = assign.partition;
         // Unsaved recovery points belong to the log that is being deleted.
         self.points.retain(|(_, of, _)| *of != partition);
         match self.state.directories.begin_anew(directory, partition) {
             Ok(()) => {
                 tracing::info!(partition = assign.shared.name(), leader = ?assign.image.leader, "deleted the damaged replica: copying it anew from its leader");
-                self.state.metrics.begun_anew.add(1);
-                self.state.damages.begun_anew(partition, assign.image.partition_epoch);
+                self.state.metrics.recreated.add(1);
+                self.state.damages.recreated(partition, assign.image.partition_epoch);
                 self.open(assign, directory, Scan::Needed);
             }
-            Err(BeginAnewError::Journal) => self.wait(assign),
-            Err(BeginAnewError::Io(error)) if is_full(&error) => {
+            Err(RecreateError::Journal) => self.keep_offline(assign),
+            Err(RecreateError::Io(error)) if is_full(&error) => {
                 tracing::warn!(partition = assign.shared.name(), %error, "cannot delete the damaged replica yet");
-                self.wait(assign);
+                self.keep_offline(assign);
             }
-            Err(BeginAnewError::Io(error)) => {
+            Err(RecreateError::Io(error)) => {
                 tracing::error!(partition = assign.shared.name(), %error, "cannot delete the damaged replica: its directory goes offline");
                 self.state.directories.fail(directory, &error.to_string());
                 self.fail_directory(directory);
-                self.wait(assign);
+                self.keep_offline(assign);
             }
         }
     }
 
     /// Logs once what an operator can do.
-    fn advise(&self, assign: &Assign, directory: DirectoryId) {
-        let (partition, topic) = (assign.partition, &assign.topic_name);
+    fn log_advice(&self, assign: &Assign, directory: DirectoryId) {
+        let partition = assign.partition;
+        let topic = &assign.topic_name;
         let known = assign.image.damaged.iter().find(|damaged| damaged.node == self.state.node_id);
         let what = known.map_or("", |damaged| &damaged.what);
         // After a restart the damage is known only from metadata.
-        self.state.damages.found(partition, None, Cause::Damage, what);
+        self.state.damages.record_damage(partition, None, Cause::Damage, what);
         let Some(what) = self.state.damages.advise_once(partition) else { return };
         let mark = self.state.directories.damage_mark_path(directory, partition);
         tracing::error!(

@@ -74,7 +74,7 @@ impl Follower {
 
     fn take(&mut self, command: Command) {
         let _entered = self.runtime.enter();
-        assert!(matches!(self.worker.take(command), Flow::On));
+        assert!(matches!(self.worker.handle(command), LoopControl::Continue));
     }
 
     /// Assigns it as a follower in `epoch`.
@@ -107,18 +107,18 @@ impl Follower {
         self.take(Command::Assign { partitions: vec![assign], done });
     }
 
-    fn answer(&mut self, answer: LeaderAnswer) {
+    fn respond(&mut self, response: LeaderResponse) {
         let epoch = LeaderEpoch::new(self.epoch);
-        self.take(Command::LeaderAnswer { partition: partition(), epoch, answer });
+        self.take(Command::LeaderResponse { partition: partition(), epoch, response });
     }
 
     fn agree(&mut self) {
-        self.answer(LeaderAnswer::Watermark { high_watermark: Offset::ZERO, log_start: Offset::ZERO });
+        self.respond(LeaderResponse::Watermark { high_watermark: Offset::ZERO, log_start: Offset::ZERO });
     }
 
     /// The leader's log matches only up to `end`, where `epoch` ends in it.
     fn diverge(&mut self, epoch: u32, end: u64) {
-        self.answer(LeaderAnswer::Diverging { epoch: LeaderEpoch::new(epoch), end: Offset::new(end) });
+        self.respond(LeaderResponse::Diverging { epoch: LeaderEpoch::new(epoch), end: Offset::new(end) });
         assert_eq!(self.shared.log_end(), Offset::new(end));
         self.agree();
     }
@@ -133,9 +133,10 @@ impl Follower {
 
     /// Receives a batch from the leader, which has committed nothing yet.
     fn get_batch(&mut self, batch: Batch) {
-        let (start, current) = (Offset::ZERO, LeaderEpoch::new(self.epoch));
+        let start = Offset::ZERO;
+        let current = LeaderEpoch::new(self.epoch);
         let _entered = self.runtime.enter();
-        self.worker.with(partition(), |host, turn| {
+        self.worker.with_host(partition(), |host, turn| {
             host.leader_data(turn, current, vec![batch], start, start);
         });
     }
@@ -145,7 +146,7 @@ impl Follower {
         let deadline = Instant::now() + Duration::from_secs(20);
         while self.shared.durable_end() < Offset::new(end) {
             assert!(Instant::now() < deadline, "durable up to {} only", self.shared.durable_end());
-            assert!(matches!(self.worker.turn(), Flow::On));
+            assert!(matches!(self.worker.turn(), LoopControl::Continue));
         }
     }
 
@@ -170,7 +171,7 @@ impl Follower {
 }
 
 #[test]
-fn what_follows_on_a_cut_is_journaled_in_the_epoch_of_the_cut_whoever_wrote_it() {
+fn appends_after_a_truncation_are_journaled_in_its_epoch() {
     let mut follower = Follower::new(1);
     follower.assign(1);
     follower.agree();
@@ -191,21 +192,21 @@ fn what_follows_on_a_cut_is_journaled_in_the_epoch_of_the_cut_whoever_wrote_it()
 }
 
 #[test]
-fn a_log_that_begins_anew_elsewhere_begins_there_after_a_power_cut_as_soon_as_it_counts() {
+fn a_reset_to_a_new_start_offset_survives_a_power_cut_once_it_counts() {
     let mut follower = Follower::new(1);
     follower.assign(1);
     follower.agree();
     follower.get(0..5, 1);
     follower.wait_until_durable(5);
     follower.assign(3);
-    follower.answer(LeaderAnswer::StartAt(Offset::new(90)));
+    follower.respond(LeaderResponse::StartAt(Offset::new(90)));
     assert_eq!(follower.shared.durable_end(), Offset::new(90));
     let log = follower.after_power_cut();
     assert_eq!((log.log_start(), log.log_end()), (Offset::new(90), Offset::new(90)));
 }
 
 #[test]
-fn a_cut_of_a_topic_left_to_the_page_cache_is_remembered_until_recovery_points_know_it() {
+fn a_truncation_of_a_relaxed_log_is_remembered_until_its_recovery_point_is_saved() {
     let mut follower = Follower::new(2);
     follower.assign(1);
     follower.agree();
@@ -227,13 +228,14 @@ fn a_cut_of_a_topic_left_to_the_page_cache_is_remembered_until_recovery_points_k
 fn a_shard_does_not_wait_for_leader_epochs_to_be_saved() {
     let mut follower = Follower::new(2);
     let paused = follower.storage.pause_syncs("leader-epoch");
-    let ((tell, is_saving), (go_on, told)) = (std::sync::mpsc::channel(), std::sync::mpsc::channel());
+    let (saving_started, is_saving) = std::sync::mpsc::channel();
+    let (resume, resumed) = std::sync::mpsc::channel();
     let saving = std::thread::spawn(move || {
         paused.wait_until_blocked();
-        let _ = tell.send(());
-        let was_told = told.recv_timeout(Duration::from_secs(10)).is_ok();
+        let _ = saving_started.send(());
+        let was_resumed = resumed.recv_timeout(Duration::from_secs(10)).is_ok();
         drop(paused);
-        was_told
+        was_resumed
     });
     follower.assign(1);
     follower.agree();
@@ -242,10 +244,10 @@ fn a_shard_does_not_wait_for_leader_epochs_to_be_saved() {
         // Keeps the turn from sleeping.
         assert!(follower.worker.shard.send(Command::Maintain { retention: false }).is_ok());
         let _entered = follower.runtime.enter();
-        assert!(matches!(follower.worker.turn(), Flow::On));
+        assert!(matches!(follower.worker.turn(), LoopControl::Continue));
     }
-    let _ = go_on.send(());
-    assert!(saving.join().unwrap(), "the shard stood still meanwhile");
+    let _ = resume.send(());
+    assert!(saving.join().unwrap(), "the shard was blocked meanwhile");
     follower.wait_until_durable(2);
 }
 
@@ -266,11 +268,11 @@ fn a_relaxed_log_is_synced_when_flush_ms_is_over() {
     follower.assign(1);
     follower.get(5..6, 1);
     follower.wait_until_durable(6);
-    assert!(follower.worker.tools.alarms.is_empty());
+    assert!(follower.worker.resources.flush_timers.is_empty());
 }
 
 #[test]
-fn a_topic_that_is_journaled_from_now_on_has_what_came_before() {
+fn switching_to_the_journal_keeps_earlier_records() {
     let mut follower = Follower::new(1_000);
     follower.assign(1);
     follower.agree();
@@ -283,21 +285,21 @@ fn a_topic_that_is_journaled_from_now_on_has_what_came_before() {
 }
 
 #[test]
-fn a_shard_on_which_nothing_waits_for_time_looks_seldom_until_something_happens() {
+fn a_shard_without_timers_ticks_rarely_until_it_gets_a_command() {
     let mut follower = Follower::new(1);
     follower.assign(1);
-    assert!(follower.worker.tick() < TICK_CALM, "a subscription is tried again when it is not answered");
+    assert!(follower.worker.tick() < TICK_IDLE, "a subscription is tried again when it is not answered");
     follower.agree();
-    assert_eq!(follower.worker.tick(), TICK_CALM);
-    let later = Instant::now() + TICK_CALM;
+    assert_eq!(follower.worker.tick(), TICK_IDLE);
+    let later = Instant::now() + TICK_IDLE;
     follower.worker.next_tick = later;
     assert!(follower.worker.shard.send(Command::Maintain { retention: false }).is_ok());
-    assert!(matches!(follower.worker.turn(), Flow::On));
+    assert!(matches!(follower.worker.turn(), LoopControl::Continue));
     assert!(follower.worker.next_tick < later);
 }
 
 #[test]
-fn a_log_that_got_nothing_for_a_while_keeps_no_batches_in_memory() {
+fn an_idle_log_keeps_no_batches_in_memory() {
     let mut alone = Follower::new(1);
     let left = |alone: &Follower| alone.worker.state.directories.tail_bytes_left();
     let all = left(&alone);
@@ -305,7 +307,9 @@ fn a_log_that_got_nothing_for_a_while_keeps_no_batches_in_memory() {
     alone.maintain();
     let (reply, _) = tokio::sync::oneshot::channel();
     let deadline = Instant::now() + Duration::from_secs(20);
-    let (partition, batch, acks) = (partition(), batch(), vltava_partition::Acks::Leader);
+    let partition = partition();
+    let batch = batch();
+    let acks = vltava_partition::Acks::Leader;
     alone.take(Command::Produce(Box::new(Produce {
         partition,
         batch,
@@ -329,9 +333,12 @@ fn a_follower_that_subscribes_on_another_stream_is_told_that_the_subscription_be
     alone.assign_led_by(ME, vec![ME], 1);
     let wakes: Vec<_> = (0..3).map(|_| Arc::new(WakeSet::default())).collect();
     let ended = || wakes.iter().map(|wake| wake.take_ended().len()).collect::<Vec<_>>();
-    let (broker_epoch, directory) = (BrokerEpoch::new(9), DirectoryId::new(9));
+    let broker_epoch = BrokerEpoch::new(9);
+    let directory = DirectoryId::new(9);
     // The first stream, the third, and then the second, late.
-    for (stream, accepted, told) in [(0, true, [0, 0, 0]), (2, true, [1, 0, 0]), (1, false, [0, 0, 0])] {
+    for (stream, accepted, expected_ends) in
+        [(0, true, [0, 0, 0]), (2, true, [1, 0, 0]), (1, false, [0, 0, 0])]
+    {
         let (reply, mut answered) = tokio::sync::oneshot::channel();
         alone.take(Command::Subscribe(Box::new(Subscribe {
             partition: partition(),
@@ -347,7 +354,7 @@ fn a_follower_that_subscribes_on_another_stream_is_told_that_the_subscription_be
             reply,
         })));
         let is_accepted = matches!(answered.try_recv(), Ok(SubscribeOutcome::Accepted { .. }));
-        assert_eq!((is_accepted, ended()), (accepted, told.to_vec()), "stream {stream}");
+        assert_eq!((is_accepted, ended()), (accepted, expected_ends.to_vec()), "stream {stream}");
     }
 }
 

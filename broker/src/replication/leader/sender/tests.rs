@@ -12,7 +12,7 @@ use crate::shard::shared::{PartitionShared, Standing};
 const EPOCH: LeaderEpoch = LeaderEpoch::new(1);
 
 /// Longer than any step of these tests takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A partition that is led here, with one record that is not committed yet.
 fn led() -> (Log, Arc<PartitionShared>) {
@@ -37,17 +37,17 @@ fn led() -> (Log, Arc<PartitionShared>) {
 
 async fn next(responses: &mut mpsc::Receiver<Result<LeaderMessage, Status>>) -> Option<LeaderMessage> {
     let message =
-        tokio::time::timeout(PATIENCE, responses.recv()).await.expect("something comes, or the end");
-    message.map(|message| message.expect("the stream is in order"))
+        tokio::time::timeout(TIMEOUT, responses.recv()).await.expect("a message arrives, or the stream ends");
+    message.map(|message| message.expect("the stream has no error"))
 }
 
 /// A stream to a follower of that partition, in slot 3, which has the record but not the watermark.
-struct Streamed {
+struct TestStream {
     log: Log,
     shared: Arc<PartitionShared>,
     wake: Arc<WakeSet>,
     responses: mpsc::Receiver<Result<LeaderMessage, Status>>,
-    joins: mpsc::Sender<ToSender>,
+    joins: mpsc::Sender<SenderCommand>,
     sending: JoinHandle<()>,
 }
 
@@ -60,13 +60,13 @@ fn subscription(log: &Log, shared: &Arc<PartitionShared>) -> Subscription {
         log_end: Offset::ZERO,
         sent_watermark: Offset::ZERO,
         sent_log_start: Offset::ZERO,
-        shipped: Instant::now(),
+        last_sent: Instant::now(),
         is_copy: (None, false),
-        joins_until: None,
+        joining_until: None,
     }
 }
 
-async fn streamed() -> Streamed {
+async fn start_stream() -> TestStream {
     let (log, shared) = led();
     let (out, mut responses) = mpsc::channel(OUT_QUEUE);
     let (joins, joined) = mpsc::channel(JOIN_QUEUE);
@@ -77,40 +77,40 @@ async fn streamed() -> Streamed {
     let copier = Copier::new(state, NodeId::new(2), Arc::default());
     let sender = Sender::new(wake.clone(), credit, copier, out);
     let sending = tokio::spawn(sender.run(joined));
-    assert!(joins.send(ToSender::Join(3, subscription(&log, &shared))).await.is_ok());
+    assert!(joins.send(SenderCommand::Join(3, subscription(&log, &shared))).await.is_ok());
     wake.mark(3);
     let data = next(&mut responses).await.unwrap();
     assert_eq!((data.data.len(), data.data[0].slot, data.data[0].high_watermark), (1, 3, 0));
-    Streamed { log, shared, wake, responses, joins, sending }
+    TestStream { log, shared, wake, responses, joins, sending }
 }
 
 #[tokio::test]
-async fn a_watermark_is_told_without_more_data_and_without_a_wake() {
-    let Streamed { log, shared, mut responses, joins, sending, .. } = streamed().await;
+async fn a_watermark_is_sent_without_more_data_and_without_a_wake() {
+    let TestStream { log, shared, mut responses, joins, sending, .. } = start_stream().await;
     // Like a shard, which does not wake the stream for a watermark.
     shared.set_offsets(Offset::ZERO, log.log_end(), log.log_end());
-    let told = next(&mut responses).await.unwrap();
-    assert!(told.data.is_empty());
-    let marks: Vec<_> = told.watermarks.iter().map(|mark| (mark.slot, mark.high_watermark)).collect();
+    let sent = next(&mut responses).await.unwrap();
+    assert!(sent.data.is_empty());
+    let marks: Vec<_> = sent.watermarks.iter().map(|mark| (mark.slot, mark.high_watermark)).collect();
     assert_eq!(marks, [(3, log.log_end().get())]);
 
     drop(joins);
-    assert!(next(&mut responses).await.is_none(), "it is told once");
+    assert!(next(&mut responses).await.is_none(), "it is sent once");
     sending.await.unwrap();
 }
 
 /// Otherwise a follower that does not know the new leader yet would consider records committed that only it
 /// has.
 #[tokio::test]
-async fn a_watermark_from_after_this_broker_led_is_not_told() {
-    let Streamed { log, shared, mut responses, joins, sending, .. } = streamed().await;
+async fn a_watermark_from_after_this_broker_led_is_not_sent() {
+    let TestStream { log, shared, mut responses, joins, sending, .. } = start_stream().await;
     shared.set_standing(Standing::Offline);
     shared.set_offsets(Offset::ZERO, log.log_end(), log.log_end());
-    let told = next(&mut responses).await.unwrap();
-    assert!(told.data.is_empty() && told.watermarks.is_empty(), "{told:?}");
-    let [FollowReply { slot: 3, outcome: Some(follow_reply::Outcome::Error(detail)) }] = &told.replies[..]
+    let sent = next(&mut responses).await.unwrap();
+    assert!(sent.data.is_empty() && sent.watermarks.is_empty(), "{sent:?}");
+    let [FollowReply { slot: 3, outcome: Some(follow_reply::Outcome::Error(detail)) }] = &sent.replies[..]
     else {
-        panic!("the subscription is not ended: {told:?}");
+        panic!("the subscription is not ended: {sent:?}");
     };
     assert_eq!(status::code_of(detail), ErrorCode::NotLeaderOrFollower);
     drop(joins);
@@ -120,7 +120,7 @@ async fn a_watermark_from_after_this_broker_led_is_not_told() {
 
 /// Otherwise a follower whose subscription was replaced or dropped would wait forever on a healthy stream.
 #[tokio::test]
-async fn a_subscription_that_the_shard_ends_is_told_to_have_ended() {
+async fn the_follower_is_told_when_the_shard_ends_its_subscription() {
     let is_ended = |message: &LeaderMessage, of: u32| {
         let [FollowReply { slot, outcome: Some(follow_reply::Outcome::Error(detail)) }] =
             &message.replies[..]
@@ -129,12 +129,12 @@ async fn a_subscription_that_the_shard_ends_is_told_to_have_ended() {
         };
         assert_eq!((*slot, status::code_of(detail)), (of, ErrorCode::NotLeaderOrFollower));
     };
-    let Streamed { log, shared, wake, mut responses, joins, sending } = streamed().await;
+    let TestStream { log, shared, wake, mut responses, joins, sending } = start_stream().await;
     wake.end(3);
     is_ended(&next(&mut responses).await.unwrap(), 3);
     // The shard may end a subscription before the stream's reader has passed it to the sender.
     wake.end(4);
-    assert!(joins.send(ToSender::Join(4, subscription(&log, &shared))).await.is_ok());
+    assert!(joins.send(SenderCommand::Join(4, subscription(&log, &shared))).await.is_ok());
     is_ended(&next(&mut responses).await.unwrap(), 4);
     wake.mark(4);
     drop(joins);

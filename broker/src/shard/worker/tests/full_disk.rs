@@ -16,14 +16,14 @@ impl Follower {
     }
 
     /// Runs turns and repeats the leader's response until the log ends at `end`.
-    fn wait_for_end(&mut self, end: u64, answer: impl Fn() -> LeaderAnswer) {
+    fn wait_for_end(&mut self, end: u64, response: impl Fn() -> LeaderResponse) {
         let deadline = Instant::now() + Duration::from_secs(20);
         while self.shared.log_end() != Offset::new(end) {
             assert!(Instant::now() < deadline, "it ends at {}", self.shared.log_end());
             let entered = self.runtime.enter();
-            assert!(matches!(self.worker.turn(), Flow::On));
+            assert!(matches!(self.worker.turn(), LoopControl::Continue));
             drop(entered);
-            self.answer(answer());
+            self.respond(response());
         }
     }
 }
@@ -41,17 +41,17 @@ fn follower() -> Follower {
 }
 
 #[test]
-fn a_cut_waits_for_room() {
+fn a_truncation_waits_for_space() {
     let mut follower = follower();
-    let answer = || LeaderAnswer::Diverging { epoch: LeaderEpoch::new(1), end: Offset::new(2) };
+    let response = || LeaderResponse::Diverging { epoch: LeaderEpoch::new(1), end: Offset::new(2) };
     follower.fill();
-    follower.answer(answer());
+    follower.respond(response());
     follower.assert_works();
     assert_eq!(follower.shared.log_end(), Offset::new(5));
     // Recovery must not truncate either: the replica may have led meanwhile.
     assert_eq!(follower.after_power_cut().log_end(), Offset::new(5));
     follower.storage.set_capacity(None);
-    follower.wait_for_end(2, answer);
+    follower.wait_for_end(2, response);
     follower.agree();
     follower.get(2..4, 3);
     follower.wait_until_durable(4);
@@ -60,23 +60,23 @@ fn a_cut_waits_for_room() {
 }
 
 #[test]
-fn beginning_anew_waits_for_room() {
+fn a_reset_to_a_new_start_offset_waits_for_space() {
     let mut follower = follower();
-    let answer = || LeaderAnswer::StartAt(Offset::new(90));
+    let response = || LeaderResponse::StartAt(Offset::new(90));
     follower.fill();
-    follower.answer(answer());
+    follower.respond(response());
     follower.assert_works();
     assert_eq!(follower.shared.log_end(), Offset::new(5));
     assert_eq!(follower.after_power_cut().log_end(), Offset::new(5));
     follower.storage.set_capacity(None);
-    follower.wait_for_end(90, answer);
+    follower.wait_for_end(90, response);
     let log = follower.after_power_cut();
     assert_eq!((log.log_start(), log.log_end()), (Offset::new(90), Offset::new(90)));
     follower.assert_works();
 }
 
 #[test]
-fn a_replica_that_there_is_no_room_to_create_is_created_when_there_is() {
+fn creating_a_replica_waits_for_space() {
     let mut follower = Follower::new(1);
     let error = std::io::ErrorKind::StorageFull;
     let path = partition().to_string();

@@ -8,7 +8,7 @@ use vltava_partition::Acks;
 use super::*;
 use crate::shard::command::{Produced, Unacknowledged};
 
-pub(super) type Answer = Receiver<Result<Produced, Unacknowledged>>;
+pub(super) type ResponseReceiver = Receiver<Result<Produced, Unacknowledged>>;
 
 /// The only replica, which leads.
 pub(super) fn alone() -> Follower {
@@ -35,7 +35,7 @@ fn numbered(sequence: Option<u32>) -> Batch {
 
 impl Follower {
     /// Clients send one batch each, all within a turn.
-    pub(super) fn produce(&mut self, sequences: &[Option<u32>]) -> Vec<Answer> {
+    pub(super) fn produce(&mut self, sequences: &[Option<u32>]) -> Vec<ResponseReceiver> {
         let origin = Origin::Client { joined_at: None };
         self.send_together(sequences.iter().map(|sequence| (numbered(*sequence), origin)))
     }
@@ -44,9 +44,9 @@ impl Follower {
     pub(super) fn send_together(
         &mut self,
         batches: impl IntoIterator<Item = (Batch, Origin)>,
-    ) -> Vec<Answer> {
+    ) -> Vec<ResponseReceiver> {
         let send = |(batch, origin)| {
-            let (reply, answer) = tokio::sync::oneshot::channel();
+            let (reply, response) = tokio::sync::oneshot::channel();
             let deadline = Instant::now() + Duration::from_secs(20);
             let request = Produce {
                 partition: partition(),
@@ -58,17 +58,17 @@ impl Follower {
                 reply,
             };
             assert!(self.worker.shard.send(Command::Produce(Box::new(request))).is_ok());
-            answer
+            response
         };
-        let answers = batches.into_iter().map(send).collect();
+        let responses = batches.into_iter().map(send).collect();
         let _entered = self.runtime.enter();
-        assert!(matches!(self.worker.turn(), Flow::On));
-        answers
+        assert!(matches!(self.worker.turn(), LoopControl::Continue));
+        responses
     }
 }
 
-pub(super) fn base_offset(answer: &mut Answer) -> Result<u64, ErrorCode> {
-    let produced = answer.try_recv().expect("it is answered by now");
+pub(super) fn base_offset(response: &mut ResponseReceiver) -> Result<u64, ErrorCode> {
+    let produced = response.try_recv().expect("the response is ready");
     produced.map(|produced| produced.base_offset.get()).map_err(Unacknowledged::code)
 }
 
@@ -80,9 +80,9 @@ fn batches_of_one_turn_are_written_together() {
     let error = std::io::ErrorKind::Other;
     // One write for the segment: a second one would fail.
     alone.storage.inject(Fault { at: FaultPoint::Write, path: ".log".into(), after: 1, times: 1, error });
-    let mut answers = alone.produce(&[None, Some(0), None, Some(1)]);
+    let mut responses = alone.produce(&[None, Some(0), None, Some(1)]);
     alone.wait_until_durable(5);
-    let offsets: Vec<_> = answers.iter_mut().map(base_offset).collect();
+    let offsets: Vec<_> = responses.iter_mut().map(base_offset).collect();
     assert_eq!(offsets, [Ok(1), Ok(2), Ok(3), Ok(4)]);
     assert_eq!(alone.after_power_cut().log_end(), Offset::new(5));
 }
@@ -90,34 +90,34 @@ fn batches_of_one_turn_are_written_together() {
 #[test]
 fn within_a_turn_the_order_of_a_producer_holds() {
     let mut alone = alone();
-    let mut answers = alone.produce(&[Some(1), Some(0), Some(1), Some(1), Some(0), Some(3), Some(2)]);
+    let mut responses = alone.produce(&[Some(1), Some(0), Some(1), Some(1), Some(0), Some(3), Some(2)]);
     alone.wait_until_durable(3);
-    let outcomes: Vec<_> = answers.iter_mut().map(base_offset).collect();
+    let outcomes: Vec<_> = responses.iter_mut().map(base_offset).collect();
     let unknown = Err(ErrorCode::UnknownProducerId);
     let gap = Err(ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(outcomes, [unknown, Ok(0), Ok(1), Ok(1), Ok(0), gap, Ok(2)]);
 }
 
 #[test]
-fn where_the_disk_is_full_nothing_of_the_turn_is_written_or_promised() {
+fn on_a_full_disk_nothing_of_the_turn_is_written_or_acknowledged() {
     let mut alone = alone();
     let error = std::io::ErrorKind::StorageFull;
     alone.storage.inject(Fault { at: FaultPoint::Write, path: ".log".into(), after: 0, times: 1, error });
     let refused = Unacknowledged::Refused(ErrorCode::KafkaStorageError);
-    for mut answer in alone.produce(&[Some(0), Some(1), None]) {
-        assert_eq!(answer.try_recv().unwrap(), Err(refused));
+    for mut response in alone.produce(&[Some(0), Some(1), None]) {
+        assert_eq!(response.try_recv().unwrap(), Err(refused));
     }
     assert_eq!(alone.shared.log_end(), Offset::ZERO);
 }
 
 #[test]
-fn what_was_never_written_is_told_from_what_may_have_been() {
+fn refused_appends_are_distinguished_from_those_in_doubt() {
     let mut alone = alone();
-    let mut answers = alone.produce(&[Some(0), Some(7)]);
-    let late = answers.pop().unwrap().try_recv().unwrap();
+    let mut responses = alone.produce(&[Some(0), Some(7)]);
+    let late = responses.pop().unwrap().try_recv().unwrap();
     assert_eq!(late, Err(Unacknowledged::Refused(ErrorCode::OutOfOrderSequenceNumber)));
     alone.assign_led_by(LEADER, vec![LEADER, ME], 2);
-    let written = answers.pop().unwrap().try_recv().unwrap();
+    let written = responses.pop().unwrap().try_recv().unwrap();
     assert_eq!(written, Err(Unacknowledged::InDoubt(ErrorCode::NotLeaderOrFollower)));
 }
 
@@ -131,7 +131,7 @@ fn a_relaxed_log_counts_as_durable_only_what_was_synced() {
     let place = |offset| batch().with_position(Offset::new(offset), LeaderEpoch::new(1));
     let batches = (0..4).map(place).collect();
     let entered = follower.runtime.enter();
-    follower.worker.with(partition(), |host, turn| {
+    follower.worker.with_host(partition(), |host, turn| {
         host.leader_data(turn, LeaderEpoch::new(1), batches, Offset::ZERO, Offset::ZERO);
     });
     drop(entered);

@@ -4,7 +4,7 @@ use super::*;
 use crate::state::consumed_offsets::ConsumedOffset;
 
 #[test]
-fn retention_deletes_only_by_answers_of_all_groups_that_it_waits_for_by_now() {
+fn retention_needs_the_offsets_of_all_currently_configured_groups() {
     let groups = |names: &[&str]| names.iter().map(|name| (*name).into()).collect::<Arc<[Arc<str>]>>();
     let mut alone = Follower::new(1);
     alone.config.segment_bytes = 100;
@@ -17,9 +17,9 @@ fn retention_deletes_only_by_answers_of_all_groups_that_it_waits_for_by_now() {
         alone.wait_until_durable(end);
     }
     let mut start_after = |config: &[&str], asked: &[&str]| {
-        let answer =
+        let response =
             ConsumedOffset { groups: groups(asked), lowest: Offset::new(3), asked_at: Instant::now() };
-        alone.worker.state.consumed.store(Arc::new([(partition(), answer)].into()));
+        alone.worker.state.consumed.store(Arc::new([(partition(), response)].into()));
         alone.config.retention_until_consumed = groups(config);
         alone.assign_led_by(ME, vec![ME], alone.epoch + 1);
         alone.take(Command::Maintain { retention: true });

@@ -13,7 +13,8 @@ const ID: ProducerId = ProducerId::new(3);
 
 /// A transactional record, and the log end when the coordinator was asked about it.
 fn part(epoch: u16, sequence: u32, joined_at: Option<u64>) -> (Batch, Origin) {
-    let (epoch, base_sequence) = (ProducerEpoch::new(epoch), Sequence::new(sequence));
+    let epoch = ProducerEpoch::new(epoch);
+    let base_sequence = Sequence::new(sequence);
     let stamp = ProducerStamp { id: ID, epoch, base_sequence };
     let mut builder = BatchBuilder::new(Compression::None).transactional(stamp);
     builder.append(1_000, None, Some(b"v"), &[]).unwrap();
@@ -51,10 +52,11 @@ fn within_a_turn_transactions_begin_and_end_in_order() {
         part(1, 0, Some(0)),
         part(1, 0, Some(9)),
     ];
-    let mut answers = alone.send_together(sent);
+    let mut responses = alone.send_together(sent);
     alone.wait_until_durable(6);
-    let outcomes: Vec<_> = answers.iter_mut().map(base_offset).collect();
-    let (wrong, late) = (Err(ErrorCode::InvalidTxnState), Err(ErrorCode::InvalidProducerEpoch));
+    let outcomes: Vec<_> = responses.iter_mut().map(base_offset).collect();
+    let wrong = Err(ErrorCode::InvalidTxnState);
+    let late = Err(ErrorCode::InvalidProducerEpoch);
     let fenced = Err(ErrorCode::TransactionCoordinatorFenced);
     assert_eq!(outcomes, [wrong, Ok(0), Ok(1), Ok(2), Ok(3), late, fenced, Ok(4), wrong, Ok(5)]);
 }

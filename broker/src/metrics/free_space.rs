@@ -9,19 +9,19 @@ use vltava_model::Time;
 const WINDOW: Duration = Duration::from_secs(3_600);
 
 /// The interval between stored samples.
-const STEP: Duration = Duration::from_secs(60);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The shortest history from which a rate is derived.
-const LEAST: Duration = Duration::from_secs(30);
+const HISTORY_MIN: Duration = Duration::from_secs(30);
 
 /// A rate is extrapolated to this multiple of the time observed: an hour predicts a day, a minute does not.
-const OUTLOOK: u32 = 24;
+const EXTRAPOLATION_MAX: u32 = 24;
 
 /// The free space of a disk within the last hour.
 #[derive(Clone, Debug, Default)]
 pub struct FreeSpace {
     /// The oldest first.
-    kept: VecDeque<(Time, u64)>,
+    samples: VecDeque<(Time, u64)>,
     last: Option<(Time, u64)>,
 }
 
@@ -29,23 +29,25 @@ impl FreeSpace {
     /// Records how many bytes can be written before the disk is full.
     pub fn measure(&mut self, room: u64, now: Time) {
         self.last = Some((now, room));
-        if self.kept.back().is_none_or(|(at, _)| now.since(*at) >= STEP) {
-            self.kept.push_back((now, room));
+        if self.samples.back().is_none_or(|(at, _)| now.since(*at) >= SAMPLE_INTERVAL) {
+            self.samples.push_back((now, room));
         }
         // Keep one sample older than the window, so that the window is always covered.
-        while self.kept.get(1).is_some_and(|(at, _)| now.since(*at) >= WINDOW) {
-            self.kept.pop_front();
+        while self.samples.get(1).is_some_and(|(at, _)| now.since(*at) >= WINDOW) {
+            self.samples.pop_front();
         }
     }
 
     /// The time until the disk is full at the current rate; `None` if free space is not shrinking, or too
     /// slowly for a forecast.
     pub fn full_in(&self) -> Option<Duration> {
-        let ((began, before), (now, room)) = (*self.kept.front()?, self.last?);
-        let (passed, used) = (now.since(began), before.checked_sub(room).filter(|used| *used > 0)?);
+        let (began, before) = *self.samples.front()?;
+        let (now, room) = self.last?;
+        let passed = now.since(began);
+        let used = before.checked_sub(room).filter(|used| *used > 0)?;
         let seconds = passed.as_secs_f64() * room as f64 / used as f64;
         let full_in = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
-        (passed >= LEAST && full_in <= OUTLOOK * passed).then_some(full_in)
+        (passed >= HISTORY_MIN && full_in <= EXTRAPOLATION_MAX * passed).then_some(full_in)
     }
 }
 
@@ -62,14 +64,14 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_full_when_the_rest_is_used_as_fast_as_what_is_gone() {
+    fn the_forecast_extrapolates_the_observed_rate() {
         let mut space = FreeSpace::default();
         assert_eq!(full_in(&space), None);
         space.measure(1_000, at(0));
         space.measure(990, at(10));
-        assert_eq!(full_in(&space), None, "ten seconds say nothing");
+        assert_eq!(full_in(&space), None, "ten seconds are too short for a rate");
         space.measure(980, at(60));
-        assert_eq!(full_in(&space), None, "a minute says nothing about the next hour");
+        assert_eq!(full_in(&space), None, "a minute does not predict the next hour");
         space.measure(900, at(100));
         assert_eq!(full_in(&space), Some(900));
         space.measure(0, at(200));
@@ -84,11 +86,11 @@ mod tests {
             space.measure(10_000 - 60 * (minute % 10), at(minute * 60));
         }
         assert_eq!(full_in(&space), None);
-        assert!(space.kept.len() <= 62, "{}", space.kept.len());
+        assert!(space.samples.len() <= 62, "{}", space.samples.len());
     }
 
     #[test]
-    fn what_was_more_than_an_hour_ago_counts_no_more() {
+    fn samples_older_than_an_hour_expire() {
         let mut space = FreeSpace::default();
         (0..60).for_each(|minute| space.measure(1_000_000 - 10_000 * minute, at(minute * 60)));
         assert_eq!(full_in(&space), Some(41 * 60));

@@ -30,7 +30,7 @@ impl Directories {
         journaling: Journaling,
     ) -> Result<Option<Offset>, OpenLogError> {
         let moved = self.make_durable(id, partition, log, journaling)?;
-        self.is_settled(id, partition);
+        self.finish_recovery(id, partition);
         Ok(moved)
     }
 
@@ -45,22 +45,22 @@ impl Directories {
         if !is_behind && log.recovery_report().rewritten_bytes == 0 && !log.has_kept_frames() {
             return Ok(None);
         }
-        let point = log.sync_point().map_err(broken)?;
+        let point = log.sync_point().map_err(open_error)?;
         if journaling == Journaling::Each && log.is_kept_by_journal() {
             let journal =
-                self.journal(id).ok_or_else(|| std::io::Error::other("the journal is not to be had"))?;
+                self.journal(id).ok_or_else(|| std::io::Error::other("the journal is unavailable"))?;
             journal.sync_later(partition, point.up_to, point.files);
             return Ok(None);
         }
         for file in &point.files {
             file.sync_data()?;
         }
-        log.synced(&point).map_err(broken)?;
+        log.synced(&point).map_err(open_error)?;
         Ok(Some(log.recovery_point()))
     }
 }
 
-fn broken(error: LogError) -> OpenLogError {
+fn open_error(error: LogError) -> OpenLogError {
     match error {
         LogError::Corrupt(damage) => OpenLogError::Damaged(damage.to_string()),
         LogError::Io(error) if NewerFormat::of(&error).is_some() => OpenLogError::Newer(error.to_string()),

@@ -14,7 +14,7 @@ use crate::shard::turn::Turn;
 
 impl Host {
     /// Frees the tail cache of a log without appends since the last call.
-    pub fn give_back_idle(&mut self) {
+    pub fn release_idle_memory(&mut self) {
         let end = self.log.log_end();
         if self.idle_end.replace(end) == Some(end) {
             self.log.trim_tail();
@@ -23,13 +23,13 @@ impl Host {
 
     /// Measures the partition's client traffic.
     pub fn measure_load(&self, turn: &Turn<'_>) {
-        self.shared.traffic().measure(self.leads(), turn.now);
+        self.shared.traffic().measure(self.is_leader(), turn.now);
     }
 
     /// Corrects the append times so far, which were too early.
     pub fn restamp(&mut self, turn: &mut Turn<'_>, at_ms: i64) {
         if let Err(error) = self.log.restamp(at_ms) {
-            turn.blame_later(self.partition, self.directory, &error);
+            turn.handle_error_later(self.partition, self.directory, &error);
         }
     }
 
@@ -37,7 +37,7 @@ impl Host {
     pub fn remove_deleted(&mut self, turn: &mut Turn<'_>) {
         let has_room = turn.state.directories.has_room(self.directory);
         if let Err(error) = self.log.remove_deleted(has_room.then(|| turn.now.since_start())) {
-            turn.blame_later(self.partition, self.directory, &error);
+            turn.handle_error_later(self.partition, self.directory, &error);
         }
     }
 
@@ -48,17 +48,18 @@ impl Host {
             self.log.expire_producers(now_ms);
         }
         let due = match now_ms {
-            _ if !self.leads() => Due::BelowStart,
+            _ if !self.is_leader() => Due::BelowStart,
             None => Due::Size,
             Some(now_ms) => Due::SizeAndTime { now_ms },
         };
-        let (all, groups) = (turn.state.consumed.load(), &self.assign.config.retention_until_consumed);
+        let all = turn.state.consumed.load();
+        let groups = &self.assign.config.retention_until_consumed;
         let offset = all.get(&self.partition);
         let consumed =
             offset.map(|offset| offset.deletable_below(groups, Instant::now())).unwrap_or_default();
-        let up_to = match self.may_go(consumed) {
+        let up_to = match self.deletable_below(consumed) {
             Ok(up_to) => up_to,
-            Err(error) => return turn.blame_later(self.partition, self.directory, &error),
+            Err(error) => return turn.handle_error_later(self.partition, self.directory, &error),
         };
         match self.log.retention(due, up_to) {
             Ok(deleted) if deleted.is_empty() => {}
@@ -81,7 +82,7 @@ impl Host {
             Err(error @ LogError::NoRoom) => {
                 tracing::warn!(partition = self.shared.name(), %error, "retention could not delete old segments");
             }
-            Err(error) => turn.blame_later(self.partition, self.directory, &error),
+            Err(error) => turn.handle_error_later(self.partition, self.directory, &error),
         }
     }
 
@@ -95,32 +96,32 @@ impl Host {
             Ok(is_installed) => is_installed,
             // The segments are unchanged.
             Err(error @ LogError::NoRoom) => {
-                tracing::warn!(partition = self.shared.name(), %error, "a compacted segment could not take its place");
+                tracing::warn!(partition = self.shared.name(), %error, "cannot install a compacted segment");
                 false
             }
             Err(error) => {
-                turn.blame_later(self.partition, self.directory, &error);
+                turn.handle_error_later(self.partition, self.directory, &error);
                 false
             }
         }
     }
 
     fn waits_for_groups(&self) -> bool {
-        self.leads() && !self.assign.config.retention_until_consumed.is_empty()
+        self.is_leader() && !self.assign.config.retention_until_consumed.is_empty()
     }
 
     /// The offset up to which retention may delete, if all groups that it waits for have read up to
     /// `consumed`.
-    fn may_go(&self, consumed: Offset) -> Result<Offset, LogError> {
+    fn deletable_below(&self, consumed: Offset) -> Result<Offset, LogError> {
         let high_watermark = self.machine.offsets().high_watermark;
         if !self.waits_for_groups() {
             return Ok(high_watermark);
         }
-        let too_much = match self.assign.config.retention_until_consumed_max_bytes {
+        let size_limit = match self.assign.config.retention_until_consumed_max_bytes {
             Some(bytes) => self.log.start_of_newest(bytes)?,
             None => Offset::ZERO,
         };
         // Records below the log start were deleted on request, and go in any case.
-        Ok(consumed.max(too_much).max(self.log.log_start()).min(high_watermark))
+        Ok(consumed.max(size_limit).max(self.log.log_start()).min(high_watermark))
     }
 }

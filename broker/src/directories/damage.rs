@@ -13,13 +13,13 @@ use vltava_storage::is_full;
 use vltava_threads::lock;
 
 use super::Directories;
-use super::deleted::tell_of_deletion;
+use super::deletion::journal_deletion;
 
 /// Why a damaged replica was not deleted. Nothing is lost, and the deletion may be retried.
 #[derive(Debug, thiserror::Error)]
-pub enum BeginAnewError {
+pub enum RecreateError {
     /// The journal is full or has failed.
-    #[error("the journal is not to be had")]
+    #[error("the journal is unavailable")]
     Journal,
     #[error(transparent)]
     Io(#[from] std::io::Error),
@@ -42,7 +42,7 @@ impl Directories {
         let dir = lock(&directory.handle).partition_path(partition);
         match keep_frames(&*directory.storage, &dir, frames) {
             Err(error) if is_full(&error) || matches!(error.kind(), InvalidData | OutOfMemory) => {
-                tracing::warn!(%partition, %error, "cannot keep what the journal has of a damaged replica");
+                tracing::warn!(%partition, %error, "cannot save the journal's frames of a damaged replica");
                 let known = lock(&directory.points).known.get(&partition).copied();
                 let end = end_of(frames).filter(|end| Some(*end) > known);
                 self.save_points(&end.map(|end| (id, partition, end)).into_iter().collect::<Vec<_>>());
@@ -71,37 +71,37 @@ impl Directories {
         let directory = self.get(id);
         lock(&directory.handle).mark_damaged(partition, what)?;
         // The marker is all that the next start needs.
-        self.is_settled(id, partition);
+        self.finish_recovery(id, partition);
         Ok(())
     }
 
     /// Durably deletes a damaged replica with its journal frames and its recovery point, so that it can be
     /// opened empty. None of its writes may be in flight.
-    pub fn begin_anew(&self, id: DirectoryId, partition: TopicPartition) -> Result<(), BeginAnewError> {
-        let journal = self.journal(id).ok_or(BeginAnewError::Journal)?;
-        tell_of_deletion(&journal, &[partition]).map_err(|_| BeginAnewError::Journal)?;
+    pub fn begin_anew(&self, id: DirectoryId, partition: TopicPartition) -> Result<(), RecreateError> {
+        let journal = self.journal(id).ok_or(RecreateError::Journal)?;
+        journal_deletion(&journal, &[partition]).map_err(|_| RecreateError::Journal)?;
         lock(&self.frames).remove(&partition);
         self.forget_synced(partition);
         let directory = self.get(id);
         lock(&directory.handle).delete_partition(partition)?;
-        self.is_settled(id, partition);
+        self.finish_recovery(id, partition);
         // A recovery point of the deleted log would make the next start report lost records.
         let mut points = lock(&directory.points);
-        if let Some(claim) = points.known.remove(&partition)
+        if let Some(saved_point) = points.known.remove(&partition)
             && let Err(error) = points.write(&*directory.storage, &directory.path)
         {
             // The file still has it.
-            points.known.insert(partition, claim);
+            points.known.insert(partition, saved_point);
             return Err(error.into());
         }
         drop(points);
-        Ok(self.tell_journal_of_beginning(partition, id, Offset::ZERO)?)
+        Ok(self.journal_recreation(partition, id, Offset::ZERO)?)
     }
 }
 
 /// The contents of an unreadable journal are unknown, so no log in its directory can be trusted to be
 /// complete. The markers are written first, so that a crash cannot make such a log look intact.
-pub(super) fn give_up_journal(handle: &LogDirectory, error: &RecoverError) -> std::io::Result<()> {
+pub(super) fn discard_journal(handle: &LogDirectory, error: &RecoverError) -> std::io::Result<()> {
     let partitions = handle.partitions()?;
     tracing::error!(directory = %handle.path().display(), %error, partitions = partitions.len(), "the journal is damaged: what only it held is missing in the directory's replicas, which count as damaged");
     for partition in partitions {

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use vltava_model::{DirectoryId, TopicPartition};
 
 #[derive(Default)]
-pub(super) struct Placed {
+pub(super) struct Placement {
     of: BTreeMap<TopicPartition, DirectoryId>,
     /// Kept up to date, because thousands of partitions may be placed at once, each in the directory with the
     /// fewest.
     load: BTreeMap<DirectoryId, usize>,
 }
 
-impl Placed {
+impl Placement {
     pub(super) fn of(&self, partition: TopicPartition) -> Option<DirectoryId> {
         self.of.get(&partition).copied()
     }
@@ -49,10 +49,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_count_of_a_directory_follows_what_lies_in_it() {
+    fn the_load_of_a_directory_follows_its_partitions() {
         let partition = |index| TopicPartition::new(TopicId::new(7), PartitionIndex::new(index));
-        let (one, other) = (DirectoryId::new(1), DirectoryId::new(2));
-        let mut placed = Placed::default();
+        let one = DirectoryId::new(1);
+        let other = DirectoryId::new(2);
+        let mut placed = Placement::default();
         placed.insert(partition(0), one);
         placed.insert(partition(1), one);
         placed.insert(partition(1), other);

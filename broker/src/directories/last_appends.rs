@@ -20,9 +20,9 @@ const VERSION: u16 = 1;
 const ENTRY_BYTES: usize = 40;
 
 #[derive(Default)]
-pub(super) struct Appends(BTreeMap<TopicPartition, LastAppend>);
+pub(super) struct LastAppends(BTreeMap<TopicPartition, LastAppend>);
 
-impl Appends {
+impl LastAppends {
     /// Reads the checkpoint in the log directory `path`; empty if it is unreadable.
     pub(super) fn read(storage: &dyn Storage, path: &Path) -> Self {
         let payload = match read_checkpoint(storage, &path.join(FILE), KIND) {
@@ -68,18 +68,19 @@ impl Directories {
     pub fn save_last_appends(&self, appends: &[(DirectoryId, TopicPartition, LastAppend)]) {
         for (id, directory) in self.all.iter().filter(|(id, _)| !self.has_failed(**id)) {
             let mut saved = lock(&directory.appends);
-            let mut is_news = false;
+            let mut has_changed = false;
             for (_, partition, last) in appends.iter().filter(|(of, ..)| of == id) {
-                is_news |= saved.0.insert(*partition, *last) != Some(*last);
+                has_changed |= saved.0.insert(*partition, *last) != Some(*last);
             }
-            if !is_news {
+            if !has_changed {
                 continue;
             }
             let placed = lock(&self.placed);
             saved.0.retain(|partition, _| placed.of(*partition) == Some(*id));
             drop(placed);
             let path = directory.path.join(FILE);
-            let (storage, payload) = (&*directory.storage, saved.encode());
+            let storage = &*directory.storage;
+            let payload = saved.encode();
             if let Err(error) = write_checkpoint_if_room(storage, &path, KIND, VERSION, &payload) {
                 tracing::warn!(directory = %directory.path.display(), %error, "cannot save last appends: idle topics are kept longer");
             }
@@ -92,12 +93,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn entries_round_trip() {
         let partition = |index| TopicPartition::new(TopicId::new(7), PartitionIndex::new(index));
         let last =
             |end, epoch, at_ms| LastAppend { end: Offset::new(end), epoch: LeaderEpoch::new(epoch), at_ms };
         let appends =
-            Appends([(partition(1), last(5, 2, -1)), (partition(2), last(1 << 40, 3, 1 << 41))].into());
+            LastAppends([(partition(1), last(5, 2, -1)), (partition(2), last(1 << 40, 3, 1 << 41))].into());
         let read: BTreeMap<_, _> = appends.encode().chunks_exact(ENTRY_BYTES).filter_map(decode).collect();
         assert_eq!(read, appends.0);
         assert_eq!(decode(&[0; ENTRY_BYTES - 1]), None);

@@ -1,8 +1,8 @@
 //! Schedules the copying of replicas that a reassignment adds, on one stream: one replica at a time, at the
 //! lowest priority.
 //!
-//! [`Flight`] is shared by both tasks of the stream, and [`Copier`] makes the sender's decisions. Reads and
-//! sends nothing.
+//! [`InFlightCopies`] is shared by both tasks of the stream, and [`Copier`] makes the sender's decisions.
+//! Reads and sends nothing.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,14 +15,14 @@ use vltava_metadata::Image;
 use vltava_model::{NodeId, Offset, TopicPartition};
 use vltava_threads::lock;
 
-use super::bound::Bound;
-use super::pace::{Beside, Leave, Pace};
+use super::congestion_window::{CongestionWindow, Contention, SendPermission};
 use super::subscription::Subscription;
+use super::throttle::Throttle;
 use crate::state::BrokerState;
 
 /// After this time the next replica gets its turn: a throttled copy that producers outrun must not starve the
 /// others.
-const TURN: Duration = Duration::from_secs(60);
+const TURN_MAX: Duration = Duration::from_secs(60);
 
 /// A copy that is at most this far behind is about to join the ISR. Producers then wait for it, so it must
 /// not be throttled.
@@ -32,23 +32,23 @@ const ABOUT_TO_JOIN: Duration = Duration::from_millis(500);
 const JOINING_MAX: Duration = Duration::from_secs(5);
 
 /// How often the throttle rate and producer activity are sampled.
-const LOOK_UP: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay of the second sample, which is the first that can detect producers.
-const LOOK_TWICE: Duration = Duration::from_millis(100);
+const SECOND_SAMPLE_DELAY: Duration = Duration::from_millis(100);
 
 /// Pieces that were sent and are not synced yet.
 #[derive(Default)]
-pub(super) struct Flight {
-    is_any: AtomicBool,
-    inner: Mutex<InFlight>,
+pub(super) struct InFlightCopies {
+    has_pieces: AtomicBool,
+    inner: Mutex<InFlightPieces>,
     /// Notified when a piece was synced.
-    pub(super) landed: Notify,
+    pub(super) piece_synced: Notify,
 }
 
 #[derive(Default)]
-struct InFlight {
-    pace: Pace,
+struct InFlightPieces {
+    congestion: CongestionWindow,
     by_slot: BTreeMap<u32, VecDeque<Piece>>,
 }
 
@@ -58,69 +58,69 @@ struct Piece {
     begun: Instant,
 }
 
-impl Flight {
+impl InFlightCopies {
     /// The follower has synced a partition up to `end`.
     pub(super) fn synced(&self, slot: u32, end: Offset) {
         // Usually no copy is running.
-        if !self.is_any.load(Ordering::Acquire) {
+        if !self.has_pieces.load(Ordering::Acquire) {
             return;
         }
         let now = Instant::now();
-        let InFlight { pace, by_slot } = &mut *lock(&self.inner);
+        let InFlightPieces { congestion, by_slot } = &mut *lock(&self.inner);
         let Some(pieces) = by_slot.get_mut(&slot) else { return };
         while let Some(piece) = pieces.pop_front_if(|piece| piece.end <= end) {
-            pace.synced(piece.bytes, now - piece.begun, now);
+            congestion.synced(piece.bytes, now - piece.begun, now);
         }
         if pieces.is_empty() {
             by_slot.remove(&slot);
         }
-        self.is_any.store(!by_slot.is_empty(), Ordering::Release);
-        self.landed.notify_one();
+        self.has_pieces.store(!by_slot.is_empty(), Ordering::Release);
+        self.piece_synced.notify_one();
     }
 
     fn sent(&self, slot: u32, piece: Piece) {
-        let InFlight { pace, by_slot } = &mut *lock(&self.inner);
-        pace.sent(piece.bytes);
+        let InFlightPieces { congestion, by_slot } = &mut *lock(&self.inner);
+        congestion.sent(piece.bytes);
         by_slot.entry(slot).or_default().push_back(piece);
-        self.is_any.store(true, Ordering::Release);
+        self.has_pieces.store(true, Ordering::Release);
     }
 
     /// Drops the pieces of a partition that will report no more progress.
     fn forget(&self, slot: u32) {
-        let InFlight { pace, by_slot } = &mut *lock(&self.inner);
+        let InFlightPieces { congestion, by_slot } = &mut *lock(&self.inner);
         for piece in by_slot.remove(&slot).into_iter().flatten() {
-            pace.lost(piece.bytes);
+            congestion.lost(piece.bytes);
         }
-        self.is_any.store(!by_slot.is_empty(), Ordering::Release);
+        self.has_pieces.store(!by_slot.is_empty(), Ordering::Release);
     }
 }
 
 pub(super) struct Copier {
     state: Arc<BrokerState>,
     follower: NodeId,
-    flight: Arc<Flight>,
+    in_flight: Arc<InFlightCopies>,
     /// The slots of the replicas to copy; the first has the turn.
-    line: VecDeque<u32>,
-    turn: Option<Turn>,
+    queue: VecDeque<u32>,
+    turn: Option<CopyTurn>,
     /// The slot being read, and since when.
     reading: Option<(u32, Instant)>,
     /// Counts only bytes sent while a rate was configured.
-    bound: Bound,
-    looked: Option<Looked>,
+    throttle: Throttle,
+    sample: Option<Sample>,
 }
 
 /// A sample of the throttle rate and of producer activity.
 #[derive(Clone, Copy)]
-struct Looked {
+struct Sample {
     /// When the next sample is due.
-    again: Instant,
+    next_at: Instant,
     /// The configured throttle, in bytes per second.
     rate: Option<u64>,
     /// How many produce requests this broker had acknowledged.
     acknowledged: u64,
 }
 
-struct Turn {
+struct CopyTurn {
     since: Instant,
     lap: Lap,
 }
@@ -142,9 +142,10 @@ impl Lap {
 }
 
 impl Copier {
-    pub(super) fn new(state: Arc<BrokerState>, follower: NodeId, flight: Arc<Flight>) -> Self {
-        let (line, bound) = (VecDeque::new(), Bound::default());
-        Self { state, follower, flight, line, turn: None, reading: None, bound, looked: None }
+    pub(super) fn new(state: Arc<BrokerState>, follower: NodeId, in_flight: Arc<InFlightCopies>) -> Self {
+        let queue = VecDeque::new();
+        let throttle = Throttle::default();
+        Self { state, follower, in_flight, queue, turn: None, reading: None, throttle, sample: None }
     }
 
     /// Whether a reassignment adds this replica, and it has not been in sync yet.
@@ -164,81 +165,83 @@ impl Copier {
     }
 
     /// Waits until a piece was synced.
-    pub(super) async fn landed(&self) {
-        self.flight.landed.notified().await;
+    pub(super) async fn piece_synced(&self) {
+        self.in_flight.piece_synced.notified().await;
     }
 
     pub(super) fn has_work(&self) -> bool {
-        !self.line.is_empty()
+        !self.queue.is_empty()
     }
 
     /// Whether a piece of this slot is being read.
-    pub(super) fn reads(&self, slot: u32) -> bool {
+    pub(super) fn is_reading(&self, slot: u32) -> bool {
         self.reading.is_some_and(|(reading, _)| reading == slot)
     }
 
     /// Queues a replica, unless it is queued already.
-    pub(super) fn line_up(&mut self, slot: u32) {
-        if !self.line.contains(&slot) {
-            self.line.push_back(slot);
+    pub(super) fn enqueue(&mut self, slot: u32) {
+        if !self.queue.contains(&slot) {
+            self.queue.push_back(slot);
         }
     }
 
-    pub(super) fn leave_line(&mut self, slot: u32) {
-        if self.line.front() == Some(&slot) {
+    pub(super) fn dequeue(&mut self, slot: u32) {
+        if self.queue.front() == Some(&slot) {
             self.turn = None;
         }
-        self.line.retain(|waiting| *waiting != slot);
+        self.queue.retain(|waiting| *waiting != slot);
     }
 
     /// The subscription has ended.
     pub(super) fn forget(&mut self, slot: u32) {
-        self.leave_line(slot);
-        self.flight.forget(slot);
+        self.dequeue(slot);
+        self.in_flight.forget(slot);
     }
 
     /// The slot that has the turn.
     pub(super) fn first(&mut self, now: Instant) -> Option<u32> {
-        if self.turn.as_ref().is_some_and(|turn| now - turn.since >= TURN) {
+        if self.turn.as_ref().is_some_and(|turn| now - turn.since >= TURN_MAX) {
             self.turn = None;
-            self.line.rotate_left(1);
+            self.queue.rotate_left(1);
         }
-        self.line.front().copied()
+        self.queue.front().copied()
     }
 
     /// What may be sent of the current replica, which has everything below `next` of a log that ends at
     /// `end`.
-    pub(super) fn leave(&mut self, next: Offset, end: Offset, now: Instant) -> Leave {
+    pub(super) fn permission(&mut self, next: Offset, end: Offset, now: Instant) -> SendPermission {
         let lap = Lap { at: now, from: next, to: end };
-        let turn = self.turn.get_or_insert(Turn { since: now, lap });
+        let turn = self.turn.get_or_insert(CopyTurn { since: now, lap });
         let is_outrun = turn.lap.is_outrun(next, end);
-        let rate = self.look_around(now);
-        if let Some(at) = rate.and_then(|rate| self.bound.free_at(rate, now)) {
-            return Leave::At(at);
+        let rate = self.sample_rate(now);
+        if let Some(at) = rate.and_then(|rate| self.throttle.free_at(rate, now)) {
+            return SendPermission::At(at);
         }
-        match lock(&self.flight.inner).pace.leave(is_outrun, now) {
+        match lock(&self.in_flight.inner).congestion.permission(is_outrun, now) {
             // Smaller pieces at a lower rate: a quarter of a second's worth each.
-            Leave::Send(bytes) => Leave::Send(rate.map_or(bytes, |rate| bytes.min((rate / 4).max(1)))),
+            SendPermission::Send(bytes) => {
+                SendPermission::Send(rate.map_or(bytes, |rate| bytes.min((rate / 4).max(1))))
+            }
             later => later,
         }
     }
 
     /// Returns the configured throttle. Periodically checks whether there are producers to yield to.
-    fn look_around(&mut self, now: Instant) -> Option<u64> {
-        if let Some(Looked { again, rate, .. }) = self.looked
-            && now < again
+    fn sample_rate(&mut self, now: Instant) -> Option<u64> {
+        if let Some(Sample { next_at, rate, .. }) = self.sample
+            && now < next_at
         {
             return rate;
         }
         let rate = self.state.image.load().copy_rate(self.state.node_id, self.follower);
         let acknowledged = self.state.metrics.produce_time.count();
-        let (wait, is_news) = match self.looked {
-            Some(before) => (LOOK_UP, before.acknowledged != acknowledged),
-            None => (LOOK_TWICE, true),
+        let (wait, has_producers) = match self.sample {
+            Some(before) => (SAMPLE_INTERVAL, before.acknowledged != acknowledged),
+            None => (SECOND_SAMPLE_DELAY, true),
         };
-        let beside = if is_news { Beside::Producers } else { Beside::Nobody };
-        lock(&self.flight.inner).pace.spare(beside);
-        self.looked = Some(Looked { again: now + wait, rate, acknowledged });
+        let contention = if has_producers { Contention::Producers } else { Contention::Idle };
+        lock(&self.in_flight.inner).congestion.set_contention(contention);
+        self.sample = Some(Sample { next_at: now + wait, rate, acknowledged });
         rate
     }
 
@@ -253,17 +256,18 @@ impl Copier {
 
     /// Records a piece that was sent.
     pub(super) fn sent(&mut self, slot: u32, subscription: &mut Subscription, bytes: u64, begun: Instant) {
-        let (now, end) = (Instant::now(), subscription.next);
-        self.flight.sent(slot, Piece { end, bytes, begun });
+        let now = Instant::now();
+        let end = subscription.next;
+        self.in_flight.sent(slot, Piece { end, bytes, begun });
         // Bytes sent without a throttle do not count against a later one.
-        if self.looked.is_some_and(|looked| looked.rate.is_some()) {
-            self.bound.sent(bytes);
+        if self.sample.is_some_and(|sample| sample.rate.is_some()) {
+            self.throttle.sent(bytes);
         }
         if let Some(turn) = &mut self.turn
             && end >= turn.lap.to
         {
             if now - turn.lap.at <= ABOUT_TO_JOIN {
-                subscription.joins_until = Some(now + JOINING_MAX);
+                subscription.joining_until = Some(now + JOINING_MAX);
             }
             turn.lap = Lap { at: now, from: end, to: subscription.shared.log_end() };
         }

@@ -13,10 +13,10 @@ use vltava_model::{ClusterId, DirectoryId, NodeId};
 use vltava_storage::{FilePool, Storage};
 use vltava_threads::lock;
 
-use super::appends::Appends;
-use super::damaged::give_up_journal;
-use super::points::Points;
-use super::synced::{Observer, Synced};
+use super::damage::discard_journal;
+use super::last_appends::LastAppends;
+use super::recovery_points::RecoveryPoints;
+use super::synced_offsets::{DirectoryObserver, Synced};
 use super::{Directories, Directory};
 
 /// Why a broker can't use its directories.
@@ -101,7 +101,7 @@ impl Directories {
         };
         let mut recovered = match Journal::recover(&**storage, &handle.journal_path()) {
             Err(error @ RecoverError::Corrupt { .. }) => {
-                give_up_journal(&handle, &error).map_err(disk("give up the journal in"))?;
+                discard_journal(&handle, &error).map_err(disk("discard the journal in"))?;
                 Journal::recover(&**storage, &handle.journal_path())?
             }
             recovered => recovered?,
@@ -109,7 +109,8 @@ impl Directories {
         let frames = std::mem::take(&mut recovered.partitions);
         let partitions = handle.partitions().map_err(disk("list"))?;
         let synced = Arc::new(Synced::default());
-        let observer = Observer { directory: id, synced: synced.clone(), failed: self.failed.clone() };
+        let observer =
+            DirectoryObserver { directory: id, synced: synced.clone(), failed: self.failed.clone() };
         let options = JournalOptions {
             file_bytes: input.journal_file_bytes,
             first_bytes: JournalOptions::default().first_bytes.min(input.journal_file_bytes),
@@ -129,15 +130,15 @@ impl Directories {
         lock(&self.frames).extend(frames);
         let directory = Directory {
             points: Mutex::new(match handle.last_end() {
-                LastEnd::Damaged => Points::lost(),
+                LastEnd::Damaged => RecoveryPoints::lost(),
                 LastEnd::Clean(_) | LastEnd::CleanButOpen(_) | LastEnd::Unknown => {
-                    Points::read(&**storage, &path)
+                    RecoveryPoints::read(&**storage, &path)
                 }
             }),
-            appends: Mutex::new(Appends::read(&**storage, &path)),
+            appends: Mutex::new(LastAppends::read(&**storage, &path)),
             path,
             storage: storage.clone(),
-            clean: handle.left_cleanly(),
+            clean_epoch: handle.left_cleanly(),
             are_logs_closed: matches!(handle.last_end(), LastEnd::Clean(_)),
             has_left_logs: AtomicBool::new(false),
             unopened: Mutex::new(unopened),

@@ -10,7 +10,7 @@ use vltava_model::{DirectoryId, Offset, TopicPartition};
 use vltava_threads::lock;
 
 use super::Directories;
-use super::points::Source;
+use super::recovery_points::CheckpointSource;
 
 /// The offsets up to which the journal has synced segments, until the logs' shards take them.
 #[derive(Default)]
@@ -18,13 +18,13 @@ pub(super) struct Synced {
     pub(super) ends: Mutex<BTreeMap<TopicPartition, Offset>>,
 }
 
-pub(super) struct Observer {
+pub(super) struct DirectoryObserver {
     pub(super) directory: DirectoryId,
     pub(super) synced: Arc<Synced>,
     pub(super) failed: watch::Sender<BTreeSet<DirectoryId>>,
 }
 
-impl JournalObserver for Observer {
+impl JournalObserver for DirectoryObserver {
     fn synced(&self, partition: TopicPartition, end: Offset) {
         lock(&self.synced.ends).insert(partition, end);
     }
@@ -69,7 +69,7 @@ impl Directories {
             for (_, partition, point) in points.iter().filter(|(of, ..)| *of == id) {
                 saved.known.insert(*partition, *point);
             }
-            if saved.source == Source::Lost {
+            if saved.source == CheckpointSource::Lost {
                 // A log that is missing from the file counts as never synced, and the next start would
                 // mistake damage in it for a torn tail. So the file is not written until all points are known
                 // again.
@@ -77,7 +77,7 @@ impl Directories {
                 if !lock(&directory.handle).partitions().as_ref().is_ok_and(known) {
                     continue;
                 }
-                saved.source = Source::Read;
+                saved.source = CheckpointSource::Read;
             }
             if let Err(error) = saved.write(&*directory.storage, &directory.path) {
                 // Harmless: the next start only reads more than necessary.

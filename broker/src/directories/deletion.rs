@@ -13,19 +13,19 @@ use vltava_model::{DirectoryId, LeaderEpoch, NodeId, Offset, TopicPartition};
 use vltava_storage::is_full;
 use vltava_threads::{Bell, lock, queue};
 
-use super::points::Source;
+use super::recovery_points::CheckpointSource;
 use super::{Directories, Directory};
 
 /// How many deletions are awaited together: far fewer than the journal's queue holds.
-const TOLD_AT_ONCE: usize = 512;
+const DELETIONS_PER_WAIT: usize = 512;
 
 /// The files of deleted partitions, by directory: see [`Directories::free`].
 #[must_use]
-pub struct Remains(Vec<(DirectoryId, Deleted)>);
+pub struct DeletedFiles(Vec<(DirectoryId, Deleted)>);
 
 impl Directories {
     /// Durably deletes partitions with their frames and recovery points. Their disk space is not freed yet.
-    pub fn delete(&self, partitions: &[TopicPartition]) -> Remains {
+    pub fn delete(&self, partitions: &[TopicPartition]) -> DeletedFiles {
         let mut placed: BTreeMap<DirectoryId, Vec<TopicPartition>> = BTreeMap::new();
         for partition in partitions {
             if let Some(id) = self.of(*partition) {
@@ -33,27 +33,27 @@ impl Directories {
             }
         }
         for (id, partitions) in &placed {
-            self.tell_journal_of_deletion(partitions, *id);
+            self.try_journal_deletion(partitions, *id);
         }
         for partition in partitions {
             lock(&self.placed).remove(*partition);
         }
         let delete = |(id, partitions): (DirectoryId, Vec<TopicPartition>)| {
-            self.forget_claims(id, &partitions);
-            partitions.iter().for_each(|partition| self.is_settled(id, *partition));
+            self.remove_recovery_points(id, &partitions);
+            partitions.iter().for_each(|partition| self.finish_recovery(id, *partition));
             let (deleted, done) = lock(&self.get(id).handle).delete_partitions(&partitions);
-            self.judge(id, done);
+            self.handle_deletion_result(id, done);
             (id, deleted)
         };
-        Remains(placed.into_iter().map(delete).collect())
+        DeletedFiles(placed.into_iter().map(delete).collect())
     }
 
     /// Frees the disk space of deleted partitions. This is slow for many or large ones.
-    pub fn free(&self, remains: Remains) {
-        remains.0.into_iter().for_each(|(id, deleted)| self.judge(id, deleted.free()));
+    pub fn free(&self, remains: DeletedFiles) {
+        remains.0.into_iter().for_each(|(id, deleted)| self.handle_deletion_result(id, deleted.free()));
     }
 
-    fn judge(&self, id: DirectoryId, done: io::Result<()>) {
+    fn handle_deletion_result(&self, id: DirectoryId, done: io::Result<()>) {
         let directory = self.get(id).path.display();
         match done {
             Ok(()) => {}
@@ -69,15 +69,15 @@ impl Directories {
 
     /// Durably removes the partitions' recovery points. Otherwise an empty replica that is placed here later
     /// would appear to have lost records.
-    fn forget_claims(&self, id: DirectoryId, partitions: &[TopicPartition]) {
+    fn remove_recovery_points(&self, id: DirectoryId, partitions: &[TopicPartition]) {
         let directory = self.get(id);
         let mut points = lock(&directory.points);
-        let claims = partitions.iter().filter(|partition| points.known.remove(partition).is_some()).count();
-        if claims == 0 || points.source == Source::Lost {
+        let removed = partitions.iter().filter(|partition| points.known.remove(partition).is_some()).count();
+        if removed == 0 || points.source == CheckpointSource::Lost {
             return;
         }
         if let Err(error) = points.write(&*directory.storage, &directory.path) {
-            tracing::warn!(directory = %directory.path.display(), %error, "cannot forget recovery points: if such a replica comes back now, it counts as damaged");
+            tracing::warn!(directory = %directory.path.display(), %error, "cannot remove recovery points: if such a replica comes back now, it counts as damaged");
         }
     }
 
@@ -89,11 +89,12 @@ impl Directories {
         let strays: Vec<_> =
             lock(&self.placed).iter().map(|(partition, _)| partition).filter(is_stray).collect();
         // Recovery points that outlived their partitions.
-        let claims = |directory: &Directory| -> Vec<_> {
+        let stale_of = |directory: &Directory| -> Vec<_> {
             lock(&directory.points).known.keys().copied().filter(is_stray).collect()
         };
-        let claims: Vec<_> = self.all.iter().map(|(id, directory)| (*id, claims(directory))).collect();
-        if strays.is_empty() && claims.iter().all(|(_, claims)| claims.is_empty()) {
+        let stale_points: Vec<_> =
+            self.all.iter().map(|(id, directory)| (*id, stale_of(directory))).collect();
+        if strays.is_empty() && stale_points.iter().all(|(_, points)| points.is_empty()) {
             return;
         }
         tracing::info!(
@@ -102,7 +103,7 @@ impl Directories {
         );
         let this = self.clone();
         let deleting = vltava_threads::offload_waiting(move || {
-            claims.iter().for_each(|(id, claims)| this.forget_claims(*id, claims));
+            stale_points.iter().for_each(|(id, points)| this.remove_recovery_points(*id, points));
             this.free(this.delete(&strays));
         });
         if let Err(error) = deleting.await {
@@ -111,35 +112,34 @@ impl Directories {
     }
 
     /// A replay must not bring deleted partitions back.
-    fn tell_journal_of_deletion(&self, partitions: &[TopicPartition], id: DirectoryId) {
+    fn try_journal_deletion(&self, partitions: &[TopicPartition], id: DirectoryId) {
         let Some(journal) = self.journal(id) else { return };
         // A failed journal takes its directory offline by itself.
-        if let Err(error) = tell_of_deletion(&journal, partitions) {
-            tracing::warn!(?partitions, %error, "the journal was not told of a deletion");
+        if let Err(error) = journal_deletion(&journal, partitions) {
+            tracing::warn!(?partitions, %error, "cannot journal a deletion");
         }
     }
 
     /// Journals that a deleted log exists again, so that a replay does not delete its new records, which may
     /// all bypass the journal. Does not wait: the journal may have no space before the replay is done.
-    pub(super) fn tell_journal_of_beginning(
+    pub(super) fn journal_recreation(
         &self,
         partition: TopicPartition,
         id: DirectoryId,
         start: Offset,
     ) -> std::io::Result<()> {
-        let journal =
-            self.journal(id).ok_or_else(|| std::io::Error::other("the journal is not to be had"))?;
+        let journal = self.journal(id).ok_or_else(|| std::io::Error::other("the journal is unavailable"))?;
         let body = EntryBody::StartOffset { to: start };
         let entry = JournalEntry { partition, leader_epoch: LeaderEpoch::ZERO, body };
         // A failure takes the directory offline by itself.
-        let told = journal.submit(vec![entry], Box::new(|_| ()));
-        told.map_err(|refused| std::io::Error::other(refused.error))
+        let submitted = journal.submit(vec![entry], Box::new(|_| ()));
+        submitted.map_err(|refused| std::io::Error::other(refused.error))
     }
 }
 
 /// Why a deletion was not journaled.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Untold {
+pub(super) enum JournalDeletionError {
     /// The journal refused the entry.
     #[error(transparent)]
     Refused(#[from] SubmitError),
@@ -149,20 +149,24 @@ pub(super) enum Untold {
 }
 
 /// Journals the deletion of partitions, and waits until that is durable.
-pub(super) fn tell_of_deletion(journal: &Journal, partitions: &[TopicPartition]) -> Result<(), Untold> {
-    for partitions in partitions.chunks(TOLD_AT_ONCE) {
+pub(super) fn journal_deletion(
+    journal: &Journal,
+    partitions: &[TopicPartition],
+) -> Result<(), JournalDeletionError> {
+    for partitions in partitions.chunks(DELETIONS_PER_WAIT) {
         let (done, finished) = queue::bounded(&Bell::new(), partitions.len());
         for partition in partitions {
-            let (partition, leader_epoch) = (*partition, LeaderEpoch::ZERO);
+            let partition = *partition;
+            let leader_epoch = LeaderEpoch::ZERO;
             let entry = JournalEntry { partition, leader_epoch, body: EntryBody::Delete };
             let done = done.clone();
-            let told = journal.submit(vec![entry], Box::new(move |result| drop(done.send(result))));
-            told.map_err(|refused| refused.error)?;
+            let submitted = journal.submit(vec![entry], Box::new(move |result| drop(done.send(result))));
+            submitted.map_err(|refused| refused.error)?;
         }
         for _ in partitions {
             match vltava_storage::calls::noted(|| finished.recv()) {
                 Ok(Ok(_)) => {}
-                Ok(Err(_)) | Err(_) => return Err(Untold::Failed),
+                Ok(Err(_)) | Err(_) => return Err(JournalDeletionError::Failed),
             }
         }
     }

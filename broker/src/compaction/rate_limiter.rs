@@ -7,19 +7,19 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vltava_threads::lock;
 
-pub struct Meter {
+pub struct RateLimiter {
     bytes_per_second: NonZeroU64,
     /// When the bytes read and written so far are paid for at that rate.
     busy_until: Mutex<Instant>,
 }
 
-impl Meter {
+impl RateLimiter {
     pub fn new(bytes_per_second: NonZeroU64) -> Self {
         Self { bytes_per_second, busy_until: Mutex::new(Instant::now()) }
     }
 
     /// Accounts for bytes read and written, and returns until when to pause.
-    pub fn took(&self, bytes: usize) -> Instant {
+    pub fn reserve(&self, bytes: usize) -> Instant {
         let time = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second.get() as f64);
         let mut busy_until = lock(&self.busy_until);
         *busy_until = (*busy_until).max(Instant::now()) + time;
@@ -32,12 +32,12 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn all_keep_the_rate_together() {
-        let meter = Meter::new(NonZeroU64::new(1_000).expect("it is not 0"));
+    async fn all_callers_share_the_rate() {
+        let limiter = RateLimiter::new(NonZeroU64::new(1_000).expect("it is not 0"));
         let start = Instant::now();
-        let rested = |until: Instant| (until - start).as_millis();
-        assert_eq!([500, 0, 250].map(|bytes| rested(meter.took(bytes))), [500, 500, 750]);
+        let pause_ms = |until: Instant| (until - start).as_millis();
+        assert_eq!([500, 0, 250].map(|bytes| pause_ms(limiter.reserve(bytes))), [500, 500, 750]);
         tokio::time::advance(Duration::from_secs(5)).await;
-        assert_eq!(rested(meter.took(100)), 5_100, "time that nobody used is not made up for");
+        assert_eq!(pause_ms(limiter.reserve(100)), 5_100, "unused time does not accumulate");
     }
 }

@@ -5,16 +5,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The longest wait that is returned, since the rate may change meanwhile.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The bytes sent in excess of the rate. The rate is not stored, so that a new one takes effect at once.
 #[derive(Debug, Default)]
-pub(super) struct Bound {
+pub(super) struct Throttle {
     owed: f64,
     at: Option<Instant>,
 }
 
-impl Bound {
+impl Throttle {
     pub(super) fn sent(&mut self, bytes: u64) {
         self.owed += bytes as f64;
     }
@@ -24,7 +24,7 @@ impl Bound {
         let passed = self.at.replace(now).map_or(Duration::ZERO, |at| now - at);
         let rate = rate.max(1) as f64;
         self.owed = (self.owed - passed.as_secs_f64() * rate).max(0.0);
-        let wait = Duration::from_secs_f64((self.owed / rate).min(LOOK_AGAIN.as_secs_f64()));
+        let wait = Duration::from_secs_f64((self.owed / rate).min(WAIT_MAX.as_secs_f64()));
         (!wait.is_zero()).then(|| now + wait)
     }
 }
@@ -34,18 +34,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_sent_takes_its_time_at_the_rate_that_holds_now() {
-        let (mut bound, start) = (Bound::default(), Instant::now());
+    fn the_wait_follows_the_current_rate() {
+        let mut throttle = Throttle::default();
+        let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        assert_eq!(bound.free_at(1000, start), None);
-        bound.sent(500);
-        assert_eq!(bound.free_at(1000, start), Some(at(500)));
-        assert_eq!(bound.free_at(1000, at(250)), Some(at(500)));
-        assert_eq!(bound.free_at(500, at(250)), Some(at(750)), "half the rate, twice the time");
-        assert_eq!(bound.free_at(500, at(5000)), None);
-        bound.sent(100);
-        assert_eq!(bound.free_at(1000, at(5000)), Some(at(5100)), "time that nobody used is not made up for");
-        bound.sent(1_000_000);
-        assert_eq!(bound.free_at(1, at(5000)), Some(at(6000)), "a rate that is raised is not heard of late");
+        assert_eq!(throttle.free_at(1000, start), None);
+        throttle.sent(500);
+        assert_eq!(throttle.free_at(1000, start), Some(at(500)));
+        assert_eq!(throttle.free_at(1000, at(250)), Some(at(500)));
+        assert_eq!(throttle.free_at(500, at(250)), Some(at(750)), "half the rate, twice the time");
+        assert_eq!(throttle.free_at(500, at(5000)), None);
+        throttle.sent(100);
+        assert_eq!(throttle.free_at(1000, at(5000)), Some(at(5100)), "unused time does not accumulate");
+        throttle.sent(1_000_000);
+        assert_eq!(throttle.free_at(1, at(5000)), Some(at(6000)), "a raised rate takes effect promptly");
     }
 }

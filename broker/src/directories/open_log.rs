@@ -8,7 +8,7 @@ use vltava_storage::is_full;
 use vltava_threads::lock;
 
 use super::Directories;
-use super::points::Source;
+use super::recovery_points::CheckpointSource;
 
 /// Why a replica can't be opened.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +79,7 @@ impl Directories {
         if let Some(what) = self.damage_mark(id, partition)? {
             self.keep_frames(id, partition, frames)?;
             // The marker is all that the next start needs.
-            self.is_settled(id, partition);
+            self.finish_recovery(id, partition);
             return Err(OpenLogError::Damaged(what));
         }
         let dir = lock(&directory.handle).create_partition(partition)?;
@@ -108,9 +108,9 @@ impl Directories {
         }
         // This comes first: once the journal no longer shows the deletion, a stale recovery point would look
         // like lost records.
-        self.note_claim(id, partition, &log)?;
+        self.correct_recovery_point(id, partition, &log)?;
         if let Some(RecoveredBody::Delete | RecoveredBody::Empty) = frames.last().map(|frame| &frame.body) {
-            self.tell_journal_of_beginning(partition, id, log.log_start())?;
+            self.journal_recreation(partition, id, log.log_start())?;
         }
         Ok(log)
     }
@@ -119,18 +119,26 @@ impl Directories {
     /// with its old recovery point: once the log grew again, the next start would report lost records. And an
     /// empty log never syncs, so it never reports a point: a lost checkpoint would never become complete
     /// again.
-    fn note_claim(&self, id: DirectoryId, partition: TopicPartition, log: &Log) -> std::io::Result<()> {
-        let (directory, point) = (self.get(id), log.recovery_point());
+    fn correct_recovery_point(
+        &self,
+        id: DirectoryId,
+        partition: TopicPartition,
+        log: &Log,
+    ) -> std::io::Result<()> {
+        let directory = self.get(id);
+        let point = log.recovery_point();
         let mut points = lock(&directory.points);
         let points = &mut *points;
         match points.known.get_mut(&partition) {
-            Some(claim) if *claim > point && !seeded(SeededBug::BelievesOldClaims) => *claim = point,
-            None if points.source == Source::Lost && log.log_end() == Offset::ZERO => {
+            Some(saved_point) if *saved_point > point && !seeded(SeededBug::BelievesOldClaims) => {
+                *saved_point = point
+            }
+            None if points.source == CheckpointSource::Lost && log.log_end() == Offset::ZERO => {
                 points.known.insert(partition, point);
             }
             Some(_) | None => return Ok(()),
         }
-        if points.source == Source::Lost {
+        if points.source == CheckpointSource::Lost {
             return Ok(());
         }
         points.write(&*directory.storage, &directory.path)

@@ -1,6 +1,6 @@
 //! Maintenance of all logs of a shard: recovery points, append times, retention, and closing.
 //!
-//! The work on a single log is in `host/upkeep.rs`.
+//! The work on a single log is in `host/maintenance.rs`.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use super::Worker;
 use crate::shard::host::Host;
 
 /// The time budget at shutdown for closing logs whose records the journal has.
-const CLOSING: Duration = Duration::from_secs(2);
+const CLOSE_BUDGET: Duration = Duration::from_secs(2);
 
 impl Worker {
     pub(super) fn save_points(&mut self) {
@@ -21,13 +21,13 @@ impl Worker {
         let points = std::mem::take(&mut self.points);
         let saved = self.state.directories.save_points(&points);
         for (_, partition, _) in points.iter().filter(|(_, of, _)| !saved.contains_key(of)) {
-            self.with(*partition, |host, _| host.log().recovery_point_unsaved());
+            self.with_host(*partition, |host, _| host.log().recovery_point_unsaved());
         }
         for (partition, point) in saved {
-            self.with(partition, |host, turn| {
+            self.with_host(partition, |host, turn| {
                 let directory = host.directory();
                 if let Err(error) = host.log().recovery_point_saved(point) {
-                    turn.blame_later(partition, directory, &error);
+                    turn.handle_error_later(partition, directory, &error);
                 }
             });
         }
@@ -43,7 +43,8 @@ impl Worker {
         self.save_points();
         // Skip logs whose epochs must be saved first. After a start or many leader changes that is all of
         // them, and clients would wait meanwhile.
-        let (hosts, mut unsaved) = (&self.hosts, Vec::new());
+        let hosts = &self.hosts;
+        let mut unsaved = Vec::new();
         let synced = self.state.directories.take_synced(|partition, end| {
             let Some(host) = hosts.get(&partition) else { return false };
             let waits = host.waits_for_disk(end);
@@ -53,33 +54,33 @@ impl Worker {
             !waits
         });
         for partition in unsaved {
-            self.with(partition, |host, turn| {
+            self.with_host(partition, |host, turn| {
                 // If this fails, the next maintenance retries.
                 host.save_epochs(turn, None);
             });
         }
         for (partition, end) in synced {
-            self.with(partition, |host, turn| {
+            self.with_host(partition, |host, turn| {
                 let directory = host.directory();
                 match host.log().advance_recovery_point(end) {
                     Ok(()) => turn.points.push((directory, partition, host.log().recovery_point())),
-                    Err(error) => turn.blame_later(partition, directory, &error),
+                    Err(error) => turn.handle_error_later(partition, directory, &error),
                 }
             });
         }
         let all: Vec<_> = self.hosts.keys().copied().collect();
         for partition in all {
             if let Some(at_ms) = restamp_ms {
-                self.with(partition, |host, turn| host.restamp(turn, at_ms));
+                self.with_host(partition, |host, turn| host.restamp(turn, at_ms));
             }
-            self.with(partition, |host, turn| {
+            self.with_host(partition, |host, turn| {
                 host.measure_load(turn);
-                host.flush_old(turn);
-                host.give_back_idle();
+                host.flush_unsynced(turn);
+                host.release_idle_memory();
                 host.remove_deleted(turn);
             });
             // On a full disk, retention runs at once.
-            self.with(partition, |host, turn| {
+            self.with_host(partition, |host, turn| {
                 if retention || !turn.state.directories.has_room(host.directory()) {
                     host.retain(turn, now_ms);
                 }
@@ -90,7 +91,7 @@ impl Worker {
             self.save_last_appends();
         }
         // Retention may have freed enough space.
-        self.open_roomless();
+        self.retry_open();
     }
 
     /// Lets idle logs age even if the node restarts often. Skipped while the time is uncertain.
@@ -110,17 +111,17 @@ impl Worker {
     pub(super) fn close(&mut self) {
         self.save_points();
         self.save_last_appends();
-        let until = Instant::now() + CLOSING;
-        let is_journaled = |host: &Host| host.assigned().config.is_synced();
+        let until = Instant::now() + CLOSE_BUDGET;
         let mut all: Vec<_> = self.hosts.iter().map(|(of, host)| (is_journaled(host), *of)).collect();
         all.sort_unstable();
-        let (many, mut left) = (all.len(), 0);
+        let many = all.len();
+        let mut left = 0;
         for (is_journaled, partition) in all {
-            self.with(partition, |host, turn| host.settle(turn));
+            self.with_host(partition, |host, turn| host.settle(turn));
             let Some(host) = self.hosts.remove(&partition) else { continue };
             let directory = host.directory();
             if is_journaled && Instant::now() >= until {
-                self.state.directories.left_to_journal(directory);
+                self.state.directories.leave_to_journal(directory);
                 left += 1;
                 continue;
             }
@@ -132,7 +133,7 @@ impl Worker {
                         partition = replica.name(),
                         "no room on the disk to close the log: the next start reads more"
                     );
-                    self.state.directories.not_closed(directory, partition);
+                    self.state.directories.mark_unclosed(directory, partition);
                 }
                 Err(LogError::Corrupt(damage)) => {
                     tracing::error!(partition = replica.name(), %damage, "the replica is damaged");
@@ -153,4 +154,8 @@ impl Worker {
         }
         self.save_points();
     }
+}
+
+fn is_journaled(host: &Host) -> bool {
+    host.assigned().config.is_synced()
 }

@@ -18,25 +18,25 @@ const PIECE_MIN: u64 = 64 * 1024;
 const WINDOW_MIN: u64 = PIECE_MIN / 4;
 
 /// The longest pause: a follower that stalled for a minute does not get a pause of three.
-const REST_MAX: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// How long a minimum latency is remembered, at least.
-const LATELY: Duration = Duration::from_secs(60);
+const LATENCY_WINDOW: Duration = Duration::from_secs(60);
 
 /// The traffic that copies must yield to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Beside {
+pub(super) enum Contention {
     /// None that is known to wait for disks.
-    Nobody,
+    Idle,
     /// Producers, which wait for every sync.
     Producers,
 }
 
-impl Beside {
+impl Contention {
     /// The largest piece. Other data for the follower waits behind it, on the connection and for its sync.
     const fn piece_max(self) -> u64 {
         match self {
-            Self::Nobody => 512 * 1024,
+            Self::Idle => 512 * 1024,
             Self::Producers => 128 * 1024,
         }
     }
@@ -47,17 +47,17 @@ impl Beside {
     }
 
     /// The target latency of a piece, given the minimum. The margin allows for the jitter of syncs.
-    fn due(self, quickest: Duration) -> Duration {
+    fn target_latency(self, min_latency: Duration) -> Duration {
         match self {
-            Self::Nobody => 2 * quickest + Duration::from_millis(4),
-            Self::Producers => quickest.mul_f64(1.2) + Duration::from_micros(500),
+            Self::Idle => 2 * min_latency + Duration::from_millis(4),
+            Self::Producers => min_latency.mul_f64(1.2) + Duration::from_micros(500),
         }
     }
 }
 
 /// Whether the next piece may be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Leave {
+pub(super) enum SendPermission {
     /// Send at most this many bytes.
     Send(u64),
     /// Wait until this time.
@@ -67,88 +67,88 @@ pub(super) enum Leave {
 }
 
 #[derive(Debug)]
-pub(super) struct Pace {
-    beside: Beside,
+pub(super) struct CongestionWindow {
+    contention: Contention,
     /// The limit on bytes in flight: sent, and not synced by the follower.
     window: u64,
-    under_way: u64,
-    quickest: Quickest,
-    rests_until: Option<Instant>,
+    bytes_in_flight: u64,
+    min_latency: MinLatency,
+    paused_until: Option<Instant>,
 }
 
-impl Default for Pace {
+impl Default for CongestionWindow {
     fn default() -> Self {
         Self {
-            beside: Beside::Nobody,
+            contention: Contention::Idle,
             window: PIECE_MIN,
-            under_way: 0,
-            quickest: Quickest::default(),
-            rests_until: None,
+            bytes_in_flight: 0,
+            min_latency: MinLatency::default(),
+            paused_until: None,
         }
     }
 }
 
-impl Pace {
-    pub(super) fn spare(&mut self, beside: Beside) {
-        self.beside = beside;
-        self.window = self.window.min(beside.window_max());
+impl CongestionWindow {
+    pub(super) fn set_contention(&mut self, contention: Contention) {
+        self.contention = contention;
+        self.window = self.window.min(contention.window_max());
     }
 
     /// What may be sent now. `is_urgent` disregards other traffic.
-    pub(super) fn leave(&self, in_haste: bool, now: Instant) -> Leave {
-        let (window, piece_max) = match in_haste {
-            true => (Beside::Nobody.window_max(), Beside::Nobody.piece_max()),
-            false => (self.window.max(PIECE_MIN), self.beside.piece_max()),
+    pub(super) fn permission(&self, is_urgent: bool, now: Instant) -> SendPermission {
+        let (window, piece_max) = match is_urgent {
+            true => (Contention::Idle.window_max(), Contention::Idle.piece_max()),
+            false => (self.window.max(PIECE_MIN), self.contention.piece_max()),
         };
         // Two pieces at a time, so that one is read while the other is synced. Filling any free room would
         // make pieces ever smaller.
         let piece = (window / 2).clamp(PIECE_MIN, piece_max);
-        match self.rests_until {
-            Some(until) if until > now && !in_haste => Leave::At(until),
-            _ if self.under_way + piece > window => Leave::WhenSynced,
-            _ => Leave::Send(piece),
+        match self.paused_until {
+            Some(until) if until > now && !is_urgent => SendPermission::At(until),
+            _ if self.bytes_in_flight + piece > window => SendPermission::WhenSynced,
+            _ => SendPermission::Send(piece),
         }
     }
 
     pub(super) fn sent(&mut self, bytes: u64) {
-        self.under_way += bytes;
+        self.bytes_in_flight += bytes;
     }
 
     /// Records a synced piece and its latency.
-    pub(super) fn synced(&mut self, bytes: u64, took: Duration, now: Instant) {
-        self.under_way -= bytes;
-        let quickest = self.quickest.with(took, now);
-        let due = self.beside.due(quickest);
+    pub(super) fn synced(&mut self, bytes: u64, latency: Duration, now: Instant) {
+        self.bytes_in_flight -= bytes;
+        let min_latency = self.min_latency.update(latency, now);
+        let target = self.contention.target_latency(min_latency);
         let change = bytes.min(self.window) / 4;
-        self.window = if took <= due { self.window + change / 2 } else { self.window - change };
-        self.window = self.window.clamp(WINDOW_MIN, self.beside.window_max());
+        self.window = if latency <= target { self.window + change / 2 } else { self.window - change };
+        self.window = self.window.clamp(WINDOW_MIN, self.contention.window_max());
         if self.window < PIECE_MIN {
-            let rest = took.mul_f64(PIECE_MIN as f64 / self.window as f64 - 1.0);
-            self.rests_until = Some(now + rest.min(REST_MAX));
+            let pause = latency.mul_f64(PIECE_MIN as f64 / self.window as f64 - 1.0);
+            self.paused_until = Some(now + pause.min(PAUSE_MAX));
         }
     }
 
     /// Records bytes whose sync will never be reported.
     pub(super) fn lost(&mut self, bytes: u64) {
-        self.under_way -= bytes;
+        self.bytes_in_flight -= bytes;
     }
 }
 
 /// The minimum latency of a piece in this minute and the previous one. It expires because the path may get
 /// slower.
 #[derive(Debug, Default)]
-struct Quickest {
+struct MinLatency {
     since: Option<Instant>,
     now: Option<Duration>,
     before: Option<Duration>,
 }
 
-impl Quickest {
-    fn with(&mut self, took: Duration, now: Instant) -> Duration {
-        if self.since.is_none_or(|since| now - since >= LATELY) {
+impl MinLatency {
+    fn update(&mut self, latency: Duration, now: Instant) -> Duration {
+        if self.since.is_none_or(|since| now - since >= LATENCY_WINDOW) {
             (self.since, self.before) = (Some(now), self.now.take());
         }
-        let least = self.now.map_or(took, |quickest| quickest.min(took));
+        let least = self.now.map_or(latency, |min_latency| min_latency.min(latency));
         self.now = Some(least);
         self.before.map_or(least, |before| before.min(least))
     }

@@ -15,30 +15,32 @@ const KIND: CheckpointKind = CheckpointKind(*b"rcvp");
 const VERSION: u16 = 1;
 const POINT_BYTES: usize = 28;
 
-pub(super) struct Points {
+pub(super) struct RecoveryPoints {
     pub(super) known: BTreeMap<TopicPartition, Offset>,
     /// If the file was readable, a log that it lacks was never synced.
-    pub(super) source: Source,
+    pub(super) source: CheckpointSource,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum CheckpointSource {
     Read,
     Lost,
 }
 
-impl Points {
+impl RecoveryPoints {
     /// Reads the checkpoint in the log directory `path`.
     pub(super) fn read(storage: &dyn Storage, path: &Path) -> Self {
         let found = read_checkpoint(storage, &path.join(FILE), KIND);
         let (payload, source) = match found {
-            Ok(Some(checkpoint)) if checkpoint.version == VERSION => (checkpoint.payload, Source::Read),
+            Ok(Some(checkpoint)) if checkpoint.version == VERSION => {
+                (checkpoint.payload, CheckpointSource::Read)
+            }
             // Not written yet: nothing was synced yet.
-            Ok(None) => (Vec::new(), Source::Read),
-            Ok(Some(_)) => (Vec::new(), Source::Lost),
+            Ok(None) => (Vec::new(), CheckpointSource::Read),
+            Ok(Some(_)) => (Vec::new(), CheckpointSource::Lost),
             Err(error) => {
                 tracing::warn!(%error, "recovery points can't be read: all logs are read whole");
-                (Vec::new(), Source::Lost)
+                (Vec::new(), CheckpointSource::Lost)
             }
         };
         Self { known: payload.chunks_exact(POINT_BYTES).filter_map(decode).collect(), source }
@@ -46,7 +48,7 @@ impl Points {
 
     /// For a damaged directory, where it is unknown what was synced.
     pub(super) fn lost() -> Self {
-        Self { known: BTreeMap::new(), source: Source::Lost }
+        Self { known: BTreeMap::new(), source: CheckpointSource::Lost }
     }
 
     /// Durably writes the checkpoint in the log directory `path`. On an error the file is unchanged.
@@ -64,8 +66,8 @@ impl Points {
     pub(super) fn of(&self, partition: TopicPartition) -> Option<Offset> {
         match (self.known.get(&partition), self.source) {
             (Some(point), _) => Some(*point),
-            (None, Source::Read) => Some(Offset::ZERO),
-            (None, Source::Lost) => None,
+            (None, CheckpointSource::Read) => Some(Offset::ZERO),
+            (None, CheckpointSource::Lost) => None,
         }
     }
 }
