@@ -8,26 +8,26 @@ use tokio::sync::Notify;
 use vltava_model::NodeId;
 use vltava_proto::v1::BrokerClock;
 
-use crate::cluster_time::{ClusterTime, Hold, JUMP_MS};
+use crate::cluster_time::{ClusterTime, HoldReason, JUMP_MS};
 
-/// See the module.
 pub struct Clock {
-    /// What [`ClusterTime`] is ahead of the monotonic clock: appends ask for the time, and must not wait for a lock.
+    /// [`ClusterTime`] minus the monotonic clock. Atomic, because appends read the time and must not wait for
+    /// a lock.
     lead: AtomicI64,
-    known: Mutex<Known>,
-    /// Told when [`Self::corrected_ms`] has changed.
+    state: Mutex<ClockState>,
+    /// Notified when [`Self::corrected_ms`] changes.
     pub corrected: Notify,
 }
 
-struct Known {
+struct ClockState {
     time: ClusterTime,
-    /// What the log says of it.
-    told: Told,
+    /// What [`Clock::report`] logged last.
+    logged: LoggedStatus,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-struct Told {
-    hold: Option<Hold>,
+struct LoggedStatus {
+    hold: Option<HoldReason>,
     is_wrong: bool,
 }
 
@@ -37,17 +37,17 @@ pub fn wall_ms() -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// The clock that nobody sets and that goes on while the machine sleeps; elsewhere than on Linux, that is the monotonic one.
+/// A clock that cannot be set and keeps running during suspend. Outside Linux that is the monotonic clock.
 #[cfg(target_os = "linux")]
 const STEADY: libc::clockid_t = libc::CLOCK_BOOTTIME;
 #[cfg(not(target_os = "linux"))]
 const STEADY: libc::clockid_t = libc::CLOCK_MONOTONIC;
 
-/// How long ago this machine was started, in milliseconds. With a clock that stands still while the machine sleeps, the wall clock would
-/// seem to have been set each time it wakes.
+/// Milliseconds since boot. With a clock that stops during suspend, every resume would look like a jump of
+/// the wall clock.
 fn monotonic_ms() -> i64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: `time` may be written.
+    // SAFETY: `time` is valid for writes.
     let result = unsafe { libc::clock_gettime(STEADY, &raw mut time) };
     assert_eq!(result, 0, "Linux has this clock since version 2.6.39");
     time.tv_sec * 1000 + time.tv_nsec / 1_000_000
@@ -61,14 +61,14 @@ fn own_lead() -> i64 {
 impl Default for Clock {
     fn default() -> Self {
         let own = own_lead();
-        let known = Known { time: ClusterTime::new(own), told: Told::default() };
-        Self { lead: AtomicI64::new(own), known: Mutex::new(known), corrected: Notify::new() }
+        let state = ClockState { time: ClusterTime::new(own), logged: LoggedStatus::default() };
+        Self { lead: AtomicI64::new(own), state: Mutex::new(state), corrected: Notify::new() }
     }
 }
 
 impl Clock {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, ClockState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The cluster's time, in milliseconds since 1970.
@@ -76,59 +76,60 @@ impl Clock {
         monotonic_ms().saturating_add(self.lead.load(Ordering::Relaxed))
     }
 
-    /// The active controller sent what the brokers' clocks show; `registered` is how many brokers the cluster has.
-    pub fn heard(&self, me: NodeId, clocks: &[BrokerClock], registered: usize) {
+    /// Updates the time from the brokers' clocks, as sent by the active controller. `registered` is the
+    /// number of brokers in the cluster.
+    pub fn update(&self, me: NodeId, clocks: &[BrokerClock], registered: usize) {
         let now = monotonic_ms();
         let others = || clocks.iter().filter(|clock| clock.broker_id != me.get());
         let leads: Vec<i64> =
             others().filter_map(|clock| Some(clock.wall_clock_ms?.saturating_sub(now))).collect();
-        // Nodes of release 0.1.0 tell no time, and have no say: a broker with none but such around it is as if alone.
+        // Nodes of release 0.1.0 report no time and have no vote: a broker with only such peers counts as
+        // alone.
         let silent = others().filter(|clock| clock.wall_clock_ms.is_none()).count();
         let brokers = if clocks.is_empty() { 1 } else { registered.saturating_sub(silent) };
         let own = own_lead();
-        let mut known = self.known();
-        let before = known.time.corrected_ms();
-        known.time.compare(now, own, &leads, brokers);
-        self.lead.store(known.time.at(0), Ordering::Relaxed);
-        if known.time.corrected_ms() != before {
+        let mut state = self.state();
+        let before = state.time.corrected_ms();
+        state.time.compare(now, own, &leads, brokers);
+        self.lead.store(state.time.at(0), Ordering::Relaxed);
+        if state.time.corrected_ms() != before {
             self.corrected.notify_one();
         }
     }
 
-    /// Until when appends were stamped too early, if any were.
+    /// The time until which appends got timestamps that were too early, if any did.
     pub fn corrected_ms(&self) -> Option<i64> {
-        self.known().time.corrected_ms()
+        self.state().time.corrected_ms()
     }
 
-    /// The time by which retention may delete, in milliseconds since 1970.
-    ///
-    /// # Errors
-    /// Why it must not.
-    pub fn certain_ms(&self) -> Result<i64, Hold> {
-        let (now, own) = (monotonic_ms(), own_lead());
-        let mut known = self.known();
-        let certain = known.time.certain(now, own);
-        self.lead.store(known.time.at(0), Ordering::Relaxed);
+    /// The time that retention may use, in milliseconds since 1970, or why retention by time is on hold.
+    pub fn certain_ms(&self) -> Result<i64, HoldReason> {
+        let now = monotonic_ms();
+        let own = own_lead();
+        let mut state = self.state();
+        let certain = state.time.certain(now, own);
+        self.lead.store(state.time.at(0), Ordering::Relaxed);
         certain
     }
 
     /// How far this machine's wall clock is ahead of the cluster's time.
     pub fn error_ms(&self) -> i64 {
         let own = own_lead();
-        self.known().time.error_ms(own)
+        self.state().time.error_ms(own)
     }
 
-    /// Logs what has changed since it was called last: whether retention by time is on hold, and whether this machine's clock
-    /// is wrong.
+    /// Logs changes since the last call: whether retention by time is on hold, and whether this machine's
+    /// clock is wrong.
     pub fn report(&self) {
-        let (hold, error_ms) = (self.certain_ms().err(), self.error_ms());
+        let hold = self.certain_ms().err();
+        let error_ms = self.error_ms();
         let is_wrong = error_ms.saturating_abs() > JUMP_MS;
-        let before = std::mem::replace(&mut self.known().told, Told { hold, is_wrong });
+        let before = std::mem::replace(&mut self.state().logged, LoggedStatus { hold, is_wrong });
         match hold {
             Some(reason) if before.hold != hold => {
                 tracing::warn!(%reason, "retention by time is on hold: no record is deleted for its age");
             }
-            None if before.hold.is_some() => tracing::info!("retention by time goes on"),
+            None if before.hold.is_some() => tracing::info!("retention by time resumes"),
             Some(_) | None => {}
         }
         if is_wrong && !before.is_wrong {
@@ -148,8 +149,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_goes_on_while_the_machine_sleeps() {
-        // What Linux shows there has the time of sleep in it, too.
+    fn the_clock_includes_time_in_suspend() {
+        // `/proc/uptime` includes the time in suspend, too.
         let shown = std::fs::read_to_string("/proc/uptime").unwrap();
         let seconds: f64 = shown.split_whitespace().next().unwrap().parse().unwrap();
         let difference = monotonic_ms() - (seconds * 1000.0) as i64;

@@ -2,12 +2,12 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`traffic`] | what clients write and read, counted for partitions and topics |
-//! | [`topics`] | the same as `/metrics` shows it, by topic |
-//! | [`load`] | bytes a second of late |
-//! | [`filling`] | when a disk will be full |
+//! | [`traffic`] | client traffic, counted for partitions and topics |
+//! | [`topics`] | its export to `/metrics`, by topic |
+//! | [`load`] | the recent rate in bytes per second |
+//! | [`free_space`] | when a disk will be full |
 
-pub mod filling;
+pub mod free_space;
 pub mod load;
 pub mod topics;
 pub mod traffic;
@@ -19,28 +19,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use vltava_node::metrics::{Distribution, Sample, Value};
 
-use self::filling::FreeSpace;
+use self::free_space::FreeSpace;
 
-/// A number that only rises.
+/// A monotonic counter.
 #[derive(Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Raises it.
     pub fn add(&self, by: u64) {
         self.0.fetch_add(by, Ordering::Relaxed);
     }
 
-    /// Reads it.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// What a broker counts, besides its clients' traffic.
+/// A broker's metrics, apart from client traffic.
 #[derive(Default)]
 pub struct BrokerMetrics {
-    /// From the arrival of a produce request to its answer, of those that were acknowledged.
+    /// From the arrival of a produce request to its response, for acknowledged requests.
     pub produce_time: Distribution,
     /// Bytes appended as a follower.
     pub replicated_bytes: Counter,
@@ -56,36 +54,30 @@ pub struct BrokerMetrics {
     pub isr_proposals: Counter,
     /// Elections that made this broker a leader.
     pub promotions: Counter,
-    /// Contradictions between replicas that must not happen.
+    /// Inconsistencies between replicas that must never happen.
     pub alarms: Counter,
     /// Replicas that were found damaged.
     pub damage_found: Counter,
-    /// Bytes read in search of damage.
+    /// Bytes read by the scrubber.
     pub scrubbed_bytes: Counter,
-    /// Damage met in that search that no other replica could make good.
-    pub scrubber_left: Counter,
+    /// Damage found by the scrubber that no other replica could repair.
+    pub unrepairable_damage: Counter,
     /// Times that a log was compacted.
     pub compactions: Counter,
     /// Records that compaction removed.
     pub compacted_records: Counter,
-    /// Bytes that logs lost by it.
+    /// Bytes that compaction removed.
     pub compacted_bytes: Counter,
-    /// Bytes that it read and wrote.
+    /// Bytes that compaction read and wrote.
     pub compaction_bytes: Counter,
-    /// Damaged replicas that were deleted and begun anew.
-    pub begun_anew: Counter,
+    /// Damaged replicas that were deleted and recreated empty.
+    pub recreated: Counter,
     /// The free space of the log directories' disks.
     pub free_space: Mutex<BTreeMap<PathBuf, FreeSpace>>,
 }
 
 impl BrokerMetrics {
-    /// All counters.
     pub fn samples(&self) -> Vec<Sample> {
-        let counter = |name, help, counter: &Counter| Sample {
-            name,
-            help,
-            value: Value::Counter(counter.get() as f64),
-        };
         vec![
             counter(
                 "vltava_broker_replicated_bytes_total",
@@ -135,7 +127,7 @@ impl BrokerMetrics {
             counter(
                 "vltava_scrubber_left_total",
                 "Times that damage was met in that search in a replica that no other could replace: see the log.",
-                &self.scrubber_left,
+                &self.unrepairable_damage,
             ),
             counter("vltava_compaction_passes_total", "Times that a log was compacted.", &self.compactions),
             counter(
@@ -156,7 +148,7 @@ impl BrokerMetrics {
             counter(
                 "vltava_broker_begun_anew_total",
                 "Damaged replicas that were deleted, to be copied anew from their leaders.",
-                &self.begun_anew,
+                &self.recreated,
             ),
             counter(
                 "vltava_broker_promotions_total",
@@ -170,4 +162,8 @@ impl BrokerMetrics {
             },
         ]
     }
+}
+
+fn counter(name: &'static str, help: &'static str, counter: &Counter) -> Sample {
+    Sample { name, help, value: Value::Counter(counter.get() as f64) }
 }

@@ -1,6 +1,7 @@
-//! State that the parts of a broker share: its identity, the metadata image, its partitions, and the session with the controller.
+//! State that the parts of a broker share: its identity, the metadata image, its partitions, and the session
+//! with the controller.
 //!
-//! The image is written by the reconciler alone, partitions by it too; everything else reads snapshots.
+//! Only the reconciler writes the image and the partitions; everything else reads snapshots.
 
 pub mod consumed_offsets;
 pub mod verified_partitions;
@@ -21,10 +22,10 @@ use vltava_transport::Places;
 use crate::admission::{Admission, Phase};
 use crate::clock::Clock;
 use crate::controller_client::{ControllerChannel, ProducerIds, ReadIndex};
-use crate::damages::Damages;
+use crate::damages::DamageTracker;
 use crate::directories::Directories;
 use crate::metrics::BrokerMetrics;
-use crate::metrics::topics::Topics;
+use crate::metrics::topics::TopicMetrics;
 use crate::options::BrokerOptions;
 use crate::peers::Peers;
 use crate::registration::Registration;
@@ -41,27 +42,20 @@ pub type Partitions = imbl::OrdMap<TopicPartition, PartitionHandle>;
 /// Resolved configs of all topics.
 pub type Configs = imbl::OrdMap<TopicId, Arc<TopicConfig>>;
 
-/// See the module.
 pub struct BrokerState {
-    /// `node.id`.
     pub node_id: NodeId,
-    /// Who it is to others.
     pub registration: Arc<Registration>,
-    /// What it was started with.
     pub options: BrokerOptions,
-    /// The registration under which all directories were closed cleanly, if they were.
+    /// The broker epoch of the last clean shutdown, if all directories were closed cleanly.
     pub clean_epoch: Option<BrokerEpoch>,
-    /// The active controller.
     pub controller: Arc<ControllerChannel>,
-    /// The streams on which it follows.
+    /// The replication streams on which this broker follows.
     pub followers: Followers,
     /// Waits for the newest metadata.
     pub read_index: ReadIndex,
-    /// Places of the connections of all its listeners.
+    /// The connection slots of all listeners.
     pub places: Places,
-    /// Whether clients are served.
     pub admission: Admission,
-    /// Memory for requests and responses.
     pub memory: RequestMemory,
     /// Connections for requests to other brokers.
     pub peers: Peers,
@@ -69,21 +63,18 @@ pub struct BrokerState {
     pub verified_partitions: VerifiedPartitions,
     /// Offsets that retention waits for, as of its last run.
     pub consumed: ArcSwap<ConsumedOffsets>,
-    /// Producer ids to give out.
+    /// Producer ids to assign.
     pub producer_ids: Arc<ProducerIds>,
-    /// What it counts.
     pub metrics: BrokerMetrics,
-    /// What clients write and read, by topic.
-    pub topics: Topics,
-    /// Its damaged replicas.
-    pub damages: Damages,
-    /// The disk calls that its shards are at.
+    /// Client traffic by topic.
+    pub topics: TopicMetrics,
+    pub damages: DamageTracker,
+    /// The shards' disk calls in progress.
     pub shard_calls: ShardCalls,
-    /// By which records grow old.
+    /// The time for retention and timestamps.
     pub clock: Clock,
-    /// Its log directories.
     pub directories: Arc<Directories>,
-    pub(crate) fed: AtomicU64,
+    pub(crate) received: AtomicU64,
     pub(crate) active: watch::Sender<bool>,
     pub(crate) image: Arc<ArcSwap<Image>>,
     pub(crate) published: watch::Sender<MetadataOffset>,
@@ -102,15 +93,12 @@ impl BrokerState {
         self.registration.cluster()
     }
 
-    /// The current registration.
     pub fn broker_epoch(&self) -> BrokerEpoch {
         self.registration.epoch()
     }
 
-    /// Takes note of a registration and makes the cluster id durable in every directory.
-    ///
-    /// # Errors
-    /// When the controller belongs to another cluster, or the identity can't be written: in words.
+    /// Records a registration and makes the cluster id durable in every directory. Fails if the controller
+    /// belongs to another cluster, or the id cannot be written.
     pub async fn registered(&self, cluster: ClusterId, epoch: BrokerEpoch) -> Result<(), String> {
         let known = self.registration.join(cluster);
         if known != cluster {
@@ -119,12 +107,12 @@ impl BrokerState {
                  controller.quorum.voters and log.dirs"
             ));
         }
-        self.directories.adopt(cluster).await?;
+        self.directories.bind_async(cluster).await?;
         self.registration.set_epoch(epoch);
         Ok(())
     }
 
-    /// Who may do what, and how much of it, by the metadata that requests see.
+    /// ACLs and quotas, according to the published image.
     pub fn access(&self) -> &Arc<Access> {
         &self.options.door.access
     }
@@ -134,10 +122,8 @@ impl BrokerState {
         self.image.load_full()
     }
 
-    /// Whether this broker does its work: caught up with the metadata, let in by the controller, and serving clients; else why not.
-    ///
-    /// # Errors
-    /// The reason, in words.
+    /// Checks that this broker has caught up with the metadata, is unfenced and serves clients. The error
+    /// says why not.
     pub fn check_ready(&self) -> Result<(), String> {
         if let Some(why) = self.controller.refusal() {
             return Err(why.to_string());
@@ -148,81 +134,75 @@ impl BrokerState {
             }
             _ if self.controller.node().is_none() => "no session with an active controller",
             _ if !self.is_active() => "fenced by the controller",
-            Phase::Starting => "about to hear that it is unfenced",
+            Phase::Starting => "waiting for the metadata that unfence it",
             Phase::Left => "not a part of the cluster any more",
             Phase::Serving => return Ok(()),
         };
         Err(why.to_owned())
     }
 
-    /// Checks that this broker serves clients.
-    ///
-    /// # Errors
-    /// `BROKER_NOT_AVAILABLE`, for the client to ask another broker. The log says so, too, when that goes on.
+    /// Fails with `BROKER_NOT_AVAILABLE` unless this broker serves clients, so that the client tries another
+    /// broker. Persistent rejections are logged.
     pub fn admit_client(&self) -> Result<(), Refusal> {
         if self.admission.phase() == Phase::Serving {
             return Ok(());
         }
-        let why = self.check_ready().err().unwrap_or_else(|| "it has just begun to".to_owned());
-        if let Some(lasted) = self.admission.turned_away(&why) {
+        let why = self.check_ready().err().unwrap_or_else(|| "it is just starting".to_owned());
+        if let Some(lasted) = self.admission.record_rejection(&why) {
             tracing::warn!("clients have been turned away for {} s: {why}", lasted.as_secs());
         }
         let message = format!("node {} serves no clients now: {why}; ask another broker", self.node_id);
         Err(Refusal::new(ErrorCode::BrokerNotAvailable, message))
     }
 
-    /// Checks that there are metadata at all: nothing may be concluded from an empty image.
-    ///
-    /// # Errors
-    /// `BROKER_NOT_AVAILABLE`, for the client to ask another broker.
+    /// Fails with `BROKER_NOT_AVAILABLE` on an empty image, from which nothing may be concluded.
     pub fn check_metadata(&self, image: &Image) -> Result<(), Refusal> {
         match image.offset() {
-            MetadataOffset::ZERO => Err(self.unsure("it has not received the cluster's metadata yet")),
+            MetadataOffset::ZERO => {
+                Err(self.stale_metadata("it has not received the cluster's metadata yet"))
+            }
             _ => Ok(()),
         }
     }
 
-    fn unsure(&self, why: &str) -> Refusal {
+    fn stale_metadata(&self, why: &str) -> Refusal {
         let message = format!("node {} can't tell now what exists: {why}; ask another broker", self.node_id);
         Refusal::new(ErrorCode::BrokerNotAvailable, message)
     }
 
-    /// Whether `image` is current, so that what it lacks does not exist: this broker has a session with the active controller, and
-    /// the image has everything that was committed when that session began.
-    ///
-    /// # Errors
-    /// `BROKER_NOT_AVAILABLE`, for the client to ask another broker.
+    /// Checks that `image` is current, so that what it lacks does not exist: this broker has a session with
+    /// the active controller, and the image has everything that was committed when that session began. Fails
+    /// with `BROKER_NOT_AVAILABLE`.
     pub fn check_current(&self, image: &Image) -> Result<(), Refusal> {
         self.check_metadata(image)?;
         match self.controller.committed() {
-            None => Err(self.unsure("it has no session with an active controller")),
+            None => Err(self.stale_metadata("it has no session with an active controller")),
             Some(committed) if image.offset() < committed => {
-                Err(self.unsure("it is catching up with the metadata log"))
+                Err(self.stale_metadata("it is catching up with the metadata log"))
             }
             Some(_) => Ok(()),
         }
     }
 
-    /// The error for a topic or partition that `image` lacks. Without current metadata it is `LEADER_NOT_AVAILABLE`: clients then
-    /// refresh their metadata, and know that nothing was written.
+    /// The error for a topic or partition that `image` lacks. Without current metadata it is
+    /// `LEADER_NOT_AVAILABLE`: clients then refresh their metadata, and know that nothing was written.
     pub fn missing(&self, image: &Image, code: ErrorCode, message: String) -> Refusal {
         match self.check_current(image) {
             Ok(()) => Refusal::new(code, message),
-            Err(unsure) => Refusal { code: ErrorCode::LeaderNotAvailable, ..unsure },
+            Err(stale_metadata) => Refusal { code: ErrorCode::LeaderNotAvailable, ..stale_metadata },
         }
     }
 
     /// How many metadata records were received.
-    pub fn fed_offset(&self) -> MetadataOffset {
-        MetadataOffset::new(self.fed.load(Ordering::Acquire))
+    pub fn received_offset(&self) -> MetadataOffset {
+        MetadataOffset::new(self.received.load(Ordering::Acquire))
     }
 
-    /// Takes note of what was received.
-    pub fn fed(&self, offset: MetadataOffset) {
-        self.fed.store(offset.get(), Ordering::Release);
+    pub fn set_received_offset(&self, offset: MetadataOffset) {
+        self.received.store(offset.get(), Ordering::Release);
     }
 
-    /// Watches how far the visible metadata has come.
+    /// Watches the offset of the published image.
     pub fn metadata_published(&self) -> watch::Receiver<MetadataOffset> {
         self.published.subscribe()
     }
@@ -238,7 +218,6 @@ impl BrokerState {
         *self.active.borrow()
     }
 
-    /// Takes note of what the controller says.
     pub fn set_active(&self, active: bool) {
         self.active.send_if_modified(|now| std::mem::replace(now, active) != active);
     }
@@ -258,17 +237,15 @@ impl BrokerState {
         self.partitions.load_full()
     }
 
-    /// A topic's config; the built-in one for a topic that has just gone.
+    /// A topic's config; the defaults for a topic that was just deleted.
     pub fn topic_config(&self, topic: TopicId) -> Arc<TopicConfig> {
         self.configs.load().get(&topic).cloned().unwrap_or_default()
     }
 
-    /// Directories that work.
     pub fn working_directories(&self) -> Vec<DirectoryId> {
         self.directories.working()
     }
 
-    /// Directories that failed since the start.
     pub fn failed_directories(&self) -> Vec<DirectoryId> {
         self.directories.failed()
     }

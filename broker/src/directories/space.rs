@@ -1,4 +1,5 @@
-//! Free space of the log directories: how much there is, whether it is enough for appends, and the reserve for making room.
+//! Free space of the log directories: how much there is, whether it is enough for appends, and the reserve
+//! that lets deletions run on a full disk.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -8,36 +9,33 @@ use vltava_threads::lock;
 
 use super::{Directories, Directory};
 
-/// How long a look at a disk's free space is good for.
-const SPACE_FRESH: Duration = Duration::from_millis(200);
+/// How long a measurement of free space is cached.
+const FREE_SPACE_TTL: Duration = Duration::from_millis(200);
 
-/// How much room a log directory's disk has.
+/// The capacity of a log directory's disk.
 pub struct Usage {
-    /// Where the directory is.
     pub path: PathBuf,
-    /// The disk's size, in bytes.
+    /// In bytes.
     pub total: u64,
-    /// What is free of it, in bytes.
+    /// In bytes.
     pub free: u64,
-    /// Whether the directory is used no more.
     pub has_failed: bool,
 }
 
-/// How many bytes are free on a directory's disk. One that can't even tell is found out by the next write.
-fn free(directory: &Path) -> u64 {
+/// Free bytes on a directory's disk. If the query fails, the next write detects the broken disk.
+fn free_bytes(directory: &Path) -> u64 {
     rustix::fs::statvfs(directory).map_or(u64::MAX, |stat| stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
 impl Directories {
-    /// How much room there is. Looks at the disks.
+    /// Queries the disks.
     pub fn usage(&self) -> Vec<(DirectoryId, Usage)> {
         let usage = |(id, directory): (&DirectoryId, &Directory)| {
             let stat = rustix::fs::statvfs(&directory.path).ok();
-            let bytes = |blocks: u64, size: u64| blocks.saturating_mul(size);
             let usage = Usage {
                 path: directory.path.clone(),
-                total: stat.as_ref().map_or(0, |stat| bytes(stat.f_blocks, stat.f_frsize)),
-                free: stat.as_ref().map_or(0, |stat| bytes(stat.f_bavail, stat.f_frsize)),
+                total: stat.as_ref().map_or(0, |stat| stat.f_blocks.saturating_mul(stat.f_frsize)),
+                free: stat.as_ref().map_or(0, |stat| stat.f_bavail.saturating_mul(stat.f_frsize)),
                 has_failed: self.has_failed(*id),
             };
             (*id, usage)
@@ -45,18 +43,18 @@ impl Directories {
         self.all.iter().map(usage).collect()
     }
 
-    /// Whether there is room for more records. Looks at the disk a few times a second.
+    /// Whether there is space for more records. Queries the disk a few times a second.
     pub fn has_room(&self, id: DirectoryId) -> bool {
         let directory = self.get(id);
         let mut space = lock(&directory.space);
         let free = match *space {
-            Some((looked, free)) if looked.elapsed() < SPACE_FRESH => free,
+            Some((measured_at, free)) if measured_at.elapsed() < FREE_SPACE_TTL => free,
             _ => {
-                let free = free(&directory.path);
+                let free = free_bytes(&directory.path);
                 let before = space.replace((Instant::now(), free));
-                let is_news = self.is_enough(free) != before.is_none_or(|(_, free)| self.is_enough(free));
-                if is_news {
-                    self.report_room(directory, free);
+                let has_changed = self.is_enough(free) != before.is_none_or(|(_, free)| self.is_enough(free));
+                if has_changed {
+                    self.log_space_change(directory, free);
                 }
                 free
             }
@@ -64,12 +62,12 @@ impl Directories {
         self.is_enough(free)
     }
 
-    /// How many bytes can be written before appends are refused. Looks at the disk.
-    pub fn spare(&self, id: DirectoryId) -> u64 {
-        free(&self.get(id).path).saturating_sub(self.min_free_bytes.max(1))
+    /// How many bytes can be written before appends are refused. Queries the disk.
+    pub fn spare_bytes(&self, id: DirectoryId) -> u64 {
+        free_bytes(&self.get(id).path).saturating_sub(self.min_free_bytes.max(1))
     }
 
-    /// Whether a partition's disk had too little room when somebody last looked. Does not look itself.
+    /// Whether a partition's disk was too full at the last measurement. Does no I/O.
     pub fn lacks_room(&self, partition: TopicPartition) -> bool {
         let Some(id) = self.of(partition) else { return false };
         lock(&self.get(id).space).is_some_and(|(_, free)| !self.is_enough(free))
@@ -79,8 +77,9 @@ impl Directories {
         free >= self.min_free_bytes.max(1)
     }
 
-    fn report_room(&self, directory: &Directory, free: u64) {
-        let (path, least) = (directory.path.display(), self.min_free_bytes);
+    fn log_space_change(&self, directory: &Directory, free: u64) {
+        let path = directory.path.display();
+        let least = self.min_free_bytes;
         if self.is_enough(free) {
             tracing::info!(directory = %path, free, "the disk has room again: writes are taken");
         } else {
@@ -94,13 +93,13 @@ impl Directories {
         }
     }
 
-    /// Sets room aside again where it was used.
+    /// Restores the space reserve where it was used.
     pub fn set_room_aside(&self) {
         for (id, directory) in self.all.iter().filter(|(id, _)| !self.has_failed(**id)) {
-            // By itself, so that the lock is free again when the directory is given up.
+            // A separate statement, so that the lock is released before `fail` takes it.
             let set_aside = lock(&directory.handle).set_room_aside();
             if let Err(error) = set_aside {
-                tracing::error!(directory = %directory.path.display(), %error, "cannot set room aside: the log directory goes offline");
+                tracing::error!(directory = %directory.path.display(), %error, "cannot restore the space reserve: the log directory goes offline");
                 self.fail(*id, &error.to_string());
             }
         }

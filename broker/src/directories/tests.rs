@@ -49,7 +49,7 @@ fn wait_done(directories: &Directories, entry: JournalEntry) {
     finished.recv().unwrap().unwrap();
 }
 
-/// Appends so many batches, each durable by the journal alone.
+/// Appends batches that are durable only in the journal.
 fn append(directories: &Directories, log: &mut Log, index: u32, batches: u64) {
     for _ in 0..batches {
         let mut builder = BatchBuilder::new(Compression::None);
@@ -68,7 +68,7 @@ fn append(directories: &Directories, log: &mut Log, index: u32, batches: u64) {
 }
 
 /// Appends a batch that is left to the page cache.
-fn append_unseen(log: &mut Log) {
+fn append_unjournaled(log: &mut Log) {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.append(1_000, None, Some(b"v"), &[]).unwrap();
     let batch = Batch::parse(builder.build()).unwrap();
@@ -80,14 +80,14 @@ fn survivor(storage: &MemoryStorage, seed: u64, mode: CrashMode) -> MemoryStorag
 }
 
 impl Directories {
-    /// What the newest batches of all partitions may still take.
+    /// The unused part of the tail cache's budget.
     pub(crate) fn tail_bytes_left(&self) -> usize {
         self.tails.left()
     }
 }
 
 #[test]
-fn a_crash_at_any_point_of_beginning_anew_leaves_nothing_of_the_old_log() {
+fn a_crash_at_any_point_of_recreation_leaves_nothing_of_the_old_log() {
     let storage = MemoryStorage::recording();
     let directories = open(&storage);
     directories.replay_done();
@@ -112,11 +112,11 @@ fn a_crash_at_any_point_of_beginning_anew_leaves_nothing_of_the_old_log() {
             for seed in 0..3 {
                 let disk = survivor(&storage.at(operations), seed, mode);
                 let again = open(&disk);
-                // The other replica is as it was.
+                // The other replica is unchanged.
                 assert_eq!(open_log(&again, 1).unwrap().log_end(), Offset::new(9));
                 let id = again.place(partition(0), None).unwrap();
                 if operations < after {
-                    // Metadata say until the end that it has to begin anew.
+                    // The metadata keep saying that it must be recreated.
                     again.begin_anew(id, partition(0)).unwrap();
                 }
                 let log = open_log(&again, 0).unwrap();
@@ -130,7 +130,7 @@ fn a_crash_at_any_point_of_beginning_anew_leaves_nothing_of_the_old_log() {
     }
 }
 
-/// Fills the first partition's log with so many batches, syncs it, and saves how far; says where it lies.
+/// Appends to the first partition's log, syncs it and saves its recovery point. Returns its directory.
 fn synced(directories: &Directories, batches: u64) -> DirectoryId {
     let mut log = open_log(directories, 0).unwrap();
     append(directories, &mut log, 0, batches);
@@ -142,10 +142,10 @@ fn synced(directories: &Directories, batches: u64) -> DirectoryId {
     id
 }
 
-/// The journal still says that the log was deleted, and recovery points what the one before had: neither may be held against
-/// what comes after, also when the journal never sees it.
+/// The journal still shows the deletion, and the checkpoint the old log's recovery point. Neither may affect
+/// later appends, even those that bypass the journal.
 #[test]
-fn a_log_begun_anew_keeps_what_it_gets_through_further_crashes() {
+fn a_recreated_log_keeps_its_records_through_further_crashes() {
     for is_journaled in [true, false] {
         let storage = MemoryStorage::recording();
         let directories = open(&storage);
@@ -163,9 +163,9 @@ fn a_log_begun_anew_keeps_what_it_gets_through_further_crashes() {
             if is_journaled {
                 append(&again, &mut log, 0, 1);
             } else {
-                append_unseen(&mut log);
+                append_unjournaled(&mut log);
             }
-            // What was told the journal before is there by then.
+            // Once this entry is durable, all earlier ones are.
             again.place(partition(1), None).unwrap();
             let body = EntryBody::StartOffset { to: Offset::ZERO };
             let leader_epoch = LeaderEpoch::ZERO;
@@ -178,7 +178,7 @@ fn a_log_begun_anew_keeps_what_it_gets_through_further_crashes() {
 }
 
 #[test]
-fn a_damaged_journal_costs_the_replicas_of_its_directory_not_the_start() {
+fn a_damaged_journal_marks_its_replicas_damaged_and_startup_succeeds() {
     let storage = MemoryStorage::new();
     let directories = open(&storage);
     directories.replay_done();
@@ -211,7 +211,7 @@ fn a_damaged_journal_costs_the_replicas_of_its_directory_not_the_start() {
 }
 
 #[test]
-fn what_the_journal_has_of_a_marked_replica_is_kept_for_when_it_is_restored() {
+fn the_frames_of_a_damaged_replica_are_kept_until_it_is_restored() {
     let storage = MemoryStorage::new();
     let directories = open(&storage);
     directories.replay_done();
@@ -219,7 +219,7 @@ fn what_the_journal_has_of_a_marked_replica_is_kept_for_when_it_is_restored() {
     append(&directories, &mut log, 0, 5);
     let id = directories.of(partition(0)).unwrap();
     directories.mark_damaged(id, partition(0), "a bit").unwrap();
-    // Whatever the segments had not synced is gone.
+    // Unsynced segment data is lost.
     let disk = survivor(&storage, 2, CrashMode::ALL[CrashMode::ALL.len() - 1]);
     for _ in 0..2 {
         let again = open(&disk);
@@ -234,7 +234,7 @@ fn what_the_journal_has_of_a_marked_replica_is_kept_for_when_it_is_restored() {
 }
 
 #[test]
-fn what_a_later_release_wrote_costs_its_replica_only_and_what_the_journal_has_is_kept() {
+fn a_newer_format_affects_only_its_replica_whose_frames_are_kept() {
     use vltava_storage::Storage;
     use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint, write_checkpoint};
 
@@ -272,7 +272,7 @@ fn what_a_later_release_wrote_costs_its_replica_only_and_what_the_journal_has_is
     assert_eq!(log.log_end(), Offset::new(5));
 }
 
-/// What is not in the file counts as never synced: a file that lost some of it must not come to say that.
+/// A log that is missing from the file counts as never synced, so an incomplete file must not be written.
 #[test]
 fn lost_recovery_points_are_written_again_only_when_all_are_known() {
     let storage = MemoryStorage::new();
@@ -286,7 +286,7 @@ fn lost_recovery_points_are_written_again_only_when_all_are_known() {
         directories.save_points(&[(id, partition(index), log.log_end())]);
     }
     drop(directories);
-    let file = storage.open(&Path::new(DIR).join(points::FILE)).unwrap();
+    let file = storage.open(&Path::new(DIR).join(recovery_points::FILE)).unwrap();
     file.write_at(20, &[0xff; 4]).unwrap();
 
     let directories = open(&storage);
@@ -303,7 +303,7 @@ fn lost_recovery_points_are_written_again_only_when_all_are_known() {
     assert_eq!(of(&directories, 1), Some(Offset::new(3)));
 }
 
-/// A log without records has nothing to sync, and must not keep the others' points from being written for good.
+/// An empty log has nothing to sync, and must not block the other logs' points forever.
 #[test]
 fn an_empty_log_does_not_keep_lost_recovery_points_lost() {
     let storage = MemoryStorage::new();
@@ -315,7 +315,7 @@ fn an_empty_log_does_not_keep_lost_recovery_points_lost() {
     directories.save_points(&[(id, partition(0), log.log_end())]);
     open_log(&directories, 1).unwrap();
     drop((log, directories));
-    let file = storage.open(&Path::new(DIR).join(points::FILE)).unwrap();
+    let file = storage.open(&Path::new(DIR).join(recovery_points::FILE)).unwrap();
     file.write_at(20, &[0xff; 4]).unwrap();
 
     let directories = open(&storage);
@@ -327,24 +327,25 @@ fn an_empty_log_does_not_keep_lost_recovery_points_lost() {
     assert_eq!((of(0), of(1)), (Some(Offset::new(3)), Some(Offset::ZERO)));
 }
 
-/// What a shard does to a directory takes as long as the disk takes; a registration comes from the runtime, which has to go on.
+/// A shard holds a directory's lock for as long as the disk takes. Registration runs on the runtime, which
+/// must not block.
 #[tokio::test]
-async fn a_registration_does_not_hold_up_the_runtime_while_a_shard_uses_the_directory() {
+async fn a_registration_does_not_block_the_runtime_while_a_shard_uses_the_directory() {
     let directories = Arc::new(open(&MemoryStorage::new()));
     let id = directories.working()[0];
     let (locked, is_locked) = tokio::sync::oneshot::channel();
-    let (tell, told) = std::sync::mpsc::channel();
+    let (release, released) = std::sync::mpsc::channel();
     let shard = directories.clone();
     let shard = std::thread::spawn(move || {
         let _handle = lock(&shard.get(id).handle);
         locked.send(()).unwrap();
-        told.recv_timeout(Duration::from_secs(10))
+        released.recv_timeout(Duration::from_secs(10))
     });
     is_locked.await.unwrap();
     let registering = directories.clone();
-    let registering = tokio::spawn(async move { registering.adopt(ClusterId::new(5)).await });
+    let registering = tokio::spawn(async move { registering.bind_async(ClusterId::new(5)).await });
     tokio::task::yield_now().await;
-    tell.send(()).unwrap();
+    release.send(()).unwrap();
     assert_eq!(registering.await.unwrap(), Ok(()));
     assert_eq!(shard.join().unwrap(), Ok(()), "the runtime waited for the directory");
 }
@@ -354,9 +355,10 @@ fn secure(directories: &Directories, log: &mut Log, index: u32, journaling: Jour
     directories.secure(id, partition(index), log, journaling).unwrap()
 }
 
-/// After a kill the journal has all that the segments may lack: a start waits for no sync, and the journal does it later.
+/// After a kill the journal has everything that the segments may lack: startup waits for no sync, and the
+/// journal syncs later.
 #[test]
-fn a_start_leaves_to_the_journal_what_it_has() {
+fn startup_defers_the_sync_of_journaled_records() {
     let storage = MemoryStorage::new();
     let directories = open(&storage);
     directories.replay_done();
@@ -390,17 +392,18 @@ fn a_start_leaves_to_the_journal_what_it_has() {
     assert_eq!(log.recovery_point(), Offset::new(6));
 }
 
-/// What only the page cache shows, what had to be repaired, and what no later append tells the journal of, is synced at once.
+/// Data that is only in the page cache, repaired data, and logs whose later appends bypass the journal are
+/// synced at once.
 #[test]
-fn a_start_syncs_what_the_journal_has_not() {
-    let started = |unseen: bool, mode| {
+fn startup_syncs_records_that_the_journal_lacks() {
+    let started = |has_unjournaled: bool, mode| {
         let storage = MemoryStorage::new();
         let directories = open(&storage);
         directories.replay_done();
         let mut log = open_log(&directories, 0).unwrap();
         append(&directories, &mut log, 0, 6);
-        if unseen {
-            append_unseen(&mut log);
+        if has_unjournaled {
+            append_unjournaled(&mut log);
         }
         survivor(&storage, 1, mode)
     };
@@ -425,9 +428,9 @@ fn log_path(directories: &Directories) -> PathBuf {
     dir.join("00000000000000000000.log")
 }
 
-/// A replica is deleted, or moved away, and comes back: the claim about what it was must not be held against what it is.
+/// A replica is deleted or moved away, and comes back: its old recovery point must not apply to the new log.
 #[test]
-fn a_replica_that_comes_back_after_its_deletion_is_not_missed() {
+fn a_replica_that_returns_after_its_deletion_opens_empty() {
     let storage = MemoryStorage::recording();
     let directories = open(&storage);
     directories.replay_done();
@@ -439,7 +442,7 @@ fn a_replica_that_comes_back_after_its_deletion_is_not_missed() {
         for mode in CrashMode::ALL {
             let disk = survivor(&storage.at(operations), 3, mode);
             if operations < storage.operations() {
-                // It is found, and no part of the broker any more.
+                // Startup finds it, and deletes it as a stray.
                 delete(&open(&disk));
             }
             for mode in CrashMode::ALL {
@@ -451,17 +454,18 @@ fn a_replica_that_comes_back_after_its_deletion_is_not_missed() {
     }
 }
 
-/// No crash damages the mark of a clean end: what looks like a torn end beside one is damage, whatever else says that it was never
-/// synced.
+/// A crash cannot damage the clean-shutdown marker. So if the marker is damaged, an apparent torn tail is
+/// damage too, even if the recovery point says that it was never synced.
 #[test]
-fn beside_a_damaged_mark_of_a_clean_end_nothing_passes_for_a_torn_end() {
+fn with_a_damaged_shutdown_marker_a_torn_tail_counts_as_damage() {
     for is_mark_damaged in [false, true] {
         let storage = MemoryStorage::new();
         let directories = open(&storage);
         directories.replay_done();
         let mut log = open_log(&directories, 0).unwrap();
         append(&directories, &mut log, 0, 3);
-        let (path, id) = (log_path(&directories), directories.of(partition(0)).unwrap());
+        let path = log_path(&directories);
+        let id = directories.of(partition(0)).unwrap();
         log.close_clean().unwrap();
         directories.close(Some(BrokerEpoch::new(7)));
         let mark = directories.get(id).path.join("clean-shutdown");
@@ -479,15 +483,15 @@ fn beside_a_damaged_mark_of_a_clean_end_nothing_passes_for_a_torn_end() {
     }
 }
 
-/// A stop may have no time for all logs.
+/// A shutdown may not have time to close all logs.
 #[test]
-fn logs_that_are_left_to_the_journal_lack_nothing_and_take_no_proof_away() {
+fn logs_left_to_the_journal_lose_nothing_and_the_shutdown_stays_clean() {
     let storage = MemoryStorage::new();
     let directories = open(&storage);
     directories.replay_done();
     let mut log = open_log(&directories, 0).unwrap();
     append(&directories, &mut log, 0, 3);
-    directories.left_to_journal(directories.of(partition(0)).unwrap());
+    directories.leave_to_journal(directories.of(partition(0)).unwrap());
     drop(log);
     directories.close(Some(BrokerEpoch::new(7)));
     drop(directories);
@@ -497,7 +501,7 @@ fn logs_that_are_left_to_the_journal_lack_nothing_and_take_no_proof_away() {
 }
 
 #[test]
-fn an_end_in_order_proves_nothing_of_logs_that_were_not_opened_since_a_crash() {
+fn a_shutdown_is_not_clean_if_logs_were_not_opened_since_a_crash() {
     let storage = MemoryStorage::new();
     let directories = open(&storage);
     directories.replay_done();
@@ -505,11 +509,11 @@ fn an_end_in_order_proves_nothing_of_logs_that_were_not_opened_since_a_crash() {
     let mut log = open_log(&directories, 0).unwrap();
     log.truncate_to(Offset::new(2), LeaderEpoch::new(2), 5).unwrap();
     drop(log);
-    // That it ends there now is not with the recovery points yet.
+    // The checkpoint does not have the new end yet.
     let disk = survivor(&storage, 1, CrashMode::LoseUnsynced);
-    let told_to_end_at_once = open(&disk);
-    told_to_end_at_once.close(Some(BrokerEpoch::new(7)));
-    drop(told_to_end_at_once);
+    let stopped_at_once = open(&disk);
+    stopped_at_once.close(Some(BrokerEpoch::new(7)));
+    drop(stopped_at_once);
     let again = open(&disk);
     assert_eq!(again.left_cleanly(), None);
     let mut log = open_log(&again, 0).unwrap();
@@ -519,13 +523,13 @@ fn an_end_in_order_proves_nothing_of_logs_that_were_not_opened_since_a_crash() {
     again.save_points(&[(id, partition(0), log.close_clean().unwrap())]);
     again.close(Some(BrokerEpoch::new(8)));
     drop(again);
-    // Nothing has happened to it since: an end in order without it is one with it.
+    // The log is unchanged, so a shutdown is clean even without opening it.
     open(&disk).close(Some(BrokerEpoch::new(9)));
     assert_eq!(open(&disk).left_cleanly(), Some(BrokerEpoch::new(9)));
 }
 
 #[test]
-fn a_replica_that_a_start_finds_damaged_leaves_the_others_their_proof_of_a_clean_end() {
+fn a_replica_found_damaged_at_startup_does_not_prevent_a_clean_shutdown() {
     let storage = MemoryStorage::new();
     let directories = open(&storage);
     directories.replay_done();

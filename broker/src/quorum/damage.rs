@@ -1,5 +1,5 @@
-//! Reports damaged replicas, and those that started empty, to the active controller until committed metadata confirm
-//! it.
+//! Reports damaged and recreated replicas to the active controller until committed metadata confirm the
+//! report.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use tonic::Status;
 use vltava_model::MetadataOffset;
 use vltava_proto::v1::{ReplicaReport, ReportReplicasRequest};
 
-use crate::damages::Report;
+use crate::damages::DamageReport;
 use crate::state::BrokerState;
 
-/// How soon a report that was not recorded is sent again.
-const AGAIN: Duration = Duration::from_millis(300);
+/// The delay before an unconfirmed report is sent again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
-/// How many replicas one request names.
+/// The most replicas in one request.
 const REPORTS_MAX: usize = 2_000;
 
 /// Runs until the task is aborted.
@@ -25,27 +25,27 @@ pub async fn run(state: Arc<BrokerState>) {
         let mut reports = state.damages.pending(state.node_id, &state.image());
         if reports.is_empty() {
             tokio::select! {
-                () = state.damages.news() => {}
+                () = state.damages.changed() => {}
                 changed = published.changed() => if changed.is_err() { return },
             }
             continue;
         }
         reports.truncate(REPORTS_MAX);
-        match tell(&state, &reports).await {
+        match send_reports(&state, &reports).await {
             Ok(known_from) => {
-                // Metadata that come late only make it say the same again.
-                let _ = tokio::time::timeout(AGAIN, state.wait_for_metadata(known_from)).await;
+                // Late metadata only cause a repeated report.
+                let _ = tokio::time::timeout(RETRY_INTERVAL, state.wait_for_metadata(known_from)).await;
             }
             Err(status) => {
-                tracing::debug!(%status, "the controller does not know yet which replicas are damaged");
-                tokio::time::sleep(AGAIN).await;
+                tracing::debug!(%status, "cannot report damaged replicas to the controller yet");
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     }
 }
 
-/// From which metadata offset on everything is known.
-async fn tell(state: &BrokerState, reports: &[Report]) -> Result<MetadataOffset, Status> {
+/// Returns the metadata offset from which the reports are visible.
+async fn send_reports(state: &BrokerState, reports: &[DamageReport]) -> Result<MetadataOffset, Status> {
     let replicas = reports.iter().map(|report| ReplicaReport {
         topic_id: report.partition.topic.to_bytes().to_vec().into(),
         partition: report.partition.partition.get(),

@@ -1,14 +1,16 @@
-//! Applies committed metadata to this broker: opens, promotes, demotes, closes and deletes partitions, and only then
-//! publishes the new image to requests.
+//! Applies committed metadata to this broker: opens, promotes, demotes, closes and deletes partitions, and
+//! only then publishes the new image to requests.
 //!
-//! The only writer of the visible image, the partitions and the configs. Nothing is published before this broker has
-//! caught up with the metadata that were committed when it registered.
+//! The only writer of the visible image, the partitions and the configs. Nothing is published before this
+//! broker has caught up with the metadata that were committed when it registered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
-use vltava_metadata::{BrokerState as Standing, Delta, Image, LocalChanges, LocalPartition, PartitionImage};
+use vltava_metadata::{
+    BrokerState as BrokerStatus, Delta, Image, LocalChanges, LocalPartition, PartitionImage,
+};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicPartition};
 use vltava_proto::v1::{MetadataRecord, MetadataSnapshot};
@@ -21,66 +23,67 @@ use crate::shard::handle::PartitionHandle;
 use crate::shard::shared::PartitionShared;
 use crate::state::BrokerState;
 
-/// How many entries of the feed may wait; the session ends when there are more.
+/// The capacity of the feed's queue; the session ends when it overflows.
 pub const FEED_QUEUE: usize = 4096;
 
-/// How many records are acted on together at most, if the last ones are not more.
-const TOGETHER_MAX: usize = 1_000;
+/// Queued records are merged into one batch until it has this many.
+const BATCH_RECORDS_MAX: usize = 1_000;
 
-/// What the session passes on.
+/// What the session passes to the reconciler.
 pub enum FeedEvent {
-    /// A session began; what was committed then must be applied before anything is shown.
-    Registered {
-        /// How many records were committed.
-        high_watermark: MetadataOffset,
-    },
+    /// A session began. All that was committed by then must be applied before an image is published.
+    Registered { high_watermark: MetadataOffset },
     /// The next records.
     Records {
-        /// How many records lie before them.
+        /// The offset of the first record.
         base: MetadataOffset,
-        /// The facts.
         records: Vec<MetadataRecord>,
     },
-    /// The whole state.
+    /// A complete image.
     Snapshot(MetadataSnapshot),
 }
 
-/// Whether the image has been shown yet.
-enum Phase {
-    /// Not yet: it is behind what was committed at the registration.
+/// Whether an image has been published yet.
+enum ReconcilerPhase {
+    /// The image is behind the high watermark at registration.
     CatchingUp {
-        /// How far it must come; unknown before the first registration.
+        /// Unknown before the first registration.
         target: Option<MetadataOffset>,
     },
-    /// It follows entry by entry.
+    /// Each change is applied and published.
     Following,
 }
 
-/// See the module.
 pub struct Reconciler {
     state: Arc<BrokerState>,
     shards: Shards,
     image: Image,
-    phase: Phase,
+    phase: ReconcilerPhase,
     moved: mpsc::UnboundedSender<Vec<TopicPartition>>,
 }
 
 impl Reconciler {
-    /// Starts from nothing. Replicas whose directory the cluster does not know are named on `moved`.
+    /// Starts from an empty image. Replicas whose directory differs from the metadata are sent to `moved`.
     pub fn new(
         state: Arc<BrokerState>,
         shards: Shards,
         moved: mpsc::UnboundedSender<Vec<TopicPartition>>,
     ) -> Self {
-        Self { state, shards, image: Image::empty(), phase: Phase::CatchingUp { target: None }, moved }
+        Self {
+            state,
+            shards,
+            image: Image::empty(),
+            phase: ReconcilerPhase::CatchingUp { target: None },
+            moved,
+        }
     }
 
-    /// Runs until the session's end is dropped. A record that can't be replayed ends the process: going on would mean to
-    /// act on something that was never committed.
+    /// Runs until the feed's sender is dropped. A record that cannot be replayed ends the process: continuing
+    /// would act on a state that was never committed.
     pub async fn run(mut self, mut feed: mpsc::Receiver<FeedEvent>) {
         let mut held = None;
         while let Some(event) = next(&mut held, &mut feed).await {
-            if let Err(error) = self.take(event).await {
+            if let Err(error) = self.handle(event).await {
                 let reason = FatalReason::Metadata;
                 (self.state.options.fatal)(reason, format!("cannot follow the metadata log: {error}"));
                 return;
@@ -88,10 +91,10 @@ impl Reconciler {
         }
     }
 
-    async fn take(&mut self, event: FeedEvent) -> Result<(), String> {
+    async fn handle(&mut self, event: FeedEvent) -> Result<(), String> {
         match event {
             FeedEvent::Registered { high_watermark } => {
-                if let Phase::CatchingUp { target } = &mut self.phase {
+                if let ReconcilerPhase::CatchingUp { target } = &mut self.phase {
                     *target = Some(high_watermark);
                 }
             }
@@ -113,19 +116,19 @@ impl Reconciler {
                 self.follow(delta).await;
             }
         }
-        self.maybe_show().await;
+        self.publish_if_caught_up().await;
         Ok(())
     }
 
     async fn follow(&mut self, delta: Delta) {
-        if matches!(self.phase, Phase::Following) {
+        if matches!(self.phase, ReconcilerPhase::Following) {
             self.reconcile(&delta).await;
             self.publish(&delta);
         }
     }
 
-    async fn maybe_show(&mut self) {
-        let Phase::CatchingUp { target: Some(target) } = self.phase else { return };
+    async fn publish_if_caught_up(&mut self) {
+        let ReconcilerPhase::CatchingUp { target: Some(target) } = self.phase else { return };
         if self.image.offset() < target {
             return;
         }
@@ -134,7 +137,7 @@ impl Reconciler {
         self.state.directories.remove_strays(&self.image, self.state.node_id).await;
         self.state.directories.replay_done();
         self.publish(&all);
-        self.phase = Phase::Following;
+        self.phase = ReconcilerPhase::Following;
         tracing::info!(
             metadata_offset = %self.image.offset(),
             partitions = self.state.partitions().len(),
@@ -148,14 +151,14 @@ impl Reconciler {
         let assigns = self.assigns(delta, &changes);
         let held: Vec<TopicPartition> = assigns.iter().map(|assign| assign.partition).collect();
         self.assign(assigns).await;
-        let unknown: Vec<_> = held.into_iter().filter(|of| self.directory_is_news(*of)).collect();
+        let unknown: Vec<_> = held.into_iter().filter(|of| self.has_directory_changed(*of)).collect();
         if !unknown.is_empty() {
             // The receiver lives as long as the broker.
             let _ = self.moved.send(unknown);
         }
     }
 
-    fn directory_is_news(&self, of: TopicPartition) -> bool {
+    fn has_directory_changed(&self, of: TopicPartition) -> bool {
         let recorded =
             self.image.partition(of).and_then(|partition| partition.directory_of(self.state.node_id));
         self.state.directories.of(of).is_some_and(|actual| recorded != Some(actual))
@@ -183,8 +186,8 @@ impl Reconciler {
         wait_all(waiting).await;
     }
 
-    /// What the shards are told: changed replicas, those whose configs changed, and those led here whose followers'
-    /// brokers changed.
+    /// The assignments for the shards: changed replicas, those whose configs changed, and those led here
+    /// whose followers' brokers changed.
     fn assigns(&mut self, delta: &Delta, changes: &LocalChanges) -> Vec<Assign> {
         let mut of: BTreeMap<TopicPartition, Arc<PartitionImage>> = BTreeMap::new();
         for LocalPartition { partition, after, .. } in changes.followers.iter().chain(&changes.leaders) {
@@ -196,8 +199,8 @@ impl Reconciler {
                 of.insert(topic.name_partition(index), partition.clone());
             }
         }
-        if self.is_raised() {
-            // Some of the config file's values hold from now on.
+        if self.is_level_raised() {
+            // Some values of the config file take effect at the new level.
             for topic in self.image.topics() {
                 for (index, partition) in
                     topic.partitions().filter(|(_, partition)| partition.has_replica(me))
@@ -233,8 +236,8 @@ impl Reconciler {
             .entry(topic.id)
             .or_insert_with(|| Arc::new(configs::resolve(&self.image, &self.state.options, topic)))
             .clone();
-        let whole = image.replicas.iter().filter(|node| !image.is_damaged(**node));
-        let eligible = whole.filter_map(|node| self.eligible(*node)).collect();
+        let intact = image.replicas.iter().filter(|node| !image.is_damaged(**node));
+        let eligible = intact.filter_map(|node| self.eligible(*node)).collect();
         let shared = match self.state.partition(partition) {
             Some(handle) => handle.shared().clone(),
             None => {
@@ -254,7 +257,7 @@ impl Reconciler {
 
     fn eligible(&self, node: NodeId) -> Option<(NodeId, BrokerEpoch)> {
         let broker = self.image.broker(node)?;
-        (broker.state == Standing::Active).then_some((node, broker.broker_epoch))
+        (broker.state == BrokerStatus::Active).then_some((node, broker.broker_epoch))
     }
 
     async fn assign(&mut self, assigns: Vec<Assign>) {
@@ -283,14 +286,14 @@ impl Reconciler {
         self.state.partitions.store(Arc::new(partitions));
     }
 
-    /// Whether the cluster's feature level is higher than in what requests see yet.
-    fn is_raised(&self) -> bool {
+    /// Whether the feature level is higher than in the published image.
+    fn is_level_raised(&self) -> bool {
         self.image.level() > self.state.image().level()
     }
 
     fn publish(&self, delta: &Delta) {
         let image = &self.image;
-        let everything = self.is_raised()
+        let everything = self.is_level_raised()
             || delta
                 .configs()
                 .iter()
@@ -316,23 +319,24 @@ impl Reconciler {
             }
         }
         self.state.configs.store(Arc::new(resolved));
-        // First, so that nobody sees a topic by the rights that were in force before it.
+        // First, so that no request sees a new topic under the old ACLs.
         self.state.access().follow(image.access());
         self.state.image.store(Arc::new(image.clone()));
         self.state.published.send_replace(image.offset());
-        // Last: whoever is let in finds everything there.
+        // Last, so that admitted clients find everything published.
         self.state.admission.follow(image, self.state.node_id, self.state.broker_epoch());
     }
 }
 
-/// The next event, and the records behind it that are there already: each change waits for disks, and so they all wait once.
+/// The next event, merged with contiguous records that are already queued. Each change waits for disks, so a
+/// batch waits only once.
 async fn next(held: &mut Option<FeedEvent>, feed: &mut mpsc::Receiver<FeedEvent>) -> Option<FeedEvent> {
     let mut event = match held.take() {
         Some(event) => event,
         None => feed.recv().await?,
     };
     if let FeedEvent::Records { base, records } = &mut event {
-        while held.is_none() && records.len() < TOGETHER_MAX {
+        while held.is_none() && records.len() < BATCH_RECORDS_MAX {
             match feed.try_recv() {
                 Ok(FeedEvent::Records { base: next, records: more })
                     if next.get() == base.get() + records.len() as u64 =>
@@ -347,7 +351,7 @@ async fn next(held: &mut Option<FeedEvent>, feed: &mut mpsc::Receiver<FeedEvent>
     Some(event)
 }
 
-/// Waits for shards; one that is gone has nothing left to do.
+/// Waits for the shards. One that has exited counts as done.
 async fn wait_all(waiting: Vec<oneshot::Receiver<()>>) {
     for finished in waiting {
         let _ = finished.await;
@@ -359,19 +363,20 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn records_that_wait_are_taken_together_and_in_order() {
+    async fn queued_records_are_merged_in_order() {
         let (events, mut feed) = mpsc::channel(9);
         let records = |base: u64, count: usize| FeedEvent::Records {
             base: MetadataOffset::new(base),
             records: vec![MetadataRecord::default(); count],
         };
         let registered = || FeedEvent::Registered { high_watermark: MetadataOffset::new(7) };
-        // The last ones overlap what was there before, as after a new session.
+        // The last records overlap earlier ones, as after a new session.
         for event in [records(0, 2), records(2, 1), registered(), records(3, 1), records(2, 2)] {
             events.try_send(event).unwrap_or_else(|_| panic!("there is room"));
         }
         drop(events);
-        let (mut held, mut seen) = (None, Vec::new());
+        let mut held = None;
+        let mut seen = Vec::new();
         while let Some(event) = next(&mut held, &mut feed).await {
             seen.push(match event {
                 FeedEvent::Records { base, records } => (base.get(), records.len()),

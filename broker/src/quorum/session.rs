@@ -1,7 +1,8 @@
 //! The session with the active controller: registration, heartbeats, and the metadata feed, on one stream.
 //!
-//! When the stream ends the broker looks for the active controller again and resumes with the same incarnation, which
-//! keeps its broker epoch. Messages of a controller with an older term than one seen before are refused.
+//! When the stream ends the broker looks for the active controller again and resumes with the same
+//! incarnation, which keeps its broker epoch. Messages of a controller with an older term than one seen
+//! before are refused.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +22,7 @@ use vltava_proto::v1::{
 };
 use vltava_storage::calls::{Finding, Standstill};
 
-use super::locate::{Located, Locator};
+use super::locate::{ActiveController, Locator};
 use super::reconcile::FeedEvent;
 use crate::channel::{self, MAX_MESSAGE_BYTES};
 use crate::clock::wall_ms;
@@ -33,20 +34,20 @@ use crate::state::BrokerState;
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// How often a broker that was decommissioned asks whether it may come back.
-const UNWANTED_PAUSE: Duration = Duration::from_secs(5);
+/// How often a decommissioned broker retries its registration.
+const REJECTED_BACKOFF: Duration = Duration::from_secs(5);
 
 /// How long opening a session may take.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a broker without a session looks whether its disks answer.
-const LOOK: Duration = Duration::from_millis(100);
+/// How often a broker without a session checks whether its disks still hang.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What the rest of the broker wants of its session, and what it learns from it.
+/// Controlled shutdown, as negotiated through the session.
 pub struct SessionControl {
     /// Set when the broker wants to stop.
     pub wants_shutdown: watch::Receiver<bool>,
-    /// Told when the controller allows it.
+    /// Set when the controller allows the shutdown.
     pub may_shut_down: watch::Sender<bool>,
 }
 
@@ -58,7 +59,7 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
     let mut reported = None;
     let mut standstill = Standstill::new(stall_max(&state));
     loop {
-        wait_while_it_stands(&state, &mut standstill).await;
+        wait_while_disk_hangs(&state, &mut standstill).await;
         if let Some(located) = locator
             .locate(state.known_cluster_id())
             .await
@@ -71,12 +72,12 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
                 Ok(()) => return,
                 Err(status) => {
                     let reason = (located.node, status.message().to_owned());
-                    // The end of a session is news; the same refusal again is not.
+                    // Log the end of a session, but not the same refusal repeatedly.
                     if started.elapsed() > OPEN_TIMEOUT || reported.as_ref() != Some(&reason) {
-                        report(&located, &status);
+                        log_session_end(&located, &status);
                         reported = Some(reason);
                     }
-                    if let Some((reason, why)) = hopeless(&status) {
+                    if let Some((reason, why)) = fatal_error(&status) {
                         (state.options.fatal)(reason, why);
                         return;
                     }
@@ -85,7 +86,7 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
                         state.set_active(false);
                         state.controller.refuse(detail.message);
                         state.admission.leave();
-                        tokio::time::sleep(UNWANTED_PAUSE).await;
+                        tokio::time::sleep(REJECTED_BACKOFF).await;
                         continue;
                     }
                 }
@@ -99,34 +100,36 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
     }
 }
 
-/// Without a session the controller fences this broker, and others lead: as long as one of its shards waits for a disk in vain.
-async fn wait_while_it_stands(state: &BrokerState, standstill: &mut Standstill) {
-    let mut told = false;
+/// Waits while a shard is stuck in a disk call. Without a session the controller fences this broker, and
+/// others lead.
+async fn wait_while_disk_hangs(state: &BrokerState, standstill: &mut Standstill) {
+    let mut is_logged = false;
     while look(state, standstill) == Finding::Stands {
-        if !told {
+        if !is_logged {
             let waited = state.shard_calls.longest().unwrap_or_default();
             tracing::error!(
                 ?waited,
                 "a disk does not answer: this broker leads and follows nothing until it does"
             );
-            told = true;
+            is_logged = true;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(DISK_CHECK_INTERVAL).await;
     }
-    if told {
+    if is_logged {
         tracing::info!("the disk answers again");
     }
 }
 
-/// Why no later attempt can end better: nobody may take this for a broker that will serve soon.
-fn hopeless(status: &Status) -> Option<(FatalReason, String)> {
+/// The errors that no retry can fix. The process must exit, so that it is not mistaken for a broker that will
+/// serve soon.
+fn fatal_error(status: &Status) -> Option<(FatalReason, String)> {
     let detail = status::detail_of(status);
     match status::code_of(&detail) {
         ErrorCode::InconsistentClusterId => {
             let why = format!("{}: correct `log.dirs` or `controller.quorum.voters`", detail.message);
             Some((FatalReason::ForeignData, why))
         }
-        // A status without details is not a controller's.
+        // A status without details does not come from a controller.
         ErrorCode::UnsupportedVersion if !status.details().is_empty() => {
             Some((FatalReason::FeatureLevel, detail.message))
         }
@@ -143,7 +146,7 @@ fn stall_max(state: &BrokerState) -> Duration {
     Duration::from_millis(configs::cluster(&state.image(), &state.options).replica_stall_time_max_ms)
 }
 
-fn report(located: &Located, status: &Status) {
+fn log_session_end(located: &ActiveController, status: &Status) {
     let detail = status::detail_of(status);
     let address = &located.address;
     match status::code_of(&detail) {
@@ -159,7 +162,7 @@ fn report(located: &Located, status: &Status) {
 
 async fn session(
     state: &Arc<BrokerState>,
-    located: &Located,
+    located: &ActiveController,
     feed: &mpsc::Sender<FeedEvent>,
     control: &mut SessionControl,
     max_term: &AtomicU64,
@@ -192,36 +195,36 @@ async fn session(
     forward(feed, FeedEvent::Registered { high_watermark: target_high })?;
     state.controller.set(Some(Target { node: located.node, channel: lazy()?, committed: target_high }));
 
-    let mut pace = Pace::of(registered.heartbeat_interval_ms, registered.session_timeout_ms);
-    let mut beat = beat_from(Instant::now(), pace);
-    let mut heard = Instant::now();
+    let mut timing = SessionTiming::of(registered.heartbeat_interval_ms, registered.session_timeout_ms);
+    let mut beat = heartbeat_timer(Instant::now(), timing);
+    let mut last_message = Instant::now();
     let mut published = state.metadata_published();
     let mut failures = state.directories.failures();
     loop {
         tokio::select! {
             message = next(&mut inbound, max_term) => {
-                heard = Instant::now();
+                last_message = Instant::now();
                 let message = message?;
                 if let controller_message::Message::Heartbeat(reply) = &message
                     && reply.heartbeat_interval_ms > 0
                 {
-                    let now = Pace::of(reply.heartbeat_interval_ms, reply.session_timeout_ms);
-                    if std::mem::replace(&mut pace, now) != now {
-                        beat = beat_from(heard + pace.heartbeat, pace);
+                    let now = SessionTiming::of(reply.heartbeat_interval_ms, reply.session_timeout_ms);
+                    if std::mem::replace(&mut timing, now) != now {
+                        beat = heartbeat_timer(last_message + timing.heartbeat, timing);
                     }
                 }
-                take(state, feed, control, message)?;
+                handle_message(state, feed, control, message)?;
             }
             _ = beat.tick() => {
                 if look(state, standstill) == Finding::Stands {
                     return Err(Status::unavailable("a disk does not answer this broker"));
                 }
-                if heard.elapsed() > pace.silence {
+                if last_message.elapsed() > timing.timeout {
                     return Err(Status::unavailable("the controller has been silent for a whole session"));
                 }
                 send(&out, heartbeat(state, control))?;
             }
-            // News that the controller waits for goes out at once.
+            // Changes that the controller waits for are sent at once.
             changed = published.changed(), if !state.is_active() => {
                 if changed.is_ok() && *published.borrow_and_update() >= target_high {
                     send(&out, heartbeat(state, control))?;
@@ -241,26 +244,25 @@ async fn session(
     }
 }
 
-/// What the controller says of signs of life.
+/// The session's timing, as set by the controller.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Pace {
-    /// How often this broker gives one.
+struct SessionTiming {
     heartbeat: Duration,
-    /// After how long a silence the session is over, for both sides.
-    silence: Duration,
+    /// Both sides end the session after this long without a message.
+    timeout: Duration,
 }
 
-impl Pace {
+impl SessionTiming {
     fn of(heartbeat_interval_ms: u32, session_timeout_ms: u32) -> Self {
         Self {
             heartbeat: Duration::from_millis(heartbeat_interval_ms.max(10).into()),
-            silence: Duration::from_millis(session_timeout_ms.max(100).into()),
+            timeout: Duration::from_millis(session_timeout_ms.max(100).into()),
         }
     }
 }
 
-fn beat_from(first: Instant, pace: Pace) -> Interval {
-    let mut beat = tokio::time::interval_at(first, pace.heartbeat);
+fn heartbeat_timer(first: Instant, timing: SessionTiming) -> Interval {
+    let mut beat = tokio::time::interval_at(first, timing.heartbeat);
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     beat
 }
@@ -273,14 +275,17 @@ async fn next(
         inbound.message().await?.ok_or_else(|| Status::unavailable("the controller closed the session"))?;
     let term = message.stamp.as_ref().map_or(0, |stamp| stamp.term);
     if max_term.fetch_max(term, Ordering::Relaxed) > term {
-        return Err(status::status(ErrorCode::NotController, "a controller of an older term speaks"));
+        return Err(status::status(
+            ErrorCode::NotController,
+            "the message is from a controller of an older term",
+        ));
     }
     message.message.ok_or_else(|| Status::internal("the controller sent a message of an unknown kind"))
 }
 
 fn send(out: &mpsc::Sender<BrokerMessage>, message: broker_message::Message) -> Result<(), Status> {
     out.try_send(BrokerMessage { message: Some(message) })
-        .map_err(|_| Status::unavailable("the connection to the controller takes no more"))
+        .map_err(|_| Status::unavailable("the send queue to the controller is full"))
 }
 
 fn forward(feed: &mpsc::Sender<FeedEvent>, event: FeedEvent) -> Result<(), Status> {
@@ -289,11 +294,6 @@ fn forward(feed: &mpsc::Sender<FeedEvent>, event: FeedEvent) -> Result<(), Statu
 }
 
 fn registration(state: &BrokerState) -> RegisterBroker {
-    let endpoint = |advertised: &crate::options::AdvertisedEndpoint| vltava_proto::v1::Endpoint {
-        listener: advertised.listener.clone(),
-        host: advertised.host.clone(),
-        port: advertised.port.into(),
-    };
     RegisterBroker {
         cluster_id: state.known_cluster_id().map(|id| id.to_bytes().to_vec().into()).unwrap_or_default(),
         node_id: state.node_id.get(),
@@ -302,8 +302,8 @@ fn registration(state: &BrokerState) -> RegisterBroker {
         rack: state.options.rack.clone(),
         directories: state.working_directories().iter().map(|id| id.to_bytes().to_vec().into()).collect(),
         previous_broker_epoch: state.clean_epoch.map(BrokerEpoch::get),
-        metadata_offset: state.fed_offset().get(),
-        // What controllers of release 0.1.0 look at.
+        metadata_offset: state.received_offset().get(),
+        // Controllers of release 0.1.0 read this field.
         features: [(METADATA_VERSION.to_owned(), Level::HIGHEST.get())].into(),
         levels: Some(LevelRange::SUPPORTED.into()),
     }
@@ -331,7 +331,7 @@ async fn accept(state: &BrokerState, registered: &Registered) -> Result<(), Stat
         .map_err(|error| status::status(ErrorCode::InconsistentClusterId, error))
 }
 
-fn take(
+fn handle_message(
     state: &BrokerState,
     feed: &mpsc::Sender<FeedEvent>,
     control: &SessionControl,
@@ -342,20 +342,20 @@ fn take(
             let base = MetadataOffset::new(records.base_offset);
             let end = MetadataOffset::new(records.base_offset + records.records.len() as u64);
             forward(feed, FeedEvent::Records { base, records: records.records })?;
-            state.fed(end);
+            state.set_received_offset(end);
             Ok(())
         }
         controller_message::Message::Snapshot(snapshot) => {
             let end = MetadataOffset::new(snapshot.offset);
             forward(feed, FeedEvent::Snapshot(snapshot))?;
-            state.fed(end);
+            state.set_received_offset(end);
             Ok(())
         }
         controller_message::Message::Heartbeat(reply) => {
             let is_active = reply.state() == WireState::Active;
             if is_active {
-                // From now on, the metadata have all brokers.
-                state.clock.heard(state.node_id, &reply.clocks, state.image().brokers().count());
+                // Once this broker is unfenced, its image has all brokers.
+                state.clock.update(state.node_id, &reply.clocks, state.image().brokers().count());
             }
             state.set_active(is_active);
             if reply.may_shut_down {
@@ -365,7 +365,15 @@ fn take(
         }
         controller_message::Message::Error(error) => Err(status::from_detail(error)),
         controller_message::Message::Registered(_) => {
-            Err(Status::internal("a second answer to the registration"))
+            Err(Status::internal("a second response to the registration"))
         }
+    }
+}
+
+fn endpoint(advertised: &crate::options::AdvertisedEndpoint) -> vltava_proto::v1::Endpoint {
+    vltava_proto::v1::Endpoint {
+        listener: advertised.listener.clone(),
+        host: advertised.host.clone(),
+        port: advertised.port.into(),
     }
 }

@@ -1,7 +1,8 @@
 //! The follower's side of replication streams: one task for each broker that leads a partition followed here.
 //!
-//! Shards request subscriptions and report progress. The task maintains the stream, reconnects with backoff, and passes
-//! data to the shards. Data that are read but not yet appended are limited by the bytes granted to the leader.
+//! Shards request subscriptions and report progress. The task maintains the stream, reconnects with backoff,
+//! and passes data to the shards. Data that are read but not yet appended are limited by the bytes granted to
+//! the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,110 +28,98 @@ use vltava_transport::{Dialer, WithResponses};
 
 use crate::channel::broker_address;
 use crate::channel::{self, MAX_MESSAGE_BYTES};
-use crate::receipt::{Receipt, Returned};
+use crate::receipt::{ReleasedBytes, WindowPermit};
 use crate::registration::Registration;
-use crate::shard::command::{Command, LeaderAnswer};
+use crate::shard::command::{Command, LeaderResponse};
 use crate::shard::handle::ShardHandle;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(1000);
 
-/// After a refusal a subscription is tried again this much later: the leader may not have heard of its election yet.
-const REFUSED_PAUSE: Duration = Duration::from_millis(20);
+/// The backoff after a refused subscription: the leader may not know of its election yet.
+const REFUSED_BACKOFF: Duration = Duration::from_millis(20);
 
-/// A stream on which nobody follows anything is closed after this time.
-const IDLE_CLOSE: Duration = Duration::from_secs(30);
+/// A stream without subscriptions is closed after this time.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Messages that may wait for the connection.
 const OUT_QUEUE: usize = 16;
 
-/// What a shard wants followed, as of now.
+/// A shard's request to follow a partition, with the current state of the local log.
 #[derive(Clone)]
 pub struct FollowSpec {
-    /// The partition.
     pub partition: TopicPartition,
-    /// Who owns it here.
     pub shard: ShardHandle,
-    /// The epoch in which the leader leads.
+    /// The leader's epoch.
     pub epoch: LeaderEpoch,
-    /// The first offset held here.
     pub log_start: Offset,
-    /// Where the log ends here.
     pub log_end: Offset,
-    /// Up to where it is on stable storage.
     pub durable_end: Offset,
-    /// The leader epoch of the last record here.
+    /// The leader epoch of the last local record.
     pub last_epoch: Option<LeaderEpoch>,
-    /// The directory that holds it.
     pub directory: DirectoryId,
 }
 
-/// A partition that a shard cannot have followed for now.
+/// A partition that a shard temporarily cannot follow.
 #[derive(Clone)]
 pub struct SuspendSpec {
-    /// The partition.
     pub partition: TopicPartition,
-    /// Who owns it here.
     pub shard: ShardHandle,
-    /// The epoch in which the leader leads.
+    /// The leader's epoch.
     pub epoch: LeaderEpoch,
-    /// The directory that holds it here.
     pub directory: DirectoryId,
 }
 
-/// How far a partition has come here.
+/// The progress of a local follower replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Report {
-    /// In which epoch it is followed.
+pub struct ProgressReport {
     pub epoch: LeaderEpoch,
-    /// The first offset.
     pub log_start: Offset,
-    /// Where the log ends.
     pub log_end: Offset,
-    /// Up to where it is on stable storage.
     pub durable_end: Offset,
 }
 
 /// All streams on which this broker follows.
 pub struct Followers {
-    own: Arc<Own>,
+    context: Arc<FollowerContext>,
     runtime: tokio::runtime::Handle,
 }
 
-/// What the tasks share.
-struct Own {
+/// Shared by the tasks of all streams.
+struct FollowerContext {
     streams: Mutex<Streams>,
-    /// Connections made so far, to whomever: a leader that gets something of an earlier one late must know that it is old.
+    /// Numbers the connections to all leaders, so that a leader can recognise a late message of an earlier
+    /// one as stale.
     connections: AtomicU64,
     registration: Arc<Registration>,
-    /// Names the leaders' addresses.
+    /// Has the leaders' addresses.
     image: Arc<ArcSwap<Image>>,
     dialer: Dialer,
-    /// How many bytes a leader may have under way to this broker.
+    /// How many bytes a leader may have in flight to this broker.
     window: u64,
 }
 
 #[derive(Default)]
 struct Streams {
     by_leader: BTreeMap<NodeId, Arc<Stream>>,
-    /// No more are begun.
-    closed: bool,
+    /// No new streams are started.
+    is_closed: bool,
 }
 
 #[derive(Default)]
-struct Wishes {
+struct PendingUpdates {
     follow: BTreeMap<TopicPartition, FollowSpec>,
     unfollow: BTreeSet<TopicPartition>,
-    progress: BTreeMap<TopicPartition, Report>,
-    /// Said once: whoever wants it said again says so.
+    progress: BTreeMap<TopicPartition, ProgressReport>,
+    /// Sent once; the shard repeats it if needed.
     suspend: BTreeMap<TopicPartition, SuspendSpec>,
     ended: bool,
 }
 
 struct Stream {
     leader: NodeId,
-    wishes: Mutex<Wishes>,
-    returned: Arc<Returned>,
+    pending: Mutex<PendingUpdates>,
+    released: Arc<ReleasedBytes>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -138,109 +127,109 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Followers {
-    /// No streams yet. Tasks run on the runtime that this is called on.
+    /// The streams' tasks will run on the caller's runtime.
     pub fn new(
         registration: Arc<Registration>,
         image: Arc<ArcSwap<Image>>,
         dialer: Dialer,
         window: u64,
     ) -> Self {
-        let (streams, connections) = (Mutex::default(), AtomicU64::new(0));
-        let own = Arc::new(Own { streams, connections, registration, image, dialer, window });
-        Self { own, runtime: tokio::runtime::Handle::current() }
+        let streams = Mutex::default();
+        let connections = AtomicU64::new(0);
+        let context = Arc::new(FollowerContext { streams, connections, registration, image, dialer, window });
+        Self { context, runtime: tokio::runtime::Handle::current() }
     }
 
     /// Ends all streams.
     pub fn close(&self) {
-        let mut streams = lock(&self.own.streams);
-        streams.closed = true;
+        let mut streams = lock(&self.context.streams);
+        streams.is_closed = true;
         for stream in std::mem::take(&mut streams.by_leader).into_values() {
-            lock(&stream.wishes).ended = true;
-            stream.returned.changed.notify_one();
+            lock(&stream.pending).ended = true;
+            stream.released.changed.notify_one();
         }
     }
 
-    /// Begins to follow, or follows anew. Called from shard threads.
+    /// Subscribes or resubscribes. Called from shard threads.
     pub fn follow(&self, leader: NodeId, spec: FollowSpec) {
-        self.on_stream(leader, |wishes| {
-            wishes.unfollow.remove(&spec.partition);
-            wishes.progress.remove(&spec.partition);
-            wishes.suspend.remove(&spec.partition);
-            wishes.follow.insert(spec.partition, spec);
+        self.update_or_start(leader, |pending| {
+            pending.unfollow.remove(&spec.partition);
+            pending.progress.remove(&spec.partition);
+            pending.suspend.remove(&spec.partition);
+            pending.follow.insert(spec.partition, spec);
         });
     }
 
-    /// Follows no more for now, and tells the leader so. Called from shard threads.
+    /// Stops following temporarily, and tells the leader. Called from shard threads.
     pub fn suspend(&self, leader: NodeId, spec: SuspendSpec) {
-        self.on_stream(leader, |wishes| {
-            wishes.follow.remove(&spec.partition);
-            wishes.progress.remove(&spec.partition);
-            wishes.unfollow.insert(spec.partition);
-            wishes.suspend.insert(spec.partition, spec);
+        self.update_or_start(leader, |pending| {
+            pending.follow.remove(&spec.partition);
+            pending.progress.remove(&spec.partition);
+            pending.unfollow.insert(spec.partition);
+            pending.suspend.insert(spec.partition, spec);
         });
     }
 
-    /// Changes what is wished of a leader, to which there is a stream from then on.
-    fn on_stream(&self, leader: NodeId, change: impl FnOnce(&mut Wishes)) {
-        let mut streams = lock(&self.own.streams);
-        if streams.closed {
+    /// Changes the pending updates for a leader, and starts a stream to it if there is none.
+    fn update_or_start(&self, leader: NodeId, change: impl FnOnce(&mut PendingUpdates)) {
+        let mut streams = lock(&self.context.streams);
+        if streams.is_closed {
             return;
         }
         let stream = streams.by_leader.entry(leader).or_insert_with(|| {
-            let stream = Arc::new(Stream { leader, wishes: Mutex::default(), returned: Arc::default() });
-            self.runtime.spawn(run(stream.clone(), self.own.clone()));
+            let stream = Arc::new(Stream { leader, pending: Mutex::default(), released: Arc::default() });
+            self.runtime.spawn(run(stream.clone(), self.context.clone()));
             stream
         });
-        change(&mut lock(&stream.wishes));
-        stream.returned.changed.notify_one();
+        change(&mut lock(&stream.pending));
+        stream.released.changed.notify_one();
     }
 
-    /// Follows no more.
     pub fn unfollow(&self, leader: NodeId, partition: TopicPartition) {
-        self.with(leader, |wishes| {
-            wishes.follow.remove(&partition);
-            wishes.progress.remove(&partition);
-            wishes.suspend.remove(&partition);
-            wishes.unfollow.insert(partition);
+        self.update_existing(leader, |pending| {
+            pending.follow.remove(&partition);
+            pending.progress.remove(&partition);
+            pending.suspend.remove(&partition);
+            pending.unfollow.insert(partition);
         });
     }
 
-    /// Reports how far partitions have come; a later report replaces an earlier one. Each stream is woken once.
-    pub fn progress(&self, reports: impl IntoIterator<Item = (NodeId, TopicPartition, Report)>) {
-        let streams = &lock(&self.own.streams).by_leader;
+    /// Reports the progress of partitions; a later report replaces an earlier one. Each stream is woken once.
+    pub fn progress(&self, reports: impl IntoIterator<Item = (NodeId, TopicPartition, ProgressReport)>) {
+        let streams = &lock(&self.context.streams).by_leader;
         let mut woken = BTreeSet::new();
         for (leader, partition, report) in reports {
             if let Some(stream) = streams.get(&leader) {
-                lock(&stream.wishes).progress.insert(partition, report);
+                lock(&stream.pending).progress.insert(partition, report);
                 woken.insert(leader);
             }
         }
         for stream in woken.iter().filter_map(|leader| streams.get(leader)) {
-            stream.returned.changed.notify_one();
+            stream.released.changed.notify_one();
         }
     }
 
-    fn with(&self, leader: NodeId, change: impl FnOnce(&mut Wishes)) {
-        let stream = lock(&self.own.streams).by_leader.get(&leader).cloned();
+    fn update_existing(&self, leader: NodeId, change: impl FnOnce(&mut PendingUpdates)) {
+        let stream = lock(&self.context.streams).by_leader.get(&leader).cloned();
         if let Some(stream) = stream {
-            change(&mut lock(&stream.wishes));
-            stream.returned.changed.notify_one();
+            change(&mut lock(&stream.pending));
+            stream.released.changed.notify_one();
         }
     }
 }
 
-/// What is followed on one connection.
+/// The subscriptions on one connection.
 #[derive(Default)]
 struct Slots {
     next: u32,
-    by_slot: BTreeMap<u32, Followed>,
+    by_slot: BTreeMap<u32, FollowedPartition>,
     by_partition: BTreeMap<TopicPartition, u32>,
-    /// What the leader was told is not followed for now.
-    suspended: BTreeMap<TopicPartition, Followed>,
+    /// Partitions that were reported to the leader as suspended.
+    suspended: BTreeMap<TopicPartition, FollowedPartition>,
 }
 
 #[derive(Clone)]
-struct Followed {
+struct FollowedPartition {
     partition: TopicPartition,
     epoch: LeaderEpoch,
     shard: ShardHandle,
@@ -254,25 +243,25 @@ impl Slots {
     }
 }
 
-async fn run(stream: Arc<Stream>, own: Arc<Own>) {
+async fn run(stream: Arc<Stream>, context: Arc<FollowerContext>) {
     let mut backoff = BACKOFF_MIN;
     loop {
-        if lock(&stream.wishes).ended {
+        if lock(&stream.pending).ended {
             return;
         }
         let mut slots = Slots::default();
-        let ended = connection(&stream, &own, &mut slots, &mut backoff).await;
+        let ended = connection(&stream, &context, &mut slots, &mut backoff).await;
         for followed in slots.by_slot.into_values() {
             let lost = Command::StreamLost { partition: followed.partition, epoch: followed.epoch };
             followed.shard.send_patiently(lost).await;
         }
         match ended {
-            Ok(Ended::Idle) => {
-                if retire(&stream, &own) {
+            Ok(StreamEnd::Idle) => {
+                if retire(&stream, &context) {
                     return;
                 }
             }
-            Ok(Ended::Closed) => return,
+            Ok(StreamEnd::Closed) => return,
             Err(status) => {
                 tracing::debug!(leader = %stream.leader, %status, "replication stream lost");
                 tokio::time::sleep(backoff).await;
@@ -282,42 +271,42 @@ async fn run(stream: Arc<Stream>, own: Arc<Own>) {
     }
 }
 
-/// Takes an idle stream out of the register, unless a wish came meanwhile.
-fn retire(stream: &Arc<Stream>, own: &Own) -> bool {
-    let streams = &mut lock(&own.streams).by_leader;
-    let wishes = lock(&stream.wishes);
-    if !wishes.follow.is_empty() || !wishes.suspend.is_empty() {
+/// Removes an idle stream, unless an update was queued meanwhile.
+fn retire(stream: &Arc<Stream>, context: &FollowerContext) -> bool {
+    let streams = &mut lock(&context.streams).by_leader;
+    let pending = lock(&stream.pending);
+    if !pending.follow.is_empty() || !pending.suspend.is_empty() {
         return false;
     }
-    drop(wishes);
+    drop(pending);
     streams.remove(&stream.leader);
     true
 }
 
-enum Ended {
+enum StreamEnd {
     Idle,
     Closed,
 }
 
 async fn connection(
     stream: &Arc<Stream>,
-    own: &Own,
+    context: &FollowerContext,
     slots: &mut Slots,
     backoff: &mut Duration,
-) -> Result<Ended, Status> {
-    let address = broker_address(&own.image.load(), stream.leader)
+) -> Result<StreamEnd, Status> {
+    let address = broker_address(&context.image.load(), stream.leader)
         .ok_or_else(|| Status::unavailable("the leader's address is not known yet"))?;
-    let channel = channel::watched(&own.dialer, &address);
+    let channel = channel::watched(&context.dialer, &address);
     let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
     let mut client = ReplicaClient::new(WithResponses(channel))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let (out, outbound) = mpsc::channel(OUT_QUEUE);
-    stream.returned.take();
-    let broker_epoch = own.registration.epoch();
+    stream.released.take();
+    let broker_epoch = context.registration.epoch();
     let hello = FollowerMessage {
-        hello: Some(hello(own, stream.leader, broker_epoch)),
-        grant_bytes: own.window,
+        hello: Some(hello(context, stream.leader, broker_epoch)),
+        grant_bytes: context.window,
         ..Default::default()
     };
     out.send(hello).await.map_err(|_| Status::cancelled("closed"))?;
@@ -330,18 +319,19 @@ async fn connection(
         let idle = slots.by_slot.is_empty();
         tokio::select! {
             biased;
-            () = stream.returned.changed.notified() => {
-                if lock(&stream.wishes).ended {
-                    return Ok(Ended::Closed);
+            () = stream.released.changed.notified() => {
+                if lock(&stream.pending).ended {
+                    return Ok(StreamEnd::Closed);
                 }
-                if own.registration.epoch() != broker_epoch {
-                    // It left the cluster and came back: the leader knows this stream as that of a broker that is gone.
-                    return Err(Status::aborted("this broker registered anew"));
+                if context.registration.epoch() != broker_epoch {
+                    // This broker left the cluster and came back: the leader knows this stream under the old
+                    // broker epoch.
+                    return Err(Status::aborted("this broker has registered again"));
                 }
                 let message = collect(stream, slots);
-                let has_news = !message.follow.is_empty() || !message.unfollow.is_empty()
+                let has_updates = !message.follow.is_empty() || !message.unfollow.is_empty()
                     || !message.progress.is_empty() || !message.suspended.is_empty() || message.grant_bytes > 0;
-                if has_news && out.send(message).await.is_err() {
+                if has_updates && out.send(message).await.is_err() {
                     return Err(Status::unavailable("the connection closed"));
                 }
             }
@@ -350,45 +340,47 @@ async fn connection(
                 *backoff = BACKOFF_MIN;
                 receive(stream, slots, message).await?;
             }
-            () = tokio::time::sleep(IDLE_CLOSE), if idle => return Ok(Ended::Idle),
+            () = tokio::time::sleep(IDLE_TIMEOUT), if idle => return Ok(StreamEnd::Idle),
         }
     }
 }
 
-fn hello(own: &Own, leader: NodeId, broker_epoch: BrokerEpoch) -> ReplicaHello {
-    let me = &own.registration;
+fn hello(context: &FollowerContext, leader: NodeId, broker_epoch: BrokerEpoch) -> ReplicaHello {
+    let me = &context.registration;
     ReplicaHello {
         cluster_id: me.cluster().unwrap_or_default().to_bytes().to_vec().into(),
         follower_id: me.node_id.get(),
         broker_epoch: broker_epoch.get(),
         leader_id: leader.get(),
         incarnation_id: me.incarnation.to_bytes().to_vec().into(),
-        stream_number: own.connections.fetch_add(1, Ordering::Relaxed) + 1,
+        stream_number: context.connections.fetch_add(1, Ordering::Relaxed) + 1,
     }
 }
 
-/// Turns the shards' wishes into one message.
+/// Drains the pending updates into one message.
 fn collect(stream: &Stream, slots: &mut Slots) -> FollowerMessage {
-    let mut wishes = lock(&stream.wishes);
+    let mut pending = lock(&stream.pending);
     let mut message = FollowerMessage::default();
-    for partition in std::mem::take(&mut wishes.unfollow) {
+    for partition in std::mem::take(&mut pending.unfollow) {
         message.unfollow.extend(slots.remove(partition));
         slots.suspended.remove(&partition);
     }
-    for (partition, spec) in std::mem::take(&mut wishes.follow) {
+    for (partition, spec) in std::mem::take(&mut pending.follow) {
         message.unfollow.extend(slots.remove(partition));
         slots.suspended.remove(&partition);
         let slot = slots.next;
         slots.next += 1;
         message.follow.push(follow(slot, &spec));
-        slots.by_slot.insert(slot, Followed { partition, epoch: spec.epoch, shard: spec.shard });
+        slots.by_slot.insert(slot, FollowedPartition { partition, epoch: spec.epoch, shard: spec.shard });
         slots.by_partition.insert(partition, slot);
     }
-    for (partition, spec) in std::mem::take(&mut wishes.suspend) {
+    for (partition, spec) in std::mem::take(&mut pending.suspend) {
         message.suspended.push(suspension(&spec));
-        slots.suspended.insert(partition, Followed { partition, epoch: spec.epoch, shard: spec.shard });
+        slots
+            .suspended
+            .insert(partition, FollowedPartition { partition, epoch: spec.epoch, shard: spec.shard });
     }
-    for (partition, report) in std::mem::take(&mut wishes.progress) {
+    for (partition, report) in std::mem::take(&mut pending.progress) {
         let Some(slot) = slots.by_partition.get(&partition) else { continue };
         if slots.by_slot.get(slot).is_some_and(|followed| followed.epoch == report.epoch) {
             message.progress.push(Progress {
@@ -399,7 +391,7 @@ fn collect(stream: &Stream, slots: &mut Slots) -> FollowerMessage {
             });
         }
     }
-    message.grant_bytes = stream.returned.take();
+    message.grant_bytes = stream.released.take();
     message
 }
 
@@ -428,12 +420,12 @@ fn suspension(spec: &SuspendSpec) -> Suspension {
 
 async fn receive(stream: &Arc<Stream>, slots: &mut Slots, message: LeaderMessage) -> Result<(), Status> {
     for reply in message.replies {
-        answer(slots, reply).await;
+        handle_reply(slots, reply).await;
     }
     for data in message.data.chunk_by(|one, next| one.slot == next.slot) {
         let Some(followed) = slots.by_slot.get(&data[0].slot) else {
-            // Unfollowed while it was under way: the bytes are spent all the same.
-            stream.returned.add(length(data));
+            // Unfollowed while the data was in flight: its bytes still have to be released.
+            stream.released.add(length(data));
             continue;
         };
         let command = batches(stream, followed, data)?;
@@ -441,11 +433,11 @@ async fn receive(stream: &Arc<Stream>, slots: &mut Slots, message: LeaderMessage
     }
     for mark in message.watermarks {
         let Some(followed) = slots.by_slot.get(&mark.slot) else { continue };
-        let answer = LeaderAnswer::Watermark {
+        let response = LeaderResponse::Watermark {
             high_watermark: Offset::new(mark.high_watermark),
             log_start: Offset::new(mark.log_start_offset),
         };
-        tell(followed, answer).await;
+        send_to_shard(followed, response).await;
     }
     for begins in message.log_starts {
         let Some(topic) = TopicId::from_slice(&begins.topic_id) else { continue };
@@ -453,26 +445,32 @@ async fn receive(stream: &Arc<Stream>, slots: &mut Slots, message: LeaderMessage
         let Some(suspended) = slots.suspended.get(&partition) else { continue };
         if suspended.epoch == LeaderEpoch::new(begins.leader_epoch) {
             let log_start = Offset::new(begins.log_start_offset);
-            // No more than that is said to be committed.
-            tell(suspended, LeaderAnswer::Watermark { high_watermark: log_start, log_start }).await;
+            // Only the log start is known to be committed.
+            send_to_shard(suspended, LeaderResponse::Watermark { high_watermark: log_start, log_start })
+                .await;
         }
     }
     Ok(())
 }
 
-async fn tell(followed: &Followed, answer: LeaderAnswer) {
-    let command = Command::LeaderAnswer { partition: followed.partition, epoch: followed.epoch, answer };
+async fn send_to_shard(followed: &FollowedPartition, response: LeaderResponse) {
+    let command = Command::LeaderResponse { partition: followed.partition, epoch: followed.epoch, response };
     followed.shard.send_patiently(command).await;
 }
 
-/// How many bytes of batches pieces of one partition hold.
+/// The total size of the batches in `pieces`, in bytes.
 fn length(pieces: &[ReplicaData]) -> u64 {
     pieces.iter().map(|piece| piece.batches.len() as u64).sum()
 }
 
-/// What one message holds of one partition: pieces that follow on each other, the last of which knows the watermarks best.
-fn batches(stream: &Arc<Stream>, followed: &Followed, pieces: &[ReplicaData]) -> Result<Command, Status> {
-    let receipt = Receipt::new(length(pieces), stream.returned.clone());
+/// Converts one partition's contiguous pieces of a message to a command. The last piece has the newest
+/// watermarks.
+fn batches(
+    stream: &Arc<Stream>,
+    followed: &FollowedPartition,
+    pieces: &[ReplicaData],
+) -> Result<Command, Status> {
+    let permit = WindowPermit::new(length(pieces), stream.released.clone());
     let mut batches = Vec::with_capacity(pieces.len());
     for piece in pieces {
         let more = Batch::split(piece.batches.clone(), MAX_MESSAGE_BYTES).map_err(|error| {
@@ -488,32 +486,32 @@ fn batches(stream: &Arc<Stream>, followed: &Followed, pieces: &[ReplicaData]) ->
         batches,
         high_watermark: marks(|piece| piece.high_watermark),
         log_start: marks(|piece| piece.log_start_offset),
-        receipt,
+        permit,
     })
 }
 
-async fn answer(slots: &mut Slots, reply: FollowReply) {
+async fn handle_reply(slots: &mut Slots, reply: FollowReply) {
     let Some(followed) = slots.by_slot.get(&reply.slot).cloned() else { return };
-    let answer = match reply.outcome {
+    let response = match reply.outcome {
         Some(follow_reply::Outcome::Accepted(mark)) => {
-            let accepted = LeaderAnswer::Watermark {
+            let accepted = LeaderResponse::Watermark {
                 high_watermark: Offset::new(mark.high_watermark),
                 log_start: Offset::new(mark.log_start_offset),
             };
-            tell(&followed, accepted).await;
+            send_to_shard(&followed, accepted).await;
             return;
         }
-        Some(follow_reply::Outcome::Diverging(diverging)) => LeaderAnswer::Diverging {
+        Some(follow_reply::Outcome::Diverging(diverging)) => LeaderResponse::Diverging {
             epoch: LeaderEpoch::new(diverging.epoch),
             end: Offset::new(diverging.end_offset),
         },
-        Some(follow_reply::Outcome::StartAt(offset)) => LeaderAnswer::StartAt(Offset::new(offset)),
+        Some(follow_reply::Outcome::StartAt(offset)) => LeaderResponse::StartAt(Offset::new(offset)),
         Some(follow_reply::Outcome::Error(detail)) => {
             slots.remove(followed.partition);
             let code = status::code_of(&detail);
             tracing::debug!(partition = %followed.partition, %code, "subscription refused");
             tokio::spawn(async move {
-                tokio::time::sleep(REFUSED_PAUSE).await;
+                tokio::time::sleep(REFUSED_BACKOFF).await;
                 let lost = Command::StreamLost { partition: followed.partition, epoch: followed.epoch };
                 followed.shard.send_patiently(lost).await;
             });
@@ -522,5 +520,5 @@ async fn answer(slots: &mut Slots, reply: FollowReply) {
         None => return,
     };
     slots.remove(followed.partition);
-    tell(&followed, answer).await;
+    send_to_shard(&followed, response).await;
 }

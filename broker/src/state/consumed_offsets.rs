@@ -1,5 +1,6 @@
 //! `retention.until.consumed`: how far the groups named there have read the partitions that are led here.
-//! [`groups::consumed`](crate::groups::consumed) asks their coordinators, and shards read it before retention deletes records.
+//! [`groups::consumed`](crate::groups::consumed) asks their coordinators, and shards read it before retention
+//! deletes records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use vltava_model::{Offset, TopicPartition};
 
-/// How long retention may delete by an answer, from the request on.
+/// How long retention may rely on a response, counted from the request.
 pub const VALIDITY: Duration = Duration::from_secs(5);
 
-/// The answers of the coordinators. A partition that is missing is kept whole.
+/// The coordinators' responses. Retention deletes nothing of a missing partition.
 pub type ConsumedOffsets = BTreeMap<TopicPartition, ConsumedOffset>;
 
 /// How far groups had read a partition when their coordinators were asked.
@@ -39,9 +40,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_holds_for_the_groups_that_gave_it_and_not_for_long() {
+    fn an_offset_is_valid_only_for_its_groups_and_expires() {
         let groups = |names: &[&str]| names.iter().map(|name| (*name).into()).collect::<Arc<[Arc<str>]>>();
-        let (asked_at, lowest) = (Instant::now(), Offset::new(7));
+        let asked_at = Instant::now();
+        let lowest = Offset::new(7);
         let answer = ConsumedOffset { groups: groups(&["audit", "billing"]), lowest, asked_at };
         let allowed = |names: &[&str], later| answer.deletable_below(&groups(names), asked_at + later).get();
         assert_eq!(allowed(&["billing", "audit"], Duration::ZERO), 7);

@@ -1,7 +1,8 @@
-//! The partitions led here that the transaction coordinator has verified to be part of a producer's open transaction (KIP-890), so that
-//! it is asked once and not for each batch.
+//! The partitions led here that the transaction coordinator has verified to be part of a producer's open
+//! transaction (KIP-890), so that it is asked once and not for each batch.
 //!
-//! An entry goes when an end marker of the producer is written. It may go too early: then the coordinator is asked again.
+//! An entry is removed when an end marker of the producer is written. Removing it early is safe: the
+//! coordinator is then asked again.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -11,7 +12,7 @@ use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartitio
 
 const ENTRIES_MAX: usize = 50_000;
 
-/// Where the log of a partition that is led here ended at some log_end.
+/// The log end of a partition that is led here, at some point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
     pub epoch: LeaderEpoch,
@@ -19,9 +20,9 @@ pub struct LogEnd {
 }
 
 #[derive(Default)]
-pub struct VerifiedPartitions(Mutex<HashMap<(TopicPartition, ProducerId), Entry>>);
+pub struct VerifiedPartitions(Mutex<HashMap<(TopicPartition, ProducerId), Verification>>);
 
-struct Entry {
+struct Verification {
     producer: ProducerEpoch,
     /// Where the log ended when the coordinator was asked.
     asked_at: LogEnd,
@@ -29,7 +30,7 @@ struct Entry {
 }
 
 impl VerifiedPartitions {
-    /// Where the log ended when the coordinator was asked, if it has confirmed this producer, and in this leader epoch.
+    /// The log end when the coordinator was asked, if it has confirmed this producer in this leader epoch.
     pub fn confirmed(
         &self,
         partition: TopicPartition,
@@ -42,7 +43,7 @@ impl VerifiedPartitions {
         holds.then_some(entry.asked_at)
     }
 
-    /// The coordinator is about to be asked.
+    /// Call before sending the verification request.
     pub fn ask(&self, partition: TopicPartition, producer: Producer, asked_at: LogEnd) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= ENTRIES_MAX {
@@ -50,11 +51,12 @@ impl VerifiedPartitions {
         }
         all.insert(
             (partition, producer.id),
-            Entry { producer: producer.epoch, asked_at, is_confirmed: false },
+            Verification { producer: producer.epoch, asked_at, is_confirmed: false },
         );
     }
 
-    /// The coordinator has said yes. Returns whether that can be relied on: no marker was written meanwhile.
+    /// Records the coordinator's confirmation. Returns whether it is valid, which it is unless a marker was
+    /// written meanwhile.
     pub fn confirm(&self, partition: TopicPartition, producer: Producer, asked_at: LogEnd) -> bool {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = all.get_mut(&(partition, producer.id));
@@ -78,16 +80,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_holds_for_one_transaction_and_leader_epoch() {
+    fn a_confirmation_is_valid_for_one_transaction_and_leader_epoch() {
         let verified = VerifiedPartitions::default();
         let partition = TopicPartition::new(TopicId::new(1), PartitionIndex::new(0));
         let producer = |epoch| Producer { id: ProducerId::new(7), epoch: ProducerEpoch::new(epoch) };
-        let (first, second) = (LeaderEpoch::new(1), LeaderEpoch::new(2));
+        let first = LeaderEpoch::new(1);
+        let second = LeaderEpoch::new(2);
         let log_end = LogEnd { epoch: first, offset: Offset::new(5) };
         let known = |epoch, leader| verified.confirmed(partition, producer(epoch), leader);
 
         verified.ask(partition, producer(0), log_end);
-        assert_eq!(known(0, first), None, "nobody has answered");
+        assert_eq!(known(0, first), None, "no response yet");
         assert!(verified.confirm(partition, producer(0), log_end));
         assert_eq!(known(0, first), Some(log_end));
         assert_eq!((known(1, first), known(0, second)), (None, None));
@@ -98,7 +101,7 @@ mod tests {
         verified.forget(partition, ProducerId::new(7));
         assert!(
             !verified.confirm(partition, producer(0), log_end),
-            "the answer may be about the transaction that has ended"
+            "the response may be about the transaction that has ended"
         );
         assert_eq!(known(0, first), None);
     }

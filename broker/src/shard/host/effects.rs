@@ -1,5 +1,5 @@
-//! Carries out the effects of a partition's state machine, in order: on the log, the journal, followers and waiting
-//! requests.
+//! Carries out the effects of a partition's state machine, in order: on the log, the journal, followers and
+//! waiting requests.
 //!
 //! A failure ends the step: its remaining effects are dropped. Decides nothing by itself.
 
@@ -9,7 +9,9 @@ use vltava_model::batch::Batch;
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset};
 use vltava_partition::{Effect, Event, Standing as Role, SubscribeReply, Token};
 
-use super::{Carried, DELETION_WAIT, Deletion, Flush, Host, Payload, Reply, Subscriber, answer};
+use super::{
+    DELETION_TIMEOUT, Deletion, FlushState, Host, Payload, PendingRequest, StepStatus, Subscriber, respond,
+};
 use crate::replication::follower::{FollowSpec, SuspendSpec};
 use crate::shard::command::{Produced, SubscribeOutcome, Unacknowledged};
 use crate::shard::convert::local_log;
@@ -20,15 +22,15 @@ use crate::shard::turn::{Shortage, Turn};
 
 impl Host {
     pub(super) fn run(&mut self, turn: &mut Turn<'_>, effect: Effect, payload: &mut Payload) {
-        if payload.carried == Carried::Failed {
-            // Nobody is told of what was never written.
+        if payload.status == StepStatus::Failed {
+            // Never acknowledge what was not written.
             if let Effect::Ack { token, .. } = effect {
                 payload.acks.push((token, Err(ErrorCode::KafkaStorageError)));
             }
             return;
         }
         match effect {
-            // The first one appends what all events of this step have brought.
+            // The first `Append` writes the batches of all events of this step.
             Effect::Append { .. } => self.append_all(turn, payload),
             Effect::AppendReplicated { .. } => {
                 let bytes = payload.batches.iter().map(|batch| batch.bytes().len() as u64).sum();
@@ -43,11 +45,12 @@ impl Host {
             },
             Effect::AssignEpoch { epoch, start } => self.log.assign_epoch(epoch, start),
             Effect::Ack { token, result } => payload.acks.push((token, result)),
-            Effect::SubscribeReply { token, reply } => self.answer_subscription(token, reply),
+            Effect::SubscribeReply { token, reply } => self.respond_to_subscription(token, reply),
             Effect::DropFollower { subscription, .. } => self.drop_subscriber(subscription),
             Effect::ProposeIsr { proposal, leader_epoch, partition_epoch, isr } => {
                 turn.state.metrics.isr_proposals.add(1);
-                let (partition, shard) = (self.partition, turn.shard.clone());
+                let partition = self.partition;
+                let shard = turn.shard.clone();
                 let proposal =
                     Proposal { partition, id: proposal, leader_epoch, partition_epoch, isr, shard };
                 // The receiver lives as long as the broker.
@@ -85,9 +88,9 @@ impl Host {
                 turn.state.followers.suspend(leader, spec);
             }
             Effect::ReportProgress { .. } => self.report(turn),
-            // Shown once, after the step.
+            // Published once, after the step.
             Effect::WatermarkMoved { .. } => {}
-            Effect::StandingChanged(role) => self.show_role(turn, role),
+            Effect::StandingChanged(role) => self.publish_role(turn, role),
             Effect::Alarm(alarm) => {
                 tracing::error!(partition = self.shared.name(), ?alarm, "replication alarm");
                 turn.state.metrics.alarms.add(1);
@@ -98,15 +101,15 @@ impl Host {
     fn append_all(&mut self, turn: &mut Turn<'_>, payload: &mut Payload) {
         let batches = std::mem::take(&mut payload.batches);
         let mut rest = &batches[..];
-        while !rest.is_empty() && payload.carried == Carried::Out {
+        while !rest.is_empty() && payload.status == StepStatus::Ok {
             rest = &rest[self.append(turn, rest, payload)..];
         }
-        if payload.carried == Carried::Out {
+        if payload.status == StepStatus::Ok {
             self.flush_if_due(turn);
         }
     }
 
-    /// Appends as many batches as one write takes; says how many.
+    /// Appends as many batches as fit into one write, and returns their number.
     fn append(&mut self, turn: &mut Turn<'_>, batches: &[Batch], payload: &mut Payload) -> usize {
         match self.log.append_run(batches, turn.wall_ms) {
             Ok(run) => {
@@ -116,65 +119,66 @@ impl Host {
                 return run.batches;
             }
             Err(AppendError::DiskFull) => {
-                payload.carried = Carried::Failed;
+                payload.status = StepStatus::Failed;
                 self.refuse_unwritten();
-                // In this order: until it is made anew, the machine believes in records that are not there.
+                // In this order: until it is rebuilt, the state machine counts records that were not written.
                 turn.rebuild_later(self.partition);
                 turn.suspend_appends_later(self.partition, Shortage::DiskSpace);
             }
             Err(AppendError::NoDescriptors) => {
                 turn.state.metrics.refused_no_descriptors.add(1);
-                payload.carried = Carried::Failed;
+                payload.status = StepStatus::Failed;
                 self.refuse_unwritten();
                 turn.rebuild_later(self.partition);
                 turn.suspend_appends_later(self.partition, Shortage::FileDescriptors);
             }
             Err(AppendError::Failed(error)) => self.failed(turn, payload, &error),
             Err(error) => {
-                payload.carried = Carried::Failed;
+                payload.status = StepStatus::Failed;
                 turn.fail_later(self.partition, self.directory, error.to_string());
             }
         }
         0
     }
 
-    /// Refuses the requests whose batches the log has just refused, as long as it is certain that it has none of them.
+    /// Refuses the requests whose batches the log has just rejected, while it is still certain that none was
+    /// written.
     fn refuse_unwritten(&mut self) {
         let end = self.log.log_end();
-        let is_unwritten =
-            |reply: &Reply| matches!(reply, Reply::Produce { place: Some(at), .. } if *at >= end);
-        for (_, reply) in self.replies.extract_if(.., |_, reply| is_unwritten(reply)) {
-            if let Reply::Produce { reply, .. } = reply {
-                answer(reply, Err(Unacknowledged::Refused(ErrorCode::KafkaStorageError)));
+        let is_unwritten = |reply: &PendingRequest| matches!(reply, PendingRequest::Produce { place: Some(at), .. } if *at >= end);
+        for (_, reply) in self.pending_requests.extract_if(.., |_, reply| is_unwritten(reply)) {
+            if let PendingRequest::Produce { reply, .. } = reply {
+                respond(reply, Err(Unacknowledged::Refused(ErrorCode::KafkaStorageError)));
             }
         }
     }
 
     fn failed(&mut self, turn: &mut Turn<'_>, payload: &mut Payload, error: &LogError) {
-        payload.carried = Carried::Failed;
-        turn.blame_later(self.partition, self.directory, error);
+        payload.status = StepStatus::Failed;
+        turn.handle_error_later(self.partition, self.directory, error);
     }
 
     fn appended(&mut self, turn: &mut Turn<'_>, appended: Appended) {
         let Appended { base, end, bytes, segment, .. } = appended;
         if self.assign.config.is_synced() {
             let body = EntryBody::Append { base_offset: base, end_offset: end, bytes, segment };
-            // The epoch in which it is done, not that of the batch: a follower gets batches of older leaders, too, and what
-            // comes after a cut must not look as if it had come before.
+            // The current epoch, not the batch's: a follower also gets batches of older leaders, and appends
+            // after a truncation must not look as if they preceded it.
             self.journal(turn, self.epoch(), body);
             return;
         }
-        let (Flush::Idle { records } | Flush::UnderWay { records }) = &mut self.flush;
+        let (FlushState::Idle { records } | FlushState::InFlight { records }) = &mut self.flush;
         *records += end.since(base);
         if self.unsynced_since.is_none() {
             self.unsynced_since = Some(turn.now);
-            self.set_alarm(turn);
+            self.schedule_flush(turn);
         }
     }
 
-    /// Syncs a relaxed log that got as many records as its topic allows. Not before the log has all that the machine counts.
+    /// Syncs a relaxed log that has reached `flush.messages`. Call only when the log has all records that the
+    /// state machine counts.
     pub(super) fn flush_if_due(&mut self, turn: &mut Turn<'_>) {
-        if let Flush::Idle { records } = self.flush
+        if let FlushState::Idle { records } = self.flush
             && !self.assign.config.is_synced()
             && records >= self.assign.config.flush_messages
         {
@@ -190,35 +194,36 @@ impl Host {
         }
     }
 
-    /// A log is cut when nothing of it is under way and the journal knows of the cut: one that outlived a crash without
-    /// its frame would look like a loss.
+    /// Truncates the log once none of its writes is in flight and the truncation is journaled. A truncation
+    /// that survived a crash without its frame would look like data loss.
     fn truncate(&mut self, turn: &mut Turn<'_>, to: Offset, payload: &mut Payload) {
         self.settle(turn);
         self.journal(turn, self.epoch(), EntryBody::Truncate { to });
         self.settle(turn);
         turn.state.directories.forget_synced(self.partition);
-        // Every new follower cuts its log; most have nothing to lose by it.
+        // Every new follower truncates its log; most lose nothing.
         if to < self.log.log_end() {
-            tracing::info!(partition = self.shared.name(), from = %self.log.log_end(), %to, "cutting the log to where it agrees with the leader's");
+            tracing::info!(partition = self.shared.name(), from = %self.log.log_end(), %to, "truncating the log to where it agrees with the leader's");
         }
         let cut = self.log.truncate_to(to, self.epoch(), turn.wall_ms);
         turn.points.push((self.directory, self.partition, self.log.recovery_point()));
         match cut {
             Ok(end) if end == to => turn.settled_later(self.partition),
-            // The cut went through a batch, so more went than was meant: the machine begins anew from what is left.
+            // The offset was inside a batch, so more was removed than requested: rebuild the state machine
+            // from the log.
             Ok(_) => {
-                payload.carried = Carried::Failed;
+                payload.status = StepStatus::Failed;
                 turn.rebuild_later(self.partition);
             }
-            Err(error) => self.not_cut(turn, payload, &error),
+            Err(error) => self.truncation_failed(turn, payload, &error),
         }
     }
 
-    /// The log could not be cut, or emptied, though the journal says that it was to be. For want of room it is as it was: a replay
-    /// must not make up for it later, when the log may have gone on.
-    fn not_cut(&mut self, turn: &mut Turn<'_>, payload: &mut Payload, error: &LogError) {
+    /// A journaled truncation or reset failed. After `NoRoom` the log is unchanged, and a replay must not
+    /// apply the frame later, when the log may have grown.
+    fn truncation_failed(&mut self, turn: &mut Turn<'_>, payload: &mut Payload, error: &LogError) {
         if let LogError::NoRoom = error {
-            self.hand_over_to_segments(turn);
+            self.journal_segment_sync(turn);
         }
         self.failed(turn, payload, error);
     }
@@ -228,25 +233,27 @@ impl Host {
         self.journal(turn, self.epoch(), EntryBody::Empty);
         self.settle(turn);
         turn.state.directories.forget_synced(self.partition);
-        tracing::info!(partition = self.shared.name(), %offset, "beginning anew where the leader's log begins");
+        tracing::info!(partition = self.shared.name(), %offset, "deleting the log and restarting at the leader's log start");
         match self.log.delete_all_and_start_at(offset, self.epoch()) {
             Ok(()) => {
-                // What comes next may be journaled in the same epoch: a replay is to know that it came after.
+                // Later appends may be journaled in the same epoch: a replay must see that they follow the
+                // reset.
                 self.journal(turn, self.epoch(), EntryBody::StartOffset { to: offset });
                 self.settle(turn);
                 turn.settled_later(self.partition);
             }
-            Err(error) => self.not_cut(turn, payload, &error),
+            Err(error) => self.truncation_failed(turn, payload, &error),
         }
     }
 
-    /// All that was under way was waited for, and a cut is durable by itself: the machine may count what is left.
+    /// No write is in flight, and a truncation is durable by itself: the state machine may count the rest of
+    /// the log as durable.
     pub fn settled(&mut self, turn: &mut Turn<'_>) {
         let all = self.machine.log_position();
         self.step(turn, Event::Durable(all), Payload::default());
     }
 
-    /// Waits until nothing of this partition is under way.
+    /// Waits until none of this partition's journal entries is in flight.
     pub fn settle(&mut self, turn: &mut Turn<'_>) {
         vltava_storage::calls::noted(|| {
             while self.in_flight > 0 {
@@ -256,7 +263,7 @@ impl Host {
         });
     }
 
-    /// After the log did not become what the machine thought it would: tells the machine what it is.
+    /// Resets the state machine to the actual log, after a change did not have the expected result.
     pub fn rebuild(&mut self, turn: &mut Turn<'_>) {
         self.settle(turn);
         let committed = self.machine.offsets().high_watermark.min(self.log.log_end());
@@ -273,28 +280,24 @@ impl Host {
         token: Token,
         result: Result<vltava_partition::Acked, ErrorCode>,
     ) {
-        match self.replies.remove(&token) {
-            Some(Reply::Produce { reply, place }) => {
-                let produced = |acked: vltava_partition::Acked| Produced {
-                    base_offset: acked.base_offset,
-                    log_start: acked.log_start,
-                };
+        match self.pending_requests.remove(&token) {
+            Some(PendingRequest::Produce { reply, place }) => {
                 let why = if place.is_some() { Unacknowledged::InDoubt } else { Unacknowledged::Refused };
-                answer(reply, result.map(produced).map_err(why));
+                respond(reply, result.map(produced).map_err(why));
             }
-            Some(Reply::Delete(reply)) => match result {
+            Some(PendingRequest::Delete(reply)) => match result {
                 Ok(acked) => {
-                    let deadline = turn.now.after(DELETION_WAIT);
+                    let deadline = turn.now.after(DELETION_TIMEOUT);
                     self.deletions.push(Deletion { log_start: acked.log_start, deadline, reply });
                 }
-                Err(code) => answer(reply, Err(code)),
+                Err(code) => respond(reply, Err(code)),
             },
-            Some(Reply::Subscribe(_)) | None => {}
+            Some(PendingRequest::Subscribe(_)) | None => {}
         }
     }
 
-    fn answer_subscription(&mut self, token: Token, outcome: SubscribeReply) {
-        let Some(Reply::Subscribe(request)) = self.replies.remove(&token) else { return };
+    fn respond_to_subscription(&mut self, token: Token, outcome: SubscribeReply) {
+        let Some(PendingRequest::Subscribe(request)) = self.pending_requests.remove(&token) else { return };
         let outcome = match outcome {
             SubscribeReply::Accepted { from, high_watermark, log_start } => {
                 self.follower_starts.insert(request.follower.node, request.log_start);
@@ -310,17 +313,18 @@ impl Host {
             SubscribeReply::StartAt(offset) => SubscribeOutcome::StartAt(offset),
             SubscribeReply::Refused(code) => SubscribeOutcome::Refused(code),
         };
-        answer(request.reply, outcome);
+        respond(request.reply, outcome);
     }
 
-    /// Ends what is sent to a follower.
+    /// Ends a follower's subscription.
     fn drop_subscriber(&mut self, subscription: Token) {
         let Some(place) = self.subscribers.iter().position(|known| known.subscription == subscription) else {
             return;
         };
         let Subscriber { wake, slot, .. } = self.subscribers.swap_remove(place);
-        // Of another leader it hears by the metadata; of this one it would wait for ever for what is not sent.
-        if self.leads() {
+        // A follower learns of a new leader from metadata. Under the same leader it would wait forever for
+        // data.
+        if self.is_leader() {
             wake.end(slot);
         }
     }
@@ -331,12 +335,12 @@ impl Host {
         {
             turn.state.followers.unfollow(other, self.partition);
         }
-        // What was reported before must not come after.
-        turn.tell_peers();
+        // Earlier progress reports must not arrive after the subscription.
+        turn.notify_peers();
         turn.state.followers.follow(leader, spec);
     }
 
-    fn show_role(&mut self, turn: &mut Turn<'_>, role: Role) {
+    fn publish_role(&mut self, turn: &mut Turn<'_>, role: Role) {
         let reader = self.reader.clone();
         let standing = match role {
             Role::Leading { epoch, epoch_start } => {
@@ -348,17 +352,21 @@ impl Host {
             Role::Failed => Standing::Offline,
         };
         self.configure_log();
-        // Offsets first: whoever sees the new role must not read the old role's watermarks.
+        // Offsets first: a reader that sees the new role must not read the old role's watermarks.
         let offsets = self.machine.offsets();
         self.shared.set_durable_end(offsets.durable_end);
-        // Who is alone in sync has committed its whole log by taking the lead.
+        // The only in-sync replica commits its whole log by becoming the leader.
         self.log.commit(offsets.high_watermark);
         self.shared.set_first_unstable(self.log.first_unstable());
         self.shared.set_offsets(offsets.log_start, offsets.high_watermark, offsets.log_end);
         self.shared.set_standing(standing);
-        // Their streams see that the epoch in which they were let in is over.
+        // Wake the streams, so that they see that their leader epoch has ended.
         for subscriber in self.subscribers.drain(..) {
             subscriber.wake.mark(subscriber.slot);
         }
     }
+}
+
+fn produced(acked: vltava_partition::Acked) -> Produced {
+    Produced { base_offset: acked.base_offset, log_start: acked.log_start }
 }

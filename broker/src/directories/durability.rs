@@ -1,4 +1,5 @@
-//! Makes a newly opened log durable: by syncing its segments, or by leaving its records in the journal until they are synced.
+//! Makes a newly opened log durable: by syncing its segments, or by leaving its records in the journal until
+//! they are synced.
 
 use vltava_commitlog::log::{Log, LogError, NewerFormat};
 use vltava_model::{DirectoryId, Offset, TopicPartition};
@@ -8,21 +9,19 @@ use super::{Directories, OpenLogError};
 /// Whether a log's appends go to the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Journaling {
-    /// All of them.
+    /// Every append is journaled.
     Each,
-    /// None (`flush.messages` above 1): nothing tells a replay of old frames what came after them.
+    /// None is (`flush.messages` above 1), so a replay of old frames cannot know what followed them.
     None,
 }
 
 impl Directories {
-    /// Sees to it that all of a log that was just opened is on stable storage: only that counts. Gives its recovery point,
-    /// which is to be saved, where it has moved.
+    /// Ensures that a newly opened log is entirely on stable storage, since only durable records count.
+    /// Returns its recovery point, to be saved, if that has moved.
     ///
-    /// Where the journal has all that may not be durable in the segments, as after a process was killed, it keeps that until
-    /// the segments are synced at leisure, and nothing is waited for: a node with thousands of logs serves all the sooner.
-    ///
-    /// # Errors
-    /// [`OpenLogError`].
+    /// If the journal has everything that may be unsynced in the segments, as after a kill, it keeps those
+    /// frames until the segments are synced in the background. Nothing is awaited then, so a node with
+    /// thousands of logs starts sooner.
     pub fn secure(
         &self,
         id: DirectoryId,
@@ -31,7 +30,7 @@ impl Directories {
         journaling: Journaling,
     ) -> Result<Option<Offset>, OpenLogError> {
         let moved = self.make_durable(id, partition, log, journaling)?;
-        self.is_settled(id, partition);
+        self.finish_recovery(id, partition);
         Ok(moved)
     }
 
@@ -46,22 +45,22 @@ impl Directories {
         if !is_behind && log.recovery_report().rewritten_bytes == 0 && !log.has_kept_frames() {
             return Ok(None);
         }
-        let point = log.sync_point().map_err(broken)?;
+        let point = log.sync_point().map_err(open_error)?;
         if journaling == Journaling::Each && log.is_kept_by_journal() {
             let journal =
-                self.journal(id).ok_or_else(|| std::io::Error::other("the journal is not to be had"))?;
+                self.journal(id).ok_or_else(|| std::io::Error::other("the journal is unavailable"))?;
             journal.sync_later(partition, point.up_to, point.files);
             return Ok(None);
         }
         for file in &point.files {
             file.sync_data()?;
         }
-        log.synced(&point).map_err(broken)?;
+        log.synced(&point).map_err(open_error)?;
         Ok(Some(log.recovery_point()))
     }
 }
 
-fn broken(error: LogError) -> OpenLogError {
+fn open_error(error: LogError) -> OpenLogError {
     match error {
         LogError::Corrupt(damage) => OpenLogError::Damaged(damage.to_string()),
         LogError::Io(error) if NewerFormat::of(&error).is_some() => OpenLogError::Newer(error.to_string()),

@@ -1,6 +1,6 @@
-//! Upkeep of a partition's log: retention, the installation of compacted segments, and memory given back.
+//! Maintenance of a partition's log: retention, installing compacted segments, and releasing memory.
 //!
-//! Decides nothing about when: the shard calls it from time to time, and compaction when it has something.
+//! Does not decide when: the shard calls it periodically, and compaction when a segment is ready.
 
 use std::time::Instant;
 
@@ -13,52 +13,53 @@ use super::{Host, Payload};
 use crate::shard::turn::Turn;
 
 impl Host {
-    /// Gives back the memory of a log that got nothing since this was called last.
-    pub fn give_back_idle(&mut self) {
+    /// Frees the tail cache of a log without appends since the last call.
+    pub fn release_idle_memory(&mut self) {
         let end = self.log.log_end();
         if self.idle_end.replace(end) == Some(end) {
             self.log.trim_tail();
         }
     }
 
-    /// Measures how much clients write and read of it.
+    /// Measures the partition's client traffic.
     pub fn measure_load(&self, turn: &Turn<'_>) {
-        self.shared.traffic().measure(self.leads(), turn.now);
+        self.shared.traffic().measure(self.is_leader(), turn.now);
     }
 
-    /// What was appended until now was stamped too early.
+    /// Corrects the append times so far, which were too early.
     pub fn restamp(&mut self, turn: &mut Turn<'_>, at_ms: i64) {
         if let Err(error) = self.log.restamp(at_ms) {
-            turn.blame_later(self.partition, self.directory, &error);
+            turn.handle_error_later(self.partition, self.directory, &error);
         }
     }
 
-    /// Removes the files of segments that were deleted a while ago; at once where there is no room.
+    /// Removes the files of segments that were deleted a while ago, or at once if the disk is full.
     pub fn remove_deleted(&mut self, turn: &mut Turn<'_>) {
         let has_room = turn.state.directories.has_room(self.directory);
         if let Err(error) = self.log.remove_deleted(has_room.then(|| turn.now.since_start())) {
-            turn.blame_later(self.partition, self.directory, &error);
+            turn.handle_error_later(self.partition, self.directory, &error);
         }
     }
 
-    /// Deletes what retention allows: nothing for its age while the time is not certain. A follower deletes what its leader has
-    /// deleted, of which it is told also while it can't follow.
+    /// Applies retention; nothing is deleted by age while the time is uncertain. A follower deletes what its
+    /// leader has deleted, which it learns even while it is suspended.
     pub fn retain(&mut self, turn: &mut Turn<'_>, now_ms: Option<i64>) {
         if let Some(now_ms) = now_ms {
             self.log.expire_producers(now_ms);
         }
         let due = match now_ms {
-            _ if !self.leads() => Due::BelowStart,
+            _ if !self.is_leader() => Due::BelowStart,
             None => Due::Size,
             Some(now_ms) => Due::SizeAndTime { now_ms },
         };
-        let (all, groups) = (turn.state.consumed.load(), &self.assign.config.retention_until_consumed);
+        let all = turn.state.consumed.load();
+        let groups = &self.assign.config.retention_until_consumed;
         let offset = all.get(&self.partition);
         let consumed =
             offset.map(|offset| offset.deletable_below(groups, Instant::now())).unwrap_or_default();
-        let up_to = match self.may_go(consumed) {
+        let up_to = match self.deletable_below(consumed) {
             Ok(up_to) => up_to,
-            Err(error) => return turn.blame_later(self.partition, self.directory, &error),
+            Err(error) => return turn.handle_error_later(self.partition, self.directory, &error),
         };
         match self.log.retention(due, up_to) {
             Ok(deleted) if deleted.is_empty() => {}
@@ -77,49 +78,50 @@ impl Host {
                 self.step(turn, Event::LogStartMoved { log_start: to }, Payload::default());
                 self.remove_deleted(turn);
             }
-            // The next time there may be some; reading goes on.
+            // There may be space next time; reads still work.
             Err(error @ LogError::NoRoom) => {
                 tracing::warn!(partition = self.shared.name(), %error, "retention could not delete old segments");
             }
-            Err(error) => turn.blame_later(self.partition, self.directory, &error),
+            Err(error) => turn.handle_error_later(self.partition, self.directory, &error),
         }
     }
 
-    /// Puts compacted segments in their place; says whether they are there.
+    /// Installs a compacted segment, and returns whether that succeeded.
     pub fn install(&mut self, turn: &mut Turn<'_>, compacted: Compacted) -> bool {
         if !self.assign.config.cleanup.compact {
-            // It was when this was begun.
+            // The policy has changed since this compaction began.
             return false;
         }
         match self.log.install(compacted) {
             Ok(is_installed) => is_installed,
-            // The segments are as they were.
+            // The segments are unchanged.
             Err(error @ LogError::NoRoom) => {
-                tracing::warn!(partition = self.shared.name(), %error, "a compacted segment could not take its place");
+                tracing::warn!(partition = self.shared.name(), %error, "cannot install a compacted segment");
                 false
             }
             Err(error) => {
-                turn.blame_later(self.partition, self.directory, &error);
+                turn.handle_error_later(self.partition, self.directory, &error);
                 false
             }
         }
     }
 
     fn waits_for_groups(&self) -> bool {
-        self.leads() && !self.assign.config.retention_until_consumed.is_empty()
+        self.is_leader() && !self.assign.config.retention_until_consumed.is_empty()
     }
 
-    /// Up to where retention may delete, when all groups that it waits for have read up to `consumed`.
-    fn may_go(&self, consumed: Offset) -> Result<Offset, LogError> {
+    /// The offset up to which retention may delete, if all groups that it waits for have read up to
+    /// `consumed`.
+    fn deletable_below(&self, consumed: Offset) -> Result<Offset, LogError> {
         let high_watermark = self.machine.offsets().high_watermark;
         if !self.waits_for_groups() {
             return Ok(high_watermark);
         }
-        let too_much = match self.assign.config.retention_until_consumed_max_bytes {
+        let size_limit = match self.assign.config.retention_until_consumed_max_bytes {
             Some(bytes) => self.log.start_of_newest(bytes)?,
             None => Offset::ZERO,
         };
-        // What was deleted on request goes in any case.
-        Ok(consumed.max(too_much).max(self.log.log_start()).min(high_watermark))
+        // Records below the log start were deleted on request, and go in any case.
+        Ok(consumed.max(size_limit).max(self.log.log_start()).min(high_watermark))
     }
 }

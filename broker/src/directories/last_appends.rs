@@ -1,5 +1,5 @@
-//! The checkpoint of last appends: the time of each log's newest batch, so that an idle log ages across restarts.
-//! Without it, the start counts as the last append.
+//! The checkpoint of last appends: the time of each log's newest batch, so that an idle log ages across
+//! restarts. Without it, startup counts as the last append.
 //!
 //! Knows its file, not how reliable the time is.
 
@@ -14,18 +14,16 @@ use vltava_threads::lock;
 
 use super::Directories;
 
-/// Its name.
 const FILE: &str = "last-append-checkpoint";
 const KIND: CheckpointKind = CheckpointKind(*b"lapp");
 const VERSION: u16 = 1;
 const ENTRY_BYTES: usize = 40;
 
-/// See the module.
 #[derive(Default)]
-pub(super) struct Appends(BTreeMap<TopicPartition, LastAppend>);
+pub(super) struct LastAppends(BTreeMap<TopicPartition, LastAppend>);
 
-impl Appends {
-    /// What the file in the log directory `path` says; nothing when it can't be read.
+impl LastAppends {
+    /// Reads the checkpoint in the log directory `path`; empty if it is unreadable.
     pub(super) fn read(storage: &dyn Storage, path: &Path) -> Self {
         let payload = match read_checkpoint(storage, &path.join(FILE), KIND) {
             Ok(Some(checkpoint)) if checkpoint.version == VERSION => checkpoint.payload,
@@ -38,7 +36,6 @@ impl Appends {
         Self(payload.chunks_exact(ENTRY_BYTES).filter_map(decode).collect())
     }
 
-    /// That of one log.
     pub(super) fn of(&self, partition: TopicPartition) -> Option<LastAppend> {
         self.0.get(&partition).copied()
     }
@@ -67,22 +64,23 @@ fn decode(bytes: &[u8]) -> Option<(TopicPartition, LastAppend)> {
 }
 
 impl Directories {
-    /// Notes when logs were last appended to, durably where that is news.
+    /// Records the last append of each log, and writes the checkpoints that changed.
     pub fn save_last_appends(&self, appends: &[(DirectoryId, TopicPartition, LastAppend)]) {
         for (id, directory) in self.all.iter().filter(|(id, _)| !self.has_failed(**id)) {
             let mut saved = lock(&directory.appends);
-            let mut is_news = false;
+            let mut has_changed = false;
             for (_, partition, last) in appends.iter().filter(|(of, ..)| of == id) {
-                is_news |= saved.0.insert(*partition, *last) != Some(*last);
+                has_changed |= saved.0.insert(*partition, *last) != Some(*last);
             }
-            if !is_news {
+            if !has_changed {
                 continue;
             }
             let placed = lock(&self.placed);
             saved.0.retain(|partition, _| placed.of(*partition) == Some(*id));
             drop(placed);
             let path = directory.path.join(FILE);
-            let (storage, payload) = (&*directory.storage, saved.encode());
+            let storage = &*directory.storage;
+            let payload = saved.encode();
             if let Err(error) = write_checkpoint_if_room(storage, &path, KIND, VERSION, &payload) {
                 tracing::warn!(directory = %directory.path.display(), %error, "cannot save last appends: idle topics are kept longer");
             }
@@ -95,12 +93,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn entries_round_trip() {
         let partition = |index| TopicPartition::new(TopicId::new(7), PartitionIndex::new(index));
         let last =
             |end, epoch, at_ms| LastAppend { end: Offset::new(end), epoch: LeaderEpoch::new(epoch), at_ms };
         let appends =
-            Appends([(partition(1), last(5, 2, -1)), (partition(2), last(1 << 40, 3, 1 << 41))].into());
+            LastAppends([(partition(1), last(5, 2, -1)), (partition(2), last(1 << 40, 3, 1 << 41))].into());
         let read: BTreeMap<_, _> = appends.encode().chunks_exact(ENTRY_BYTES).filter_map(decode).collect();
         assert_eq!(read, appends.0);
         assert_eq!(decode(&[0; ENTRY_BYTES - 1]), None);

@@ -13,52 +13,42 @@ use vltava_model::{ClusterId, DirectoryId, NodeId};
 use vltava_storage::{FilePool, Storage};
 use vltava_threads::lock;
 
-use super::appends::Appends;
-use super::damaged::give_up_journal;
-use super::points::Points;
-use super::synced::{Observer, Synced};
+use super::damage::discard_journal;
+use super::last_appends::LastAppends;
+use super::recovery_points::RecoveryPoints;
+use super::synced_offsets::{DirectoryObserver, Synced};
 use super::{Directories, Directory};
 
 /// Why a broker can't use its directories.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// One directory; the text says what to do.
+    /// The message says what to do.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// A journal that can't be read.
     #[error("{0}: restore the disk, or empty the directory and let its data be replicated anew")]
     Journal(#[from] RecoverError),
-    /// None of them works.
     #[error("no log directory works: {0}")]
     NoneWorks(String),
-    /// Two directories belong to different clusters.
     #[error("the log directories belong to different clusters: {0} and {1}")]
     TwoClusters(ClusterId, ClusterId),
 }
 
-/// What a start needs to know.
 pub struct OpenInput<'a> {
-    /// The disk, and the logs' open files.
+    /// The storage, and the pool of the logs' open files.
     pub files: FilePool,
-    /// `log.dirs`.
     pub paths: &'a [PathBuf],
-    /// `node.id`.
     pub node: NodeId,
     /// `cluster.id`, if pinned.
     pub cluster: Option<ClusterId>,
-    /// The size of one journal file.
     pub journal_file_bytes: u64,
-    /// Below so many free bytes nothing is appended.
+    /// Appends are refused below this much free space.
     pub min_free_bytes: u64,
     /// Memory that the newest batches of all partitions share, in bytes.
     pub tail_bytes: usize,
 }
 
 impl Directories {
-    /// Opens all directories. One whose disk refuses is left out as long as another works.
-    ///
-    /// # Errors
-    /// [`OpenError`].
+    /// Opens all directories. One with an I/O error is skipped as long as another works.
     pub fn open(input: &OpenInput<'_>) -> Result<Self, OpenError> {
         let (failed, _) = watch::channel(BTreeSet::new());
         let mut directories = Self {
@@ -111,7 +101,7 @@ impl Directories {
         };
         let mut recovered = match Journal::recover(&**storage, &handle.journal_path()) {
             Err(error @ RecoverError::Corrupt { .. }) => {
-                give_up_journal(&handle, &error).map_err(disk("give up the journal in"))?;
+                discard_journal(&handle, &error).map_err(disk("discard the journal in"))?;
                 Journal::recover(&**storage, &handle.journal_path())?
             }
             recovered => recovered?,
@@ -119,7 +109,8 @@ impl Directories {
         let frames = std::mem::take(&mut recovered.partitions);
         let partitions = handle.partitions().map_err(disk("list"))?;
         let synced = Arc::new(Synced::default());
-        let observer = Observer { directory: id, synced: synced.clone(), failed: self.failed.clone() };
+        let observer =
+            DirectoryObserver { directory: id, synced: synced.clone(), failed: self.failed.clone() };
         let options = JournalOptions {
             file_bytes: input.journal_file_bytes,
             first_bytes: JournalOptions::default().first_bytes.min(input.journal_file_bytes),
@@ -127,7 +118,8 @@ impl Directories {
             ..JournalOptions::default()
         };
         let journal = Journal::start(storage.clone(), recovered, options, Arc::new(observer))?;
-        // Only now that nothing can fail any more: a partition is never placed where there is no directory.
+        // Only after the last fallible step, so that no partition is placed in a directory that was not
+        // added.
         let mut placed = lock(&self.placed);
         let unopened = match handle.last_end() {
             LastEnd::Clean(_) => BTreeSet::new(),
@@ -138,15 +130,15 @@ impl Directories {
         lock(&self.frames).extend(frames);
         let directory = Directory {
             points: Mutex::new(match handle.last_end() {
-                LastEnd::Damaged => Points::lost(),
+                LastEnd::Damaged => RecoveryPoints::lost(),
                 LastEnd::Clean(_) | LastEnd::CleanButOpen(_) | LastEnd::Unknown => {
-                    Points::read(&**storage, &path)
+                    RecoveryPoints::read(&**storage, &path)
                 }
             }),
-            appends: Mutex::new(Appends::read(&**storage, &path)),
+            appends: Mutex::new(LastAppends::read(&**storage, &path)),
             path,
             storage: storage.clone(),
-            clean: handle.left_cleanly(),
+            clean_epoch: handle.left_cleanly(),
             are_logs_closed: matches!(handle.last_end(), LastEnd::Clean(_)),
             has_left_logs: AtomicBool::new(false),
             unopened: Mutex::new(unopened),
@@ -160,10 +152,7 @@ impl Directories {
         Ok(())
     }
 
-    /// The cluster that the directories belong to, if they do.
-    ///
-    /// # Errors
-    /// When they belong to two.
+    /// The cluster that the directories belong to, if any. Fails if they belong to different ones.
     pub fn cluster(&self) -> Result<Option<ClusterId>, OpenError> {
         let clusters: BTreeSet<ClusterId> =
             self.all.values().filter_map(|directory| lock(&directory.handle).identity().cluster).collect();

@@ -10,52 +10,48 @@ use vltava_model::{Offset, PartitionIndex, TopicId, TopicPartition};
 use vltava_storage::Storage;
 use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint, write_checkpoint};
 
-/// Its name.
 pub(super) const FILE: &str = "recovery-point-offset-checkpoint";
 const KIND: CheckpointKind = CheckpointKind(*b"rcvp");
 const VERSION: u16 = 1;
 const POINT_BYTES: usize = 28;
 
-/// See the module.
-pub(super) struct Points {
+pub(super) struct RecoveryPoints {
     pub(super) known: BTreeMap<TopicPartition, Offset>,
-    /// Whether the file could be read: if so, a log that it lacks was never synced.
-    pub(super) source: Source,
+    /// If the file was readable, a log that it lacks was never synced.
+    pub(super) source: CheckpointSource,
 }
 
-/// Where [`Points`] come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum CheckpointSource {
     Read,
     Lost,
 }
 
-impl Points {
-    /// What the file in the log directory `path` says.
+impl RecoveryPoints {
+    /// Reads the checkpoint in the log directory `path`.
     pub(super) fn read(storage: &dyn Storage, path: &Path) -> Self {
         let found = read_checkpoint(storage, &path.join(FILE), KIND);
         let (payload, source) = match found {
-            Ok(Some(checkpoint)) if checkpoint.version == VERSION => (checkpoint.payload, Source::Read),
+            Ok(Some(checkpoint)) if checkpoint.version == VERSION => {
+                (checkpoint.payload, CheckpointSource::Read)
+            }
             // Not written yet: nothing was synced yet.
-            Ok(None) => (Vec::new(), Source::Read),
-            Ok(Some(_)) => (Vec::new(), Source::Lost),
+            Ok(None) => (Vec::new(), CheckpointSource::Read),
+            Ok(Some(_)) => (Vec::new(), CheckpointSource::Lost),
             Err(error) => {
                 tracing::warn!(%error, "recovery points can't be read: all logs are read whole");
-                (Vec::new(), Source::Lost)
+                (Vec::new(), CheckpointSource::Lost)
             }
         };
         Self { known: payload.chunks_exact(POINT_BYTES).filter_map(decode).collect(), source }
     }
 
-    /// Those of a directory that is damaged: nobody knows what was synced.
+    /// For a damaged directory, where it is unknown what was synced.
     pub(super) fn lost() -> Self {
-        Self { known: BTreeMap::new(), source: Source::Lost }
+        Self { known: BTreeMap::new(), source: CheckpointSource::Lost }
     }
 
-    /// Makes the file in the log directory `path` say all that is known, durably.
-    ///
-    /// # Errors
-    /// What the disk says; the file is as it was then.
+    /// Durably writes the checkpoint in the log directory `path`. On an error the file is unchanged.
     pub(super) fn write(&self, storage: &dyn Storage, path: &Path) -> io::Result<()> {
         let mut payload = Vec::with_capacity(self.known.len() * POINT_BYTES);
         for (partition, offset) in &self.known {
@@ -66,12 +62,12 @@ impl Points {
         write_checkpoint(storage, &path.join(FILE), KIND, VERSION, &payload)
     }
 
-    /// Up to where a log is synced; `None` when nobody knows.
+    /// The offset up to which a log is synced; `None` if unknown.
     pub(super) fn of(&self, partition: TopicPartition) -> Option<Offset> {
         match (self.known.get(&partition), self.source) {
             (Some(point), _) => Some(*point),
-            (None, Source::Read) => Some(Offset::ZERO),
-            (None, Source::Lost) => None,
+            (None, CheckpointSource::Read) => Some(Offset::ZERO),
+            (None, CheckpointSource::Lost) => None,
         }
     }
 }

@@ -1,0 +1,158 @@
+//! Congestion control for copying the replicas that a reassignment adds: uses the spare capacity of the
+//! follower's disk and of the network.
+//!
+//! Like LEDBAT (RFC 6817): the more bytes are in flight, the longer each piece takes, and all other traffic
+//! with it. So the window grows while pieces take little longer than the recent minimum, and shrinks when
+//! others need the disk. Below the smallest piece, the pauses between pieces grow instead. Pure: the time is
+//! an argument.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The smallest piece: below it each byte costs more in messages and syncs than in copying.
+const PIECE_MIN: u64 = 64 * 1024;
+
+/// Below the smallest piece there are pauses, of at most three times a piece's latency, so copies always
+/// advance.
+const WINDOW_MIN: u64 = PIECE_MIN / 4;
+
+/// The longest pause: a follower that stalled for a minute does not get a pause of three.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// How long a minimum latency is remembered, at least.
+const LATENCY_WINDOW: Duration = Duration::from_secs(60);
+
+/// The traffic that copies must yield to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Contention {
+    /// None that is known to wait for disks.
+    Idle,
+    /// Producers, which wait for every sync.
+    Producers,
+}
+
+impl Contention {
+    /// The largest piece. Other data for the follower waits behind it, on the connection and for its sync.
+    const fn piece_max(self) -> u64 {
+        match self {
+            Self::Idle => 512 * 1024,
+            Self::Producers => 128 * 1024,
+        }
+    }
+
+    /// The most bytes in flight: enough to keep an idle disk busy while the next piece is read.
+    const fn window_max(self) -> u64 {
+        8 * self.piece_max()
+    }
+
+    /// The target latency of a piece, given the minimum. The margin allows for the jitter of syncs.
+    fn target_latency(self, min_latency: Duration) -> Duration {
+        match self {
+            Self::Idle => 2 * min_latency + Duration::from_millis(4),
+            Self::Producers => min_latency.mul_f64(1.2) + Duration::from_micros(500),
+        }
+    }
+}
+
+/// Whether the next piece may be sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum SendPermission {
+    /// Send at most this many bytes.
+    Send(u64),
+    /// Wait until this time.
+    At(Instant),
+    /// Wait until a piece is synced.
+    WhenSynced,
+}
+
+#[derive(Debug)]
+pub(super) struct CongestionWindow {
+    contention: Contention,
+    /// The limit on bytes in flight: sent, and not synced by the follower.
+    window: u64,
+    bytes_in_flight: u64,
+    min_latency: MinLatency,
+    paused_until: Option<Instant>,
+}
+
+impl Default for CongestionWindow {
+    fn default() -> Self {
+        Self {
+            contention: Contention::Idle,
+            window: PIECE_MIN,
+            bytes_in_flight: 0,
+            min_latency: MinLatency::default(),
+            paused_until: None,
+        }
+    }
+}
+
+impl CongestionWindow {
+    pub(super) fn set_contention(&mut self, contention: Contention) {
+        self.contention = contention;
+        self.window = self.window.min(contention.window_max());
+    }
+
+    /// What may be sent now. `is_urgent` disregards other traffic.
+    pub(super) fn permission(&self, is_urgent: bool, now: Instant) -> SendPermission {
+        let (window, piece_max) = match is_urgent {
+            true => (Contention::Idle.window_max(), Contention::Idle.piece_max()),
+            false => (self.window.max(PIECE_MIN), self.contention.piece_max()),
+        };
+        // Two pieces at a time, so that one is read while the other is synced. Filling any free room would
+        // make pieces ever smaller.
+        let piece = (window / 2).clamp(PIECE_MIN, piece_max);
+        match self.paused_until {
+            Some(until) if until > now && !is_urgent => SendPermission::At(until),
+            _ if self.bytes_in_flight + piece > window => SendPermission::WhenSynced,
+            _ => SendPermission::Send(piece),
+        }
+    }
+
+    pub(super) fn sent(&mut self, bytes: u64) {
+        self.bytes_in_flight += bytes;
+    }
+
+    /// Records a synced piece and its latency.
+    pub(super) fn synced(&mut self, bytes: u64, latency: Duration, now: Instant) {
+        self.bytes_in_flight -= bytes;
+        let min_latency = self.min_latency.update(latency, now);
+        let target = self.contention.target_latency(min_latency);
+        let change = bytes.min(self.window) / 4;
+        self.window = if latency <= target { self.window + change / 2 } else { self.window - change };
+        self.window = self.window.clamp(WINDOW_MIN, self.contention.window_max());
+        if self.window < PIECE_MIN {
+            let pause = latency.mul_f64(PIECE_MIN as f64 / self.window as f64 - 1.0);
+            self.paused_until = Some(now + pause.min(PAUSE_MAX));
+        }
+    }
+
+    /// Records bytes whose sync will never be reported.
+    pub(super) fn lost(&mut self, bytes: u64) {
+        self.bytes_in_flight -= bytes;
+    }
+}
+
+/// The minimum latency of a piece in this minute and the previous one. It expires because the path may get
+/// slower.
+#[derive(Debug, Default)]
+struct MinLatency {
+    since: Option<Instant>,
+    now: Option<Duration>,
+    before: Option<Duration>,
+}
+
+impl MinLatency {
+    fn update(&mut self, latency: Duration, now: Instant) -> Duration {
+        if self.since.is_none_or(|since| now - since >= LATENCY_WINDOW) {
+            (self.since, self.before) = (Some(now), self.now.take());
+        }
+        let least = self.now.map_or(latency, |min_latency| min_latency.min(latency));
+        self.now = Some(least);
+        self.before.map_or(least, |before| before.min(least))
+    }
+}
+
+#[cfg(test)]
+mod tests;
