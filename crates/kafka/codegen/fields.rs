@@ -1,28 +1,28 @@
-//! Rust for the fields of one struct: their types, defaults, and the calls that read and write them.
+//! Generates the fields of one struct: their types, defaults, and the calls that read and write them.
 //!
-//! Conditions on the version are left out where they always hold: a struct knows in which versions anybody uses it.
+//! Version checks are omitted where they always hold: a struct knows the versions in which it occurs.
 
 use std::fmt::Write;
 
-use crate::schema::{Field, Message, Struct, Type, Versions};
+use crate::schema::{Field, FieldType, Message, Struct, Versions};
 
-/// A struct with the versions in which it can be met.
+/// A struct, and the versions in which it occurs.
 pub struct Layout<'a> {
     pub message: &'a Message,
-    pub of: &'a Struct,
+    pub structure: &'a Struct,
     pub live: Versions,
 }
 
-/// All structs of a message that any version has.
+/// All structs of a message that occur in some version.
 pub fn layouts(message: &Message) -> Vec<Layout<'_>> {
     let mut live = vec![Versions::NONE; message.structs.len()];
     live[0] = message.versions;
-    // Structs hold structs a few levels deep and never themselves, so this ends.
+    // Structs nest a few levels deep and never recursively, so this terminates.
     loop {
         let before = live.clone();
         for (at, outer) in message.structs.iter().enumerate() {
             for field in &outer.fields {
-                let Type::Struct(name) = &field.kind else { continue };
+                let FieldType::Struct(name) = &field.kind else { continue };
                 let inner = message.structs.iter().position(|known| known.name == *name);
                 let inner = inner.expect("parsing made every struct that is used");
                 live[inner] = live[inner].hull(field.versions.and(live[at]));
@@ -32,19 +32,19 @@ pub fn layouts(message: &Message) -> Vec<Layout<'_>> {
             break;
         }
     }
-    let all = message.structs.iter().zip(live).map(|(of, live)| Layout { message, of, live });
+    let all = message.structs.iter().zip(live).map(|(structure, live)| Layout { message, structure, live });
     all.filter(|layout| !layout.live.is_empty()).collect()
 }
 
-/// `TimeoutMs` as `timeout_ms`, and words of Rust as `r#type`.
-pub fn snake(name: &str) -> String {
+/// `TimeoutMs` as `timeout_ms`, and Rust's keywords as `r#type`.
+pub fn snake_case(name: &str) -> String {
     let letters: Vec<char> = name.chars().collect();
     let mut out = String::new();
     for (at, letter) in letters.iter().enumerate() {
         let begins = letter.is_uppercase() && at > 0;
-        let after_small = begins && !letters[at - 1].is_uppercase();
-        let before_small = begins && letters.get(at + 1).is_some_and(|next| next.is_lowercase());
-        if after_small || before_small {
+        let follows_lowercase = begins && !letters[at - 1].is_uppercase();
+        let precedes_lowercase = begins && letters.get(at + 1).is_some_and(|next| next.is_lowercase());
+        if follows_lowercase || precedes_lowercase {
             out.push('_');
         }
         out.extend(letter.to_lowercase());
@@ -52,7 +52,7 @@ pub fn snake(name: &str) -> String {
     if matches!(out.as_str(), "type" | "match") { format!("r#{out}") } else { out }
 }
 
-/// Whether `version`, which is one of `live`, is one of `within`; `None` where it always is.
+/// Code that checks whether `version`, known to be in `live`, is in `within`; `None` if it always is.
 fn condition(version: &str, within: Versions, live: Versions) -> Option<String> {
     let within = within.and(live);
     match (within.first > live.first, within.last < live.last) {
@@ -69,10 +69,10 @@ impl Field {
         self.tag.is_some()
     }
 
-    fn plain(&self) -> Option<&str> {
+    fn primitive(&self) -> Option<&str> {
         match &self.kind {
-            Type::Plain(name) => Some(name),
-            Type::Struct(_) => None,
+            FieldType::Primitive(name) => Some(name),
+            FieldType::Struct(_) => None,
         }
     }
 }
@@ -80,7 +80,7 @@ impl Field {
 impl Layout<'_> {
     /// The fields that some version has.
     pub fn fields(&self) -> impl Iterator<Item = &Field> {
-        self.of.fields.iter().filter(|field| !self.present(field).is_empty())
+        self.structure.fields.iter().filter(|field| !self.present(field).is_empty())
     }
 
     fn present(&self, field: &Field) -> Versions {
@@ -88,14 +88,14 @@ impl Layout<'_> {
     }
 
     /// Whether a field is an `Option`.
-    pub fn optional(&self, field: &Field) -> bool {
-        field.plain() == Some("records") || !field.nullable.and(self.live).is_empty()
+    pub fn is_optional(&self, field: &Field) -> bool {
+        field.primitive() == Some("records") || !field.nullable.and(self.live).is_empty()
     }
 
     fn rust_type(&self, field: &Field) -> String {
         let one = match &field.kind {
-            Type::Struct(name) => name,
-            Type::Plain(name) => match name.as_str() {
+            FieldType::Struct(name) => name,
+            FieldType::Primitive(name) => match name.as_str() {
                 "bool" => "bool",
                 "int8" => "i8",
                 "int16" => "i16",
@@ -109,20 +109,20 @@ impl Layout<'_> {
                 _ => "Bytes",
             },
         };
-        let many = if field.array { format!("Vec<{one}>") } else { one.to_owned() };
-        if self.optional(field) { format!("Option<{many}>") } else { many }
+        let many = if field.is_array { format!("Vec<{one}>") } else { one.to_owned() };
+        if self.is_optional(field) { format!("Option<{many}>") } else { many }
     }
 
-    /// The default, and whether `Default` gives the same.
+    /// The default value, and whether `Default::default()` gives the same.
     fn default(&self, field: &Field) -> (String, bool) {
         let text = field.default.as_deref();
-        if text == Some("null") || field.plain() == Some("records") {
+        if text == Some("null") || field.primitive() == Some("records") {
             return ("None".to_owned(), true);
         }
-        let (one, usual) = match (&field.kind, text) {
-            _ if field.array => ("Vec::new()".to_owned(), true),
-            (Type::Struct(name), _) => (format!("{name}::default()"), true),
-            (Type::Plain(name), text) => match (name.as_str(), text) {
+        let (one, is_derivable) = match (&field.kind, text) {
+            _ if field.is_array => ("Vec::new()".to_owned(), true),
+            (FieldType::Struct(name), _) => (format!("{name}::default()"), true),
+            (FieldType::Primitive(name), text) => match (name.as_str(), text) {
                 ("bool", text) => (text.unwrap_or("false").to_owned(), text != Some("true")),
                 ("string", None | Some("\"\"")) => ("String::new()".to_owned(), true),
                 ("bytes", None) => ("Bytes::new()".to_owned(), true),
@@ -134,19 +134,20 @@ impl Layout<'_> {
                 (_, text) => (text.unwrap_or("0").to_owned(), matches!(text, None | Some("0"))),
             },
         };
-        if self.optional(field) { (format!("Some({one})"), false) } else { (one, usual) }
+        if self.is_optional(field) { (format!("Some({one})"), false) } else { (one, is_derivable) }
     }
 
-    /// The struct with its defaults.
+    /// Generates the struct and its `Default`.
     pub fn definition(&self) -> String {
-        let name = &self.of.name;
-        let usual = self.fields().all(|field| self.default(field).1);
+        let name = &self.structure.name;
+        let is_derivable = self.fields().all(|field| self.default(field).1);
         let mut out = format!(
             "#[derive(Clone, Debug, {}PartialEq)]\npub struct {name} {{\n",
-            if usual { "Default, " } else { "" }
+            if is_derivable { "Default, " } else { "" }
         );
         for field in self.fields() {
-            let (present, null) = (self.present(field), field.nullable.and(self.live));
+            let present = self.present(field);
+            let null = field.nullable.and(self.live);
             let mut notes = Vec::new();
             if present != self.live {
                 notes.push(format!("Versions {present}."));
@@ -157,25 +158,29 @@ impl Layout<'_> {
             if !notes.is_empty() {
                 let _ = writeln!(out, "/// {}", notes.join(" "));
             }
-            let _ = writeln!(out, "pub {}: {},", snake(&field.name), self.rust_type(field));
+            let _ = writeln!(out, "pub {}: {},", snake_case(&field.name), self.rust_type(field));
         }
         out.push_str("}\n");
-        if !usual {
+        if !is_derivable {
             let _ = writeln!(out, "impl Default for {name} {{ fn default() -> Self {{ Self {{");
             for field in self.fields() {
-                let _ = writeln!(out, "{}: {},", snake(&field.name), self.default(field).0);
+                let _ = writeln!(out, "{}: {},", snake_case(&field.name), self.default(field).0);
             }
             out.push_str("} } }\n");
         }
         out
     }
 
-    /// How a struct is taken from the wire.
-    pub fn reading(&self) -> String {
+    /// Generates the `FromWire` implementation.
+    pub fn read_impl(&self) -> String {
         let mut out = String::new();
         let flexible = !self.message.flexible.and(self.live).is_empty();
         let tagged = self.fields().any(Field::is_tagged);
-        let _ = writeln!(out, "impl FromWire for {} {{ fn read(input: &mut Reader) -> Self {{", self.of.name);
+        let _ = writeln!(
+            out,
+            "impl FromWire for {} {{ fn read(input: &mut Reader) -> Self {{",
+            self.structure.name
+        );
         out.push_str(if flexible { "let mut value = Self {\n" } else { "Self {\n" });
         if flexible && !tagged {
             out = out.replace("let mut", "let");
@@ -187,7 +192,7 @@ impl Layout<'_> {
                 None => self.read(field),
                 Some(when) => format!("if {when} {{ {} }} else {{ {default} }}", self.read(field)),
             };
-            let _ = writeln!(out, "{}: {value},", snake(&field.name));
+            let _ = writeln!(out, "{}: {value},", snake_case(&field.name));
         }
         match (flexible, tagged) {
             (false, _) => out.push_str("}\n"),
@@ -203,8 +208,12 @@ impl Layout<'_> {
                     );
                     let when = condition("input.version", versions, self.live.and(self.message.flexible));
                     let when = when.map_or(String::new(), |when| format!(" if {when}"));
-                    let _ =
-                        writeln!(out, "{tag}{when} => value.{} = {},", snake(&field.name), self.read(field));
+                    let _ = writeln!(
+                        out,
+                        "{tag}{when} => value.{} = {},",
+                        snake_case(&field.name),
+                        self.read(field)
+                    );
                 }
                 out.push_str("_ => {}\n} }\nvalue\n");
             }
@@ -213,38 +222,38 @@ impl Layout<'_> {
         out
     }
 
-    /// The call that reads a field which is there.
+    /// The call that reads a field that is present.
     fn read(&self, field: &Field) -> String {
         let null = self.null("input.version", field);
-        match (&field.kind, self.optional(field)) {
-            _ if field.array => {
-                let smallest = self.smallest_element(field);
-                if self.optional(field) {
-                    format!("input.nullable_array({smallest}, {null})")
+        match (&field.kind, self.is_optional(field)) {
+            _ if field.is_array => {
+                let min_size = self.min_element_size(field);
+                if self.is_optional(field) {
+                    format!("input.nullable_array({min_size}, {null})")
                 } else {
-                    format!("input.array({smallest})")
+                    format!("input.array({min_size})")
                 }
             }
-            (Type::Struct(name), false) => format!("{name}::read(input)"),
-            (Type::Struct(_), true) => format!("input.nullable_struct({})", null_mark(field)),
-            (Type::Plain(name), false) => format!("input.{name}()"),
-            (Type::Plain(name), true) if name == "records" => format!("input.records({null})"),
-            (Type::Plain(name), true) => format!("input.nullable_{name}({null})"),
+            (FieldType::Struct(name), false) => format!("{name}::read(input)"),
+            (FieldType::Struct(_), true) => format!("input.nullable_struct({})", null_mark(field)),
+            (FieldType::Primitive(name), false) => format!("input.{name}()"),
+            (FieldType::Primitive(name), true) if name == "records" => format!("input.records({null})"),
+            (FieldType::Primitive(name), true) => format!("input.nullable_{name}({null})"),
         }
     }
 
-    /// Whether a field may be null, in a version that has it.
+    /// Code for whether a field may be null, in a version that has it.
     fn null(&self, version: &str, field: &Field) -> String {
         let present = self.present(field);
-        let always = matches!(field.kind, Type::Struct(_)) && !field.array && self.optional(field);
+        let always = matches!(field.kind, FieldType::Struct(_)) && !field.is_array && self.is_optional(field);
         assert!(!always || field.nullable.and(present) == present, "{}: is not always nullable", field.name);
         condition(version, field.nullable, present).unwrap_or_else(|| "true".to_owned())
     }
 
-    /// How a struct is put on the wire.
-    pub fn writing(&self) -> String {
+    /// Generates the `ToWire` implementation.
+    pub fn write_impl(&self) -> String {
         let mut out =
-            format!("impl ToWire for {} {{ fn write(&self, out: &mut Writer<'_>) {{\n", self.of.name);
+            format!("impl ToWire for {} {{ fn write(&self, out: &mut Writer<'_>) {{\n", self.structure.name);
         let mut open: Option<String> = None;
         for field in self.fields().filter(|field| !field.is_tagged()) {
             let when = condition("out.version", field.versions, self.live);
@@ -280,27 +289,31 @@ impl Layout<'_> {
         out
     }
 
-    /// The call that writes a field which is there.
+    /// The call that writes a field that is present.
     fn write(&self, field: &Field) -> String {
-        let name = format!("self.{}", snake(&field.name));
+        let name = format!("self.{}", snake_case(&field.name));
         let null = self.null("out.version", field);
-        match (&field.kind, self.optional(field)) {
-            (_, false) if field.array => format!("out.array(&{name})"),
-            (_, true) if field.array => format!("out.nullable_array({name}.as_deref(), {null})"),
-            (Type::Struct(_), false) => format!("{name}.write(out)"),
-            (Type::Struct(_), true) => format!("out.nullable_struct({name}.as_ref(), {})", null_mark(field)),
-            (Type::Plain(kind), true) if kind == "records" => format!("out.records({name}.as_ref(), {null})"),
-            (Type::Plain(kind), true) => format!("out.nullable_{kind}({name}.as_deref(), {null})"),
-            (Type::Plain(kind), false) => match kind.as_str() {
+        match (&field.kind, self.is_optional(field)) {
+            (_, false) if field.is_array => format!("out.array(&{name})"),
+            (_, true) if field.is_array => format!("out.nullable_array({name}.as_deref(), {null})"),
+            (FieldType::Struct(_), false) => format!("{name}.write(out)"),
+            (FieldType::Struct(_), true) => {
+                format!("out.nullable_struct({name}.as_ref(), {})", null_mark(field))
+            }
+            (FieldType::Primitive(kind), true) if kind == "records" => {
+                format!("out.records({name}.as_ref(), {null})")
+            }
+            (FieldType::Primitive(kind), true) => format!("out.nullable_{kind}({name}.as_deref(), {null})"),
+            (FieldType::Primitive(kind), false) => match kind.as_str() {
                 "string" | "bytes" | "uuid" => format!("out.{kind}(&{name})"),
                 _ => format!("out.{kind}({name})"),
             },
         }
     }
 
-    /// Whether a tagged field differs from its default.
+    /// Code for whether a tagged field differs from its default.
     fn is_set(&self, field: &Field) -> String {
-        let name = format!("self.{}", snake(&field.name));
+        let name = format!("self.{}", snake_case(&field.name));
         match self.default(field).0.as_str() {
             "None" => format!("{name}.is_some()"),
             "false" => name,
@@ -310,10 +323,10 @@ impl Layout<'_> {
         }
     }
 
-    /// The fewest bytes that an element of an array takes, by version where that makes a difference.
-    fn smallest_element(&self, field: &Field) -> String {
+    /// The minimum size of an array's element in bytes, by version if it varies.
+    fn min_element_size(&self, field: &Field) -> String {
         let present = self.present(field).and(self.message.versions);
-        let size = |version| smallest(self.message, &field.kind, version);
+        let size = |version| min_size(self.message, &field.kind, version);
         // Ranges of versions with the same size.
         let mut arms: Vec<(Versions, usize)> = Vec::new();
         for version in present.first..=present.last {
@@ -332,16 +345,16 @@ impl Layout<'_> {
     }
 }
 
-/// What stands before a nullable struct that is null; it is more if the struct follows.
+/// The marker byte of a null struct; a present one has a larger marker.
 fn null_mark(field: &Field) -> &'static str {
     if field.is_tagged() { "0" } else { "-1" }
 }
 
-/// The fewest bytes that a value takes which is not null.
-fn smallest(message: &Message, kind: &Type, version: i16) -> usize {
+/// The minimum size of a non-null value in bytes.
+fn min_size(message: &Message, kind: &FieldType, version: i16) -> usize {
     let flexible = message.flexible.contains(version);
     match kind {
-        Type::Plain(name) => match name.as_str() {
+        FieldType::Primitive(name) => match name.as_str() {
             "bool" | "int8" => 1,
             "int16" | "uint16" => 2,
             "int32" | "uint32" => 4,
@@ -351,22 +364,22 @@ fn smallest(message: &Message, kind: &Type, version: i16) -> usize {
             "string" => 2,
             _ => 4,
         },
-        Type::Struct(name) => {
+        FieldType::Struct(name) => {
             let fields = message
                 .find(name)
                 .fields
                 .iter()
                 .filter(|field| field.versions.contains(version) && !field.is_tagged());
             let sizes = fields.map(|field| match &field.kind {
-                _ if field.array => {
+                _ if field.is_array => {
                     if flexible {
                         1
                     } else {
                         4
                     }
                 }
-                Type::Struct(_) if field.nullable.contains(version) => 1,
-                kind => smallest(message, kind, version),
+                FieldType::Struct(_) if field.nullable.contains(version) => 1,
+                kind => min_size(message, kind, version),
             });
             sizes.sum::<usize>() + usize::from(flexible)
         }

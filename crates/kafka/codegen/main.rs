@@ -1,4 +1,4 @@
-//! Writes the codec at build time: a module for each message of `schema/`, and the table of APIs.
+//! Generates the codec at build time: a module for each message of `schema/`, and the table of APIs.
 
 #![allow(clippy::disallowed_methods, reason = "the crate is pure, its build reads and writes files")]
 
@@ -10,7 +10,7 @@ mod schema;
 use std::fs;
 use std::path::Path;
 
-use messages::Messages;
+use messages::Generator;
 
 fn main() {
     println!("cargo:rerun-if-changed=codegen");
@@ -21,7 +21,7 @@ fn main() {
         .filter(|path| path.extension().is_some_and(|extension| extension == "txt"))
         .collect();
     files.sort();
-    let mut messages = Messages::new(std::env::var_os("CARGO_FEATURE_CLIENT").is_some());
+    let mut messages = Generator::new(std::env::var_os("CARGO_FEATURE_CLIENT").is_some());
     for file in &files {
         let text = fs::read_to_string(file).expect("a schema file can be read");
         messages.add(&schema::parse(&text));

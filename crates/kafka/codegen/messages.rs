@@ -1,43 +1,47 @@
-//! Rust for whole messages: their modules, the enums over them, and the table of APIs.
+//! Generates whole messages: their modules, the enums over them, and the table of APIs.
 //!
-//! A broker reads requests and writes responses; code for the other way is made for clients only. Records go both ways.
+//! A broker reads requests and writes responses; the other direction is generated only for clients. Records
+//! go both ways.
 
 use std::fmt::Write;
 
-use crate::errors::{has_errors, mapping};
-use crate::fields::{layouts, snake};
-use crate::schema::{Kind, Message, Versions};
+use crate::errors::{error_mapper, has_errors};
+use crate::fields::{layouts, snake_case};
+use crate::schema::{Message, MessageKind, Versions};
 
-/// Requests that are boxed in `Request`, since they are much larger than the others. Clippy knows when one is missing.
+/// Requests that are boxed in `Request`, since they are much larger than the others. Clippy warns when one is
+/// missing.
 const BOXED: &[&str] = &["StreamsGroupHeartbeat"];
 
-/// The text so far.
+/// The code generated so far.
 #[derive(Default)]
-pub struct Messages {
+pub struct Generator {
     client: bool,
     modules: String,
-    /// Number, name, versions that are advertised, first flexible version.
+    /// API key, name, advertised versions, first flexible version.
     apis: Vec<(i16, String, Versions, i16)>,
     /// The enums over the keys of each internal topic.
     keys: String,
     probes: String,
 }
 
-impl Messages {
+impl Generator {
     pub fn new(client: bool) -> Self {
         Self { client, ..Self::default() }
     }
 
-    /// The messages of one file.
+    /// Adds the messages of one file.
     pub fn add(&mut self, messages: &[Message]) {
         for message in messages {
-            // Headers are written by hand. Data with a field for its version is what Kafka's controllers keep.
-            let of_controllers = message.kind == Kind::Data && message.structs[0].fields[0].name == "Version";
-            if message.kind != Kind::Header && !of_controllers {
+            // Headers are hand-written. Data with a `Version` field belongs to Kafka's controllers.
+            let is_controller_data =
+                message.kind == MessageKind::Data && message.structs[0].fields[0].name == "Version";
+            if message.kind != MessageKind::Header && !is_controller_data {
                 self.module(message);
             }
         }
-        let keys: Vec<&Message> = messages.iter().filter(|message| message.kind == Kind::Key).collect();
+        let keys: Vec<&Message> =
+            messages.iter().filter(|message| message.kind == MessageKind::Key).collect();
         if !keys.is_empty() {
             self.keys(&keys);
         }
@@ -45,10 +49,10 @@ impl Messages {
 
     fn module(&mut self, message: &Message) {
         let Message { kind, name, number, versions, .. } = message;
-        let module = snake(name);
+        let module = snake_case(name);
         let (reads, writes) = match kind {
-            Kind::Request => (true, self.client),
-            Kind::Response => (self.client, true),
+            MessageKind::Request => (true, self.client),
+            MessageKind::Response => (self.client, true),
             _ => (true, true),
         };
         let out = &mut self.modules;
@@ -57,21 +61,21 @@ impl Messages {
         for layout in layouts(message) {
             out.push_str(&layout.definition());
             if reads {
-                out.push_str(&layout.reading());
+                out.push_str(&layout.read_impl());
             }
             if writes {
-                out.push_str(&layout.writing());
+                out.push_str(&layout.write_impl());
             }
-            if *kind == Kind::Response {
-                out.push_str(&mapping(&layout));
+            if *kind == MessageKind::Response {
+                out.push_str(&error_mapper(&layout));
             }
         }
-        let none = message.flexible.is_empty();
-        assert!(none || message.flexible.last == i16::MAX, "{name}: flexible versions end");
-        let flexible = if none { i16::MAX } else { message.flexible.first };
+        let is_never_flexible = message.flexible.is_empty();
+        assert!(is_never_flexible || message.flexible.last == i16::MAX, "{name}: flexible versions end");
+        let flexible = if is_never_flexible { i16::MAX } else { message.flexible.first };
         let range = format!("{}..={}", versions.first, versions.last);
         match kind {
-            Kind::Request | Kind::Response => {
+            MessageKind::Request | MessageKind::Response => {
                 if self.client {
                     let _ = writeln!(out, "impl Decode for {name} {{ const FLEXIBLE: i16 = {flexible}; }}");
                 }
@@ -84,7 +88,9 @@ impl Messages {
                         }
                         false => "",
                     };
-                    let errors = match *kind == Kind::Response && has_errors(message, &message.structs[0]) {
+                    let errors = match *kind == MessageKind::Response
+                        && has_errors(message, &message.structs[0])
+                    {
                         true => {
                             "fn map_errors(&mut self, map: &mut dyn FnMut(usize, i16) -> i16) { self.map_errors_at(0, map); }"
                         }
@@ -96,33 +102,33 @@ impl Messages {
                     );
                 }
             }
-            Kind::Key => {
+            MessageKind::Key => {
                 let _ = writeln!(out, "impl RecordKey for {name} {{ const NUMBER: i16 = {number}; }}");
             }
-            Kind::Value | Kind::Data => {
+            MessageKind::Value | MessageKind::Data => {
                 let _ = writeln!(
                     out,
                     "impl Versioned for {name} {{ const VERSIONS: RangeInclusive<i16> = {range}; const FLEXIBLE: i16 = {flexible}; const OPEN: bool = {}; }}",
-                    *kind == Kind::Data
+                    *kind == MessageKind::Data
                 );
             }
-            Kind::Header => {}
+            MessageKind::Header => {}
         }
-        if let Some(api) = name.strip_suffix("Request").filter(|_| *kind == Kind::Request) {
+        if let Some(api) = name.strip_suffix("Request").filter(|_| *kind == MessageKind::Request) {
             if self.client {
                 let _ = writeln!(
                     out,
                     "impl Call for {name} {{ const KEY: ApiKey = ApiKey::{api}; type Response = super::{}_response::{api}Response; }}",
-                    snake(api)
+                    snake_case(api)
                 );
             }
-            let last = versions.last - i16::from(message.latest_unstable);
+            let last = versions.last - i16::from(message.is_latest_unstable);
             self.apis.push((*number, api.to_owned(), Versions { last, ..*versions }, flexible));
         }
         self.modules.push_str("}\n");
         let probe = match kind {
-            Kind::Request | Kind::Response => "message",
-            Kind::Key => "key",
+            MessageKind::Request | MessageKind::Response => "message",
+            MessageKind::Key => "key",
             _ => "value",
         };
         let _ = writeln!(
@@ -131,19 +137,22 @@ impl Messages {
         );
     }
 
-    /// An enum over all keys of an internal topic.
+    /// Generates an enum over all keys of an internal topic.
     fn keys(&mut self, keys: &[&Message]) {
-        let (out, first) = (&mut self.keys, &keys[0].name);
+        let out = &mut self.keys;
+        let first = &keys[0].name;
         let (topic, name) = match first.as_str() {
             "LegacyOffsetCommitKey" => ("__consumer_offsets", "GroupRecordKey"),
             "TransactionLogKey" => ("__transaction_state", "TransactionRecordKey"),
             "ShareSnapshotKey" => ("__share_group_state", "ShareRecordKey"),
-            _ => panic!("nobody knows the topic that has {first}"),
+            _ => panic!("the topic of {first} is unknown"),
         };
-        let (mut variants, mut arms) = (String::new(), String::new());
+        let mut variants = String::new();
+        let mut arms = String::new();
         for key in keys {
             let Message { name, number, .. } = key;
-            let (module, variant) = (snake(name), name.trim_end_matches("Key"));
+            let module = snake_case(name);
+            let variant = name.trim_end_matches("Key");
             let _ = writeln!(variants, "{variant}({module}::{name}),");
             let _ = writeln!(arms, "{number} => Self::{variant}({module}::{name}::read(input)),");
         }
@@ -161,12 +170,15 @@ impl Messages {
         );
     }
 
-    /// The table of APIs, and everything else.
+    /// Returns the code of the API table, and that of the messages.
     pub fn finish(mut self) -> (String, String) {
         self.apis.sort_by_key(|(number, ..)| *number);
-        let (mut variants, mut numbers, mut facts, mut all) =
-            (String::new(), String::new(), String::new(), String::new());
-        let (mut requests, mut arms) = (String::new(), String::new());
+        let mut variants = String::new();
+        let mut numbers = String::new();
+        let mut facts = String::new();
+        let mut all = String::new();
+        let mut requests = String::new();
+        let mut arms = String::new();
         for (number, name, versions, flexible) in &self.apis {
             let _ = writeln!(variants, "{name} = {number},");
             let _ = writeln!(numbers, "{number} => Self::{name},");
@@ -176,7 +188,7 @@ impl Messages {
                 versions.first, versions.last
             );
             let _ = write!(all, "Self::{name}, ");
-            let path = format!("{}_request::{name}Request", snake(name));
+            let path = format!("{}_request::{name}Request", snake_case(name));
             if BOXED.contains(&name.as_str()) {
                 let _ = writeln!(requests, "{name}(Box<{path}>),");
                 let _ = writeln!(arms, "ApiKey::{name} => Self::{name}(Box::new({path}::read(input))),");

@@ -1,8 +1,9 @@
-//! Reads the schema files, whose notation `schema/README.md` explains. Knows nothing of Rust.
+//! Parses the schema files, whose notation `schema/README.md` explains. Independent of the generated
+//! language.
 
 use std::fmt;
 
-/// Versions from the first to the last; none if the last is below the first.
+/// An inclusive range of versions; empty if `last` is below `first`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Versions {
     pub first: i16,
@@ -12,7 +13,7 @@ pub struct Versions {
 impl Versions {
     pub const NONE: Self = Self { first: 0, last: -1 };
 
-    /// Reads `none`, `3`, `3-7` or `3+`.
+    /// Parses `none`, `3`, `3-7` or `3+`.
     fn parse(text: &str) -> Self {
         let number = |text: &str| text.parse().unwrap_or_else(|_| panic!("{text} is no version"));
         match (text, text.strip_suffix('+'), text.split_once('-')) {
@@ -31,7 +32,7 @@ impl Versions {
         Self { first: self.first.max(other.first), last: self.last.min(other.last) }
     }
 
-    /// The versions of both, and what lies between them.
+    /// The smallest range that contains both.
     pub fn hull(self, other: Self) -> Self {
         match (self.is_empty(), other.is_empty()) {
             (true, _) => other,
@@ -55,9 +56,8 @@ impl fmt::Display for Versions {
     }
 }
 
-/// What a message is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Kind {
+pub enum MessageKind {
     Request,
     Response,
     Header,
@@ -68,13 +68,13 @@ pub enum Kind {
 
 /// A message. Its first struct is the message itself.
 pub struct Message {
-    pub kind: Kind,
+    pub kind: MessageKind,
     pub name: String,
-    /// An API's key, or which record of its topic it is.
+    /// The API key, or the record type within its topic.
     pub number: i16,
     pub versions: Versions,
     pub flexible: Versions,
-    pub latest_unstable: bool,
+    pub is_latest_unstable: bool,
     pub structs: Vec<Struct>,
 }
 
@@ -84,16 +84,16 @@ pub struct Struct {
 }
 
 #[derive(Clone, PartialEq, Eq)]
-pub enum Type {
-    /// A number, a string or bytes, by the schema's name.
-    Plain(String),
+pub enum FieldType {
+    /// A number, string or bytes, by its name in the schema.
+    Primitive(String),
     Struct(String),
 }
 
 pub struct Field {
     pub name: String,
-    pub kind: Type,
-    pub array: bool,
+    pub kind: FieldType,
+    pub is_array: bool,
     pub versions: Versions,
     pub nullable: Versions,
     /// The tag, in the versions in which the field is tagged.
@@ -101,7 +101,7 @@ pub struct Field {
     pub default: Option<String>,
 }
 
-const PLAIN: [&str; 12] = [
+const PRIMITIVES: [&str; 12] = [
     "bool", "int8", "int16", "uint16", "int32", "uint32", "int64", "float64", "string", "uuid", "bytes",
     "records",
 ];
@@ -109,7 +109,7 @@ const PLAIN: [&str; 12] = [
 /// The messages of one file.
 pub fn parse(text: &str) -> Vec<Message> {
     let mut messages: Vec<Message> = Vec::new();
-    // The structs, by their place in the message, whose fields the current line may continue: one for each indentation.
+    // The indexes of the structs that the current line may continue: one per level of indentation.
     let mut open: Vec<usize> = Vec::new();
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         let depth = (line.len() - line.trim_start().len()) / 2;
@@ -127,8 +127,8 @@ pub fn parse(text: &str) -> Vec<Message> {
         open.truncate(depth);
         let field = Field::parse(&words);
         let inner = match &field.kind {
-            Type::Struct(name) => Some(message.position(name)),
-            Type::Plain(_) => None,
+            FieldType::Struct(name) => Some(message.position(name)),
+            FieldType::Primitive(_) => None,
         };
         message.structs[open[depth - 1]].fields.push(field);
         open.extend(inner);
@@ -139,19 +139,19 @@ pub fn parse(text: &str) -> Vec<Message> {
 impl Message {
     fn parse(words: &[&str]) -> Self {
         let kind = match words[0] {
-            "request" => Kind::Request,
-            "response" => Kind::Response,
-            "header" => Kind::Header,
-            "data" => Kind::Data,
-            "coordinator-key" => Kind::Key,
-            "coordinator-value" => Kind::Value,
+            "request" => MessageKind::Request,
+            "response" => MessageKind::Response,
+            "header" => MessageKind::Header,
+            "data" => MessageKind::Data,
+            "coordinator-key" => MessageKind::Key,
+            "coordinator-value" => MessageKind::Value,
             other => panic!("{other} is no kind of message"),
         };
         let flexible =
             words.iter().position(|word| *word == "flexible").expect("a message says where it is flexible");
         let name = match kind {
-            Kind::Request => format!("{}Request", words[1]),
-            Kind::Response => format!("{}Response", words[1]),
+            MessageKind::Request => format!("{}Request", words[1]),
+            MessageKind::Response => format!("{}Response", words[1]),
             _ => words[1].to_owned(),
         };
         Self {
@@ -159,13 +159,13 @@ impl Message {
             number: if flexible == 4 { words[2].parse().expect("a message's number is one") } else { -1 },
             versions: Versions::parse(words[flexible - 1]),
             flexible: Versions::parse(words[flexible + 1]),
-            latest_unstable: words.last() == Some(&"latest-unstable"),
+            is_latest_unstable: words.last() == Some(&"latest-unstable"),
             structs: vec![Struct { name: name.clone(), fields: Vec::new() }],
             name,
         }
     }
 
-    /// Where the struct of this name is, which may only be used so far.
+    /// The index of the struct with this name, which is added if it is only being referenced so far.
     fn position(&mut self, name: &str) -> usize {
         self.structs.iter().position(|known| known.name == name).unwrap_or_else(|| {
             self.structs.push(Struct { name: name.to_owned(), fields: Vec::new() });
@@ -173,7 +173,6 @@ impl Message {
         })
     }
 
-    /// A struct by its name.
     pub fn find(&self, name: &str) -> &Struct {
         self.structs.iter().find(|known| known.name == name).expect("parsing made every struct that is used")
     }
@@ -181,15 +180,19 @@ impl Message {
 
 impl Field {
     fn parse(words: &[&str]) -> Self {
-        let (array, kind) = match words[1].strip_prefix("[]") {
+        let (is_array, kind) = match words[1].strip_prefix("[]") {
             Some(kind) => (true, kind),
             None => (false, words[1]),
         };
-        let plain = PLAIN.contains(&kind);
+        let plain = PRIMITIVES.contains(&kind);
         let mut field = Self {
             name: words[0].to_owned(),
-            kind: if plain { Type::Plain(kind.to_owned()) } else { Type::Struct(kind.to_owned()) },
-            array,
+            kind: if plain {
+                FieldType::Primitive(kind.to_owned())
+            } else {
+                FieldType::Struct(kind.to_owned())
+            },
+            is_array,
             versions: Versions::parse(words[2]),
             nullable: Versions::NONE,
             tag: None,
@@ -205,9 +208,9 @@ impl Field {
                     field.tag = Some((next().parse().expect("a tag is a number"), Versions::parse(next())))
                 }
                 "default" => field.default = Some(next().to_owned()),
-                // How elements are looked up, and what a sender may drop, are the handlers' business.
+                // How elements are looked up, and what a sender may omit, is up to the handlers.
                 "key" | "ignorable" => {}
-                // Only in the request's header, which is written by hand.
+                // Only in the request header, which is hand-written.
                 "flexible" => drop(next()),
                 other => panic!("{other} is no property of a field"),
             }

@@ -6,7 +6,7 @@ left out have their defaults; decode returns every field of the schema. Tagged f
 "_tags" as {tag: bytes}, and encode writes them again. In JSON, bytes are {"hex": "00ff"}.
 
     wire.py HOST:PORT api versions              what a broker advertises, beside what the schema has
-    wire.py HOST:PORT call API VERSION [JSON]   one request; prints its answer as JSON
+    wire.py HOST:PORT call API VERSION [JSON]   one request; prints its response as JSON
     wire.py self-test [SEED]                    round trips of every message in every version
 """
 from __future__ import annotations
@@ -69,7 +69,7 @@ class Reader:
         raise WireError("a varint has more than 5 bytes")
 
     def length(self, classic: str, flexible: bool) -> int | None:
-        """None for null. Every element takes a byte at least, so an honest length never exceeds what is left."""
+        """None for null. Every element takes a byte at least, so a valid length never exceeds what is left."""
         size = self.varint() - 1 if flexible else self.number(classic)
         if not -1 <= size <= len(self.left):
             raise WireError(f"has length {size}, {len(self.left)} bytes are left")
@@ -282,7 +282,7 @@ def decode(kind: str, api: str | int, version: int, data: bytes) -> dict[str, An
 
 
 def decode_start(kind: str, api: str | int, version: int, data: bytes) -> tuple[dict[str, Any], bytes]:
-    """The message that `data` begins with, and the rest: so a header is told from what follows."""
+    """The message that `data` begins with, and the rest: separates a header from its body."""
     message, reader = find(kind, api, version), Reader(data)
     with at(f"{kind} {message.name} {version}"):
         first = message.prefix(version)
@@ -292,7 +292,7 @@ def decode_start(kind: str, api: str | int, version: int, data: bytes) -> tuple[
 
 
 def request(api: str | int, version: int, value: dict[str, Any], correlation: int = 0, client: str | None = "wire.py") -> bytes:
-    """A request with its header, to be sent as it is or bent first."""
+    """A request with its header, to be sent as it is or corrupted first."""
     message = find("request", api, version)
     fields = {"RequestApiKey": message.number, "RequestApiVersion": version, "CorrelationId": correlation, "ClientId": client}
     header = encode("header", "RequestHeader", 2 if version in message.flexible else 1, fields)
@@ -309,14 +309,14 @@ def answer(api: str | int, version: int, frame: bytes) -> tuple[int, dict[str, A
 
 
 class Connection:
-    """A connection to a broker: `call` for a request and its answer, `send` and `receive` for frames made by hand."""
+    """A connection to a broker: `call` for a request and its response, `send` and `receive` for frames made by hand."""
 
     def __init__(self, host: str, port: int, timeout: float = 10) -> None:
         self.socket, self.correlation = socket.create_connection((host, port), timeout), 0
         self.stream = self.socket.makefile("rb")
 
     def call(self, api: str | int, version: int, value: dict[str, Any]) -> dict[str, Any]:
-        """Not for Produce with Acks 0, which has no answer."""
+        """Not for Produce with Acks 0, which has no response."""
         self.correlation += 1
         self.send(request(api, version, value, self.correlation))
         correlation, response = answer(api, version, self.receive())
@@ -354,7 +354,7 @@ def advertised(broker: Connection) -> dict[int, range]:
 
 
 def print_versions(broker: Connection) -> None:
-    """One line an API. The schema's highest version is left out where it is not advertised yet."""
+    """One line per API. The schema's highest version is left out where it is not advertised yet."""
     theirs, ours = advertised(broker), {m.number: m for m in SCHEMA if m.kind == "request"}
     print(f"{'API':45} {'broker':8} schema")
     for key in sorted(theirs | ours):

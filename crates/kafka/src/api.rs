@@ -1,32 +1,31 @@
-//! The APIs: their numbers, names and versions, as the schema has them.
+//! The APIs' keys, names and versions, from the schema.
 
 use std::ops::RangeInclusive;
 
 include!(concat!(env!("OUT_DIR"), "/apis.rs"));
 
 impl ApiKey {
-    /// Kafka's number for it.
     pub fn number(self) -> i16 {
         self as i16
     }
 
-    /// Kafka's name for it: `ListOffsets`.
+    /// Kafka's name, such as `ListOffsets`.
     pub fn name(self) -> &'static str {
         self.facts().0
     }
 
-    /// The versions that can be decoded. What is still unstable in Kafka is not among them.
+    /// The versions that can be decoded, without those that are still unstable in Kafka.
     pub fn versions(self) -> RangeInclusive<i16> {
         let (_, first, last, _) = self.facts();
         first..=last
     }
 
-    /// The first version with tagged fields and short lengths; two APIs have none.
+    /// The first version with tagged fields and compact lengths; two APIs have none.
     pub fn first_flexible(self) -> Option<i16> {
         Some(self.flexible()).filter(|first| *first < i16::MAX)
     }
 
-    /// Like [`first_flexible`](Self::first_flexible), but no version reaches it where there is none.
+    /// Like [`first_flexible`](Self::first_flexible), but `i16::MAX` if there is none.
     pub(crate) fn flexible(self) -> i16 {
         self.facts().3
     }

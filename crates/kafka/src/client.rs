@@ -1,4 +1,4 @@
-//! The other direction, for tests and tools that are clients: requests are encoded, responses decoded.
+//! The client's direction, for tests and tools: encodes requests and decodes responses.
 
 use bytes::Bytes;
 
@@ -8,15 +8,12 @@ use crate::frame::{Encode, finish};
 use crate::read::{FromWire, Reader};
 use crate::write::{Pieces, Writer};
 
-/// A request or response that can be read.
+/// A request or response that can be decoded.
 pub trait Decode: FromWire {
     /// The first version with tagged fields.
     const FLEXIBLE: i16;
 
-    /// Decodes what follows the header.
-    ///
-    /// # Errors
-    /// When the bytes are no such message.
+    /// Decodes the body after the header.
     fn decode(version: i16, body: Bytes) -> Result<Self, DecodeError> {
         let mut input = Reader::new(body, version, Self::FLEXIBLE);
         let message = Self::read(&mut input);
@@ -26,13 +23,11 @@ pub trait Decode: FromWire {
 
 /// A request, which knows its API and its response.
 pub trait Call: Encode {
-    /// Its API.
     const KEY: ApiKey;
-    /// What answers it.
     type Response: Decode;
 }
 
-/// A request with its length and its header before it.
+/// Encodes a request with its length prefix and header.
 pub fn frame_request<R: Call>(
     version: i16,
     correlation_id: i32,
@@ -50,11 +45,8 @@ pub fn frame_request<R: Call>(
     finish(version, body, out)
 }
 
-/// The correlation id and the response in a frame, without its length. A broker that lacks the version of an ApiVersions request
-/// answers in version 0: ask with that one then.
-///
-/// # Errors
-/// When the bytes are no response to such a request.
+/// Decodes a frame without its length prefix into the correlation id and the response. A broker that lacks
+/// the version of an ApiVersions request responds in version 0: retry with that one.
 pub fn decode_response<R: Call>(version: i16, frame: Bytes) -> Result<(i32, R::Response), DecodeError> {
     let flexible = if R::KEY == ApiKey::ApiVersions { i16::MAX } else { R::KEY.flexible() };
     let mut input = Reader::new(frame, version, flexible);
@@ -79,7 +71,8 @@ mod tests {
         let response = MetadataResponse { controller_id: 3, ..MetadataResponse::default() };
         for version in ApiKey::Metadata.versions() {
             let frame: Bytes = frame_request(version, 7, Some("me"), &request).into_vec().concat().into();
-            let (length, mut frame) = (frame.slice(..4), frame.slice(4..));
+            let length = frame.slice(..4);
+            let mut frame = frame.slice(4..);
             assert_eq!(length, (frame.len() as u32).to_be_bytes()[..]);
             let header = decode_header(&mut frame).expect("it is a header");
             assert_eq!((header.api_version, header.correlation_id), (version, 7));
@@ -95,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_to_produce_have_many_records_and_little_else() {
+    fn a_produce_request_may_be_large_only_by_its_records() {
         let received = |partition_data: Vec<PartitionProduceData>| {
             let topic = TopicProduceData { partition_data, ..TopicProduceData::default() };
             let request = ProduceRequest { topic_data: vec![topic], ..ProduceRequest::default() };

@@ -1,4 +1,4 @@
-//! Frames: request and response headers, and a response's length.
+//! Frames: request and response headers, and the length prefix.
 
 use bytes::Bytes;
 
@@ -7,43 +7,40 @@ use crate::error::DecodeError;
 use crate::read::Reader;
 use crate::write::{Pieces, Writer};
 
-/// The header of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestHeader {
-    /// Which API: its number, which [`ApiKey`] knows.
+    /// The number of an [`ApiKey`].
     pub api_key: i16,
     /// The version of the request, and of its response.
     pub api_version: i16,
-    /// Comes back with the response.
+    /// Echoed in the response.
     pub correlation_id: i32,
-    /// How the client calls itself.
     pub client_id: Option<String>,
 }
 
-/// A message that can be written.
+/// A message that can be encoded.
 pub trait Encode {
-    /// Appends the message as this version has it.
+    /// Appends the message in this version.
     fn encode(&self, version: i16, out: &mut Pieces);
 
-    /// Tells the client for how long it is not listened to (`ThrottleTimeMs`), if this is a response that has a field for it.
+    /// Sets `ThrottleTimeMs`, if this is a response with that field.
     fn throttle(&mut self, _milliseconds: i32) {}
 
-    /// Replaces each error code, 0 included, if this is a response that has any. `map` is told how many structs enclose the code's own: none
-    /// where it is about all that was asked for.
+    /// Replaces each error code of a response, 0 included. `map` gets the nesting depth of the code's struct:
+    /// 0 for a code about the whole request.
     fn map_errors(&mut self, _map: &mut dyn FnMut(usize, i16) -> i16) {}
 }
 
-/// Takes the header off a request, so that the body is left: see [`Request::decode`](crate::Request::decode).
+/// Removes the header from a request and leaves the body: see [`Request::decode`](crate::Request::decode).
 ///
-/// The version may be unknown. For ApiVersions that is to be answered, in version 0 and with an error, since clients find out
-/// by it what we have; for all others the connection is to be closed.
-///
-/// # Errors
-/// When there is no such API, or the bytes are no header.
+/// The version may be unknown. ApiVersions must then get an error response in version 0, since clients learn
+/// the supported versions from it; for all other APIs the connection must be closed.
 pub fn decode_header(frame: &mut Bytes) -> Result<RequestHeader, DecodeError> {
-    // The client's name is a string of the old kind in flexible versions too, and comes before their tagged fields.
+    // The client id is a non-compact string even in flexible versions, and precedes the tagged fields.
     let mut input = Reader::new(frame.clone(), 1, i16::MAX);
-    let (api_key, api_version, correlation_id) = (input.int16(), input.int16(), input.int32());
+    let api_key = input.int16();
+    let api_version = input.int16();
+    let correlation_id = input.int32();
     let client_id = input.nullable_string(true);
     let header = input.check(RequestHeader { api_key, api_version, correlation_id, client_id })?;
     let key = ApiKey::from_number(api_key).ok_or(DecodeError::UnknownApi(api_key))?;
@@ -53,11 +50,11 @@ pub fn decode_header(frame: &mut Bytes) -> Result<RequestHeader, DecodeError> {
     Ok(header)
 }
 
-/// A response with its length and its header before it. A frame has less than 2 GiB.
+/// Encodes a response with its length prefix and header. A frame is smaller than 2 GiB.
 pub fn frame_response(key: ApiKey, version: i16, correlation_id: i32, body: &dyn Encode) -> Pieces {
     let mut out = Pieces::default();
     out.put(&[0; 4]);
-    // A client that asks for the versions does not know yet which header we would write.
+    // A client that sends ApiVersions does not know yet which header version to expect.
     let flexible = if key == ApiKey::ApiVersions { i16::MAX } else { key.flexible() };
     let mut header = Writer::new(&mut out, version, flexible);
     header.int32(correlation_id);
@@ -65,7 +62,7 @@ pub fn frame_response(key: ApiKey, version: i16, correlation_id: i32, body: &dyn
     finish(version, body, out)
 }
 
-/// Appends the body, and puts the length where room was left for it.
+/// Appends the body, and fills in the length prefix.
 pub(crate) fn finish(version: i16, body: &dyn Encode, mut out: Pieces) -> Pieces {
     body.encode(version, &mut out);
     let length = i32::try_from(out.length() - 4).unwrap_or(i32::MAX);
@@ -91,14 +88,14 @@ mod tests {
         let body = HeartbeatResponse::default();
         assert_eq!(framed(ApiKey::Heartbeat, 3, &body), b"\0\0\0\x0a\0\0\0\x09\0\0\0\0\0\0");
         assert_eq!(framed(ApiKey::Heartbeat, 4, &body), b"\0\0\0\x0c\0\0\0\x09\0\0\0\0\0\0\0\0");
-        // Its client can't know yet what we write.
+        // ApiVersions always has the old header.
         let body = ApiVersionsResponse { error_code: 35, ..ApiVersionsResponse::default() };
         assert_eq!(framed(ApiKey::ApiVersions, 0, &body), b"\0\0\0\x0a\0\0\0\x09\0\x23\0\0\0\0");
         assert_eq!(framed(ApiKey::ApiVersions, 3, &body), b"\0\0\0\x0c\0\0\0\x09\0\x23\x01\0\0\0\0\0");
     }
 
     #[test]
-    fn a_response_says_how_long_its_client_has_to_wait_where_it_can() {
+    fn a_response_has_the_throttle_time_if_it_has_a_field_for_it() {
         let throttled = |key, version, body: &mut dyn Encode| {
             body.throttle(258);
             framed(key, version, body)
@@ -127,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_is_read_before_the_version_is_judged() {
+    fn a_header_is_decoded_before_its_version_is_checked() {
         let mut frame = Bytes::from_static(b"\0\x12\0\x63\0\0\0\x07\0\x02me\x01\x05\x01xbody");
         let header = decode_header(&mut frame).expect("ApiVersions 99 is asked for by newer clients");
         let expected = RequestHeader {

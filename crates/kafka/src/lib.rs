@@ -1,7 +1,7 @@
 //! The Kafka wire protocol as a codec: bytes in, structs out, and back.
 //!
-//! Made from `schema/` at build time, so what is advertised and what can be decoded are one. Knows nothing of connections,
-//! topics or groups: a listener cuts the stream into frames and answers them.
+//! Generated from `schema/` at build time, so the advertised versions are those that can be decoded. Knows
+//! nothing of connections, topics or groups: a listener splits the stream into frames and handles them.
 //!
 //! ```
 //! use bytes::Bytes;
@@ -15,21 +15,21 @@
 //! if let Request::Heartbeat(request) = Request::decode(key, header.api_version, frame)? {
 //!     assert_eq!((request.group_id.as_str(), request.generation_id), ("g", 5));
 //! }
-//! let answer = HeartbeatResponse { error_code: 27, ..HeartbeatResponse::default() };
-//! let pieces = frame_response(key, header.api_version, header.correlation_id, &answer);
+//! let response = HeartbeatResponse { error_code: 27, ..HeartbeatResponse::default() };
+//! let pieces = frame_response(key, header.api_version, header.correlation_id, &response);
 //! assert_eq!(pieces.into_vec().concat(), b"\0\0\0\x06\0\0\0\x07\0\x1b");
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! | module | what |
+//! | module | contents |
 //! |---|---|
 //! | [`messages`] | requests, responses, records of internal topics, data of consumers |
 //! | `api` | [`ApiKey`]: numbers, names, versions |
 //! | `frame` | headers and lengths around messages |
 //! | `records` | keys and values of internal topics as bytes |
 //! | `read`, `write` | the schema's types, from bytes and into [`Pieces`] |
-//! | [`client`], [`probe`] | the other direction, and every message by name: with the feature `client` |
+//! | [`client`], [`probe`] | the client's direction, and every message by name: with the feature `client` |
 
 mod api;
 #[cfg(feature = "client")]

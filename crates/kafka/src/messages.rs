@@ -1,8 +1,10 @@
-//! The messages, made from `schema/` by `codegen/`: a module for each, with its structs and those inside it.
+//! The messages, generated from `schema/` by `codegen/`: a module for each, with its struct and the nested
+//! ones.
 //!
-//! Names are the schema's, in Rust's spelling. A field that is null in some version is an `Option`. A field that a version
-//! lacks has the schema's default when it was read, and is left out when it is written, whatever it has. `Default` has the
-//! schema's defaults too: an `Option` is `None` only where Kafka's own default is null, else it is empty.
+//! Names are the schema's, in Rust's spelling. A field that is nullable in some version is an `Option`. A
+//! field that a version lacks gets the schema's default when decoded, and is omitted when encoded, whatever
+//! its value. `Default` has the schema's defaults too: an `Option` is `None` only where Kafka's own default
+//! is null, otherwise it is empty.
 
 #![allow(missing_docs, reason = "the schema has no more than names, types and versions")]
 #![allow(clippy::single_match, reason = "structs with one tagged field are written like those with more")]
@@ -15,7 +17,7 @@ use crate::error::DecodeError;
 use crate::probe::{Probe, key, message, value};
 use crate::read::{FromWire, Reader};
 
-/// What the modules are made of.
+/// Imports for the generated modules.
 mod prelude {
     pub(super) use std::ops::RangeInclusive;
 
@@ -33,20 +35,19 @@ mod prelude {
 
 include!(concat!(env!("OUT_DIR"), "/messages.rs"));
 
-/// What a request to produce may have beside its records: room for more partitions than a broker leads.
-const PRODUCE_OTHERS_MAX: usize = 1 << 20;
+/// The most bytes of a Produce request besides its records: enough for more partitions than a broker leads.
+const PRODUCE_NON_RECORD_BYTES_MAX: usize = 1 << 20;
 
 impl Request {
-    /// Decodes what follows a request's header.
-    ///
-    /// # Errors
-    /// When the API has no such version, or the bytes are no such request.
+    /// Decodes the body after a request's header.
     pub fn decode(key: ApiKey, version: i16, body: Bytes) -> Result<Self, DecodeError> {
         if !key.versions().contains(&version) {
             return Err(DecodeError::UnknownVersion { name: key.name(), version });
         }
-        let others_max = if key == ApiKey::Produce { PRODUCE_OTHERS_MAX } else { usize::MAX };
-        let mut input = Reader::new(body, version, key.flexible()).with_others_max(others_max);
+        let non_record_bytes_max =
+            if key == ApiKey::Produce { PRODUCE_NON_RECORD_BYTES_MAX } else { usize::MAX };
+        let mut input =
+            Reader::new(body, version, key.flexible()).with_non_record_bytes_max(non_record_bytes_max);
         let request = Self::read(key, &mut input);
         input.check(request)
     }

@@ -1,4 +1,4 @@
-//! Every message by its name, for the tests that go through all of them and for fuzzing.
+//! Every message by name, for tests that cover all of them and for fuzzing.
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
@@ -12,25 +12,24 @@ use crate::read::{FromWire, Reader};
 use crate::records::{RecordKey, Versioned};
 use crate::write::Pieces;
 
-/// A message.
+/// The codec of one message type.
 pub struct Probe {
     /// The name of its type.
     pub name: &'static str,
-    /// All that the schema has, the unstable ones too.
+    /// All versions of the schema, including unstable ones.
     pub versions: RangeInclusive<i16>,
-    /// Decodes bytes of a version. Records say themselves which one they have.
+    /// Decodes bytes of a version and encodes them again. Records carry their own version.
     pub pass: fn(i16, Bytes) -> Result<Passed, DecodeError>,
 }
 
-/// What came of bytes.
+/// The result of decoding and encoding again.
 pub struct Passed {
-    /// The message as `Debug` shows it.
+    /// The message's `Debug` text.
     pub shown: String,
     /// The message encoded again.
     pub encoded: Bytes,
 }
 
-/// All messages.
 pub const PROBES: &[Probe] = crate::messages::PROBES;
 
 pub(crate) fn message<M: Decode + Encode + Debug>(version: i16, bytes: Bytes) -> Result<Passed, DecodeError> {

@@ -1,64 +1,74 @@
-//! Takes the schema's types off the front of bytes.
+//! Decodes the schema's types from the front of a buffer.
 //!
-//! Errors stick: after the first one every read gives a default at once, and whoever began asks at the end whether it went
-//! well. That keeps the code for hundreds of structs small. It also means that no value may be used before that question.
+//! Errors are sticky: after the first one every read returns a default, and the caller checks once at the
+//! end. That keeps the code for hundreds of structs small. It also means that no value may be used before
+//! that check.
 
 use bytes::Bytes;
 
 use crate::error::{DecodeError, Flaw};
 
-/// Elements that an array may have.
+/// The most elements in an array.
 const ELEMENTS_MAX: usize = 1_000_000;
-/// Elements that an array has room for before the first one is read.
-const ELEMENTS_AT_FIRST: usize = 1_000;
-/// Tagged fields that a struct may have.
+/// The most elements that are allocated before the first one is read.
+const PREALLOCATED_ELEMENTS_MAX: usize = 1_000;
+/// The most tagged fields in a struct.
 const TAGS_MAX: usize = 10_000;
-/// Bytes that a string may have.
+/// The most bytes in a string.
 pub(crate) const STRING_MAX: usize = i16::MAX as usize;
 
-/// A type that can be read.
 pub trait FromWire: Sized {
-    /// Takes a value off the front; any value after an error.
+    /// After an error the value is arbitrary.
     fn read(input: &mut Reader) -> Self;
 }
 
-/// The bytes of one message, and how its version writes things.
+/// The bytes of one message, and the encoding of its version.
 pub struct Reader {
     bytes: Bytes,
     at: usize,
-    /// Behind the last byte that may be read: of the message, or of the tagged field that is being read.
+    /// The end of the message, or of the tagged field that is being read.
     end: usize,
     error: Option<DecodeError>,
     pub(crate) version: i16,
     flexible: bool,
-    /// Bytes of records among those read.
+    /// How many of the bytes read are records.
     records: usize,
-    /// How many others there may be: arrays of small elements take many times their length in memory.
-    others_max: usize,
+    /// Limits the other bytes: arrays of small elements take many times their length in memory.
+    non_record_bytes_max: usize,
 }
 
 /// The tagged fields of one struct.
 pub struct Tags {
     left: usize,
-    /// Where the next one begins.
+    /// Where the next one starts.
     next: usize,
-    /// Where it ends what they are in.
+    /// The end of the enclosing message or tagged field.
     end: usize,
 }
 
 impl Reader {
-    /// Reads a message whose first flexible version is given.
+    /// `flexible` is the message's first flexible version.
     pub(crate) fn new(bytes: Bytes, version: i16, flexible: i16) -> Self {
-        let (end, flexible) = (bytes.len(), version >= flexible);
-        Self { at: 0, end, bytes, error: None, version, flexible, records: 0, others_max: usize::MAX }
+        let end = bytes.len();
+        let flexible = version >= flexible;
+        Self {
+            at: 0,
+            end,
+            bytes,
+            error: None,
+            version,
+            flexible,
+            records: 0,
+            non_record_bytes_max: usize::MAX,
+        }
     }
 
-    /// Reads no message that has more bytes than this beside its records.
-    pub(crate) fn with_others_max(self, others_max: usize) -> Self {
-        Self { others_max, ..self }
+    /// Rejects a message with more bytes than this besides its records.
+    pub(crate) fn with_non_record_bytes_max(self, non_record_bytes_max: usize) -> Self {
+        Self { non_record_bytes_max, ..self }
     }
 
-    /// The value, if all reads went well. Bytes behind it are ignored, as Kafka does.
+    /// The value, if all reads succeeded. Trailing bytes are ignored, as in Kafka.
     pub(crate) fn check<T>(&self, value: T) -> Result<T, DecodeError> {
         self.error.map_or(Ok(value), Err)
     }
@@ -73,7 +83,7 @@ impl Reader {
         self.end = self.at;
     }
 
-    /// The next bytes, as a range.
+    /// Consumes the next bytes, and returns their range.
     fn take(&mut self, needed: usize) -> std::ops::Range<usize> {
         let left = self.end - self.at;
         if needed > left {
@@ -122,7 +132,7 @@ impl Reader {
         self.fixed()
     }
 
-    /// Seven bits a byte, the lowest first.
+    /// Seven bits per byte, the lowest first.
     fn varint(&mut self) -> usize {
         let mut number = 0u32;
         for shift in (0..35).step_by(7) {
@@ -136,30 +146,30 @@ impl Reader {
         0
     }
 
-    /// A length, `None` for null, that what is left has room for.
-    fn length(&mut self, classic: fn(&mut Self) -> i32, smallest: usize, null: bool) -> Option<usize> {
+    /// Reads a length, `None` for null, and checks that the remaining bytes can hold it.
+    fn length(&mut self, classic: fn(&mut Self) -> i32, min_size: usize, is_nullable: bool) -> Option<usize> {
         let length = if self.flexible { self.varint() as i64 - 1 } else { i64::from(classic(self)) };
         if self.error.is_some() {
             return None;
         }
         let Ok(count) = usize::try_from(length) else {
             match length {
-                -1 if null => {}
+                -1 if is_nullable => {}
                 -1 => self.fail(Flaw::Null),
                 _ => self.fail(Flaw::Length(length)),
             }
             return None;
         };
         let left = self.end - self.at;
-        if count > left / smallest {
-            self.fail(Flaw::Short { needed: count.saturating_mul(smallest), left });
+        if count > left / min_size {
+            self.fail(Flaw::Short { needed: count.saturating_mul(min_size), left });
             return None;
         }
         Some(count)
     }
 
-    pub(crate) fn nullable_string(&mut self, null: bool) -> Option<String> {
-        let length = self.length(|input| input.int16().into(), 1, null)?;
+    pub(crate) fn nullable_string(&mut self, is_nullable: bool) -> Option<String> {
+        let length = self.length(|input| input.int16().into(), 1, is_nullable)?;
         if length > STRING_MAX {
             self.fail(Flaw::Length(length as i64));
             return None;
@@ -178,39 +188,43 @@ impl Reader {
         self.nullable_string(false).unwrap_or_default()
     }
 
-    fn slice(&mut self, null: bool) -> Option<Bytes> {
-        let length = self.length(Self::int32, 1, null)?;
+    fn slice(&mut self, is_nullable: bool) -> Option<Bytes> {
+        let length = self.length(Self::int32, 1, is_nullable)?;
         let range = self.take(length);
         Some(self.bytes.slice(range))
     }
 
-    /// A slice of what was received: records are large, and soon written away.
-    pub(crate) fn records(&mut self, null: bool) -> Option<Bytes> {
-        let records = self.slice(null)?;
+    /// A slice of the input, not a copy: records are large and short-lived.
+    pub(crate) fn records(&mut self, is_nullable: bool) -> Option<Bytes> {
+        let records = self.slice(is_nullable)?;
         self.records += records.len();
         Some(records)
     }
 
-    /// A copy: a group keeps such bytes for long, which would keep all that came with them.
-    pub(crate) fn nullable_bytes(&mut self, null: bool) -> Option<Bytes> {
-        self.slice(null).map(|bytes| Bytes::copy_from_slice(&bytes))
+    /// A copy: a group keeps such bytes for long, and a slice would keep the whole request alive.
+    pub(crate) fn nullable_bytes(&mut self, is_nullable: bool) -> Option<Bytes> {
+        self.slice(is_nullable).map(|bytes| Bytes::copy_from_slice(&bytes))
     }
 
     pub(crate) fn bytes(&mut self) -> Bytes {
         self.nullable_bytes(false).unwrap_or_default()
     }
 
-    /// An array whose elements take `smallest` bytes at least.
-    pub(crate) fn nullable_array<T: FromWire>(&mut self, smallest: usize, null: bool) -> Option<Vec<T>> {
-        let count = self.length(Self::int32, smallest, null)?;
+    /// An array whose elements take at least `min_size` bytes.
+    pub(crate) fn nullable_array<T: FromWire>(
+        &mut self,
+        min_size: usize,
+        is_nullable: bool,
+    ) -> Option<Vec<T>> {
+        let count = self.length(Self::int32, min_size, is_nullable)?;
         if count > ELEMENTS_MAX {
             self.fail(Flaw::TooMany(count));
             return None;
         }
-        let mut elements = Vec::with_capacity(count.min(ELEMENTS_AT_FIRST));
+        let mut elements = Vec::with_capacity(count.min(PREALLOCATED_ELEMENTS_MAX));
         for _ in 0..count {
             elements.push(T::read(self));
-            if self.error.is_none() && self.at - self.records > self.others_max {
+            if self.error.is_none() && self.at - self.records > self.non_record_bytes_max {
                 self.fail(Flaw::TooMany(count));
             }
             if self.error.is_some() {
@@ -220,16 +234,16 @@ impl Reader {
         Some(elements)
     }
 
-    pub(crate) fn array<T: FromWire>(&mut self, smallest: usize) -> Vec<T> {
-        self.nullable_array(smallest, false).unwrap_or_default()
+    pub(crate) fn array<T: FromWire>(&mut self, min_size: usize) -> Vec<T> {
+        self.nullable_array(min_size, false).unwrap_or_default()
     }
 
-    /// A struct behind a byte that is `null`, or more if the struct is there.
-    pub(crate) fn nullable_struct<T: FromWire>(&mut self, null: i8) -> Option<T> {
-        (self.int8() > null).then(|| T::read(self))
+    /// A struct after a marker byte, which is `null_marker` for null and larger otherwise.
+    pub(crate) fn nullable_struct<T: FromWire>(&mut self, null_marker: i8) -> Option<T> {
+        (self.int8() > null_marker).then(|| T::read(self))
     }
 
-    /// Begins with the tagged fields of a struct. Only flexible versions have them.
+    /// Starts reading a struct's tagged fields. Only flexible versions have them.
     pub(crate) fn tags(&mut self) -> Tags {
         let left = if self.flexible { self.varint() } else { 0 };
         if left > TAGS_MAX {
@@ -238,14 +252,15 @@ impl Reader {
         Tags { left, next: self.at, end: self.end }
     }
 
-    /// The next tag, whose content may be read or left alone.
+    /// The next tag, whose content may be read or skipped.
     pub(crate) fn next_tag(&mut self, tags: &mut Tags) -> Option<usize> {
         if self.error.is_some() {
             return None;
         }
         (self.at, self.end) = (tags.next, tags.end);
         tags.left = tags.left.checked_sub(1)?;
-        let (tag, length) = (self.varint(), self.varint());
+        let tag = self.varint();
+        let length = self.varint();
         let content = self.take(length);
         (self.at, self.end, tags.next) = (content.start, content.end, content.end);
         self.error.is_none().then_some(tag)
@@ -305,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn arrays_tags_and_strings_have_a_most() {
+    fn arrays_tags_and_strings_have_limits() {
         let elements = |count: usize| {
             let bytes = [&(count as u32).to_be_bytes()[..], &vec![0; count]].concat();
             read(bytes, CLASSIC, |input| input.array::<i8>(1).len())
@@ -324,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn null_is_taken_only_where_it_is_allowed() {
+    fn null_is_accepted_only_where_it_is_allowed() {
         for (bytes, flexible) in [(&[0xff, 0xff][..], CLASSIC), (&[0], FLEXIBLE)] {
             assert_eq!(read(bytes, flexible, |input| input.nullable_string(true)), Ok(None));
             assert_eq!(flaw(read(bytes, flexible, |input| input.nullable_string(false))), Flaw::Null);
@@ -334,11 +349,12 @@ mod tests {
 
     #[test]
     fn a_tagged_field_ends_where_it_says() {
-        // Tag 7 with two bytes, tag 9 with one, and a byte behind them.
+        // Tag 7 with two bytes, tag 9 with one, and a byte after them.
         let bytes = &[2, 7, 2, 1, 2, 9, 1, 3, 4][..];
         let read_tags = |with: fn(&mut Reader)| {
             read(bytes, FLEXIBLE, |input| {
-                let (mut tags, mut seen) = (input.tags(), Vec::new());
+                let mut tags = input.tags();
+                let mut seen = Vec::new();
                 while let Some(tag) = input.next_tag(&mut tags) {
                     with(input);
                     seen.push(tag);
@@ -352,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_error_is_the_one_that_is_told() {
+    fn the_first_error_is_reported() {
         let result = read(&[1, 2, 3][..], CLASSIC, |input| {
             (input.int8(), input.int32(), input.int8(), input.string())
         });

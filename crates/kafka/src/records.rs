@@ -1,5 +1,5 @@
-//! Keys and values of Kafka's internal topics, and other data in clients' bytes: each begins with the number of its kind or
-//! with its version.
+//! Keys and values of Kafka's internal topics, and data embedded in clients' bytes: each starts with its
+//! record type or its version.
 
 use std::ops::RangeInclusive;
 
@@ -9,9 +9,9 @@ use crate::error::DecodeError;
 use crate::read::{FromWire, Reader};
 use crate::write::{Pieces, ToWire, Writer};
 
-/// The key of a record in an internal topic. The enums over a topic's keys read it.
+/// The key of a record in an internal topic. It is decoded by the enum over its topic's keys.
 pub trait RecordKey: ToWire {
-    /// Which kind of record it is, among those of its topic.
+    /// The record type within its topic.
     const NUMBER: i16;
 
     /// The key as it is stored.
@@ -20,24 +20,21 @@ pub trait RecordKey: ToWire {
     }
 }
 
-/// Data that begins with its version: the value of a record in an internal topic, or what members of a group tell each other.
+/// Data that starts with its version: the value of a record in an internal topic, or what members of a group
+/// exchange.
 pub trait Versioned: FromWire + ToWire {
-    /// The versions that there are.
     const VERSIONS: RangeInclusive<i16>;
     /// The first version with tagged fields.
     const FLEXIBLE: i16;
-    /// Whether newer versions only add to the end, so that they can be read as the last one here.
+    /// Whether newer versions only append fields, so that they can be decoded as the last known one.
     const OPEN: bool;
 
-    /// The data as a version has it.
+    /// Encodes the data in this version.
     fn to_bytes(&self, version: i16) -> Bytes {
         write(version, self, version, Self::FLEXIBLE)
     }
 
-    /// Reads data of any version.
-    ///
-    /// # Errors
-    /// When the version is not known, or the bytes are no such data.
+    /// Decodes data of the version that it starts with.
     fn from_bytes(bytes: Bytes) -> Result<Self, DecodeError> {
         let (version, rest) = prefix(bytes)?;
         let (first, last) = Self::VERSIONS.into_inner();
@@ -51,7 +48,7 @@ pub trait Versioned: FromWire + ToWire {
     }
 }
 
-/// Reads a key by the number that it begins with.
+/// Decodes a key by its record type prefix.
 pub(crate) fn read_key<K>(
     bytes: Bytes,
     read: impl FnOnce(i16, &mut Reader) -> Option<K>,
@@ -62,7 +59,7 @@ pub(crate) fn read_key<K>(
     input.check(key)
 }
 
-/// The number at the front, and what follows.
+/// The leading `int16`, and the rest.
 pub(crate) fn prefix(bytes: Bytes) -> Result<(i16, Bytes), DecodeError> {
     let mut input = Reader::new(bytes, 0, i16::MAX);
     let number = input.int16();
@@ -97,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_of_an_unknown_version_is_refused_and_consumers_data_is_read_as_far_as_known() {
+    fn an_unknown_version_of_a_value_is_refused_but_that_of_consumer_data_is_read() {
         let value = OffsetCommitValue { offset: 7, ..OffsetCommitValue::default() };
         let mut bytes = value.to_bytes(3).to_vec();
         assert_eq!(OffsetCommitValue::from_bytes(bytes.clone().into()), Ok(value));

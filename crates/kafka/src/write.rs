@@ -1,20 +1,18 @@
-//! Writes the schema's types, and collects what a response is made of without copying records.
+//! Encodes the schema's types into a list of buffers, without copying records.
 
 use bytes::Bytes;
 
 use crate::read::STRING_MAX;
 
-/// A type that can be written.
 pub trait ToWire {
-    /// Appends the value.
     fn write(&self, out: &mut Writer<'_>);
 }
 
-/// Bytes in order, some of them our own and some of them shared with whoever gave them.
+/// A sequence of bytes, partly copied and partly shared with their owner.
 #[derive(Clone, Debug, Default)]
 pub struct Pieces {
     own: Vec<u8>,
-    /// What stands before the byte of `own` at this position.
+    /// Each is inserted before the byte of `own` at its position.
     shared: Vec<(usize, Bytes)>,
     shared_length: usize,
 }
@@ -25,7 +23,7 @@ impl Pieces {
         self.own.extend_from_slice(bytes);
     }
 
-    /// Appends the bytes themselves.
+    /// Appends the bytes without copying them.
     pub fn share(&mut self, bytes: Bytes) {
         self.shared_length += bytes.len();
         if !bytes.is_empty() {
@@ -33,12 +31,11 @@ impl Pieces {
         }
     }
 
-    /// How many bytes there are.
     pub fn length(&self) -> usize {
         self.own.len() + self.shared_length
     }
 
-    /// The pieces, none of them empty, to be sent one behind the other.
+    /// The non-empty buffers, in the order to send them.
     pub fn into_vec(self) -> Vec<Bytes> {
         let own = Bytes::from(self.own);
         let mut pieces = Vec::with_capacity(2 * self.shared.len() + 1);
@@ -52,16 +49,16 @@ impl Pieces {
         pieces
     }
 
-    /// Overwrites bytes of our own.
+    /// Overwrites copied bytes.
     pub(crate) fn patch(&mut self, at: usize, bytes: &[u8]) {
         self.own[at..at + bytes.len()].copy_from_slice(bytes);
     }
 }
 
-/// Appends to pieces as a version of a message writes things.
+/// Appends to [`Pieces`] in the encoding of a message's version.
 ///
-/// Where a field is null and the version does not allow it, an empty one is written. Strings that are longer than Kafka's may
-/// be are cut: only texts for people come near.
+/// A null field is written as empty if the version does not allow null. Strings beyond Kafka's limit are
+/// truncated: only human-readable messages come near it.
 pub struct Writer<'a> {
     out: &'a mut Pieces,
     pub(crate) version: i16,
@@ -69,7 +66,7 @@ pub struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// Writes a message whose first flexible version is given.
+    /// `flexible` is the message's first flexible version.
     pub(crate) fn new(out: &'a mut Pieces, version: i16, flexible: i16) -> Self {
         Self { out, version, flexible: version >= flexible }
     }
@@ -114,7 +111,8 @@ impl<'a> Writer<'a> {
         self.out.own.push(value as u8);
     }
 
-    /// A length as everything but strings has it; `None` for null. A response is never so long that it would not fit.
+    /// The length of anything but a non-compact string; `None` for null. No response is long enough to
+    /// overflow it.
     fn length(&mut self, length: Option<usize>) {
         if self.flexible {
             self.varint(length.map_or(0, |length| length + 1));
@@ -123,8 +121,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    pub(crate) fn nullable_string(&mut self, text: Option<&str>, null: bool) {
-        let text = if null { text } else { text.or(Some("")) };
+    pub(crate) fn nullable_string(&mut self, text: Option<&str>, is_nullable: bool) {
+        let text = if is_nullable { text } else { text.or(Some("")) };
         let text = text.map(|text| &text[..text.floor_char_boundary(STRING_MAX)]);
         if self.flexible {
             self.length(text.map(str::len));
@@ -138,8 +136,8 @@ impl<'a> Writer<'a> {
         self.nullable_string(Some(text), false);
     }
 
-    pub(crate) fn nullable_bytes(&mut self, bytes: Option<&[u8]>, null: bool) {
-        let bytes = if null { bytes } else { bytes.or(Some(&[])) };
+    pub(crate) fn nullable_bytes(&mut self, bytes: Option<&[u8]>, is_nullable: bool) {
+        let bytes = if is_nullable { bytes } else { bytes.or(Some(&[])) };
         self.length(bytes.map(<[u8]>::len));
         self.out.put(bytes.unwrap_or_default());
     }
@@ -148,18 +146,18 @@ impl<'a> Writer<'a> {
         self.nullable_bytes(Some(bytes), false);
     }
 
-    pub(crate) fn records(&mut self, records: Option<&Bytes>, null: bool) {
+    pub(crate) fn records(&mut self, records: Option<&Bytes>, is_nullable: bool) {
         match records {
             Some(records) => {
                 self.length(Some(records.len()));
                 self.out.share(records.clone());
             }
-            None => self.nullable_bytes(None, null),
+            None => self.nullable_bytes(None, is_nullable),
         }
     }
 
-    pub(crate) fn nullable_array<T: ToWire>(&mut self, elements: Option<&[T]>, null: bool) {
-        let elements = if null { elements } else { elements.or(Some(&[])) };
+    pub(crate) fn nullable_array<T: ToWire>(&mut self, elements: Option<&[T]>, is_nullable: bool) {
+        let elements = if is_nullable { elements } else { elements.or(Some(&[])) };
         self.length(elements.map(<[T]>::len));
         for element in elements.unwrap_or_default() {
             element.write(self);
@@ -170,27 +168,27 @@ impl<'a> Writer<'a> {
         self.nullable_array(Some(elements), false);
     }
 
-    /// A struct behind a byte that is `null`, or 1 if the struct is there.
-    pub(crate) fn nullable_struct<T: ToWire>(&mut self, value: Option<&T>, null: i8) {
-        self.int8(if value.is_some() { 1 } else { null });
+    /// A struct after a marker byte, which is `null_marker` for null and 1 otherwise.
+    pub(crate) fn nullable_struct<T: ToWire>(&mut self, value: Option<&T>, null_marker: i8) {
+        self.int8(if value.is_some() { 1 } else { null_marker });
         if let Some(value) = value {
             value.write(self);
         }
     }
 
-    /// Begins with the tagged fields of a struct: there are none yet. No struct has more than a byte can count.
+    /// Starts a struct's tagged fields with a count of 0. The count of every struct fits into one byte.
     pub(crate) fn begin_tags(&mut self) -> usize {
         self.out.own.push(0);
         self.out.own.len() - 1
     }
 
-    /// Begins with a tagged field, whose content is written next.
+    /// Starts a tagged field, whose content is written next.
     pub(crate) fn begin_tag(&mut self, tag: usize) -> usize {
         self.varint(tag);
         self.out.own.len()
     }
 
-    /// Ends a tagged field: counts it, and puts the length before the content, which has no records.
+    /// Ends a tagged field: counts it, and inserts the length before the content, which must have no records.
     pub(crate) fn end_tag(&mut self, tags: usize, content: usize) {
         self.out.own[tags] += 1;
         let end = self.out.own.len();
@@ -229,7 +227,8 @@ mod tests {
 
     #[test]
     fn pieces_keep_their_order_and_share_what_was_given() {
-        let (first, second) = (Bytes::from_static(b"first"), Bytes::from_static(b"second"));
+        let first = Bytes::from_static(b"first");
+        let second = Bytes::from_static(b"second");
         let mut pieces = Pieces::default();
         pieces.share(first.clone());
         pieces.put(b"12");
@@ -259,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_are_cut_where_kafka_would_refuse_them() {
+    fn strings_are_truncated_to_kafkas_limit() {
         let text = "é".repeat(20_000);
         for flexible in [0, i16::MAX] {
             let mut pieces = Pieces::default();

@@ -1,7 +1,8 @@
-//! Every message in every version, held against two other codecs, and damaged.
+//! Tests every message in every version against two other codecs, and with damaged bytes.
 //!
-//! `vectors.py` makes the messages with `schema/wire.py`. `VLTAVA_KAFKA_SEED` chooses other ones; a failure prints the seed.
+//! `vectors.py` generates the messages with `schema/wire.py`. `VLTAVA_KAFKA_SEED` selects other ones; a
+//! failure prints the seed.
 
 mod damaged;
-mod judged;
+mod other_codecs;
 mod vectors;

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Messages as wire.py writes them, for the generated codec to be held against: one a line, with tabs between
+"""Test vectors for the generated codec, encoded by wire.py: one per line, with tabs between
 
     the name of the type, the version, the message in hex, what comes out when it is read and written again (`=`: the same),
     the message as Rust's Debug shows it
 
-    vectors.py SEED COUNT      so many of each message in each version, the first of them with defaults only
+    vectors.py SEED COUNT      COUNT of each message in each version, the first of them with defaults only
 """
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def show_one(f: Field, value: Any, message: Message) -> str:
 def main(seed: int, count: int) -> None:
     rng = random.Random(seed)
     for message in SCHEMA:
-        # What Kafka's controllers keep, and the headers, have no generated code.
+        # The data of Kafka's controllers and the headers have no generated code.
         if message.kind == "header" or message.kind == "data" and message.fields[0].name == "Version":
             continue
         name = message.name + {"request": "Request", "response": "Response"}.get(message.kind, "")

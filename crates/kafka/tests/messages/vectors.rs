@@ -1,19 +1,19 @@
-//! The messages that `vectors.py` makes.
+//! The test vectors that `vectors.py` generates.
 
 use std::process::Command;
 
 use bytes::Bytes;
 use vltava_kafka::probe::{PROBES, Probe};
 
-/// One message, with what it is to be.
+/// One message, with the expected results.
 pub struct Vector {
     pub probe: &'static Probe,
     pub version: i16,
-    /// As it may arrive.
+    /// The bytes to decode.
     pub given: Bytes,
-    /// As it is written.
+    /// The expected encoding.
     pub written: Bytes,
-    /// As `Debug` shows it.
+    /// The expected `Debug` text.
     pub shown: String,
 }
 
@@ -21,13 +21,13 @@ pub fn seed() -> u64 {
     std::env::var("VLTAVA_KAFKA_SEED").map_or(1, |text| text.parse().expect("VLTAVA_KAFKA_SEED is a number"))
 }
 
-/// So many messages of each kind and version; the first of each has nothing but defaults.
+/// `count` messages of each type and version; the first of each has only defaults.
 pub fn vectors(count: usize) -> Vec<Vector> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/messages/vectors.py");
-    let made = Command::new("python3").args([script, &seed().to_string(), &count.to_string()]).output();
-    let made = made.expect("these tests need python3");
-    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    String::from_utf8(made.stdout).expect("the script writes text").lines().map(parse).collect()
+    let output = Command::new("python3").args([script, &seed().to_string(), &count.to_string()]).output();
+    let output = output.expect("these tests need python3");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("the script writes text").lines().map(parse).collect()
 }
 
 fn parse(line: &str) -> Vector {
