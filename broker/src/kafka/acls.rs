@@ -1,4 +1,4 @@
-//! DescribeAcls, CreateAcls and DeleteAcls: access control lists in the numbers of Kafka's protocol.
+//! DescribeAcls, CreateAcls and DeleteAcls: converts ACLs to and from the codes of Kafka's protocol.
 
 use std::collections::BTreeMap;
 
@@ -21,43 +21,44 @@ use super::context::Context;
 use super::errors;
 use crate::requests::access::{self, Freshness};
 
-/// In a filter: each value.
+/// In a filter: matches any value.
 const ANY: i8 = 1;
-/// As a filter's pattern type: all entries that concern the resource of that name.
+/// As a filter's pattern type: matches all entries that apply to the named resource.
 const MATCH: i8 = 2;
 
 fn unknown(what: &str, number: i8) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, format!("{what} {number} is unknown"))
 }
 
-/// A filter's value, by the function that reads a single one.
-fn wanted<T>(what: &str, number: i8, read: fn(i8) -> Option<T>) -> Result<Option<T>, Refusal> {
+/// Parses a field of a filter; `None` matches any value.
+fn parse_filter_field<T>(what: &str, number: i8, read: fn(i8) -> Option<T>) -> Result<Option<T>, Refusal> {
     match number {
         ANY => Ok(None),
         _ => read(number).map(Some).ok_or_else(|| unknown(what, number)),
     }
 }
 
-/// The numbers of a filter, as either request has them: resource type, pattern type, operation and permission.
+/// `numbers` are resource type, pattern type, operation and permission; `names` are resource name, principal
+/// and host.
 fn filter(numbers: [i8; 4], names: [Option<String>; 3]) -> Result<AclFilter, Refusal> {
     let [resource, pattern, operation, permission] = numbers;
     let [name, principal, host] = names.map(|name| name.map(Into::into));
     Ok(AclFilter {
-        resource: wanted("resource type", resource, ResourceType::from_number)?,
+        resource: parse_filter_field("resource type", resource, ResourceType::from_number)?,
         pattern: match pattern {
             MATCH => PatternFilter::Match,
-            _ => wanted("pattern type", pattern, PatternType::from_number)?
+            _ => parse_filter_field("pattern type", pattern, PatternType::from_number)?
                 .map_or(PatternFilter::Any, PatternFilter::Exactly),
         },
         name,
         principal,
         host,
-        operation: wanted("operation", operation, AclOperation::from_number)?,
-        permission: wanted("permission", permission, Permission::from_number)?,
+        operation: parse_filter_field("operation", operation, AclOperation::from_number)?,
+        permission: parse_filter_field("permission", permission, Permission::from_number)?,
     })
 }
 
-/// Shows the entries that a filter finds, by resource.
+/// Returns the ACLs that match a filter, grouped by resource.
 pub async fn describe(context: &Context, request: DescribeAclsRequest) -> DescribeAclsResponse {
     let numbers = [
         request.resource_type_filter,
@@ -68,7 +69,7 @@ pub async fn describe(context: &Context, request: DescribeAclsRequest) -> Descri
     let names = [request.resource_name_filter, request.principal_filter, request.host_filter];
     let found = filter(numbers, names)
         .and_then(|filter| access::describe_acls(&context.state, &context.caller, &filter, Freshness::Known));
-    let (error_code, error_message) = errors::told(&found);
+    let (error_code, error_message) = errors::code_and_message(&found);
     let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
     for acl in found.unwrap_or_default() {
         let resource = (acl.resource.number(), acl.name.to_string(), acl.pattern.number());
@@ -90,63 +91,73 @@ pub async fn describe(context: &Context, request: DescribeAclsRequest) -> Descri
     }
 }
 
-fn entry(asked: AclCreation) -> Result<Acl, Refusal> {
-    fn one<T>(what: &str, number: i8, read: fn(i8) -> Option<T>) -> Result<T, Refusal> {
+fn parse_acl(requested: AclCreation) -> Result<Acl, Refusal> {
+    fn parse_field<T>(what: &str, number: i8, read: fn(i8) -> Option<T>) -> Result<T, Refusal> {
         read(number).ok_or_else(|| unknown(what, number))
     }
     Ok(Acl {
-        resource: one("resource type", asked.resource_type, ResourceType::from_number)?,
-        pattern: one("pattern type", asked.resource_pattern_type, PatternType::from_number)?,
-        name: asked.resource_name.into(),
-        principal: asked.principal.into(),
-        host: asked.host.into(),
-        operation: one("operation", asked.operation, AclOperation::from_number)?,
-        permission: one("permission", asked.permission_type, Permission::from_number)?,
+        resource: parse_field("resource type", requested.resource_type, ResourceType::from_number)?,
+        pattern: parse_field("pattern type", requested.resource_pattern_type, PatternType::from_number)?,
+        name: requested.resource_name.into(),
+        principal: requested.principal.into(),
+        host: requested.host.into(),
+        operation: parse_field("operation", requested.operation, AclOperation::from_number)?,
+        permission: parse_field("permission", requested.permission_type, Permission::from_number)?,
     })
 }
 
-/// One result for each item of a request: why it could not be read, or what became of those that were passed on.
+/// One result per item of a request: its parse error, or the controller's result for it.
 fn results<T, R>(
-    read: Vec<Result<T, Refusal>>,
-    done: Result<Vec<Result<R, Refusal>>, Refusal>,
+    parsed: Vec<Result<T, Refusal>>,
+    outcomes: Result<Vec<Result<R, Refusal>>, Refusal>,
 ) -> impl Iterator<Item = Result<R, Refusal>> {
-    let (mut done, refused) = match done {
-        Ok(done) => (done.into_iter(), None),
+    let (mut outcomes, refused) = match outcomes {
+        Ok(outcomes) => (outcomes.into_iter(), None),
         Err(refusal) => (Vec::new().into_iter(), Some(refusal)),
     };
-    read.into_iter().map(move |item| match (&refused, item) {
+    parsed.into_iter().map(move |item| match (&refused, item) {
         (Some(refusal), _) => Err(refusal.clone()),
-        (None, Err(unreadable)) => Err(unreadable),
-        (None, Ok(_)) => done.next().unwrap_or_else(|| {
-            Err(Refusal::new(ErrorCode::UnknownServerError, "the controller has answered for fewer entries"))
+        (None, Err(invalid)) => Err(invalid),
+        (None, Ok(_)) => outcomes.next().unwrap_or_else(|| {
+            Err(Refusal::new(
+                ErrorCode::UnknownServerError,
+                "the controller returned fewer results than there are entries",
+            ))
         }),
     })
 }
 
-/// Adds entries; each succeeds or fails by itself.
+/// Each ACL succeeds or fails independently.
 pub async fn create(context: &Context, request: CreateAclsRequest) -> CreateAclsResponse {
-    let read: Vec<_> = request.creations.into_iter().map(entry).collect();
-    let acls = read.iter().flatten().cloned().collect();
+    let parsed: Vec<_> = request.creations.into_iter().map(parse_acl).collect();
+    let acls = parsed.iter().flatten().cloned().collect();
     let created = access::create_acls(&context.state, &context.caller, acls).await;
-    let result = |created: Result<(), Refusal>| {
-        let (error_code, error_message) = errors::told(&created);
-        AclCreationResult { error_code, error_message }
-    };
-    let results = results(read, created).map(result).collect();
+    let results = results(parsed, created).map(creation_result).collect();
     CreateAclsResponse { results, ..CreateAclsResponse::default() }
 }
 
-/// Deletes what filters find; each succeeds or fails by itself.
+fn creation_result(created: Result<(), Refusal>) -> AclCreationResult {
+    let (error_code, error_message) = errors::code_and_message(&created);
+    AclCreationResult { error_code, error_message }
+}
+
+/// Deletes the ACLs that match the filters; each filter succeeds or fails independently.
 pub async fn delete(context: &Context, request: DeleteAclsRequest) -> DeleteAclsResponse {
-    let read = |asked: DeleteAclsFilter| {
-        let numbers =
-            [asked.resource_type_filter, asked.pattern_type_filter, asked.operation, asked.permission_type];
-        filter(numbers, [asked.resource_name_filter, asked.principal_filter, asked.host_filter])
-    };
-    let read: Vec<_> = request.filters.into_iter().map(read).collect();
-    let filters = read.iter().flatten().cloned().collect();
+    let parsed: Vec<_> = request.filters.into_iter().map(parse_delete_filter).collect();
+    let filters = parsed.iter().flatten().cloned().collect();
     let deleted = access::delete_acls(&context.state, &context.caller, filters).await;
-    let acl = |acl: Acl| DeleteAclsMatchingAcl {
+    let filter_results = results(parsed, deleted).map(filter_result).collect();
+    DeleteAclsResponse { filter_results, ..DeleteAclsResponse::default() }
+}
+
+fn filter_result(deleted: Result<Vec<Acl>, Refusal>) -> DeleteAclsFilterResult {
+    let (error_code, error_message) = errors::code_and_message(&deleted);
+    let matching_acls = deleted.unwrap_or_default().into_iter().map(matching_acl).collect();
+    DeleteAclsFilterResult { error_code, error_message, matching_acls }
+}
+
+fn matching_acl(acl: Acl) -> DeleteAclsMatchingAcl {
+    DeleteAclsMatchingAcl {
         error_message: None,
         resource_type: acl.resource.number(),
         resource_name: acl.name.to_string(),
@@ -156,14 +167,17 @@ pub async fn delete(context: &Context, request: DeleteAclsRequest) -> DeleteAcls
         operation: acl.operation.number(),
         permission_type: acl.permission.number(),
         ..DeleteAclsMatchingAcl::default()
-    };
-    let result = |deleted: Result<Vec<Acl>, Refusal>| {
-        let (error_code, error_message) = errors::told(&deleted);
-        let matching_acls = deleted.unwrap_or_default().into_iter().map(acl).collect();
-        DeleteAclsFilterResult { error_code, error_message, matching_acls }
-    };
-    let filter_results = results(read, deleted).map(result).collect();
-    DeleteAclsResponse { filter_results, ..DeleteAclsResponse::default() }
+    }
+}
+
+fn parse_delete_filter(requested: DeleteAclsFilter) -> Result<AclFilter, Refusal> {
+    let numbers = [
+        requested.resource_type_filter,
+        requested.pattern_type_filter,
+        requested.operation,
+        requested.permission_type,
+    ];
+    filter(numbers, [requested.resource_name_filter, requested.principal_filter, requested.host_filter])
 }
 
 #[cfg(test)]
@@ -171,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_has_numbers_for_each_value_and_for_names_that_match() {
+    fn a_filter_has_codes_for_any_value_and_for_matching_names() {
         let read = |numbers, name: Option<&str>| filter(numbers, [name.map(str::to_owned), None, None]);
         assert_eq!(read([1, 1, 1, 1], None), Ok(AclFilter::default()));
         let orders = AclFilter {

@@ -1,12 +1,14 @@
-//! The APIs that are served, each with its handler: the one table from which requests are dispatched and versions are advertised.
+//! The supported APIs with their handlers: the one table that both dispatches requests and advertises
+//! versions.
 
-/// Calls a macro with all APIs but Produce, whose requests append in their order: see [`produce`](super::produce).
+/// Invokes a macro with all APIs except Produce, whose appends must start in request order: see
+/// [`produce`](super::produce).
 macro_rules! with_apis {
     ($callback:ident) => {
         $callback! {
-            Fetch => fetch::answer,
+            Fetch => fetch::handle,
             ListOffsets => offsets::list,
-            Metadata => metadata::answer,
+            Metadata => metadata::handle,
             OffsetCommit => commits::commit,
             OffsetFetch => group_offsets::fetch,
             FindCoordinator => members::find,
@@ -16,8 +18,8 @@ macro_rules! with_apis {
             SyncGroup => members::sync,
             DescribeGroups => admin::describe,
             ListGroups => admin::list,
-            SaslHandshake => entrance::handshake,
-            ApiVersions => versions::answer,
+            SaslHandshake => authentication::handshake,
+            ApiVersions => versions::handle,
             CreateTopics => topics::create,
             DeleteTopics => topics::delete,
             DeleteRecords => offsets::delete_records,
@@ -34,7 +36,7 @@ macro_rules! with_apis {
             DescribeConfigs => configs::describe,
             AlterConfigs => configs::alter,
             DescribeLogDirs => replicas::log_dirs,
-            SaslAuthenticate => entrance::authenticate,
+            SaslAuthenticate => authentication::authenticate,
             CreatePartitions => topics::create_partitions,
             DeleteGroups => admin::delete,
             ElectLeaders => topics::elect_leaders,

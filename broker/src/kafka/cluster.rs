@@ -1,4 +1,4 @@
-//! DescribeCluster and the removal of brokers.
+//! DescribeCluster and UnregisterBroker.
 
 use vltava_kafka::messages::describe_cluster_request::DescribeClusterRequest;
 use vltava_kafka::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
@@ -10,14 +10,14 @@ use vltava_proto::v1;
 
 use super::context::Context;
 use super::fields;
-use super::metadata::Node;
-use super::{errors, rights};
+use super::metadata::BrokerEndpoint;
+use super::{authorized_operations, errors};
 use crate::requests::admin;
 
-/// Brokers are asked for; 2 would be controllers, which this listener does not know.
+/// The endpoint type of brokers. Type 2 means controllers, whose addresses this listener does not know.
 const BROKERS: i8 = 1;
 
-/// Describes the cluster. As by Metadata, everybody learns where brokers are.
+/// As with Metadata, the brokers' addresses need no permission.
 pub async fn describe(context: &Context, request: DescribeClusterRequest) -> DescribeClusterResponse {
     if request.endpoint_type != BROKERS {
         return DescribeClusterResponse {
@@ -27,38 +27,41 @@ pub async fn describe(context: &Context, request: DescribeClusterRequest) -> Des
         };
     }
     let image = context.state.image();
-    let is_fenced = |state: BrokerState| state == BrokerState::Fenced;
     let brokers = image.brokers().filter(|broker| request.include_fenced_brokers || !is_fenced(broker.state));
     let brokers = brokers.filter_map(|broker| {
-        let Node { id, host, port, rack } = Node::new(broker, &context.caller.listener)?;
+        let BrokerEndpoint { id, host, port, rack } = BrokerEndpoint::new(broker, &context.caller.listener)?;
         Some(DescribeClusterBroker { broker_id: id, host, port, rack, is_fenced: is_fenced(broker.state) })
     });
     DescribeClusterResponse {
         error_message: None,
         endpoint_type: BROKERS,
         cluster_id: context.state.cluster_id().to_string(),
-        controller_id: fields::number(context.state.node_id),
+        controller_id: fields::node_id(context.state.node_id),
         brokers: brokers.collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
-            true => rights::to_cluster(&context.caller),
-            false => rights::UNASKED,
+            true => authorized_operations::for_cluster(&context.caller),
+            false => authorized_operations::OMITTED,
         },
         ..DescribeClusterResponse::default()
     }
 }
 
-/// Forgets a broker that left for good.
+fn is_fenced(state: BrokerState) -> bool {
+    state == BrokerState::Fenced
+}
+
+/// Removes the registration of a broker that has left permanently.
 pub async fn unregister_broker(
     context: &Context,
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
     let done = match u32::try_from(request.broker_id) {
         Ok(node_id) => {
-            let passed = v1::UnregisterBrokerRequest { node_id };
-            admin::unregister_broker(&context.state, &context.caller, passed).await.map(drop)
+            let forwarded = v1::UnregisterBrokerRequest { node_id };
+            admin::unregister_broker(&context.state, &context.caller, forwarded).await.map(drop)
         }
-        Err(_) => Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, "no broker has a negative number")),
+        Err(_) => Err(Refusal::new(ErrorCode::BrokerIdNotRegistered, "a broker id must not be negative")),
     };
-    let (error_code, error_message) = errors::told(&done);
+    let (error_code, error_message) = errors::code_and_message(&done);
     UnregisterBrokerResponse { error_code, error_message, ..UnregisterBrokerResponse::default() }
 }

@@ -1,4 +1,4 @@
-//! Configs of topics and brokers, shown and changed, under Kafka's names.
+//! Describes and alters the configs of topics, brokers and groups, under Kafka's names.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,17 +26,17 @@ use super::{errors, fields};
 use crate::configs::{self as broker_configs, Effective};
 use crate::requests::{Operation, Resource, TopicRef, admin, authorise, may, target};
 
-/// Kafka's numbers for what has configs.
+/// Kafka's config resource types.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const GROUP: i8 = 32;
-/// Of these, nothing can be configured.
-const OTHERS: [i8; 2] = [8, 16];
+/// Resource types that have no configs here.
+const UNCONFIGURABLE_TYPES: [i8; 2] = [8, 16];
 
-/// The longest list that is added to another one, in bytes: each word is compared with all others.
-const LIST_MAX: usize = 1000;
+/// The longest list to append or subtract, in bytes: each item is compared with all others.
+const LIST_BYTES_MAX: usize = 1000;
 
-/// Kafka's number for where a value comes from.
+/// Kafka's code for a config's source.
 pub fn source(source: ConfigSource) -> i8 {
     match source {
         ConfigSource::Topic => 1,
@@ -48,7 +48,7 @@ pub fn source(source: ConfigSource) -> i8 {
     }
 }
 
-/// Kafka's number for the type of a config.
+/// Kafka's code for a config's type.
 fn kind(kind: Kind) -> i8 {
     const BOOLEAN: i8 = 1;
     const STRING: i8 = 2;
@@ -76,48 +76,53 @@ fn kind(kind: Kind) -> i8 {
     }
 }
 
-/// What a resource is here. An empty broker's name stands for all brokers.
+/// An empty broker name means the default for all brokers.
 fn resource(kind: i8, name: &str) -> Result<ConfigTarget, Refusal> {
-    let invalid = |message: String| Refusal::new(ErrorCode::InvalidRequest, message);
     match kind {
         TOPIC => Ok(ConfigTarget::Topic(name.into())),
         BROKER if name.is_empty() => Ok(ConfigTarget::Cluster),
         BROKER => {
-            let id = name.parse().map_err(|_| invalid(format!("'{name}' is no broker's number")))?;
+            let id = name.parse().map_err(|_| invalid(format!("'{name}' is not a broker id")))?;
             Ok(ConfigTarget::Broker(NodeId::new(id)))
         }
         GROUP if name.is_empty() => Err(invalid("a group's id is not empty".to_owned())),
         GROUP => Ok(ConfigTarget::Group(name.into())),
-        other => Err(invalid(format!("nothing can be configured of resources of type {other}"))),
+        other => Err(invalid(format!("resources of type {other} have no configs"))),
     }
 }
 
-/// Checks that there is such a resource, and that the caller may see its configs.
+fn invalid(message: String) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, message)
+}
+
+/// Checks that the resource exists and that the caller may describe its configs.
 fn check_visible(context: &Context, target: &ConfigTarget) -> Result<(), Refusal> {
-    let (caller, sees) = (&context.caller, Operation::DescribeConfigs);
+    let caller = &context.caller;
+    let operation = Operation::DescribeConfigs;
     match target {
         ConfigTarget::Topic(name) => {
             let image = context.state.image();
-            target::topic(&context.state, &image, caller, sees, TopicRef::named(name)).map(drop)
+            target::topic(&context.state, &image, caller, operation, TopicRef::named(name)).map(drop)
         }
-        ConfigTarget::Group(id) => authorise(caller, sees, &Resource::Group(id)),
-        ConfigTarget::Broker(_) | ConfigTarget::Cluster => authorise(caller, sees, &Resource::Cluster),
+        ConfigTarget::Group(id) => authorise(caller, operation, &Resource::Group(id)),
+        ConfigTarget::Broker(_) | ConfigTarget::Cluster => authorise(caller, operation, &Resource::Cluster),
     }
 }
 
-/// Describes resources; each by itself.
+/// Each resource succeeds or fails independently.
 pub async fn describe(context: &Context, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-    let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
-    let describe = |asked: DescribeConfigsResource| {
-        let described = effective(context, &asked);
-        let (error_code, error_message) = errors::told(&described);
+    let synonyms = request.include_synonyms;
+    let documentation = request.include_documentation;
+    let describe = |requested: DescribeConfigsResource| {
+        let described = effective(context, &requested);
+        let (error_code, error_message) = errors::code_and_message(&described);
         let configs = described.unwrap_or_default().into_iter();
         DescribeConfigsResult {
             error_code,
             error_message,
-            resource_type: asked.resource_type,
-            resource_name: asked.resource_name,
-            configs: configs.map(|config| show(&config, synonyms, documentation)).collect(),
+            resource_type: requested.resource_type,
+            resource_name: requested.resource_name,
+            configs: configs.map(|config| describe_config(&config, synonyms, documentation)).collect(),
         }
     };
     DescribeConfigsResponse {
@@ -126,9 +131,9 @@ pub async fn describe(context: &Context, request: DescribeConfigsRequest) -> Des
     }
 }
 
-fn effective(context: &Context, asked: &DescribeConfigsResource) -> Result<Vec<Effective>, Refusal> {
+fn effective(context: &Context, requested: &DescribeConfigsResource) -> Result<Vec<Effective>, Refusal> {
     let state = &context.state;
-    let target = resource(asked.resource_type, &asked.resource_name)?;
+    let target = resource(requested.resource_type, &requested.resource_name)?;
     check_visible(context, &target)?;
     if let ConfigTarget::Broker(node) = target
         && node != state.node_id
@@ -139,35 +144,38 @@ fn effective(context: &Context, asked: &DescribeConfigsResource) -> Result<Vec<E
     let image = state.image();
     let mut configs = broker_configs::effective(&image, &state.options, &target);
     // As in Kafka, an empty list asks for all configs, too.
-    if let Some(names) = asked.configuration_keys.as_ref().filter(|names| !names.is_empty()) {
+    if let Some(names) = requested.configuration_keys.as_ref().filter(|names| !names.is_empty()) {
         configs.retain(|config| names.iter().any(|name| name == config.name));
     }
     Ok(configs)
 }
 
-fn show(config: &Effective, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
-    let synonym = |layer: &broker_configs::Layer| DescribeConfigsSynonym {
-        name: layer.name.to_owned(),
-        value: layer.value.clone(),
-        source: source(layer.source),
-    };
-    let holds = config.holds();
+fn describe_config(config: &Effective, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
+    let current = config.current();
     DescribeConfigsResourceResult {
         name: config.name.to_owned(),
-        value: holds.value.clone(),
+        value: current.value.clone(),
         read_only: config.is_read_only,
-        is_default: matches!(holds.source, ConfigSource::Default),
-        config_source: source(holds.source),
-        is_sensitive: holds.value.is_none(),
+        is_default: matches!(current.source, ConfigSource::Default),
+        config_source: source(current.source),
+        is_sensitive: current.value.is_none(),
         synonyms: if synonyms { config.layers.iter().map(synonym).collect() } else { Vec::new() },
         config_type: kind(config.kind),
         documentation: documentation.then(|| config.doc.to_owned()),
     }
 }
 
-/// What one resource is to be changed by. Whether the caller may do that is checked when it is passed on.
+fn synonym(layer: &broker_configs::Layer) -> DescribeConfigsSynonym {
+    DescribeConfigsSynonym {
+        name: layer.name.to_owned(),
+        value: layer.value.clone(),
+        source: source(layer.source),
+    }
+}
+
+/// The changes to one resource. Authorisation is checked when they are forwarded to the controller.
 #[derive(Default)]
-struct Change {
+struct ConfigChanges {
     set: HashMap<String, String>,
     clear: Vec<String>,
 }
@@ -175,23 +183,23 @@ struct Change {
 async fn apply(
     context: &Context,
     target: ConfigTarget,
-    change: Change,
+    change: ConfigChanges,
     validate_only: bool,
 ) -> Result<(), Refusal> {
     let (resource, name) = target.to_proto();
     let target = Some(v1::ConfigTarget { resource: resource.into(), name });
-    let passed = v1::AlterConfigsRequest { target, set: change.set, clear: change.clear, validate_only };
-    admin::alter_configs(&context.state, &context.caller, passed).await.map(drop)
+    let forwarded = v1::AlterConfigsRequest { target, set: change.set, clear: change.clear, validate_only };
+    admin::alter_configs(&context.state, &context.caller, forwarded).await.map(drop)
 }
 
-/// Sets what each resource has; what is not named is cleared.
+/// Replaces all configs of each resource: those that the request does not name are cleared.
 pub async fn alter(context: &Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
     let mut responses = Vec::with_capacity(request.resources.len());
-    for asked in request.resources {
+    for requested in request.resources {
         let altered = async {
-            let target = resource(asked.resource_type, &asked.resource_name)?;
-            let mut change = Change::default();
-            for config in asked.configs {
+            let target = resource(requested.resource_type, &requested.resource_name)?;
+            let mut change = ConfigChanges::default();
+            for config in requested.configs {
                 let null =
                     || Refusal::new(ErrorCode::InvalidConfig, format!("config {} has no value", config.name));
                 change.set.insert(config.name.clone(), config.value.ok_or_else(null)?);
@@ -201,43 +209,47 @@ pub async fn alter(context: &Context, request: AlterConfigsRequest) -> AlterConf
             change.clear = before.filter(|name| !change.set.contains_key(name)).collect();
             apply(context, target, change, request.validate_only).await
         };
-        let (error_code, error_message) = errors::told(&altered.await);
+        let (error_code, error_message) = errors::code_and_message(&altered.await);
         responses.push(AlterConfigsResourceResponse {
             error_code,
             error_message,
-            resource_type: asked.resource_type,
-            resource_name: asked.resource_name,
+            resource_type: requested.resource_type,
+            resource_name: requested.resource_name,
         });
     }
     AlterConfigsResponse { responses, ..AlterConfigsResponse::default() }
 }
 
-/// Whether topics have no such config, so that clearing it changes nothing. Kafka takes any name there, and MirrorMaker clears all that has
-/// its default at the source, also what only Kafka's topics have.
+/// Whether this is no topic config, so that clearing it changes nothing. Kafka accepts any name there, and
+/// MirrorMaker clears every config that has its default at the source, including those that only Kafka's
+/// topics have.
 fn is_unknown(target: &ConfigTarget, name: &str) -> bool {
     matches!(target, ConfigTarget::Topic(_)) && configs::find(ConfigScope::Topic, name).is_err()
 }
 
-/// Sets and clears single configs.
+/// Sets, deletes, appends to and subtracts from single configs.
 pub async fn alter_incrementally(
     context: &Context,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let mut responses = Vec::with_capacity(request.resources.len());
-    for asked in request.resources {
+    for requested in request.resources {
         let altered = async {
-            let target = resource(asked.resource_type, &asked.resource_name)?;
-            let mut change = Change::default();
-            for config in asked.configs {
+            let target = resource(requested.resource_type, &requested.resource_name)?;
+            let mut change = ConfigChanges::default();
+            for config in requested.configs {
                 match (config.config_operation, config.value) {
                     (0, Some(value)) => {
                         change.set.insert(config.name, value);
                     }
                     (1, _) if is_unknown(&target, &config.name) => {}
                     (1, _) => change.clear.push(config.name),
-                    (2 | 3, Some(value)) => {
-                        extend(context, &target, &mut change, (config.name, value, config.config_operation))?
-                    }
+                    (2 | 3, Some(value)) => alter_list(
+                        context,
+                        &target,
+                        &mut change,
+                        (config.name, value, config.config_operation),
+                    )?,
                     (0..=3, None) => {
                         let message = format!("config {} has no value", config.name);
                         return Err(Refusal::new(ErrorCode::InvalidConfig, message));
@@ -250,56 +262,58 @@ pub async fn alter_incrementally(
             }
             apply(context, target, change, request.validate_only).await
         };
-        let (error_code, error_message) = errors::told(&altered.await);
+        let (error_code, error_message) = errors::code_and_message(&altered.await);
         responses.push(incremental::AlterConfigsResourceResponse {
             error_code,
             error_message,
-            resource_type: asked.resource_type,
-            resource_name: asked.resource_name,
+            resource_type: requested.resource_type,
+            resource_name: requested.resource_name,
         });
     }
     IncrementalAlterConfigsResponse { responses, ..IncrementalAlterConfigsResponse::default() }
 }
 
-/// Adds words to a list (operation 2), or takes them out of it (3).
-fn extend(
+/// Appends items to a list (operation 2) or subtracts them (3).
+fn alter_list(
     context: &Context,
     target: &ConfigTarget,
-    change: &mut Change,
+    change: &mut ConfigChanges,
     (name, value, operation): (String, String, i8),
 ) -> Result<(), Refusal> {
     let image = context.state.image();
     let configs = broker_configs::effective(&image, &context.state.options, target);
     let known = configs.iter().find(|config| config.name == name && kind(config.kind) == 7);
     let Some(known) = known else {
-        let message = format!("config {name} is no list, to which something could be added or taken away");
+        let message = format!("config {name} is not a list: it supports neither append nor subtract");
         return Err(Refusal::new(ErrorCode::InvalidConfig, message));
     };
-    if value.len() > LIST_MAX {
-        let message =
-            format!("a list of {} bytes for config {name}, at most {LIST_MAX} are taken", value.len());
+    if value.len() > LIST_BYTES_MAX {
+        let message = format!(
+            "a list of {} bytes for config {name}, at most {LIST_BYTES_MAX} are allowed",
+            value.len()
+        );
         return Err(Refusal::new(ErrorCode::InvalidConfig, message));
     }
-    let mut words: Vec<&str> = known
+    let mut items: Vec<&str> = known
         .holds()
         .value
         .iter()
         .flat_map(|value| value.split(','))
         .map(str::trim)
-        .filter(|word| !word.is_empty())
+        .filter(|item| !item.is_empty())
         .collect();
-    for word in value.split(',').map(str::trim) {
-        words.retain(|known| *known != word);
+    for item in value.split(',').map(str::trim) {
+        items.retain(|known| *known != item);
         if operation == 2 {
-            words.push(word);
+            items.push(item);
         }
     }
-    let words = words.join(",");
-    change.set.insert(name, words);
+    let items = items.join(",");
+    change.set.insert(name, items);
     Ok(())
 }
 
-/// Names what has configs.
+/// Lists the resources that have configs.
 pub async fn list_resources(
     context: &Context,
     request: ListConfigResourcesRequest,
@@ -308,14 +322,15 @@ pub async fn list_resources(
         let error_code = errors::code(&refusal);
         return ListConfigResourcesResponse { error_code, ..ListConfigResourcesResponse::default() };
     }
-    // In the first version, only clients' metrics are asked for, of which there are none.
-    let asked = match request.resource_types {
+    // Version 0 asks only for client metrics resources, of which there are none.
+    let requested = match request.resource_types {
         _ if context.version == 0 => vec![],
         types if types.is_empty() => vec![TOPIC, BROKER, GROUP],
         types => types,
     };
-    if let Some(unknown) =
-        asked.iter().find(|kind| ![TOPIC, BROKER, GROUP].contains(*kind) && !OTHERS.contains(*kind))
+    if let Some(unknown) = requested
+        .iter()
+        .find(|kind| ![TOPIC, BROKER, GROUP].contains(*kind) && !UNCONFIGURABLE_TYPES.contains(*kind))
     {
         tracing::debug!(resource = unknown, "a Kafka client asks for resources of an unknown type");
         let error_code = ErrorCode::UnsupportedVersion.number();
@@ -323,7 +338,7 @@ pub async fn list_resources(
     }
     let image = context.state.image();
     let mut config_resources = Vec::new();
-    if asked.contains(&TOPIC) {
+    if requested.contains(&TOPIC) {
         let may_see = |name: &str| may(&context.caller, Operation::DescribeConfigs, &Resource::Topic(name));
         let topics = image.topics().filter(|topic| may_see(&topic.name));
         config_resources.extend(
@@ -331,14 +346,14 @@ pub async fn list_resources(
                 .map(|topic| ConfigResource { resource_name: topic.name.to_string(), resource_type: TOPIC }),
         );
     }
-    if asked.contains(&BROKER) {
+    if requested.contains(&BROKER) {
         config_resources.extend(image.brokers().map(|broker| ConfigResource {
-            resource_name: fields::number(broker.node_id).to_string(),
+            resource_name: fields::node_id(broker.node_id).to_string(),
             resource_type: BROKER,
         }));
     }
-    if asked.contains(&GROUP) {
-        // Those for which something was set.
+    if requested.contains(&GROUP) {
+        // Only groups that have a config set.
         let groups = image.configs().targets().filter_map(|target| match target {
             ConfigTarget::Group(id) => Some(id),
             ConfigTarget::Topic(_) | ConfigTarget::Broker(_) | ConfigTarget::Cluster => None,
@@ -358,7 +373,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_topics_lack_needs_no_clearing() {
+    fn clearing_an_unknown_topic_config_is_ignored() {
         let topic = ConfigTarget::Topic("orders".into());
         assert!(is_unknown(&topic, "tier.enable") && is_unknown(&topic, "log.retention.ms"));
         assert!(!is_unknown(&topic, "retention.ms") && !is_unknown(&ConfigTarget::Cluster, "retention.ms"));

@@ -1,8 +1,8 @@
-//! One connection: requests are begun as they come, so that appends follow each other closely, and answered in their order. Before, its
-//! client comes in by the [`entrance`].
+//! Serves one connection. Requests start as they arrive, so that appends are pipelined; responses are sent in
+//! request order. The client first passes [`authentication`].
 //!
-//! Bounded by how many requests may be under way and by the memory that these take, on one connection and on all
-//! ([`super::limits`]): a client that sends more waits.
+//! The number of requests in flight and their memory are limited, per connection and in total
+//! ([`crate::request_memory`]): a client that sends more waits.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -18,217 +18,241 @@ use vltava_access::{Caller, Door};
 use vltava_kafka::{ApiKey, Request};
 use vltava_transport::{Connection, client_log};
 
-use super::context::{Context, Pending, Reply};
-use super::entrance::{self, Entered, Rejected, SETBACK};
+use super::authentication::{self, AuthenticatedClient, AuthenticationError, FAILED_LOGIN_DELAY};
+use super::context::{Context, PendingReply, Reply};
 use super::frames::{self, FrameError};
-use super::login::{Next, Renewal, Stage};
-use super::request::{self, Unanswerable};
+use super::login::{LoginAction, Reauthentication, RequestRole};
+use super::request::{self, RequestError};
 use super::server::KafkaServer;
 use super::throttle::Mute;
-use super::{dispatch, names, produce, versions};
+use super::{dispatch, known_topics, produce, versions};
 use crate::request_memory::{self, MemoryPermit};
 use crate::state::BrokerState;
 
-/// Requests of one connection that may be under way. Clients send five at once.
-const REQUESTS_MAX: usize = 64;
+/// The most requests in flight on one connection. Clients send five at once.
+const IN_FLIGHT_MAX: usize = 64;
 
-/// Memory for requests of one connection that are under way, in KiB; a single larger one is taken by itself.
-const KIB_MAX: usize = 32 * 1024;
+/// Memory for one connection's requests in flight, in KiB; a larger request is accepted alone.
+const CONNECTION_KIB_MAX: usize = 32 * 1024;
 
-/// A connection's only request needs no part of what all have in common if it takes no more than this, in KiB: so those that are
-/// small get through whatever others do.
-const ALWAYS_KIB: usize = 64;
+/// A connection's only request needs no shared memory up to this size, in KiB, so that small requests get
+/// through whatever other clients do.
+const SMALL_REQUEST_KIB: usize = 64;
 
-/// A request that was begun, and the memory that it takes.
-struct Begun {
-    reply: Pending,
+/// A request that has started, with its memory permits.
+struct InFlightRequest {
+    reply: PendingReply,
     /// Memory permits shared by all clients, released when the response is ready.
-    common: Vec<MemoryPermit>,
-    /// The connection's own, released when the response is sent.
-    _own: OwnedSemaphorePermit,
+    shared_permits: Vec<MemoryPermit>,
+    /// The connection's own permit, released when the response is sent.
+    _connection_permit: OwnedSemaphorePermit,
 }
 
-/// What is known of a connection while it lasts.
-struct Guest {
+struct ConnectionState {
     door: Arc<Door>,
     caller: Caller,
-    renewal: Renewal,
+    reauthentication: Reauthentication,
     mute: Mute,
 }
 
-/// Serves until the client hangs up, or says what can't be answered.
+/// Serves until the client disconnects or sends a request that gets no response.
 pub async fn run(server: Arc<KafkaServer>, door: Arc<Door>, mut connection: Connection) {
     let state = &server.services.state;
     let client = connection.peer().map_or_else(|| "?".to_owned(), |address| address.to_string());
-    let host = connection.peer().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip());
-    let Entered { caller, session } = match entrance::enter(&server, &door, &mut connection).await {
-        Ok(entered) => entered,
-        Err(why) => return report(&client, host, &why),
-    };
+    let host = connection.peer().map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip());
+    let AuthenticatedClient { caller, session } =
+        match authentication::authenticate_connection(&server, &door, &mut connection).await {
+            Ok(authenticated) => authenticated,
+            Err(cause) => return log_rejection(&client, host, &cause),
+        };
     let user_deleted = caller.user_deleted();
-    let renewal = Renewal::new(session);
-    let mut guest = Guest { door, caller, renewal, mute: Mute::default() };
+    let reauthentication = Reauthentication::new(session);
+    let mut peer = ConnectionState { door, caller, reauthentication, mute: Mute::default() };
     let (mut input, output) = tokio::io::split(connection);
-    let (queue, begun) = mpsc::channel(REQUESTS_MAX);
+    let (queue, in_flight) = mpsc::channel(IN_FLIGHT_MAX);
     let reading = async {
-        let ended = read(&server, &mut guest, &mut input, queue).await;
-        let is_over = matches!(ended, Err(Unanswerable::Over));
-        if let Err(why) = ended {
-            match why {
-                Unanswerable::Frame(FrameError::Io(error)) => {
+        let ended = read_requests(&server, &mut peer, &mut input, queue).await;
+        let is_expired = matches!(ended, Err(RequestError::SessionExpired));
+        if let Err(cause) = ended {
+            match cause {
+                RequestError::Frame(FrameError::Io(error)) => {
                     tracing::debug!(client, %error, "a Kafka client's connection broke")
                 }
-                Unanswerable::Idle | Unanswerable::Muted | Unanswerable::Over | Unanswerable::Refused(_) => {
-                    tracing::debug!(client, "closing a Kafka client's connection: {why}")
+                RequestError::Idle
+                | RequestError::Muted
+                | RequestError::SessionExpired
+                | RequestError::ReauthenticationFailed(_) => {
+                    tracing::debug!(client, "closing a Kafka client's connection: {cause}")
                 }
-                Unanswerable::NotServed { key, version } => {
-                    server.unserved.report(&client, &guest.caller, (key, version));
+                RequestError::UnsupportedVersion { key, version } => {
+                    server.unsupported_clients.report(&client, &peer.caller, (key, version));
                 }
-                why => warn(&client, host, &why),
+                cause => warn(&client, host, &cause),
             }
         }
-        is_over
+        is_expired
     };
-    // Requests that were begun are answered even if the client sends no more, but not after its session; one that can't be answered ends
-    // both ways.
-    let answering = answer(&client, output, begun, state.options.connections_idle_max);
-    tokio::pin!(reading, answering);
+    // Requests in flight get their responses even if the client sends no more, unless its session has
+    // expired. A request that gets no response closes both directions.
+    let writing = write_responses(&client, output, in_flight, state.options.connections_idle_max);
+    tokio::pin!(reading, writing);
     tokio::select! {
-        is_over = &mut reading => if !is_over { answering.await },
-        () = &mut answering => {}
+        is_expired = &mut reading => if !is_expired { writing.await },
+        () = &mut writing => {}
         () = user_deleted => tracing::info!(client, "closing a Kafka client's connection: its user was deleted"),
     }
 }
 
-/// Logs why a connection did not come in.
-fn report(client: &str, host: IpAddr, why: &Rejected) {
+/// Logs why a connection was rejected.
+fn log_rejection(client: &str, host: IpAddr, cause: &AuthenticationError) {
     // Refused logins are in the audit log, and failed handshakes were logged where they failed.
-    let is_usual =
-        matches!(why, Rejected::Io(_) | Rejected::Refused(_) | Rejected::TooOften | Rejected::Slow);
+    let is_usual = matches!(
+        cause,
+        AuthenticationError::Io(_)
+            | AuthenticationError::Refused(_)
+            | AuthenticationError::ConnectionRateExceeded
+            | AuthenticationError::Timeout
+    );
     if is_usual {
-        tracing::debug!(client, "closing a Kafka client's connection: {why}");
+        tracing::debug!(client, "closing a Kafka client's connection: {cause}");
     } else {
-        warn(client, host, why);
+        warn(client, host, cause);
     }
 }
 
-/// Logs why a connection is closed, but not each time.
-fn warn(client: &str, host: IpAddr, why: &dyn std::fmt::Display) {
+/// Logs why a connection is closed; warnings are rate-limited per host.
+fn warn(client: &str, host: IpAddr, cause: &dyn std::fmt::Display) {
     match client_log::admit(host) {
-        Some(left_out) => tracing::warn!(client, "closing a Kafka client's connection: {why}{left_out}"),
-        None => tracing::debug!(client, "closing a Kafka client's connection: {why}"),
+        Some(left_out) => tracing::warn!(client, "closing a Kafka client's connection: {cause}{left_out}"),
+        None => tracing::debug!(client, "closing a Kafka client's connection: {cause}"),
     }
 }
 
-async fn read(
+async fn read_requests(
     server: &Arc<KafkaServer>,
-    guest: &mut Guest,
+    peer: &mut ConnectionState,
     input: &mut (impl AsyncRead + Unpin),
-    queue: mpsc::Sender<Begun>,
-) -> Result<(), Unanswerable> {
+    queue: mpsc::Sender<InFlightRequest>,
+) -> Result<(), RequestError> {
     let state = &server.services.state;
-    let own = Arc::new(Semaphore::new(KIB_MAX));
+    let connection_memory = Arc::new(Semaphore::new(CONNECTION_KIB_MAX));
     loop {
-        // Room first: what was read must be begun, and what was begun must be answered.
-        let Ok(place) = queue.reserve().await else { return Ok(()) };
-        // One that waits for its answer is not idle.
-        let is_idle = || own.available_permits() == KIB_MAX;
+        // Reserve a slot first: a request that was read must start, and one that has started must get its
+        // response.
+        let Ok(slot) = queue.reserve().await else { return Ok(()) };
+        // A client that waits for a response is not idle.
+        let is_idle = || connection_memory.available_permits() == CONNECTION_KIB_MAX;
         let length = next_length(state, input, is_idle).await?;
         let Some(length) = length else { return Ok(()) };
-        let muted = tokio::time::timeout(state.options.connections_idle_max, guest.mute.over());
-        muted.await.map_err(|_| Unanswerable::Muted)?;
+        let muted = tokio::time::timeout(state.options.connections_idle_max, peer.mute.wait_until_unmuted());
+        muted.await.map_err(|_| RequestError::Muted)?;
         let number = frames::read_key(input, length).await?;
         let key = request::key(number, length)?;
         let weight = request::memory(key, length);
         let kib = request_memory::kib(weight);
-        let is_small = kib <= ALWAYS_KIB && is_idle();
-        let permits = u32::try_from(kib.min(KIB_MAX)).unwrap_or(u32::MAX);
-        let _own = own.clone().acquire_many_owned(permits).await.expect("nobody closes it");
-        let mut common = Vec::new();
+        let is_small = kib <= SMALL_REQUEST_KIB && is_idle();
+        let permits = u32::try_from(kib.min(CONNECTION_KIB_MAX)).unwrap_or(u32::MAX);
+        let _connection_permit = connection_memory
+            .clone()
+            .acquire_many_owned(permits)
+            .await
+            .expect("the semaphore is never closed");
+        let mut shared_permits = Vec::new();
         if !is_small {
-            common.push(state.memory.acquire(weight).await);
+            shared_permits.push(state.memory.acquire(weight).await);
         }
         let frame = frames::read_rest(input, number, length).await?;
-        let (context, request) = request::decode(server, &mut guest.caller, &guest.mute, key, frame)?;
-        let (reply, refused) = match (guest.renewal.stage(key, context.version, Instant::now()), request) {
-            (Stage::Over, _) => return Err(Unanswerable::Over),
-            (_, None) => (versions::unsupported(&context), None),
-            (Stage::Login(login), Some(request)) => {
-                let (reply, next) = entrance::answer(login, &guest.door, &context, request).await;
-                guest.go_on(reply, next)
-            }
-            (Stage::Request, Some(request)) => {
-                if waits_for_others(key) {
-                    common.clear();
+        let (context, request) = request::decode(server, &mut peer.caller, &peer.mute, key, frame)?;
+        let (reply, refused) =
+            match (peer.reauthentication.classify(key, context.version, Instant::now()), request) {
+                (RequestRole::SessionExpired, _) => return Err(RequestError::SessionExpired),
+                (_, None) => (versions::unsupported(&context), None),
+                (RequestRole::Login(login), Some(request)) => {
+                    let (reply, next) =
+                        authentication::handle_login_request(login, &peer.door, &context, request).await;
+                    peer.apply_login_step(reply, next)
                 }
-                common.extend(room_for_answers(state, &request)?);
-                (begin(context, request).await, None)
-            }
-        };
-        place.send(Begun { reply, common, _own });
+                (RequestRole::Request, Some(request)) => {
+                    if waits_for_other_members(key) {
+                        shared_permits.clear();
+                    }
+                    shared_permits.extend(reserve_response_memory(state, &request)?);
+                    (begin(context, request).await, None)
+                }
+            };
+        slot.send(InFlightRequest { reply, shared_permits, _connection_permit });
         if let Some(cause) = refused {
-            return Err(Unanswerable::Refused(cause));
+            return Err(RequestError::ReauthenticationFailed(cause));
         }
     }
 }
 
-impl Guest {
-    /// Takes note of what came of a request by which a client renews its session. Returns the answer, and why it was refused if it was.
-    fn go_on(&mut self, reply: Option<Reply>, next: Next) -> (Pending, Option<String>) {
+impl ConnectionState {
+    /// Applies the result of a re-authentication request. Returns the response, and the cause if the login
+    /// failed.
+    fn apply_login_step(
+        &mut self,
+        reply: Option<Reply>,
+        next: LoginAction,
+    ) -> (PendingReply, Option<String>) {
         let reply = reply.unwrap_or(Reply::Nothing);
         match next {
-            Next::Refuse(cause) => {
-                let late = async move {
-                    tokio::time::sleep(SETBACK).await;
+            LoginAction::Refuse(cause) => {
+                let delayed = async move {
+                    tokio::time::sleep(FAILED_LOGIN_DELAY).await;
                     reply
                 };
-                return (Box::pin(late), Some(cause));
+                return (Box::pin(delayed), Some(cause));
             }
-            Next::Enter(session) => {
-                self.caller.expires = session.ends;
-                self.renewal.renewed(session);
+            LoginAction::Accept(session) => {
+                self.caller.expires = session.expires;
+                self.reauthentication.renewed(session);
             }
-            Next::GoOn => {}
+            LoginAction::Continue => {}
         }
         (Box::pin(std::future::ready(reply)), None)
     }
 }
 
-/// The length of the next request; `None` when the client has hung up.
+/// The length of the next request; `None` when the client has disconnected.
 async fn next_length(
     state: &BrokerState,
     input: &mut (impl AsyncRead + Unpin),
     is_idle: impl Fn() -> bool,
-) -> Result<Option<usize>, Unanswerable> {
+) -> Result<Option<usize>, RequestError> {
     let mut next = std::pin::pin!(frames::read_length(input, state.options.max_request_bytes));
     loop {
         match tokio::time::timeout(state.options.connections_idle_max, &mut next).await {
             Ok(length) => return Ok(length?),
-            Err(_) if is_idle() => return Err(Unanswerable::Idle),
+            Err(_) if is_idle() => return Err(RequestError::Idle),
             Err(_) => {}
         }
     }
 }
 
-/// Whether the answer may have to wait for other members of a group: they must not find the memory taken by those who wait for them.
-fn waits_for_others(key: ApiKey) -> bool {
+/// Whether the response may wait for other members of a group. Such a request must not hold memory that those
+/// members need for theirs.
+fn waits_for_other_members(key: ApiKey) -> bool {
     matches!(key, ApiKey::JoinGroup | ApiKey::SyncGroup)
 }
 
-/// What a request to append takes beside its records, if that is much.
-fn room_for_answers(state: &BrokerState, request: &Request) -> Result<Option<MemoryPermit>, Unanswerable> {
+/// Reserves memory for the per-partition results of a Produce request with many partitions.
+fn reserve_response_memory(
+    state: &BrokerState,
+    request: &Request,
+) -> Result<Option<MemoryPermit>, RequestError> {
     let Request::Produce(request) = request else { return Ok(None) };
     let partitions: usize = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum();
-    if partitions <= ALWAYS_KIB {
+    if partitions <= SMALL_REQUEST_KIB {
         return Ok(None);
     }
-    state.memory.take_for_partitions(partitions).map(Some).ok_or(Unanswerable::TooMany(partitions))
+    state.memory.take_for_partitions(partitions).map(Some).ok_or(RequestError::TooManyPartitions(partitions))
 }
 
-/// Begins a request, when this broker knows what it names or is sure that there is no such thing. Appends wait for that in their
-/// order, and with them what the client has sent after them.
-pub async fn begin(context: Context, request: Request) -> Pending {
-    let is_known = names::are_known(&context.state.image(), &context.caller, &request);
+/// Starts a request once this broker knows the topics that it names, or has caught up and is sure that they
+/// don't exist. Produce waits for that in request order, and so delays the requests behind it.
+pub async fn begin(context: Context, request: Request) -> PendingReply {
+    let is_known = known_topics::are_known(&context.state.image(), &context.caller, &request);
     let request = match request {
         Request::Produce(request) => {
             if !is_known {
@@ -246,20 +270,20 @@ pub async fn begin(context: Context, request: Request) -> Pending {
     })
 }
 
-async fn answer(
+async fn write_responses(
     client: &str,
     mut output: impl AsyncWrite + Unpin,
-    mut begun: mpsc::Receiver<Begun>,
+    mut in_flight: mpsc::Receiver<InFlightRequest>,
     idle_max: Duration,
 ) {
-    while let Some(Begun { reply, common, _own }) = begun.recv().await {
+    while let Some(InFlightRequest { reply, shared_permits, _connection_permit }) = in_flight.recv().await {
         let reply = reply.await;
-        drop(common);
-        let (mut parts, _room) = match reply {
-            Reply::Send(pieces, room) => (Parts::from(pieces.into_vec()), room),
+        drop(shared_permits);
+        let (mut parts, _permit) = match reply {
+            Reply::Send(pieces, permit) => (BufferChain::from(pieces.into_vec()), permit),
             Reply::Nothing => continue,
             Reply::Close(refusal) => {
-                tracing::debug!(client, %refusal, "closing a Kafka client's connection: it does not wait for answers");
+                tracing::debug!(client, %refusal, "closing a Kafka client's connection: a request with acks=0 failed");
                 break;
             }
         };
@@ -268,36 +292,39 @@ async fn answer(
             return;
         }
     }
-    // The client may have hung up first.
+    // The client may have disconnected first.
     let _ = output.shutdown().await;
 }
 
-/// Sends an answer to a client that takes some of it within `patience`, again and again.
+/// Sends a response. Fails if the client reads nothing for as long as `timeout`.
 async fn send(
     output: &mut (impl AsyncWrite + Unpin),
-    parts: &mut Parts,
-    patience: Duration,
+    parts: &mut BufferChain,
+    timeout: Duration,
 ) -> io::Result<()> {
-    let unread = |_| io::Error::new(io::ErrorKind::TimedOut, "the client does not read its answers");
     while parts.has_remaining() {
-        if tokio::time::timeout(patience, output.write_buf(parts)).await.map_err(unread)?? == 0 {
+        if tokio::time::timeout(timeout, output.write_buf(parts)).await.map_err(timed_out)?? == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
     }
-    // What is encrypted may still be on its way.
-    tokio::time::timeout(patience, output.flush()).await.map_err(unread)?
+    // TLS may still have bytes in its buffer.
+    tokio::time::timeout(timeout, output.flush()).await.map_err(timed_out)?
 }
 
-/// Pieces that are sent one behind the other without being copied together.
-struct Parts(VecDeque<Bytes>);
+fn timed_out(_: tokio::time::error::Elapsed) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "the client does not read its responses")
+}
 
-impl From<Vec<Bytes>> for Parts {
+/// Buffers that are sent in sequence without being copied into one.
+struct BufferChain(VecDeque<Bytes>);
+
+impl From<Vec<Bytes>> for BufferChain {
     fn from(parts: Vec<Bytes>) -> Self {
         Self(parts.into())
     }
 }
 
-impl Buf for Parts {
+impl Buf for BufferChain {
     fn remaining(&self) -> usize {
         self.0.iter().map(Bytes::len).sum()
     }
@@ -320,6 +347,6 @@ impl Buf for Parts {
             bytes -= first.len();
             self.0.pop_front();
         }
-        assert_eq!(bytes, 0, "more was sent than there was");
+        assert_eq!(bytes, 0, "advanced past the end of the response");
     }
 }

@@ -1,4 +1,4 @@
-//! What the handler of a request works with, and what it returns.
+//! The context of a request's handler, and the reply that it returns.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -18,57 +18,51 @@ use crate::request_memory::{self, MemoryPermit};
 use crate::state::BrokerState;
 use crate::transactions::TransactionCoordinators;
 
-/// What an answer needs to know of its request.
 pub struct Context {
     pub state: Arc<BrokerState>,
     pub server: Arc<KafkaServer>,
-    /// Who asks.
     pub caller: Caller,
-    /// What.
     pub key: ApiKey,
-    /// In which version.
     pub version: i16,
-    /// What the client knows the request by.
     pub correlation_id: i32,
     /// The request's length, in bytes.
     pub length: usize,
-    /// How long the client has to wait after it.
+    /// How long the client must wait after this request.
     pub throttle: Throttle,
-    /// Memory that the answer takes, if it was counted.
+    /// The memory permit for the response, if one was taken.
     pub memory: Mutex<Option<MemoryPermit>>,
 }
 
 impl Context {
-    /// The consumer groups that are coordinated here.
+    /// The group coordinators on this broker.
     pub fn groups(&self) -> &Arc<GroupCoordinators> {
         &self.server.services.groups
     }
 
-    /// The transactions that are coordinated here.
+    /// The transaction coordinators on this broker.
     pub fn transactions(&self) -> &Arc<TransactionCoordinators> {
         &self.server.services.transactions
     }
 
-    /// Counts what the client uses of a quota. Returns whether that is too much: then it waits after the answer.
-    pub fn use_quota(&self, key: QuotaKey, amount: f64) -> bool {
+    /// Records usage against a quota. Returns whether it is exceeded: the client is then throttled after the
+    /// response.
+    pub fn record_usage(&self, key: QuotaKey, amount: f64) -> bool {
         let wait = self.caller.access.used(key, &self.caller, amount);
         self.throttle.add(wait);
         !wait.is_zero()
     }
 
-    /// Counts the time that the request took of a runtime's workers.
-    pub fn use_time(&self, spent: Duration) {
+    /// Records the time that the request took on the runtime's workers.
+    pub fn record_request_time(&self, spent: Duration) {
         // In percent of one worker.
-        self.use_quota(QuotaKey::RequestPercentage, spent.as_secs_f64() * 100.0);
+        self.record_usage(QuotaKey::RequestPercentage, spent.as_secs_f64() * 100.0);
     }
 
-    /// Lets a client create or delete partitions, unless earlier changes were too many. Those whose request is older than the version
-    /// `strict` do not know the error for that: they wait after their answers.
-    ///
-    /// # Errors
-    /// `THROTTLING_QUOTA_EXCEEDED`.
-    pub fn admit_change(&self, strict: i16) -> Result<(), Refusal> {
-        if self.version < strict {
+    /// Checks the controller mutation quota before partitions are created or deleted, and fails with
+    /// `THROTTLING_QUOTA_EXCEEDED`. Clients of versions below `strict_from` don't know that error: they are
+    /// throttled after the response instead.
+    pub fn admit_mutation(&self, strict_from: i16) -> Result<(), Refusal> {
+        if self.version < strict_from {
             return Ok(());
         }
         self.caller.access.admit_change(&self.caller, 0.0).map_err(|wait| {
@@ -79,18 +73,18 @@ impl Context {
         })
     }
 
-    /// Counts partitions that were created or deleted: not before, as what fails costs nothing.
-    pub fn changed(&self, strict: i16, partitions: usize) {
+    /// Records partitions after they were created or deleted: a failed change costs no quota.
+    pub fn record_mutation(&self, strict_from: i16, partitions: usize) {
         let wait = self.caller.access.record_change(&self.caller, partitions as f64);
-        if self.version < strict {
+        if self.version < strict_from {
             self.throttle.add(wait);
         }
     }
 
-    /// An answer, with error codes that its client handles. The client's wait begins with it, if there is one.
+    /// Encodes a response, with error codes that its client handles, and starts the throttle time, if any.
     pub fn reply(&self, body: &mut dyn Encode) -> Reply {
         body.map_errors(&mut |depth, number| match ErrorCode::from_number(number) {
-            Some(code) => handled_errors::sent(self.key, depth, code).number(),
+            Some(code) => handled_errors::client_code(self.key, depth, code).number(),
             None => number,
         });
         let wait = self.throttle.begin();
@@ -101,21 +95,21 @@ impl Context {
         Reply::Send(frame_response(self.key, self.version, self.correlation_id, body), permit)
     }
 
-    /// Keeps memory for a response until that is sent: as much of the permit as so many bytes take.
-    pub fn keep(&self, permit: Option<MemoryPermit>, bytes: usize) {
+    /// Shrinks the permit to `bytes` and holds it until the response is sent.
+    pub fn hold_memory(&self, permit: Option<MemoryPermit>, bytes: usize) {
         *self.memory.lock().unwrap_or_else(PoisonError::into_inner) = request_memory::shrink(permit, bytes);
     }
 }
 
-/// The end of a request.
+/// The outcome of a request.
 pub enum Reply {
-    /// Is sent, and takes memory until then.
+    /// A response, and the memory permit that is held until it is sent.
     Send(Pieces, Option<MemoryPermit>),
-    /// The client waits for none.
+    /// The client expects no response.
     Nothing,
-    /// The client waits for none, and is to learn that something is wrong.
+    /// The client expects no response: closing the connection is the only way to report the error.
     Close(Refusal),
 }
 
-/// A request under way.
-pub type Pending = Pin<Box<dyn Future<Output = Reply> + Send>>;
+/// A request in flight.
+pub type PendingReply = Pin<Box<dyn Future<Output = Reply> + Send>>;

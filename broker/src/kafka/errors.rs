@@ -1,14 +1,13 @@
-//! Maps refusals to Kafka's error codes. Which of them a client is sent, [`super::handled_errors`] decides.
+//! Maps refusals to Kafka's error codes. [`super::handled_errors`] decides which of them a client gets.
 
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Refusal};
 
-/// No error.
 pub const NONE: i16 = 0;
 
-/// The code of a refusal.
+/// The Kafka error code of a refusal.
 ///
-/// A full queue is no quota in Kafka's terms, and clients that know quotas as a matter of administrators give up on it: what
-/// they all try again, knowing that nothing was written, is a partition with too few replicas.
+/// A full queue is no quota in Kafka's terms, and clients that expect quota errors only for admin requests
+/// give up on that code. NOT_ENOUGH_REPLICAS is one that all clients retry, knowing that nothing was written.
 pub fn code(refusal: &Refusal) -> i16 {
     match refusal.code {
         ErrorCode::ThrottlingQuotaExceeded => ErrorCode::NotEnoughReplicas.number(),
@@ -16,16 +15,17 @@ pub fn code(refusal: &Refusal) -> i16 {
     }
 }
 
-/// The code and the words of what may have failed.
-pub fn told<T>(result: &Result<T, Refusal>) -> (i16, Option<String>) {
+/// The error code and message of a result.
+pub fn code_and_message<T>(result: &Result<T, Refusal>) -> (i16, Option<String>) {
     match result {
         Ok(_) => (NONE, None),
         Err(refusal) => (code(refusal), Some(refusal.message.clone())),
     }
 }
 
-/// The new leader of a partition, for clients that turn to it without asking for metadata (KIP-951). They need its epoch: without one, Java
-/// and franz-go ignore it, and librdkafka asks for metadata later than it would have.
+/// The new leader of a partition, for clients that switch to it without a metadata request (KIP-951). They
+/// need its epoch: without one, Java and franz-go ignore the hint, and librdkafka refreshes its metadata
+/// later than it otherwise would.
 pub fn new_leader(refusal: &Refusal) -> Option<(NodeId, LeaderEpoch)> {
     let has_moved = matches!(refusal.code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
     refusal.leader.filter(|_| has_moved).zip(refusal.leader_epoch)
@@ -37,7 +37,8 @@ mod tests {
 
     #[test]
     fn clients_are_sent_to_a_leader_whose_epoch_is_known() {
-        let (node, epoch) = (NodeId::new(2), LeaderEpoch::new(5));
+        let node = NodeId::new(2);
+        let epoch = LeaderEpoch::new(5);
         let refusal = Refusal::new(ErrorCode::NotLeaderOrFollower, "").with_leader(Some(node));
         assert_eq!(new_leader(&refusal), None);
         let refusal = Refusal { leader_epoch: Some(epoch), ..refusal };

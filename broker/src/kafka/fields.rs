@@ -1,13 +1,9 @@
-//! Numbers in fields of Kafka's messages as types of `model`, and back.
+//! Converts the numbers in Kafka's messages to and from the types of `model`.
 
-use vltava_model::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex, Refusal};
+use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Refusal};
 
 use crate::requests::read::Isolation;
 
-/// Which records a client wants to read.
-///
-/// # Errors
-/// When the number stands for nothing.
 pub fn isolation(level: i8) -> Result<Isolation, Refusal> {
     match level {
         0 => Ok(Isolation::ReadUncommitted),
@@ -19,21 +15,22 @@ pub fn isolation(level: i8) -> Result<Isolation, Refusal> {
     }
 }
 
-/// A partition's number, which Kafka's fields could have negative.
-///
-/// # Errors
-/// When it is.
+/// Fails for a negative index, which Kafka's field allows.
 pub fn partition(index: i32) -> Result<PartitionIndex, Refusal> {
-    let unknown = |_| Refusal::new(ErrorCode::UnknownTopicOrPartition, "no partition has a negative number");
-    u32::try_from(index).map(PartitionIndex::new).map_err(unknown)
+    u32::try_from(index).map(PartitionIndex::new).map_err(|_| {
+        Refusal::new(ErrorCode::UnknownTopicOrPartition, "a partition index must not be negative")
+    })
 }
 
-/// The leader epoch that a client believes in, if it says so.
+/// The leader epoch that a client expects; `None` if the field is negative.
 pub fn epoch(epoch: i32) -> Option<LeaderEpoch> {
     u32::try_from(epoch).ok().map(LeaderEpoch::new)
 }
 
-/// As Kafka's fields carry it.
-pub fn number(node: NodeId) -> i32 {
+pub fn offset(offset: Offset) -> i64 {
+    i64::try_from(offset.get()).unwrap_or(i64::MAX)
+}
+
+pub fn node_id(node: NodeId) -> i32 {
     i32::try_from(node.get()).unwrap_or(i32::MAX)
 }

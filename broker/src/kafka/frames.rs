@@ -1,5 +1,5 @@
-//! Takes requests off a stream: a length of four bytes, then that many. Memory grows with what has arrived, not with what was
-//! announced.
+//! Reads request frames from a stream: a four-byte length, then that many bytes. The buffer grows with the
+//! bytes received, not with the announced length.
 
 use std::io;
 use std::time::Duration;
@@ -7,43 +7,34 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// Room that is made at once for a request that has not arrived yet.
-const ROOM: usize = 64 * 1024;
+/// The most that is allocated ahead of the bytes received.
+const PREALLOCATION_MAX: usize = 64 * 1024;
 
-/// The shortest request: API, version and correlation id.
-const SHORTEST: usize = 8;
+/// The shortest request: API key, version and correlation id.
+const REQUEST_MIN: usize = 8;
 
-/// How long a request that has begun may stand still, and how slowly it may arrive beyond that.
-const STANDSTILL: Duration = Duration::from_secs(60);
-const BYTES_A_SECOND: u64 = 16 * 1024;
+/// The longest pause within a request, and the lowest transfer rate beyond that.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+const BYTES_PER_SECOND_MIN: u64 = 16 * 1024;
 
-/// Why a connection is closed.
+/// Why a frame could not be read; the connection is then closed.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    /// It broke, or ended within a request.
+    /// An I/O error, or the stream ended within a request.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Too long a request.
     #[error("a request of {length} bytes, socket.request.max.bytes is {max}")]
-    TooLong {
-        /// Its length.
-        length: u32,
-        /// The longest that is taken.
-        max: usize,
-    },
-    /// Too short a request.
-    #[error("a request of {0} bytes, which is none")]
+    TooLong { length: u32, max: usize },
+    #[error("a request of {0} bytes, which is too short")]
     TooShort(usize),
-    /// It began, and did not end.
     #[error("a request of {0} bytes that did not arrive in time")]
     Stalled(usize),
-    /// Another protocol.
     #[error("the client speaks {0} to a listener for Kafka's plain protocol")]
-    Foreign(&'static str),
+    WrongProtocol(&'static str),
 }
 
-/// What the first bytes of a request are, if they are no length that a Kafka client would send.
-fn foreign(first: [u8; 4]) -> Option<&'static str> {
+/// The protocol that the client speaks, if its first bytes are no length that a Kafka client would send.
+fn other_protocol(first: [u8; 4]) -> Option<&'static str> {
     match &first {
         [0x16, 0x03, 0x00..=0x04, _] => Some("TLS (security.protocol=SSL or SASL_SSL)"),
         b"GET " | b"POST" | b"PUT " | b"HEAD" | b"OPTI" | b"DELE" | b"CONN" => Some("HTTP"),
@@ -53,24 +44,21 @@ fn foreign(first: [u8; 4]) -> Option<&'static str> {
 }
 
 /// The length of the next request; `None` when the stream ended before one.
-///
-/// # Errors
-/// When it is not to be read.
 pub async fn read_length(
     stream: &mut (impl AsyncRead + Unpin),
     max: usize,
 ) -> Result<Option<usize>, FrameError> {
     let mut first = [0; 4];
-    let mut had = 0;
-    while had < first.len() {
-        match stream.read(&mut first[had..]).await? {
-            0 if had == 0 => return Ok(None),
+    let mut filled = 0;
+    while filled < first.len() {
+        match stream.read(&mut first[filled..]).await? {
+            0 if filled == 0 => return Ok(None),
             0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
-            more => had += more,
+            more => filled += more,
         }
     }
-    if let Some(protocol) = foreign(first) {
-        return Err(FrameError::Foreign(protocol));
+    if let Some(protocol) = other_protocol(first) {
+        return Err(FrameError::WrongProtocol(protocol));
     }
     let length = u32::from_be_bytes(first);
     match usize::try_from(length) {
@@ -79,29 +67,24 @@ pub async fn read_length(
     }
 }
 
-/// The number of the API, with which a request of that length begins.
-///
-/// # Errors
-/// When there is none.
+/// Reads the API key at the start of a request.
 pub async fn read_key(stream: &mut (impl AsyncRead + Unpin), length: usize) -> Result<i16, FrameError> {
-    if length < SHORTEST {
+    if length < REQUEST_MIN {
         return Err(FrameError::TooShort(length));
     }
-    let key = tokio::time::timeout(STANDSTILL, stream.read_i16()).await;
+    let key = tokio::time::timeout(STALL_TIMEOUT, stream.read_i16()).await;
     Ok(key.map_err(|_| FrameError::Stalled(length))??)
 }
 
-/// The whole request, of which the key has been read.
-///
-/// # Errors
-/// When the stream ends before, or goes on too slowly.
+/// Reads the rest of a request after its API key, and returns the whole frame. Fails if the stream ends early
+/// or is too slow.
 pub async fn read_rest(
     stream: &mut (impl AsyncRead + Unpin),
     key: i16,
     length: usize,
 ) -> Result<Bytes, FrameError> {
-    let patience = STANDSTILL + Duration::from_secs(length as u64 / BYTES_A_SECOND);
-    let arrived = tokio::time::timeout(patience, read_body(stream, key, length)).await;
+    let timeout = STALL_TIMEOUT + Duration::from_secs(length as u64 / BYTES_PER_SECOND_MIN);
+    let arrived = tokio::time::timeout(timeout, read_body(stream, key, length)).await;
     arrived.map_err(|_| FrameError::Stalled(length))?
 }
 
@@ -110,14 +93,14 @@ async fn read_body(
     key: i16,
     length: usize,
 ) -> Result<Bytes, FrameError> {
-    let mut body = BytesMut::with_capacity(length.min(ROOM));
+    let mut body = BytesMut::with_capacity(length.min(PREALLOCATION_MAX));
     body.put_i16(key);
     while body.len() < length {
         if body.len() == body.capacity() {
-            body.reserve((length - body.len()).min(body.len().max(ROOM)));
+            body.reserve((length - body.len()).min(body.len().max(PREALLOCATION_MAX)));
         }
         let left = (length - body.len()) as u64;
-        let more = tokio::time::timeout(STANDSTILL, (&mut *stream).take(left).read_buf(&mut body)).await;
+        let more = tokio::time::timeout(STALL_TIMEOUT, (&mut *stream).take(left).read_buf(&mut body)).await;
         if more.map_err(|_| FrameError::Stalled(length))?? == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
@@ -142,9 +125,9 @@ mod tests {
         assert!(matches!(first(b"\0\0").await, Err(FrameError::Io(_))));
         assert!(matches!(first(b"\0\0\x03\xe9").await, Err(FrameError::TooLong { length: 1001, .. })));
         assert!(matches!(first(b"\xff\xff\xff\xff").await, Err(FrameError::TooLong { .. })));
-        let said = |error: Result<_, FrameError>| error.unwrap_err().to_string();
-        assert!(said(first(b"\x16\x03\x01\x02").await).contains("speaks TLS"));
-        assert!(said(first(b"GET /topics HTTP/1.1").await).contains("speaks HTTP"));
+        let message = |error: Result<_, FrameError>| error.unwrap_err().to_string();
+        assert!(message(first(b"\x16\x03\x01\x02").await).contains("speaks TLS"));
+        assert!(message(first(b"GET /topics HTTP/1.1").await).contains("speaks HTTP"));
     }
 
     #[tokio::test]
@@ -154,7 +137,7 @@ mod tests {
             let key = read_key(&mut stream, length).await?;
             read_rest(&mut stream, key, length).await
         }
-        let long = vec![7; 3 * ROOM + 1];
+        let long = vec![7; 3 * PREALLOCATION_MAX + 1];
         assert_eq!(whole(&long, long.len()).await.unwrap(), long);
         assert!(matches!(whole(&long, long.len() + 1).await, Err(FrameError::Io(_))));
         assert_eq!(whole(b"abcdefghi", 8).await.unwrap(), b"abcdefgh"[..]);
@@ -162,10 +145,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_that_stops_in_its_middle_is_given_up() {
-        let (mut here, mut there) = tokio::io::duplex(100);
-        there.write_all(b"abcdefgh").await.unwrap();
-        let key = read_key(&mut here, 9).await.unwrap();
-        assert!(matches!(read_rest(&mut here, key, 9).await, Err(FrameError::Stalled(9))));
+    async fn a_request_that_stalls_times_out() {
+        let (mut server, mut client) = tokio::io::duplex(100);
+        client.write_all(b"abcdefgh").await.unwrap();
+        let key = read_key(&mut server, 9).await.unwrap();
+        assert!(matches!(read_rest(&mut server, key, 9).await, Err(FrameError::Stalled(9))));
     }
 }

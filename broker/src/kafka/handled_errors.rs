@@ -1,8 +1,9 @@
 //! The error codes that Kafka's clients handle, by API.
 //!
-//! A code that means "try again" for one API ends the client of another: Java's consumer, for example, throws an `IllegalStateException` out of
-//! `poll()` when Fetch says LEADER_NOT_AVAILABLE. So every response passes [`sent`], which knows what the clients of each API try again: read
-//! from the handlers in Kafka's own clients, and librdkafka's where these are stricter.
+//! A code that is retriable for one API is fatal for another: Java's consumer, for example, throws an
+//! `IllegalStateException` out of `poll()` when Fetch returns LEADER_NOT_AVAILABLE. So every response passes
+//! through [`client_code`], which knows what the clients of each API retry. The lists come from the handlers
+//! in Kafka's own clients, and from librdkafka's where these are stricter.
 
 use vltava_kafka::ApiKey;
 use vltava_model::ErrorClass;
@@ -17,17 +18,17 @@ use vltava_model::ErrorCode::{
     UnknownTopicId, UnknownTopicOrPartition, UnstableOffsetCommit,
 };
 
-/// The errors that pass, as the clients of an API know them.
-struct Passing {
-    /// Those that clients try again, or show as the state of what they asked for.
+/// The transient errors that the clients of an API know.
+struct RetriableErrors {
+    /// Those that clients retry, or report as the state of a resource.
     known: &'static [ErrorCode],
-    /// What they are told in place of others: nothing was done, and they try again.
-    other: ErrorCode,
+    /// Sent in place of any other transient error: nothing was done, and clients retry.
+    fallback: ErrorCode,
 }
 
-/// `depth` is 0 for a code about all that was asked for.
-fn passing(key: ApiKey, depth: usize) -> Passing {
-    let (known, other): (&[_], _) = match key {
+/// `depth` is 0 for a code about the whole request.
+fn retriable_errors(key: ApiKey, depth: usize) -> RetriableErrors {
+    let (known, fallback): (&[_], _) = match key {
         ApiKey::Produce => (
             &[
                 UnknownTopicOrPartition,
@@ -46,7 +47,7 @@ fn passing(key: ApiKey, depth: usize) -> Passing {
             &[FetchSessionIdNotFound, InvalidFetchSessionEpoch, FetchSessionTopicIdError],
             FetchSessionIdNotFound,
         ),
-        ApiKey::Fetch => (FETCHED, NotLeaderOrFollower),
+        ApiKey::Fetch => (FETCH_PARTITION_ERRORS, NotLeaderOrFollower),
         ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch => (
             &[
                 UnknownTopicOrPartition,
@@ -77,13 +78,13 @@ fn passing(key: ApiKey, depth: usize) -> Passing {
             ],
             LeaderNotAvailable,
         ),
-        _ => return passing_of_coordinator(key, depth).unwrap_or_else(|| passing_of_controller(key)),
+        _ => return coordinator_errors(key, depth).unwrap_or_else(|| controller_errors(key)),
     };
-    Passing { known, other }
+    RetriableErrors { known, fallback }
 }
 
-/// All that Java's consumer handles when it comes with a partition: it takes any other code for a fault of the client.
-const FETCHED: &[ErrorCode] = &[
+/// All that Java's consumer handles for a partition: it treats any other code as a bug in the client.
+const FETCH_PARTITION_ERRORS: &[ErrorCode] = &[
     OffsetOutOfRange,
     CorruptMessage,
     UnknownTopicOrPartition,
@@ -98,12 +99,12 @@ const FETCHED: &[ErrorCode] = &[
     UnknownServerError,
 ];
 
-fn passing_of_coordinator(key: ApiKey, depth: usize) -> Option<Passing> {
-    const LOADS: ErrorCode = CoordinatorLoadInProgress;
-    let (known, other): (&[_], _) = match key {
+fn coordinator_errors(key: ApiKey, depth: usize) -> Option<RetriableErrors> {
+    const LOADING: ErrorCode = CoordinatorLoadInProgress;
+    let (known, fallback): (&[_], _) = match key {
         ApiKey::FindCoordinator => (&[CoordinatorNotAvailable], CoordinatorNotAvailable),
-        ApiKey::ListGroups | ApiKey::ListTransactions => (&[LOADS, CoordinatorNotAvailable], LOADS),
-        // In a rebalance, members do not wait for a coordinator that loads the group: they look for it, and join again.
+        ApiKey::ListGroups | ApiKey::ListTransactions => (&[LOADING, CoordinatorNotAvailable], LOADING),
+        // In a rebalance, members don't wait for a loading coordinator: they look it up again and rejoin.
         ApiKey::SyncGroup | ApiKey::Heartbeat => (&[CoordinatorNotAvailable, NotCoordinator], NotCoordinator),
         ApiKey::JoinGroup
         | ApiKey::LeaveGroup
@@ -111,11 +112,11 @@ fn passing_of_coordinator(key: ApiKey, depth: usize) -> Option<Passing> {
         | ApiKey::DeleteGroups
         | ApiKey::ConsumerGroupHeartbeat
         | ApiKey::ConsumerGroupDescribe => {
-            (&[LOADS, CoordinatorNotAvailable, NotCoordinator], NotCoordinator)
+            (&[LOADING, CoordinatorNotAvailable, NotCoordinator], NotCoordinator)
         }
         ApiKey::OffsetCommit => (
             &[
-                LOADS,
+                LOADING,
                 CoordinatorNotAvailable,
                 NotCoordinator,
                 UnknownTopicOrPartition,
@@ -125,48 +126,48 @@ fn passing_of_coordinator(key: ApiKey, depth: usize) -> Option<Passing> {
             ],
             NotCoordinator,
         ),
-        // Codes about a group stand higher than those about its partitions.
+        // Codes about a group are less deeply nested than those about its partitions.
         ApiKey::OffsetFetch if depth < 2 => {
-            (&[LOADS, CoordinatorNotAvailable, NotCoordinator, StaleMemberEpoch], NotCoordinator)
+            (&[LOADING, CoordinatorNotAvailable, NotCoordinator, StaleMemberEpoch], NotCoordinator)
         }
         ApiKey::OffsetFetch => {
             (&[UnknownTopicOrPartition, UnknownTopicId, UnstableOffsetCommit], UnstableOffsetCommit)
         }
         ApiKey::OffsetDelete => {
-            (&[LOADS, CoordinatorNotAvailable, NotCoordinator, UnknownTopicOrPartition], NotCoordinator)
+            (&[LOADING, CoordinatorNotAvailable, NotCoordinator, UnknownTopicOrPartition], NotCoordinator)
         }
         ApiKey::TxnOffsetCommit => (
             &[
-                LOADS,
+                LOADING,
                 CoordinatorNotAvailable,
                 NotCoordinator,
                 UnknownTopicOrPartition,
                 UnknownTopicId,
                 RequestTimedOut,
             ],
-            LOADS,
+            LOADING,
         ),
         ApiKey::AddPartitionsToTxn => (
             &[
-                LOADS,
+                LOADING,
                 CoordinatorNotAvailable,
                 NotCoordinator,
                 ConcurrentTransactions,
                 UnknownTopicOrPartition,
             ],
-            LOADS,
+            LOADING,
         ),
         ApiKey::InitProducerId | ApiKey::AddOffsetsToTxn | ApiKey::EndTxn => {
-            (&[LOADS, CoordinatorNotAvailable, NotCoordinator, ConcurrentTransactions], LOADS)
+            (&[LOADING, CoordinatorNotAvailable, NotCoordinator, ConcurrentTransactions], LOADING)
         }
-        ApiKey::DescribeTransactions => (&[LOADS, CoordinatorNotAvailable, NotCoordinator], LOADS),
+        ApiKey::DescribeTransactions => (&[LOADING, CoordinatorNotAvailable, NotCoordinator], LOADING),
         _ => return None,
     };
-    Some(Passing { known, other })
+    Some(RetriableErrors { known, fallback })
 }
 
-fn passing_of_controller(key: ApiKey) -> Passing {
-    let (known, other): (&[_], _) = match key {
+fn controller_errors(key: ApiKey) -> RetriableErrors {
+    let (known, fallback): (&[_], _) = match key {
         ApiKey::CreateTopics | ApiKey::DeleteTopics | ApiKey::CreatePartitions => (
             &[
                 NotController,
@@ -192,24 +193,24 @@ fn passing_of_controller(key: ApiKey) -> Passing {
         | ApiKey::AlterUserScramCredentials => {
             (&[NotController, RequestTimedOut, UnknownTopicOrPartition], NotController)
         }
-        // Nothing is tried again on a connection that is being opened.
+        // Nothing is retried while a connection is being set up.
         ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => (&[], UnknownServerError),
         ApiKey::DescribeLogDirs => (&[RequestTimedOut, KafkaStorageError], RequestTimedOut),
-        // Of these, clients show every error. This one says that another attempt may help.
+        // Clients report every error of these APIs. This one says that a retry may help.
         _ => (&[RequestTimedOut, UnknownTopicOrPartition, BrokerIdNotRegistered], RequestTimedOut),
     };
-    Passing { known, other }
+    RetriableErrors { known, fallback }
 }
 
-/// The code that a client is sent for an error. One that it would try again with success must not end it; final ones it shows as they are.
-/// `depth` is as for [`map_errors`](vltava_kafka::Encode::map_errors).
-pub fn sent(key: ApiKey, depth: usize, code: ErrorCode) -> ErrorCode {
-    let Passing { known, other } = passing(key, depth);
+/// The code to send for an error. A retriable error must not be fatal to the client; final ones are sent
+/// unchanged. `depth` is as for [`map_errors`](vltava_kafka::Encode::map_errors).
+pub fn client_code(key: ApiKey, depth: usize, code: ErrorCode) -> ErrorCode {
+    let RetriableErrors { known, fallback } = retriable_errors(key, depth);
     match code {
         code if known.contains(&code) => code,
-        // Of transactions, clients know the older protocol's word only.
+        // For transactions, clients know only the classic protocol's code.
         StaleMemberEpoch if key == ApiKey::TxnOffsetCommit => ErrorCode::IllegalGeneration,
-        code if code.class() != ErrorClass::GiveUp => other,
+        code if code.class() != ErrorClass::GiveUp => fallback,
         _ if key == ApiKey::Fetch && depth > 0 => UnknownServerError,
         code => code,
     }
@@ -227,29 +228,41 @@ mod tests {
     fn clients_are_sent_only_what_they_handle() {
         for key in SERVED {
             for depth in DEPTHS {
-                let Passing { known, other } = passing(*key, depth);
-                assert!(known.contains(&other) || other == UnknownServerError, "{}: {other}", key.name());
+                let RetriableErrors { known, fallback } = retriable_errors(*key, depth);
+                assert!(
+                    known.contains(&fallback) || fallback == UnknownServerError,
+                    "{}: {fallback}",
+                    key.name()
+                );
                 for code in ErrorCode::ALL {
-                    let sent = sent(*key, depth, *code);
+                    let client_code = client_code(*key, depth, *code);
                     let is_final =
-                        sent.class() == ErrorClass::GiveUp && (*key != ApiKey::Fetch || depth == 0);
-                    assert!(known.contains(&sent) || is_final, "{} {depth}: {code} as {sent}", key.name());
-                    let stays = code.class() == ErrorClass::GiveUp || sent != UnknownServerError;
-                    assert!(stays || known.is_empty(), "{}: {code} passes, and ends the client", key.name());
+                        client_code.class() == ErrorClass::GiveUp && (*key != ApiKey::Fetch || depth == 0);
+                    assert!(
+                        known.contains(&client_code) || is_final,
+                        "{} {depth}: {code} as {client_code}",
+                        key.name()
+                    );
+                    let is_kept = code.class() == ErrorClass::GiveUp || client_code != UnknownServerError;
+                    assert!(
+                        is_kept || known.is_empty(),
+                        "{}: {code} is transient, but fatal to the client",
+                        key.name()
+                    );
                 }
             }
         }
     }
 
     #[test]
-    fn a_cluster_without_a_controller_ends_no_client() {
-        let told = |key| sent(key, 2, BrokerNotAvailable);
-        assert_eq!(told(ApiKey::InitProducerId), CoordinatorLoadInProgress);
-        assert_eq!(told(ApiKey::OffsetCommit), NotCoordinator);
-        assert_eq!(told(ApiKey::CreateTopics), NotController);
-        assert_eq!(told(ApiKey::DescribeQuorum), RequestTimedOut);
-        assert_eq!(sent(ApiKey::OffsetCommit, 2, LeaderNotAvailable), NotCoordinator);
-        assert_eq!(sent(ApiKey::Fetch, 2, LeaderNotAvailable), NotLeaderOrFollower);
-        assert_eq!(sent(ApiKey::Fetch, 2, ErrorCode::InvalidRequest), UnknownServerError);
+    fn a_missing_controller_is_fatal_to_no_client() {
+        let code_for = |key| client_code(key, 2, BrokerNotAvailable);
+        assert_eq!(code_for(ApiKey::InitProducerId), CoordinatorLoadInProgress);
+        assert_eq!(code_for(ApiKey::OffsetCommit), NotCoordinator);
+        assert_eq!(code_for(ApiKey::CreateTopics), NotController);
+        assert_eq!(code_for(ApiKey::DescribeQuorum), RequestTimedOut);
+        assert_eq!(client_code(ApiKey::OffsetCommit, 2, LeaderNotAvailable), NotCoordinator);
+        assert_eq!(client_code(ApiKey::Fetch, 2, LeaderNotAvailable), NotLeaderOrFollower);
+        assert_eq!(client_code(ApiKey::Fetch, 2, ErrorCode::InvalidRequest), UnknownServerError);
     }
 }

@@ -1,4 +1,5 @@
-//! Metadata and DescribeTopicPartitions: brokers, topics and leaders, under the addresses of the listener that is asked.
+//! Metadata and DescribeTopicPartitions: brokers, topics and leaders, with the addresses of the client's
+//! listener.
 
 use std::collections::BTreeSet;
 
@@ -18,73 +19,71 @@ use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal, TopicId, topic_na
 use vltava_proto::v1::{self, CreateTopicsRequest, NewTopic};
 use vltava_transport::client_log;
 
+use super::authorized_operations;
 use super::context::Context;
 use super::errors::{self, NONE};
-use super::fields::number;
-use super::rights;
+use super::fields::node_id;
 use crate::requests::{Caller, Operation, Resource, TopicRef, admin, may, target};
 
-/// The most partitions that one answer describes.
+/// The most partitions in one DescribeTopicPartitions response.
 const PARTITIONS_MAX: usize = 2000;
 
-/// No client of Metadata knows an error for too many new topics.
+/// No version of Metadata has an error for the mutation quota.
 const NEVER_STRICT: i16 = i16::MAX;
 
-/// Clients that ask for Metadata in this version or a later one know the error LISTENER_NOT_FOUND.
+/// The first version of Metadata whose clients know LISTENER_NOT_FOUND.
 const KNOWS_LISTENERS: i16 = 6;
 
-/// A broker as clients of a listener reach it.
-pub struct Node {
-    /// Its number.
+/// A broker's address on one listener.
+pub struct BrokerEndpoint {
     pub id: i32,
-    /// Its host there.
     pub host: String,
-    /// Its port there.
     pub port: i32,
-    /// Its rack.
     pub rack: Option<String>,
 }
 
-impl Node {
+impl BrokerEndpoint {
     /// `None` for a broker without that listener.
     pub fn new(broker: &BrokerImage, listener: &str) -> Option<Self> {
         let endpoint = broker.endpoint(listener)?;
-        let (host, port, rack) = (endpoint.host.clone(), endpoint.port.into(), broker.rack.clone());
-        Some(Self { id: number(broker.node_id), host, port, rack })
+        let host = endpoint.host.clone();
+        let port = endpoint.port.into();
+        let rack = broker.rack.clone();
+        Some(Self { id: node_id(broker.node_id), host, port, rack })
     }
 }
 
-impl From<Node> for produce_response::NodeEndpoint {
-    fn from(node: Node) -> Self {
+impl From<BrokerEndpoint> for produce_response::NodeEndpoint {
+    fn from(node: BrokerEndpoint) -> Self {
         Self { node_id: node.id, host: node.host, port: node.port, rack: node.rack }
     }
 }
 
-impl From<Node> for fetch_response::NodeEndpoint {
-    fn from(node: Node) -> Self {
+impl From<BrokerEndpoint> for fetch_response::NodeEndpoint {
+    fn from(node: BrokerEndpoint) -> Self {
         Self { node_id: node.id, host: node.host, port: node.port, rack: node.rack }
     }
 }
 
-/// Where these brokers are, each once.
-pub fn endpoints(context: &Context, nodes: &[NodeId]) -> impl Iterator<Item = Node> {
+/// The addresses of these brokers, without duplicates.
+pub fn endpoints(context: &Context, nodes: &[NodeId]) -> impl Iterator<Item = BrokerEndpoint> {
     let image = context.state.image();
     let nodes: BTreeSet<_> = nodes.iter().copied().collect();
     let listener = context.caller.listener.clone();
-    nodes.into_iter().filter_map(move |node| Node::new(image.broker(node)?, &listener))
+    nodes.into_iter().filter_map(move |node| BrokerEndpoint::new(image.broker(node)?, &listener))
 }
 
-/// Answers from the visible image; makes topics that are asked for by name, if the cluster is configured so. What the caller may not
-/// describe looks the same whether it exists or not.
-pub async fn answer(context: &Context, request: MetadataRequest) -> MetadataResponse {
+/// Responds from the published image, after auto-creating the named topics if the cluster allows that. A
+/// topic that the caller may not describe looks the same whether it exists or not.
+pub async fn handle(context: &Context, request: MetadataRequest) -> MetadataResponse {
     let caller = &context.caller;
     let wants_all = match &request.topics {
         None => true,
         Some(topics) => topics.is_empty() && context.version == 0,
     };
-    let asked = request.topics.unwrap_or_default();
+    let requested = request.topics.unwrap_or_default();
     let forbidden = match request.allow_auto_topic_creation {
-        true => create_missing(context, &asked).await,
+        true => create_missing(context, &requested).await,
         false => BTreeSet::new(),
     };
     let image = context.state.image();
@@ -92,18 +91,18 @@ pub async fn answer(context: &Context, request: MetadataRequest) -> MetadataResp
         let may_see = |topic: &&std::sync::Arc<TopicImage>| may_describe(caller, &topic.name);
         image.topics().filter(may_see).map(|topic| describe(context, &image, topic)).collect()
     } else {
-        asked.into_iter().map(|topic| named(context, &image, topic, &forbidden)).collect()
+        requested.into_iter().map(|topic| requested_topic(context, &image, topic, &forbidden)).collect()
     };
     if request.include_topic_authorized_operations {
         for topic in topics.iter_mut().filter(|topic| topic.error_code == NONE) {
             let name = topic.name.as_deref().unwrap_or_default();
-            topic.topic_authorized_operations = rights::to_topic(caller, name);
+            topic.topic_authorized_operations = authorized_operations::for_topic(caller, name);
         }
     }
     MetadataResponse {
         brokers: image
             .live_brokers()
-            .filter_map(|broker| Node::new(broker, &context.caller.listener))
+            .filter_map(|broker| BrokerEndpoint::new(broker, &context.caller.listener))
             .map(|node| MetadataResponseBroker {
                 node_id: node.id,
                 host: node.host,
@@ -112,12 +111,12 @@ pub async fn answer(context: &Context, request: MetadataRequest) -> MetadataResp
             })
             .collect(),
         cluster_id: Some(context.state.cluster_id().to_string()),
-        // Each broker passes on what only a controller can do, so clients need no other one.
-        controller_id: number(context.state.node_id),
+        // Every broker forwards admin requests to the controller, so clients need no other one.
+        controller_id: node_id(context.state.node_id),
         topics,
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
-            true => rights::to_cluster(caller),
-            false => rights::UNASKED,
+            true => authorized_operations::for_cluster(caller),
+            false => authorized_operations::OMITTED,
         },
         ..MetadataResponse::default()
     }
@@ -127,17 +126,17 @@ fn may_describe(caller: &Caller, topic: &str) -> bool {
     may(caller, Operation::Describe, &Resource::Topic(topic))
 }
 
-/// Returns the names of topics that the caller may not create.
-async fn create_missing(context: &Context, asked: &[MetadataRequestTopic]) -> BTreeSet<String> {
+/// Auto-creates topics. Returns the names of those that the caller may not create.
+async fn create_missing(context: &Context, requested: &[MetadataRequestTopic]) -> BTreeSet<String> {
     let mut forbidden = BTreeSet::new();
     let state = &context.state;
     let image = state.image();
     let file = |name: &str| state.options.static_configs.get(name).map(String::as_str);
-    let is_wanted = image.cluster_config(&file).is_ok_and(|config| config.auto_create_topics);
-    if !is_wanted || state.check_current(&image).is_err() {
+    let is_enabled = image.cluster_config(&file).is_ok_and(|config| config.auto_create_topics);
+    if !is_enabled || state.check_current(&image).is_err() {
         return forbidden;
     }
-    let names = asked.iter().filter_map(|topic| topic.name.as_deref());
+    let names = requested.iter().filter_map(|topic| topic.name.as_deref());
     let missing = names.filter(|name| {
         may_describe(&context.caller, name)
             && image.topic_named(name).is_none()
@@ -155,20 +154,17 @@ async fn create_missing(context: &Context, asked: &[MetadataRequestTopic]) -> BT
     );
     match created.await {
         Ok(response) => {
-            let failed = |topic: &v1::CreatedTopic, code: ErrorCode| {
-                topic.error.as_ref().is_some_and(|error| error.code == i32::from(code.number()))
-            };
-            if response.topics.iter().any(|topic| failed(topic, ErrorCode::TopicAlreadyExists)) {
-                // Another broker's client was faster.
+            if response.topics.iter().any(|topic| has_error(topic, ErrorCode::TopicAlreadyExists)) {
+                // A client of another broker created it first.
                 state.read_index.catch_up().await;
             }
             let created = response.topics.iter().filter(|topic| topic.error.is_none());
-            context.changed(NEVER_STRICT, created.map(|topic| topic.partition_count as usize).sum());
+            context.record_mutation(NEVER_STRICT, created.map(|topic| topic.partition_count as usize).sum());
             for topic in response.topics {
                 match &topic.error {
                     None => tracing::info!(topic = topic.name, "created on first use"),
                     // It is in the audit log.
-                    Some(_) if failed(&topic, ErrorCode::TopicAuthorizationFailed) => {
+                    Some(_) if has_error(&topic, ErrorCode::TopicAuthorizationFailed) => {
                         forbidden.insert(topic.name);
                     }
                     Some(error) => {
@@ -192,14 +188,18 @@ async fn create_missing(context: &Context, asked: &[MetadataRequestTopic]) -> BT
     forbidden
 }
 
-fn named(
+fn has_error(topic: &v1::CreatedTopic, code: ErrorCode) -> bool {
+    topic.error.as_ref().is_some_and(|error| error.code == i32::from(code.number()))
+}
+
+fn requested_topic(
     context: &Context,
     image: &Image,
-    asked: MetadataRequestTopic,
+    requested: MetadataRequestTopic,
     forbidden: &BTreeSet<String>,
 ) -> MetadataResponseTopic {
-    let id = TopicId::from_slice(&asked.topic_id).filter(|_| asked.topic_id != [0; 16]);
-    let name = asked.name.unwrap_or_default();
+    let id = TopicId::from_slice(&requested.topic_id).filter(|_| requested.topic_id != [0; 16]);
+    let name = requested.name.unwrap_or_default();
     match find(context, image, TopicRef { id, name: &name }) {
         Ok(topic) => describe(context, image, topic),
         Err(refusal) => MetadataResponseTopic {
@@ -208,7 +208,7 @@ fn named(
                 false => errors::code(&refusal),
             },
             name: if id.is_some() && name.is_empty() { None } else { Some(name) },
-            topic_id: asked.topic_id,
+            topic_id: requested.topic_id,
             ..MetadataResponseTopic::default()
         },
     }
@@ -217,14 +217,14 @@ fn named(
 fn find<'a>(
     context: &Context,
     image: &'a Image,
-    asked: TopicRef<'_>,
+    requested: TopicRef<'_>,
 ) -> Result<&'a std::sync::Arc<TopicImage>, Refusal> {
-    if asked.id.is_none()
-        && let Err(error) = topic_name::validate(asked.name)
+    if requested.id.is_none()
+        && let Err(error) = topic_name::validate(requested.name)
     {
         return Err(Refusal::new(ErrorCode::InvalidTopicException, error.to_string()));
     }
-    target::topic(&context.state, image, &context.caller, Operation::Describe, asked)
+    target::topic(&context.state, image, &context.caller, Operation::Describe, requested)
 }
 
 fn describe(context: &Context, image: &Image, topic: &TopicImage) -> MetadataResponseTopic {
@@ -236,14 +236,15 @@ fn describe(context: &Context, image: &Image, topic: &TopicImage) -> MetadataRes
         partitions: topic
             .partitions()
             .map(|(index, partition)| {
-                let Facts { error_code, leader_id, leader_epoch, offline } = facts(context, image, partition);
+                let PartitionStatus { error_code, leader_id, leader_epoch, offline } =
+                    partition_status(context, image, partition);
                 MetadataResponsePartition {
                     error_code,
                     partition_index: index.get() as i32,
                     leader_id,
                     leader_epoch,
-                    replica_nodes: numbers(&partition.replicas),
-                    isr_nodes: numbers(&partition.isr),
+                    replica_nodes: node_ids(&partition.replicas),
+                    isr_nodes: node_ids(&partition.isr),
                     offline_replicas: offline,
                 }
             })
@@ -252,18 +253,18 @@ fn describe(context: &Context, image: &Image, topic: &TopicImage) -> MetadataRes
     }
 }
 
-fn numbers(nodes: &[NodeId]) -> Vec<i32> {
-    nodes.iter().copied().map(number).collect()
+fn node_ids(nodes: &[NodeId]) -> Vec<i32> {
+    nodes.iter().copied().map(node_id).collect()
 }
 
-struct Facts {
+struct PartitionStatus {
     error_code: i16,
     leader_id: i32,
     leader_epoch: i32,
     offline: Vec<i32>,
 }
 
-/// A leader that has no address on the listener that is asked is none for this client.
+/// A leader without an address on the client's listener counts as unavailable.
 fn leader(context: &Context, image: &Image, partition: &PartitionImage) -> Result<NodeId, ErrorCode> {
     let leader = partition.leader.ok_or(ErrorCode::LeaderNotAvailable)?;
     let knows_listeners = context.key != ApiKey::Metadata || context.version >= KNOWS_LISTENERS;
@@ -274,21 +275,21 @@ fn leader(context: &Context, image: &Image, partition: &PartitionImage) -> Resul
     }
 }
 
-fn facts(context: &Context, image: &Image, partition: &PartitionImage) -> Facts {
+fn partition_status(context: &Context, image: &Image, partition: &PartitionImage) -> PartitionStatus {
     let is_offline = |node: &&NodeId| {
         let broker = image.broker(**node).filter(|broker| broker.state != BrokerState::Fenced);
         broker.is_none_or(|broker| !broker.serves_directory(partition.directory_of(**node)))
     };
     let leader = leader(context, image, partition);
-    Facts {
+    PartitionStatus {
         error_code: leader.map_or_else(ErrorCode::number, |_| NONE),
-        leader_id: leader.map_or(-1, number),
+        leader_id: leader.map_or(-1, node_id),
         leader_epoch: partition.leader_epoch.get() as i32,
-        offline: partition.replicas.iter().filter(is_offline).copied().map(number).collect(),
+        offline: partition.replicas.iter().filter(is_offline).copied().map(node_id).collect(),
     }
 }
 
-/// Describes partitions, as many as one answer may have; the cursor says where the next one goes on.
+/// Describes one page of partitions; the cursor says where the next page starts.
 pub async fn partitions(
     context: &Context,
     request: DescribeTopicPartitionsRequest,
@@ -302,7 +303,8 @@ pub async fn partitions(
     };
     names.sort_unstable();
     names.dedup();
-    let mut left = usize::try_from(request.response_partition_limit).unwrap_or(1).clamp(1, PARTITIONS_MAX);
+    let mut remaining =
+        usize::try_from(request.response_partition_limit).unwrap_or(1).clamp(1, PARTITIONS_MAX);
     let (begin_at, mut first) = match request.cursor {
         Some(cursor) => (cursor.topic_name, u32::try_from(cursor.partition_index).unwrap_or(0)),
         None => (String::new(), 0),
@@ -312,7 +314,7 @@ pub async fn partitions(
         if name != begin_at {
             first = 0;
         }
-        if left == 0 {
+        if remaining == 0 {
             response.next_cursor = Some(Cursor { topic_name: name, partition_index: 0 });
             break;
         }
@@ -330,16 +332,16 @@ pub async fn partitions(
         let mut rest = topic.partitions().skip_while(|(index, _)| index.get() < first);
         let partitions: Vec<_> = rest
             .by_ref()
-            .take(left)
-            .map(|(index, partition)| partition_of(context, &image, index, partition))
+            .take(remaining)
+            .map(|(index, partition)| describe_partition(context, &image, index, partition))
             .collect();
-        left -= partitions.len();
+        remaining -= partitions.len();
         response.topics.push(DescribeTopicPartitionsResponseTopic {
             name: Some(name.clone()),
             topic_id: topic.id.to_bytes(),
             is_internal: topic.internal,
             partitions,
-            topic_authorized_operations: rights::to_topic(&context.caller, &name),
+            topic_authorized_operations: authorized_operations::for_topic(&context.caller, &name),
             ..DescribeTopicPartitionsResponseTopic::default()
         });
         if let Some((index, _)) = rest.next() {
@@ -350,22 +352,23 @@ pub async fn partitions(
     response
 }
 
-fn partition_of(
+fn describe_partition(
     context: &Context,
     image: &Image,
     index: PartitionIndex,
     partition: &PartitionImage,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let Facts { error_code, leader_id, leader_epoch, offline } = facts(context, image, partition);
+    let PartitionStatus { error_code, leader_id, leader_epoch, offline } =
+        partition_status(context, image, partition);
     DescribeTopicPartitionsResponsePartition {
         error_code,
         partition_index: index.get() as i32,
         leader_id,
         leader_epoch,
-        replica_nodes: numbers(&partition.replicas),
-        isr_nodes: numbers(&partition.isr),
-        eligible_leader_replicas: Some(numbers(&partition.elr)),
-        last_known_elr: Some(numbers(&partition.last_known_elr)),
+        replica_nodes: node_ids(&partition.replicas),
+        isr_nodes: node_ids(&partition.isr),
+        eligible_leader_replicas: Some(node_ids(&partition.elr)),
+        last_known_elr: Some(node_ids(&partition.last_known_elr)),
         offline_replicas: offline,
     }
 }

@@ -1,42 +1,45 @@
-//! The front for Kafka's clients: connections that carry Kafka's wire protocol, and a handler for each API, which turns a message into
-//! a request of [`crate::requests`] and back.
+//! The Kafka listener: connections that speak Kafka's wire protocol, and a handler for each API, which
+//! converts between its messages and [`crate::requests`].
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`entrance`] | a new connection's way to its first request: encryption and login |
-//! | [`login`] | the rules of logins by SASL |
-//! | [`strangers`] | a bound on connections that have not logged in |
-//! | [`connection`] | one connection: frames in, answers out, in the order of the requests |
-//! | [`unserved`] | programs that send versions which are not served |
-//! | [`frames`] | taking one request off a stream, within bounds |
+//! | [`authentication`] | the TLS handshake and login of a new connection |
+//! | [`login`] | the state machine of a SASL login |
+//! | [`unauthenticated`] | a limit on connections that have not logged in |
+//! | [`connection`] | one connection: frames in, responses out, in request order |
+//! | [`unsupported_clients`] | warnings about clients that send unsupported versions |
+//! | [`frames`] | reads one request from a stream, within limits |
 //! | [`server`] | what all connections share |
-//! | [`request`], [`context`] | a decoded request, and what its handler works with |
-//! | [`throttle`] | waits because of quotas |
-//! | [`rights`] | what a caller may do to something, as answers show it |
-//! | [`names`] | the topics that requests name |
-//! | [`apis`], [`dispatch`] | the APIs that are served, with their handlers |
-//! | [`sessions`] | fetch sessions |
+//! | [`request`], [`context`] | decodes a request; the context of its handler |
+//! | [`throttle`] | throttling by quotas |
+//! | [`authorized_operations`] | a caller's permissions as a bit field |
+//! | [`known_topics`] | whether this broker knows the topics that a request names |
+//! | [`apis`], [`dispatch`] | the supported APIs with their handlers |
+//! | [`fetch_sessions`] | fetch sessions |
+//! | [`fields`] | numbers of Kafka's messages as types of `model` |
 //! | [`errors`] | refusals as Kafka's error codes |
 //! | [`handled_errors`] | the codes that clients of each API handle |
 //! | the others | handlers, by subject |
 
 pub mod acls;
 pub mod apis;
+pub mod authentication;
+pub mod authorized_operations;
 pub mod cluster;
 pub mod configs;
 pub mod connection;
 pub mod context;
 pub mod dispatch;
-pub mod entrance;
 pub mod errors;
 pub mod fetch;
+pub mod fetch_sessions;
 pub mod fields;
 pub mod frames;
 pub mod groups;
 pub mod handled_errors;
+pub mod known_topics;
 pub mod login;
 pub mod metadata;
-pub mod names;
 pub mod offsets;
 pub mod produce;
 pub mod quorum;
@@ -44,16 +47,14 @@ pub mod quotas;
 pub mod reassignments;
 pub mod replicas;
 pub mod request;
-pub mod rights;
 pub mod server;
-pub mod sessions;
-pub mod strangers;
 #[cfg(test)]
 mod tests;
 pub mod throttle;
 pub mod topics;
 pub mod transactions;
-pub mod unserved;
+pub mod unauthenticated;
+pub mod unsupported_clients;
 pub mod users;
 pub mod versions;
 
@@ -69,20 +70,21 @@ use self::server::KafkaServer;
 use crate::admission;
 use crate::connections;
 
-/// Serves connections that come in by `door` while this broker serves clients, until `stop` is done; then those that are open are closed.
+/// Accepts connections while this broker serves clients, until `stop` completes; then closes the open ones.
 pub async fn serve(server: Arc<KafkaServer>, door: Door, listener: Listener, stop: impl Future<Output = ()>) {
     let state = server.services.state.clone();
-    // To clients it is as a broker that does not run: they ask another one, or come again. Some take a connection that ends in order for
-    // one to a port with TLS, or stay with that broker.
+    // A reset looks like a broker that is down: clients try another one, or retry. After an orderly close,
+    // some assume that the port requires TLS, or stay with this broker.
     let mut incoming = listener
         .incoming(connections::places(&server.places, &door.listener))
         .reset_while(move || state.admit_client().is_err());
-    let (door, mut connections) = (Arc::new(door), JoinSet::new());
+    let door = Arc::new(door);
+    let mut connections = JoinSet::new();
     let mut stop = std::pin::pin!(stop);
     loop {
         tokio::select! {
             () = &mut stop => break,
-            // Neither ends nor fails.
+            // The stream never ends or fails.
             Some(Ok(connection)) = incoming.next() => {
                 connections.spawn(run(server.clone(), door.clone(), connection));
             }
@@ -96,11 +98,11 @@ pub async fn serve(server: Arc<KafkaServer>, door: Door, listener: Listener, sto
     connections.shutdown().await;
 }
 
-/// Serves a connection as long as this broker is a part of the cluster.
+/// Serves a connection until this broker leaves the cluster.
 async fn run(server: Arc<KafkaServer>, door: Arc<Door>, connection: Connection) {
     let left = admission::left(server.services.state.admission.phases());
     tokio::select! {
-        // First, so that no request is answered that came after the end.
+        // Polled first, so that no request that arrives afterwards gets a response.
         biased;
         () = left => {}
         () = connection::run(server, door, connection) => {}

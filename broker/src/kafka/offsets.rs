@@ -12,22 +12,21 @@ use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal};
 
 use super::context::Context;
 use super::errors::{self, NONE};
-use super::fields::{epoch, isolation, partition};
-use super::produce::offset;
+use super::fields::{epoch, isolation, offset, partition};
 use crate::requests::offsets::{self, At, Found};
 use crate::requests::read::Isolation;
 use crate::requests::{Operation, TopicRef, target};
 
-/// What Kafka's negative timestamps stand for. All that there is lies on local disks.
-fn at(timestamp: i64) -> Result<Option<At>, Refusal> {
+/// Converts a timestamp; negative ones are Kafka's special values. There is no tiered storage.
+fn parse_timestamp(timestamp: i64) -> Result<Option<At>, Refusal> {
     match timestamp {
         -1 => Ok(Some(At::Latest)),
         -2 | -4 => Ok(Some(At::Earliest)),
         -3 => Ok(Some(At::MaxTimestamp)),
-        // The latest one that lies elsewhere, and the first that is to go there.
+        // The latest tiered offset, and the earliest one that awaits upload.
         -5 | -6 => Ok(None),
         other if other < 0 => {
-            Err(Refusal::new(ErrorCode::InvalidRequest, format!("timestamp {other} stands for nothing")))
+            Err(Refusal::new(ErrorCode::InvalidRequest, format!("timestamp {other} is invalid")))
         }
         other => Ok(Some(At::Timestamp(other))),
     }
@@ -36,7 +35,7 @@ fn at(timestamp: i64) -> Result<Option<At>, Refusal> {
 /// The first version of ListOffsets whose clients know `OFFSET_NOT_AVAILABLE`.
 const KNOWS_NOT_AVAILABLE: i16 = 5;
 
-/// The code that a client of this version of ListOffsets tries again on.
+/// The code that a client of this version of ListOffsets retries.
 fn code(version: i16, refusal: &Refusal) -> i16 {
     match refusal.code {
         ErrorCode::OffsetNotAvailable if version < KNOWS_NOT_AVAILABLE => {
@@ -46,21 +45,21 @@ fn code(version: i16, refusal: &Refusal) -> i16 {
     }
 }
 
-/// Answers for each partition by itself.
+/// Each partition succeeds or fails independently.
 pub async fn list(context: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let isolation = isolation(request.isolation_level);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
+        for requested in &topic.partitions {
             let found = match &isolation {
-                Ok(isolation) => find(context, TopicRef::named(&topic.name), asked, *isolation).await,
+                Ok(isolation) => find(context, TopicRef::named(&topic.name), requested, *isolation).await,
                 Err(refusal) => Err(refusal.clone()),
             };
             let error_code = found.as_ref().map_or_else(|refusal| code(context.version, refusal), |_| NONE);
             let found = found.unwrap_or_default();
             partitions.push(ListOffsetsPartitionResponse {
-                partition_index: asked.partition_index,
+                partition_index: requested.partition_index,
                 error_code,
                 timestamp: found.timestamp_ms.unwrap_or(-1),
                 offset: found.offset.map_or(-1, offset),
@@ -75,7 +74,7 @@ pub async fn list(context: &Context, request: ListOffsetsRequest) -> ListOffsets
 async fn find(
     context: &Context,
     topic: TopicRef<'_>,
-    asked: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
     isolation: Isolation,
 ) -> Result<Found, Refusal> {
     let handle = target::partition(
@@ -83,37 +82,37 @@ async fn find(
         &context.caller,
         Operation::Describe,
         topic,
-        partition(asked.partition_index)?,
+        partition(requested.partition_index)?,
     )?;
-    match at(asked.timestamp)? {
+    match parse_timestamp(requested.timestamp)? {
         Some(at) => {
-            let expected = epoch(asked.current_leader_epoch);
+            let expected = epoch(requested.current_leader_epoch);
             offsets::find(&context.state, &handle, expected, at, isolation).await
         }
         None => Ok(Found::default()),
     }
 }
 
-/// Deletes what lies below an offset; -1 stands for the high watermark.
+/// Deletes the records below an offset; -1 means the high watermark.
 pub async fn delete_records(context: &Context, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
+        for requested in &topic.partitions {
             let deleted = async {
-                let before =
-                    match asked.offset {
-                        -1 => None,
-                        offset => Some(Offset::new(u64::try_from(offset).map_err(|_| {
-                            Refusal::new(ErrorCode::OffsetOutOfRange, "no offset is below -1")
-                        })?)),
-                    };
-                let (name, index) = (TopicRef::named(&topic.name), partition(asked.partition_index)?);
+                let before = match requested.offset {
+                    -1 => None,
+                    offset => Some(Offset::new(u64::try_from(offset).map_err(|_| {
+                        Refusal::new(ErrorCode::OffsetOutOfRange, "an offset must not be below -1")
+                    })?)),
+                };
+                let name = TopicRef::named(&topic.name);
+                let index = partition(requested.partition_index)?;
                 offsets::delete_records(&context.state, &context.caller, name, index, before).await
             };
             let deleted = deleted.await;
             partitions.push(DeleteRecordsPartitionResult {
-                partition_index: asked.partition_index,
+                partition_index: requested.partition_index,
                 low_watermark: deleted.as_ref().map_or(-1, |start| offset(*start)),
                 error_code: deleted.as_ref().map_or_else(errors::code, |_| NONE),
             });
@@ -128,9 +127,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn older_clients_get_a_code_that_they_try_again_on() {
-        let told = |version| code(version, &Refusal::new(ErrorCode::OffsetNotAvailable, ""));
-        assert_eq!(told(4), ErrorCode::LeaderNotAvailable.number());
-        assert_eq!(told(5), ErrorCode::OffsetNotAvailable.number());
+    fn older_clients_get_a_code_that_they_retry() {
+        let code_for = |version| code(version, &Refusal::new(ErrorCode::OffsetNotAvailable, ""));
+        assert_eq!(code_for(4), ErrorCode::LeaderNotAvailable.number());
+        assert_eq!(code_for(5), ErrorCode::OffsetNotAvailable.number());
     }
 }

@@ -1,4 +1,4 @@
-//! Produce.
+//! Produce: hands each batch to its shard, and collects the results.
 
 use std::time::{Duration, Instant};
 
@@ -12,11 +12,11 @@ use vltava_kafka::messages::produce_response::{
 };
 use vltava_model::access::QuotaKey;
 use vltava_model::batch::BatchHeader;
-use vltava_model::{ErrorClass, ErrorCode, Offset, PartitionIndex, Refusal, TopicId};
+use vltava_model::{ErrorClass, ErrorCode, PartitionIndex, Refusal, TopicId};
 
-use super::context::{Context, Pending, Reply};
+use super::context::{Context, PendingReply, Reply};
 use super::errors;
-use super::fields;
+use super::fields::{self, offset};
 use super::metadata;
 use crate::requests::append::{self, Append, Appended, Unappended};
 use crate::requests::membership::Membership;
@@ -31,64 +31,69 @@ const KNOWS_ABORTABLE: i16 = 11;
 /// The first version that makes partitions part of the producer's transaction.
 const ADDS_PARTITIONS: i16 = 12;
 
-/// What one topic's batches became of.
-struct Topic {
+/// The pending appends of one topic.
+struct TopicAppends {
     name: String,
     id: [u8; 16],
     partitions: Vec<(i32, append::Pending)>,
 }
 
-/// Hands every batch to its shard, and answers when all are done. Those of a transaction may have to wait for its coordinator before, and
-/// with them what the client has sent after them.
-pub async fn begin(context: Context, request: ProduceRequest) -> Pending {
-    let members = match &request.transactional_id {
-        Some(id) => Some(members(&context, &id.as_str().into(), &request).await),
+/// Submits every batch to its shard; the returned future responds when all are done. Transactional batches
+/// may first wait for their coordinator, which delays the requests behind them.
+pub async fn begin(context: Context, request: ProduceRequest) -> PendingReply {
+    let memberships = match &request.transactional_id {
+        Some(id) => Some(memberships(&context, &id.as_str().into(), &request).await),
         None => None,
     };
-    submit_all(context, request, members)
+    submit_all(context, request, memberships)
 }
 
 /// Each partition's membership in the producer's transaction, in the order of the request.
-async fn members(
+async fn memberships(
     context: &Context,
     id: &TransactionalId,
     request: &ProduceRequest,
 ) -> Result<Vec<Membership>, Refusal> {
-    let (mut members, mut asked, mut producer) = (Vec::new(), Vec::new(), None);
+    let mut memberships = Vec::new();
+    let mut to_verify = Vec::new();
+    let mut producer = None;
     for topic in &request.topic_data {
-        let named = named(context, &topic.topic_id, &topic.name);
+        let topic_ref = to_topic_ref(context, &topic.topic_id, &topic.name);
         for data in &topic.partition_data {
-            members.push(Membership::Unasked);
+            memberships.push(Membership::Unasked);
             let header = data.records.as_deref().and_then(|records| BatchHeader::peek(records).ok()?);
             let stamp = header.filter(|header| header.is_transactional).and_then(|header| header.producer());
-            // What is wrong with the others, the append says.
+            // Invalid batches are skipped here: the append reports their errors.
             let (Some(stamp), Ok(index)) = (stamp, u32::try_from(data.index)) else { continue };
-            let (index, write) = (PartitionIndex::new(index), Operation::Write);
-            let found = target::partition(&context.state, &context.caller, write, named, index);
+            let index = PartitionIndex::new(index);
+            let write = Operation::Write;
+            let found = target::partition(&context.state, &context.caller, write, topic_ref, index);
             let Ok(handle) = found else { continue };
             let stamp = Producer { id: stamp.id, epoch: stamp.epoch };
             if *producer.get_or_insert(stamp) != stamp {
-                let message = "a request has transactional batches of one producer only";
+                let message = "the transactional batches of a request must be of one producer";
                 return Err(Refusal::new(ErrorCode::InvalidProducerIdMapping, message));
             }
-            asked.push((members.len() - 1, handle));
+            to_verify.push((memberships.len() - 1, handle));
         }
     }
-    let Some(producer) = producer else { return Ok(members) };
-    let (places, handles): (Vec<_>, Vec<_>) = asked.into_iter().unzip();
-    let adds = context.version >= ADDS_PARTITIONS;
-    let (transactions, caller) = (context.transactions(), &context.caller);
-    let admitted = admission::admit(transactions, caller, id, producer, &handles, adds).await;
-    for (place, membership) in
-        places.into_iter().zip(admitted.map_err(|refusal| as_of_partition(context.version, refusal))?)
+    let Some(producer) = producer else { return Ok(memberships) };
+    let (indexes, handles): (Vec<_>, Vec<_>) = to_verify.into_iter().unzip();
+    let may_add = context.version >= ADDS_PARTITIONS;
+    let transactions = context.transactions();
+    let caller = &context.caller;
+    let admitted = admission::admit(transactions, caller, id, producer, &handles, may_add).await;
+    for (index, membership) in
+        indexes.into_iter().zip(admitted.map_err(|refusal| as_partition_error(context.version, refusal))?)
     {
-        members[place] = membership;
+        memberships[index] = membership;
     }
-    Ok(members)
+    Ok(memberships)
 }
 
-/// A coordinator's refusal as producers take it from a partition: what may pass is worth another attempt, and nothing was written.
-fn as_of_partition(version: i16, refusal: Refusal) -> Refusal {
+/// Converts a coordinator's refusal into a partition's error. A transient one is retriable, and nothing was
+/// written.
+fn as_partition_error(version: i16, refusal: Refusal) -> Refusal {
     let code = match refusal.code {
         code if code.class() != ErrorClass::GiveUp => ErrorCode::NotEnoughReplicas,
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
@@ -98,15 +103,15 @@ fn as_of_partition(version: i16, refusal: Refusal) -> Refusal {
     Refusal { code, ..refusal }
 }
 
-fn named<'a>(context: &Context, id: &[u8; 16], name: &'a str) -> TopicRef<'a> {
+fn to_topic_ref<'a>(context: &Context, id: &[u8; 16], name: &'a str) -> TopicRef<'a> {
     TopicRef { id: TopicId::from_slice(id).filter(|_| context.version >= BY_ID), name }
 }
 
 fn submit_all(
     context: Context,
     request: ProduceRequest,
-    members: Option<Result<Vec<Membership>, Refusal>>,
-) -> Pending {
+    memberships: Option<Result<Vec<Membership>, Refusal>>,
+) -> PendingReply {
     let acks = match request.acks {
         0 => Ok(Acks::None),
         1 => Ok(Acks::Leader),
@@ -115,32 +120,34 @@ fn submit_all(
             Err(Refusal::new(ErrorCode::InvalidRequiredAcks, format!("acks {other} is none of 0, 1, -1")))
         }
     };
-    let (is_blind, timeout) = (request.acks == 0, Duration::from_millis(request.timeout_ms.max(0) as u64));
+    let is_acks_zero = request.acks == 0;
+    let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64);
     let now = Instant::now();
-    let (members, refused) = match members.transpose() {
-        Ok(members) => (members, None),
+    let (memberships, refused) = match memberships.transpose() {
+        Ok(memberships) => (memberships, None),
         Err(refusal) => (None, Some(refusal)),
     };
     let acks = refused.map_or(acks, Err);
-    let mut members = members.into_iter().flatten();
+    let mut memberships = memberships.into_iter().flatten();
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for topic in request.topic_data {
-        let asked = named(&context, &topic.topic_id, &topic.name);
+        let requested = to_topic_ref(&context, &topic.topic_id, &topic.name);
         let append = |data: PartitionProduceData| {
-            let transaction = members.next();
+            let transaction = memberships.next();
             let pending = match &acks {
                 Ok(acks) => {
-                    let (how, what) = ((*acks, timeout, transaction), (data.index, data.records));
-                    submit(&context, asked, how, what, now)
+                    let how = (*acks, timeout, transaction);
+                    let what = (data.index, data.records);
+                    submit(&context, requested, how, what, now)
                 }
                 Err(refusal) => append::refused(refusal.clone()),
             };
             (data.index, pending)
         };
         let partitions = topic.partition_data.into_iter().map(append).collect();
-        topics.push(Topic { partitions, id: topic.topic_id, name: topic.name });
+        topics.push(TopicAppends { partitions, id: topic.topic_id, name: topic.name });
     }
-    Box::pin(answer(context, topics, is_blind, now.elapsed()))
+    Box::pin(await_results(context, topics, is_acks_zero, now.elapsed()))
 }
 
 fn submit(
@@ -151,7 +158,7 @@ fn submit(
     now: Instant,
 ) -> append::Pending {
     let Ok(partition) = u32::try_from(partition) else {
-        let message = format!("partition {partition} can't be");
+        let message = format!("partition {partition} is negative");
         return append::refused(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
     };
     let append = Append {
@@ -167,31 +174,37 @@ fn submit(
     append::begin(&context.state, &context.caller, &append, encoded, now)
 }
 
-async fn answer(context: Context, topics: Vec<Topic>, is_blind: bool, spent: Duration) -> Reply {
+async fn await_results(
+    context: Context,
+    topics: Vec<TopicAppends>,
+    is_acks_zero: bool,
+    spent: Duration,
+) -> Reply {
     let mut responses = Vec::with_capacity(topics.len());
-    let (mut refused, mut leaders) = (None, Vec::new());
+    let mut refused = None;
+    let mut leaders = Vec::new();
     for topic in topics {
         let mut partition_responses = Vec::with_capacity(topic.partitions.len());
         for (index, pending) in topic.partitions {
             let mut result = pending.outcome(&context.state).await;
             if let Err(Unappended { refusal, .. }) = &mut result {
-                // No client names an epoch: it was another one when the transaction's coordinator was asked.
+                // Producers send no epoch: it has changed since the transaction's coordinator was asked.
                 if matches!(refusal.code, ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownLeaderEpoch) {
                     refusal.code = ErrorCode::NotLeaderOrFollower;
                 }
                 leaders.extend(errors::new_leader(refusal).map(|(leader, _)| leader));
                 refused.get_or_insert_with(|| refusal.clone());
             }
-            partition_responses.push(respond(index, result));
+            partition_responses.push(partition_response(index, result));
         }
         responses.push(TopicProduceResponse { name: topic.name, topic_id: topic.id, partition_responses });
     }
-    context.use_quota(QuotaKey::ProducerByteRate, context.length as f64);
-    context.use_time(spent);
+    context.record_usage(QuotaKey::ProducerByteRate, context.length as f64);
+    context.record_request_time(spent);
     match refused {
-        // Nobody reads an answer: only a connection that ends tells the client to look for the leader anew.
-        Some(refusal) if is_blind => Reply::Close(refusal),
-        _ if is_blind => {
+        // With acks=0, only a closed connection makes the client look up the leader again.
+        Some(refusal) if is_acks_zero => Reply::Close(refusal),
+        _ if is_acks_zero => {
             context.throttle.begin();
             Reply::Nothing
         }
@@ -203,7 +216,7 @@ async fn answer(context: Context, topics: Vec<Topic>, is_blind: bool, spent: Dur
     }
 }
 
-fn respond(index: i32, result: Result<Appended, Unappended>) -> PartitionProduceResponse {
+fn partition_response(index: i32, result: Result<Appended, Unappended>) -> PartitionProduceResponse {
     let blank =
         PartitionProduceResponse { index, base_offset: -1, error_message: None, ..Default::default() };
     match result {
@@ -219,7 +232,7 @@ fn respond(index: i32, result: Result<Appended, Unappended>) -> PartitionProduce
             current_leader: errors::new_leader(&refusal).map_or_else(
                 LeaderIdAndEpoch::default,
                 |(id, epoch)| LeaderIdAndEpoch {
-                    leader_id: fields::number(id),
+                    leader_id: fields::node_id(id),
                     leader_epoch: epoch.get() as i32,
                 },
             ),
@@ -236,25 +249,20 @@ fn respond(index: i32, result: Result<Appended, Unappended>) -> PartitionProduce
     }
 }
 
-/// As Kafka's fields carry it.
-pub fn offset(offset: Offset) -> i64 {
-    i64::try_from(offset.get()).unwrap_or(i64::MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn producers_try_again_when_the_coordinator_may_answer_otherwise() {
-        let told = |version, code| as_of_partition(version, Refusal::new(code, "")).code;
-        for passing in
+    fn producers_retry_transient_errors_of_the_coordinator() {
+        let code_for = |version, code| as_partition_error(version, Refusal::new(code, "")).code;
+        for transient in
             [ErrorCode::ConcurrentTransactions, ErrorCode::NotCoordinator, ErrorCode::BrokerNotAvailable]
         {
-            assert_eq!(told(11, passing), ErrorCode::NotEnoughReplicas);
+            assert_eq!(code_for(11, transient), ErrorCode::NotEnoughReplicas);
         }
-        assert_eq!(told(11, ErrorCode::ProducerFenced), ErrorCode::InvalidProducerEpoch);
-        assert_eq!(told(10, ErrorCode::InvalidTxnState), ErrorCode::InvalidTxnState);
-        assert_eq!(told(11, ErrorCode::InvalidTxnState), ErrorCode::TransactionAbortable);
+        assert_eq!(code_for(11, ErrorCode::ProducerFenced), ErrorCode::InvalidProducerEpoch);
+        assert_eq!(code_for(10, ErrorCode::InvalidTxnState), ErrorCode::InvalidTxnState);
+        assert_eq!(code_for(11, ErrorCode::InvalidTxnState), ErrorCode::TransactionAbortable);
     }
 }

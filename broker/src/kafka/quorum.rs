@@ -1,4 +1,4 @@
-//! DescribeQuorum: the controllers, as the one partition of Kafka's metadata log.
+//! DescribeQuorum: the controllers, presented as the single partition of Kafka's metadata log.
 
 use vltava_kafka::messages::describe_quorum_request::DescribeQuorumRequest;
 use vltava_kafka::messages::describe_quorum_response::{
@@ -11,21 +11,21 @@ use super::context::Context;
 use super::errors::{self, NONE};
 use crate::requests::admin;
 
-/// What Kafka calls the log of the metadata.
-const METADATA: &str = "__cluster_metadata";
+const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Describes the quorum; another topic has none.
+/// Any other topic or partition is reported as unknown.
 pub async fn describe(context: &Context, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
-    let asked = v1::DescribeQuorumRequest {};
-    let quorum = match admin::describe_quorum(&context.state, &context.caller, asked).await {
+    let requested = v1::DescribeQuorumRequest {};
+    let quorum = match admin::describe_quorum(&context.state, &context.caller, requested).await {
         Ok(quorum) => quorum,
         Err(refusal) => {
-            let (error_code, error_message) = (errors::code(&refusal), Some(refusal.message));
+            let error_code = errors::code(&refusal);
+            let error_message = Some(refusal.message);
             return DescribeQuorumResponse { error_code, error_message, ..DescribeQuorumResponse::default() };
         }
     };
     let describe = |topic: &str, index: i32| {
-        if topic != METADATA || index != 0 {
+        if topic != METADATA_TOPIC || index != 0 {
             return PartitionData {
                 partition_index: index,
                 error_code: ErrorCode::UnknownTopicOrPartition.number(),

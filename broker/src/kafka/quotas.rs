@@ -1,10 +1,11 @@
-//! DescribeClientQuotas and AlterClientQuotas: limits of users, client ids and addresses, by Kafka's names.
+//! DescribeClientQuotas and AlterClientQuotas: quotas of users, client ids and addresses, under Kafka's
+//! names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vltava_kafka::messages::alter_client_quotas_request::{
-    AlterClientQuotasRequest, EntityData as AskedEntity, EntryData as AskedEntry,
+    AlterClientQuotasRequest, EntityData as RequestEntity, EntryData as RequestEntry,
 };
 use vltava_kafka::messages::alter_client_quotas_response::{self as altered, AlterClientQuotasResponse};
 use vltava_kafka::messages::describe_client_quotas_request::{ComponentData, DescribeClientQuotasRequest};
@@ -19,7 +20,7 @@ use super::errors;
 use crate::requests::access::{self, Freshness};
 use crate::requests::{Operation, Resource, authorise};
 
-/// The kinds of names that an entity is made of.
+/// Kafka's entity types.
 const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";
 const IP: &str = "ip";
@@ -28,7 +29,7 @@ fn invalid(message: String) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, message)
 }
 
-/// An entity's names by their kinds; without a name it is the default of the kind.
+/// An entity's names by entity type; `None` is the type's default entity.
 fn names(entity: &QuotaEntity) -> BTreeMap<&'static str, Option<&str>> {
     let parts = match entity {
         QuotaEntity::Ip(address) => [(IP, Some(address)), (USER, None)],
@@ -37,57 +38,56 @@ fn names(entity: &QuotaEntity) -> BTreeMap<&'static str, Option<&str>> {
     parts.into_iter().filter_map(|(kind, name)| Some((kind, name?.as_deref()))).collect()
 }
 
-/// Which names a filter wants of one kind.
-enum Wanted {
-    /// This one, or the default.
-    One(Option<String>),
-    /// Each.
+/// The names that a filter matches for one entity type.
+enum NameFilter {
+    /// This name, or the default entity.
+    Exact(Option<String>),
     Any,
 }
 
-fn filter(components: Vec<ComponentData>) -> Result<BTreeMap<String, Wanted>, Refusal> {
-    let mut wanted = BTreeMap::new();
+fn filter(components: Vec<ComponentData>) -> Result<BTreeMap<String, NameFilter>, Refusal> {
+    let mut filters = BTreeMap::new();
     for ComponentData { entity_type: kind, match_type, r#match: name } in components {
         if ![USER, CLIENT_ID, IP].contains(&&*kind) {
             let message = format!("entities of type {kind:?} are unknown: there are user, client-id and ip");
             return Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
         }
         let names = match (match_type, name) {
-            (0, Some(name)) => Wanted::One(Some(name)),
-            (1, None) => Wanted::One(None),
-            (2, None) => Wanted::Any,
+            (0, Some(name)) => NameFilter::Exact(Some(name)),
+            (1, None) => NameFilter::Exact(None),
+            (2, None) => NameFilter::Any,
             (other, _) => {
                 return Err(invalid(format!("match type {other} is unknown, or does not go with the name")));
             }
         };
-        if wanted.insert(kind, names).is_some() {
+        if filters.insert(kind, names).is_some() {
             return Err(invalid("the filter has a type of entity more than once".to_owned()));
         }
     }
-    if wanted.contains_key(IP) && wanted.len() > 1 {
+    if filters.contains_key(IP) && filters.len() > 1 {
         return Err(invalid("quotas of addresses are not combined with others".to_owned()));
     }
-    Ok(wanted)
+    Ok(filters)
 }
 
-fn matches(wanted: &BTreeMap<String, Wanted>, is_strict: bool, entity: &QuotaEntity) -> bool {
+fn matches(filters: &BTreeMap<String, NameFilter>, is_strict: bool, entity: &QuotaEntity) -> bool {
     let names = names(entity);
-    let has = |(kind, wanted): (&String, &Wanted)| match (names.get(&**kind), wanted) {
+    let has = |(kind, name_filter): (&String, &NameFilter)| match (names.get(&**kind), name_filter) {
         (None, _) => false,
-        (Some(_), Wanted::Any) => true,
-        (Some(name), Wanted::One(wanted)) => *name == wanted.as_deref(),
+        (Some(_), NameFilter::Any) => true,
+        (Some(name), NameFilter::Exact(expected)) => *name == expected.as_deref(),
     };
-    wanted.iter().all(has) && (!is_strict || names.len() == wanted.len())
+    filters.iter().all(has) && (!is_strict || names.len() == filters.len())
 }
 
-/// Shows the quotas of the entities that a filter finds.
+/// Returns the quotas of the entities that match a filter.
 pub async fn describe(
     context: &Context,
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
     let found = access::describe_quotas(&context.state, &context.caller, Freshness::Known)
         .and_then(|quotas| Ok((quotas, filter(request.components)?)));
-    let (quotas, wanted) = match found {
+    let (quotas, filters) = match found {
         Ok(found) => found,
         Err(refusal) => {
             return DescribeClientQuotasResponse {
@@ -100,28 +100,36 @@ pub async fn describe(
     };
     let mut entities: BTreeMap<QuotaEntity, Vec<ValueData>> = BTreeMap::new();
     for (entity, key, value) in quotas {
-        if matches(&wanted, request.strict, &entity) {
+        if matches(&filters, request.strict, &entity) {
             let value = ValueData { key: key.name().to_owned(), value };
             entities.entry(entity).or_default().push(value);
         }
     }
-    let entry = |(entity, values): (QuotaEntity, _)| {
-        let name = |(kind, name): (&str, Option<&str>)| EntityData {
-            entity_type: kind.to_owned(),
-            entity_name: name.map(str::to_owned),
-        };
-        EntryData { entity: names(&entity).into_iter().map(name).collect(), values }
-    };
     DescribeClientQuotasResponse {
         error_message: None,
-        entries: Some(entities.into_iter().map(entry).collect()),
+        entries: Some(entities.into_iter().map(describe_entry).collect()),
         ..DescribeClientQuotasResponse::default()
     }
 }
 
-fn entity(parts: &[AskedEntity]) -> Result<QuotaEntity, Refusal> {
-    let (mut user, mut client_id, mut ip) = (None, None, None);
-    for AskedEntity { entity_type: kind, entity_name: name } in parts {
+fn describe_entry((entity, values): (QuotaEntity, Vec<ValueData>)) -> EntryData {
+    EntryData {
+        entity: names(&entity)
+            .into_iter()
+            .map(|(kind, name): (&str, Option<&str>)| EntityData {
+                entity_type: kind.to_owned(),
+                entity_name: name.map(str::to_owned),
+            })
+            .collect(),
+        values,
+    }
+}
+
+fn entity(parts: &[RequestEntity]) -> Result<QuotaEntity, Refusal> {
+    let mut user = None;
+    let mut client_id = None;
+    let mut ip = None;
+    for RequestEntity { entity_type: kind, entity_name: name } in parts {
         let place = match &**kind {
             USER => &mut user,
             CLIENT_ID => &mut client_id,
@@ -143,10 +151,11 @@ fn entity(parts: &[AskedEntity]) -> Result<QuotaEntity, Refusal> {
     }
 }
 
-type Change = (QuotaEntity, QuotaKey, Option<f64>);
+type QuotaChange = (QuotaEntity, QuotaKey, Option<f64>);
 
-fn changes(asked: &AskedEntry) -> Result<Vec<Change>, Refusal> {
-    let (entity, mut changed) = (entity(&asked.entity)?, BTreeSet::new());
+fn changes(requested: &RequestEntry) -> Result<Vec<QuotaChange>, Refusal> {
+    let entity = entity(&requested.entity)?;
+    let mut changed = BTreeSet::new();
     let change = |op: &vltava_kafka::messages::alter_client_quotas_request::OpData| {
         let key = QuotaKey::from_name(&op.key).filter(|key| key.applies_to(&entity));
         let key = key.ok_or_else(|| invalid(format!("there is no quota {:?} for this entity", op.key)))?;
@@ -155,25 +164,29 @@ fn changes(asked: &AskedEntry) -> Result<Vec<Change>, Refusal> {
         }
         Ok((entity.clone(), key, (!op.remove).then_some(op.value)))
     };
-    asked.ops.iter().map(change).collect()
+    requested.ops.iter().map(change).collect()
 }
 
-/// Sets and removes quotas. Those of one entity are changed together or not at all.
+/// Sets and removes quotas, atomically for each entity.
 pub async fn alter(context: &Context, request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
     let mut entries = Vec::with_capacity(request.entries.len());
-    for asked in request.entries {
-        let (state, caller) = (&context.state, &context.caller);
-        let done = match changes(&asked) {
+    for requested in request.entries {
+        let state = &context.state;
+        let caller = &context.caller;
+        let done = match changes(&requested) {
             Ok(changes) => access::alter_quotas(state, caller, changes, request.validate_only).await,
-            // Who may not change any hears that first.
+            // An authorisation error takes precedence.
             Err(invalid) => authorise(caller, Operation::AlterConfigs, &Resource::Cluster).and(Err(invalid)),
         };
-        let (error_code, error_message) = errors::told(&done);
-        let part = |part: AskedEntity| altered::EntityData {
-            entity_type: part.entity_type,
-            entity_name: part.entity_name,
-        };
-        let entity = asked.entity.into_iter().map(part).collect();
+        let (error_code, error_message) = errors::code_and_message(&done);
+        let entity = requested
+            .entity
+            .into_iter()
+            .map(|part: RequestEntity| altered::EntityData {
+                entity_type: part.entity_type,
+                entity_name: part.entity_name,
+            })
+            .collect();
         entries.push(altered::EntryData { error_code, error_message, entity });
     }
     AlterClientQuotasResponse { entries, ..AlterClientQuotasResponse::default() }
@@ -189,7 +202,8 @@ mod tests {
     }
 
     fn component(kind: &str, match_type: i8, name: Option<&str>) -> ComponentData {
-        let (entity_type, r#match) = (kind.to_owned(), name.map(str::to_owned));
+        let entity_type = kind.to_owned();
+        let r#match = name.map(str::to_owned);
         ComponentData { entity_type, match_type, r#match }
     }
 
@@ -203,8 +217,9 @@ mod tests {
             QuotaEntity::Ip(Some("10.0.0.1".into())),
         ];
         let found = |components: Vec<ComponentData>, is_strict| {
-            let wanted = filter(components).expect("it is a filter");
-            let found = entities.iter().enumerate().filter(|(_, entity)| matches(&wanted, is_strict, entity));
+            let filters = filter(components).expect("it is a filter");
+            let found =
+                entities.iter().enumerate().filter(|(_, entity)| matches(&filters, is_strict, entity));
             found.map(|(place, _)| place).collect::<Vec<_>>()
         };
         assert_eq!(found(vec![], false), [0, 1, 2, 3, 4]);
@@ -231,16 +246,18 @@ mod tests {
     #[test]
     fn a_change_names_an_entity_and_quotas_that_it_can_have() {
         use vltava_kafka::messages::alter_client_quotas_request::OpData;
-        let part = |kind: &str, name: Option<&str>| AskedEntity {
+        let part = |kind: &str, name: Option<&str>| RequestEntity {
             entity_type: kind.to_owned(),
             entity_name: name.map(str::to_owned),
         };
         let op = |key: &str, remove| OpData { key: key.to_owned(), value: 5.0, remove };
-        let read = |entity: Vec<AskedEntity>, ops: Vec<OpData>| {
-            changes(&AskedEntry { entity, ops }).map_err(|refusal| refusal.code)
+        let read = |entity: Vec<RequestEntity>, ops: Vec<OpData>| {
+            changes(&RequestEntry { entity, ops }).map_err(|refusal| refusal.code)
         };
-        let (ann, app) = (part(USER, Some("ann")), part(CLIENT_ID, None));
-        let (rate, gone) = (op("producer_byte_rate", false), op("consumer_byte_rate", true));
+        let ann = part(USER, Some("ann"));
+        let app = part(CLIENT_ID, None);
+        let rate = op("producer_byte_rate", false);
+        let gone = op("consumer_byte_rate", true);
         let of_both = client(Some(Some("ann")), Some(None));
         assert_eq!(
             read(vec![ann.clone(), app], vec![rate.clone(), gone]),

@@ -1,4 +1,4 @@
-//! Partitions on their way to other brokers: sent there, called back and listed.
+//! AlterPartitionReassignments and ListPartitionReassignments.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ use super::topics::{Outcome, brokers, outcome};
 use crate::requests::several::in_order;
 use crate::requests::{Operation, Resource, admin, authorise};
 
-/// Gives partitions other replicas, or cancels that; each succeeds or fails by itself.
+/// Starts or cancels reassignments; each partition succeeds or fails independently.
 pub async fn alter(
     context: &Context,
     request: AlterPartitionReassignmentsRequest,
@@ -34,16 +34,16 @@ pub async fn alter(
     if !may_resize {
         state.read_index.catch_up().await;
     }
-    let (partitions, refused) = sort_out(&state.image(), &request);
-    let passed =
+    let (partitions, refused) = split_valid(&state.image(), &request);
+    let forwarded =
         v1::ReassignPartitionsRequest { partitions, allow_fewer_replicas: may_resize, ..Default::default() };
-    let (overall, outcomes) = match admin::reassign_partitions(state, &context.caller, passed).await {
+    let (overall, outcomes) = match admin::reassign_partitions(state, &context.caller, forwarded).await {
         Ok(response) => {
             let outcomes = response.results.into_iter().map(|result| outcome(result.error));
             ((NONE, None), in_order(refused, outcomes.collect()))
         }
-        // Java's client wants to hear of each partition, whatever befell them all.
-        Err(refusal) => (told(refusal.clone()), vec![told(refusal); refused.len()]),
+        // Java's client expects a result for each partition, even after a top-level error.
+        Err(refusal) => (refusal_outcome(refusal.clone()), vec![refusal_outcome(refusal); refused.len()]),
     };
     let (error_code, error_message) = overall;
     AlterPartitionReassignmentsResponse {
@@ -55,93 +55,101 @@ pub async fn alter(
     }
 }
 
-fn told(refusal: Refusal) -> Outcome {
+fn refusal_outcome(refusal: Refusal) -> Outcome {
     (errors::code(&refusal), Some(refusal.message))
 }
 
-/// What the controller is to decide on; and for each partition that was asked for, in order, why that is not among it.
-fn sort_out(
+/// Returns the reassignments to forward to the controller and, for each requested partition in order, the
+/// error that kept it out.
+fn split_valid(
     image: &Image,
     request: &AlterPartitionReassignmentsRequest,
 ) -> (Vec<PartitionReassignment>, Vec<Option<Outcome>>) {
-    let (mut passed, mut refused) = (Vec::new(), Vec::new());
-    for (topic, asked) in
+    let mut forwarded = Vec::new();
+    let mut refused = Vec::new();
+    for (topic, requested) in
         request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |of| (topic, of)))
     {
-        let wanted = wanted(&topic.name, asked).and_then(|wanted| {
+        let reassignment = parse_reassignment(&topic.name, requested).and_then(|reassignment| {
             if !request.allow_replication_factor_change {
-                check_number(image, &wanted)?;
+                check_replication_factor(image, &reassignment)?;
             }
-            Ok(wanted)
+            Ok(reassignment)
         });
-        refused.push(match wanted {
-            Ok(wanted) => {
-                passed.push(wanted);
+        refused.push(match reassignment {
+            Ok(reassignment) => {
+                forwarded.push(reassignment);
                 None
             }
-            Err(refusal) => Some(told(refusal)),
+            Err(refusal) => Some(refusal_outcome(refusal)),
         });
     }
-    (passed, refused)
+    (forwarded, refused)
 }
 
-/// What is wanted for a partition; without replicas its reassignment is cancelled.
-fn wanted(topic: &str, asked: &ReassignablePartition) -> Result<PartitionReassignment, Refusal> {
-    let negative = |_| Refusal::new(ErrorCode::UnknownTopicOrPartition, "no partition has a negative number");
-    let partition = u32::try_from(asked.partition_index).map_err(negative)?;
+/// Null replicas cancel the partition's reassignment.
+fn parse_reassignment(
+    topic: &str,
+    requested: &ReassignablePartition,
+) -> Result<PartitionReassignment, Refusal> {
+    let partition = u32::try_from(requested.partition_index).map_err(|_| {
+        Refusal::new(ErrorCode::UnknownTopicOrPartition, "a partition index must not be negative")
+    })?;
     let partition = Some(NamedPartition { topic: topic.to_owned(), partition });
-    Ok(PartitionReassignment { partition, target: asked.replicas.as_deref().map(brokers).transpose()? })
+    Ok(PartitionReassignment { partition, target: requested.replicas.as_deref().map(brokers).transpose()? })
 }
 
-/// Refuses another number of replicas than the partition has, or will have (KIP-860).
-fn check_number(image: &Image, wanted: &PartitionReassignment) -> Result<(), Refusal> {
-    let named = wanted.partition.as_ref();
-    let partition =
-        named.and_then(|of| image.topic_named(&of.topic)?.partition(PartitionIndex::new(of.partition)));
-    if let (Some(partition), Some(target)) = (partition, &wanted.target) {
-        let (now, then) = (partition.target().count(), target.brokers.len());
-        if now != then {
-            let message =
-                format!("the partition would have {then} replicas instead of {now}, which was not allowed");
+/// Refuses a change of the partition's target replication factor (KIP-860).
+fn check_replication_factor(image: &Image, reassignment: &PartitionReassignment) -> Result<(), Refusal> {
+    let named_partitions = reassignment.partition.as_ref();
+    let partition = named_partitions
+        .and_then(|of| image.topic_named(&of.topic)?.partition(PartitionIndex::new(of.partition)));
+    if let (Some(partition), Some(target)) = (partition, &reassignment.target) {
+        let current = partition.target().count();
+        let requested_count = target.brokers.len();
+        if current != requested_count {
+            let message = format!(
+                "the partition would have {requested_count} replicas instead of {current}, which was not allowed"
+            );
             return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message));
         }
     }
     Ok(())
 }
 
-/// The answer: an outcome for each partition that was asked for, in order.
-fn by_topic(asked: Vec<ReassignableTopic>, outcomes: Vec<Outcome>) -> Vec<ReassignableTopicResponse> {
+/// Groups the outcomes, one per requested partition in order, by topic.
+fn by_topic(requested: Vec<ReassignableTopic>, outcomes: Vec<Outcome>) -> Vec<ReassignableTopicResponse> {
     let mut outcomes = outcomes.into_iter();
-    let answer = |topic: ReassignableTopic| {
+    let topic_response = |topic: ReassignableTopic| {
         let partitions = topic.partitions.iter().zip(&mut outcomes);
         let partitions =
-            partitions.map(|(asked, (error_code, error_message))| ReassignablePartitionResponse {
-                partition_index: asked.partition_index,
+            partitions.map(|(requested, (error_code, error_message))| ReassignablePartitionResponse {
+                partition_index: requested.partition_index,
                 error_code,
                 error_message,
             });
         ReassignableTopicResponse { partitions: partitions.collect(), name: topic.name }
     };
-    asked.into_iter().map(answer).collect()
+    requested.into_iter().map(topic_response).collect()
 }
 
-/// Lists what is under way, of all partitions or of those that are named.
+/// Lists ongoing reassignments, of all partitions or of the named ones.
 pub async fn list(
     context: &Context,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     let asks_for_all = request.topics.is_none();
-    let partitions: Vec<_> = request.topics.into_iter().flatten().flat_map(named).collect();
-    // To controllers, no partition means all of them.
+    let partitions: Vec<_> = request.topics.into_iter().flatten().flat_map(named_partitions).collect();
+    // To the controller, an empty list means all partitions.
     let listed = match partitions.is_empty() && !asks_for_all {
         true => authorise(&context.caller, Operation::Describe, &Resource::Cluster).map(|()| Vec::new()),
         false => {
-            let passed = v1::ListReassignmentsRequest { partitions };
-            let listed = admin::list_reassignments(&context.state, &context.caller, passed).await;
+            let forwarded = v1::ListReassignmentsRequest { partitions };
+            let listed = admin::list_reassignments(&context.state, &context.caller, forwarded).await;
             listed.map(|response| response.reassignments)
         }
     };
-    let (error_code, error_message) = errors::told(&listed);
+    let (error_code, error_message) = errors::code_and_message(&listed);
     ListPartitionReassignmentsResponse {
         error_code,
         error_message,
@@ -150,27 +158,28 @@ pub async fn list(
     }
 }
 
-/// The partitions of a topic that there can be.
-fn named(topic: ListPartitionReassignmentsTopics) -> impl Iterator<Item = NamedPartition> {
+/// Skips negative indexes.
+fn named_partitions(topic: ListPartitionReassignmentsTopics) -> impl Iterator<Item = NamedPartition> {
     let indexes = topic.partition_indexes.into_iter().filter_map(|index| u32::try_from(index).ok());
     indexes.map(move |partition| NamedPartition { topic: topic.name.clone(), partition })
 }
 
 fn ongoing(reassignments: Vec<v1::Reassignment>) -> Vec<OngoingTopicReassignment> {
-    let numbers = |nodes: Vec<u32>| -> Vec<i32> {
-        nodes.into_iter().map(|node| i32::try_from(node).unwrap_or(i32::MAX)).collect()
-    };
     let mut topics: BTreeMap<String, Vec<OngoingPartitionReassignment>> = BTreeMap::new();
     for it in reassignments {
         let NamedPartition { topic, partition } = it.partition.unwrap_or_default();
         topics.entry(topic).or_default().push(OngoingPartitionReassignment {
             partition_index: i32::try_from(partition).unwrap_or(i32::MAX),
-            replicas: numbers(it.replicas),
-            adding_replicas: numbers(it.adding_replicas),
-            removing_replicas: numbers(it.removing_replicas),
+            replicas: node_ids(it.replicas),
+            adding_replicas: node_ids(it.adding_replicas),
+            removing_replicas: node_ids(it.removing_replicas),
         });
     }
     topics.into_iter().map(|(name, partitions)| OngoingTopicReassignment { name, partitions }).collect()
+}
+
+fn node_ids(nodes: Vec<u32>) -> Vec<i32> {
+    nodes.into_iter().map(|node| i32::try_from(node).unwrap_or(i32::MAX)).collect()
 }
 
 #[cfg(test)]
@@ -181,7 +190,8 @@ mod tests {
     use super::*;
     use crate::testing::alone;
 
-    /// The topic `orders` with partition 0 on brokers 1 and 2, and partition 1 on its way from there to 2, 3 and 4.
+    /// The topic `orders`: partition 0 is on brokers 1 and 2, partition 1 is being reassigned from those to
+    /// 2, 3 and 4.
     fn image() -> Image {
         let nodes = |ids: &[u32]| ids.iter().copied().map(NodeId::new).collect::<Vec<_>>();
         let stays = PartitionImage { replicas: nodes(&[1, 2]), directories: vec![None; 2], ..alone() };
@@ -200,7 +210,7 @@ mod tests {
             records.push(record::partition(of, &partition));
         }
         let mut image = Image::empty();
-        image.apply(MetadataOffset::ZERO, &records).expect("they are sound");
+        image.apply(MetadataOffset::ZERO, &records).expect("the records are valid");
         image
     }
 
@@ -219,16 +229,16 @@ mod tests {
 
     #[test]
     fn each_partition_gets_its_own_outcome() {
-        let asked = request(true, &[(0, Some(&[3])), (-1, None), (1, None), (7, Some(&[1, -2]))]);
-        let (passed, refused) = sort_out(&image(), &asked);
+        let requested = request(true, &[(0, Some(&[3])), (-1, None), (1, None), (7, Some(&[1, -2]))]);
+        let (forwarded, refused) = split_valid(&image(), &requested);
         let target = |broker| v1::ReplicaAssignment { brokers: vec![broker] };
-        let passed: Vec<_> =
-            passed.into_iter().map(|it| (it.partition.map(|of| of.partition), it.target)).collect();
-        assert_eq!(passed, [(Some(0), Some(target(3))), (Some(1), None)]);
+        let forwarded: Vec<_> =
+            forwarded.into_iter().map(|it| (it.partition.map(|of| of.partition), it.target)).collect();
+        assert_eq!(forwarded, [(Some(0), Some(target(3))), (Some(1), None)]);
         let decided = vec![(NONE, None), (85, Some("nothing to cancel".to_owned()))];
-        let answer = by_topic(asked.topics, in_order(refused, decided));
+        let response = by_topic(requested.topics, in_order(refused, decided));
         let codes: Vec<_> =
-            answer[0].partitions.iter().map(|of| (of.partition_index, of.error_code)).collect();
+            response[0].partitions.iter().map(|of| (of.partition_index, of.error_code)).collect();
         assert_eq!(codes, [(0, 0), (-1, 3), (1, 85), (7, 39)]);
     }
 
@@ -236,17 +246,17 @@ mod tests {
     fn the_number_of_replicas_changes_only_where_that_is_allowed() {
         let image = image();
         let codes = |allows, partition, replicas: &[i32]| {
-            let (_, refused) = sort_out(&image, &request(allows, &[(partition, Some(replicas))]));
+            let (_, refused) = split_valid(&image, &request(allows, &[(partition, Some(replicas))]));
             refused[0].as_ref().map_or(NONE, |(code, _)| *code)
         };
         assert_eq!([&[3][..], &[3, 4], &[1, 3, 4]].map(|to| codes(false, 0, to)), [38, 0, 38]);
-        // What counts is where the partition goes, not what it has meanwhile.
+        // The target replicas count, not the current ones.
         assert_eq!([&[1, 2][..], &[1, 2, 3], &[1, 2, 3, 4]].map(|to| codes(false, 1, to)), [38, 0, 38]);
         assert_eq!(codes(true, 0, &[3]), 0);
     }
 
     #[test]
-    fn what_is_under_way_is_listed_by_topic() {
+    fn ongoing_reassignments_are_listed_by_topic() {
         let reassignment = |topic: &str, partition| v1::Reassignment {
             partition: Some(NamedPartition { topic: topic.to_owned(), partition }),
             replicas: vec![1, 2, 3],

@@ -1,4 +1,4 @@
-//! Decodes a request, and says why one can't be answered.
+//! Decodes a request, and defines the errors that close a connection.
 
 use std::sync::{Arc, Mutex};
 
@@ -13,77 +13,53 @@ use super::throttle::{Mute, Throttle};
 use super::versions;
 
 /// The longest request that carries no records, in bytes.
-const QUESTION_MAX: usize = 4 << 20;
+const NON_PRODUCE_BYTES_MAX: usize = 4 << 20;
 
-/// A request without records takes up to so many times its length, with its response: a name of two bytes becomes a string of its own,
-/// and an error about it.
-const DECODED: usize = 64;
+/// A request without records needs at most this many times its length in memory, with its response: a
+/// two-byte name becomes a string and an error message.
+const DECODED_SIZE_FACTOR: usize = 64;
 
-/// Why a request is not even begun.
+/// Why a request gets no response, and its connection is closed.
 #[derive(Debug, thiserror::Error)]
-pub enum Unanswerable {
-    /// It did not come whole.
+pub enum RequestError {
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// It is none.
     #[error("a request that can't be read: {0}")]
     Malformed(#[from] DecodeError),
-    /// Clients know from ApiVersions what is served.
+    /// Clients should know the supported versions from ApiVersions.
     #[error("{} version {version}, which is not served", key.name())]
-    NotServed {
-        /// The API.
-        key: ApiKey,
-        /// Its version.
-        version: i16,
-    },
-    /// It would take too much memory.
-    #[error("{name} of {length} bytes, which carries no records and may have {QUESTION_MAX}")]
-    TooLong {
-        /// The API.
-        name: &'static str,
-        /// Its length.
-        length: usize,
-    },
-    /// The same.
+    UnsupportedVersion { key: ApiKey, version: i16 },
+    #[error("{name} of {length} bytes, which carries no records and may have {NON_PRODUCE_BYTES_MAX}")]
+    TooLong { name: &'static str, length: usize },
     #[error("a request for {0} partitions, while others take the memory that it needs")]
-    TooMany(usize),
-    /// There was none for a long time.
+    TooManyPartitions(usize),
     #[error("silent for longer than connections.max.idle.ms")]
     Idle,
-    /// There may be none for a long time.
-    #[error("its quotas want it to wait for longer than connections.max.idle.ms")]
+    #[error("its quotas throttle it for longer than connections.max.idle.ms")]
     Muted,
-    /// The client did not renew its session.
     #[error("a request after the end of its session: the client has to log in again before (KIP-368)")]
-    Over,
-    /// The client did not log in again.
+    SessionExpired,
     #[error("its renewed login failed: {0}")]
-    Refused(String),
+    ReauthenticationFailed(String),
 }
 
-/// The API that is asked, known before the request has arrived: one that gets no answer takes no memory either.
-///
-/// # Errors
-/// When it gets none.
-pub fn key(number: i16, length: usize) -> Result<ApiKey, Unanswerable> {
+/// Checks the API key and length before the body is read, so that a rejected request takes no memory.
+pub fn key(number: i16, length: usize) -> Result<ApiKey, RequestError> {
     let key = ApiKey::from_number(number).ok_or(DecodeError::UnknownApi(number))?;
-    if key != ApiKey::Produce && length > QUESTION_MAX {
-        return Err(Unanswerable::TooLong { name: key.name(), length });
+    if key != ApiKey::Produce && length > NON_PRODUCE_BYTES_MAX {
+        return Err(RequestError::TooLong { name: key.name(), length });
     }
     Ok(key)
 }
 
-/// What is asked; no request for a version of ApiVersions that is not known.
-///
-/// # Errors
-/// When it can't be read, or is not served.
+/// The request is `None` for an unknown version of ApiVersions.
 pub fn decode(
     server: &Arc<KafkaServer>,
     caller: &mut Caller,
     mute: &Mute,
     key: ApiKey,
     mut frame: Bytes,
-) -> Result<(Context, Option<Request>), Unanswerable> {
+) -> Result<(Context, Option<Request>), RequestError> {
     let length = frame.len();
     let header = decode_header(&mut frame)?;
     if header.client_id.as_deref() != caller.client_id.as_deref() {
@@ -104,13 +80,13 @@ pub fn decode(
         return Ok((context, None));
     }
     if !versions::serves(key, header.api_version) {
-        return Err(Unanswerable::NotServed { key, version: header.api_version });
+        return Err(RequestError::UnsupportedVersion { key, version: header.api_version });
     }
     let request = Request::decode(key, header.api_version, frame)?;
     Ok((context, Some(request)))
 }
 
-/// The memory that a request of that length takes at most, in bytes; records are not copied.
+/// The most memory that a request of this length takes, in bytes; records are not copied.
 pub fn memory(key: ApiKey, length: usize) -> usize {
-    if key == ApiKey::Produce { length } else { length * DECODED }
+    if key == ApiKey::Produce { length } else { length * DECODED_SIZE_FACTOR }
 }

@@ -4,26 +4,24 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use vltava_transport::Places;
 
-use super::sessions::Sessions;
-use super::strangers::Strangers;
-use super::unserved::UnservedPrograms;
+use super::fetch_sessions::FetchSessions;
+use super::unauthenticated::UnauthenticatedConnections;
+use super::unsupported_clients::UnsupportedClients;
 use crate::services::Services;
 
-/// One in so many connections is left to gRPC, by which brokers replicate and administrators come.
+/// One in this many connections is reserved for gRPC, which replication and administrators use.
 const GRPC_SHARE: usize = 8;
 
-/// One in so many connections of Kafka's clients may be of somebody who has not logged in yet.
-const STRANGERS_SHARE: usize = 4;
+/// One in this many Kafka connections may be unauthenticated.
+const UNAUTHENTICATED_SHARE: usize = 4;
 
 pub struct KafkaServer {
     pub services: Services,
-    /// Limit the connections.
+    /// Limits the Kafka connections.
     pub places: Places,
-    /// Limit those that have not logged in yet.
-    pub strangers: Strangers,
-    /// Programs that the log has named as too old.
-    pub unserved: UnservedPrograms,
-    sessions: Mutex<Sessions>,
+    pub unauthenticated: UnauthenticatedConnections,
+    pub unsupported_clients: UnsupportedClients,
+    sessions: Mutex<FetchSessions>,
 }
 
 impl KafkaServer {
@@ -32,15 +30,15 @@ impl KafkaServer {
         let places_max = (all - all / GRPC_SHARE).max(1);
         Self {
             places: services.state.places.at_most(places_max),
-            strangers: Strangers::new((places_max / STRANGERS_SHARE).max(1)),
-            unserved: UnservedPrograms::default(),
+            unauthenticated: UnauthenticatedConnections::new((places_max / UNAUTHENTICATED_SHARE).max(1)),
+            unsupported_clients: UnsupportedClients::default(),
             sessions: Mutex::default(),
             services,
         }
     }
 
-    /// The fetch sessions. Never held across an await.
-    pub fn sessions(&self) -> MutexGuard<'_, Sessions> {
+    /// The lock must not be held across an await.
+    pub fn sessions(&self) -> MutexGuard<'_, FetchSessions> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

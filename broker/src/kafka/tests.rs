@@ -1,9 +1,9 @@
-//! Tests of the whole front: what a caller needs for each API, what quotas cost, what clients hear without a controller, and the way of a
-//! connection from its first byte.
+//! Tests of the Kafka listener as a whole: authorisation of each API, quotas, errors without a controller,
+//! and connection setup.
 
+mod authentication;
 mod authorisation;
 mod broker;
-mod entrance;
 mod errors;
 mod quotas;
 
@@ -30,7 +30,7 @@ fn settings() -> Settings {
     Settings { acls, ..Settings::default() }
 }
 
-/// A user's password.
+/// A user's SCRAM credential.
 fn user(name: &str, password: &str) -> MetadataRecord {
     let salt = b"salt"[..].into();
     let credential = scram::credential(ScramMechanism::Sha256, password, salt, scram::ITERATIONS);
@@ -42,16 +42,16 @@ fn quota(user: &str, key: QuotaKey, limit: f64) -> MetadataRecord {
     record::quota(&entity, key, Some(limit))
 }
 
-/// Has rules follow metadata of access alone.
+/// Applies access records to `access`, without a broker.
 fn follow(access: &Access, records: impl IntoIterator<Item = MetadataRecord>) {
     let first = [record::cluster(ClusterId::new(5)), record::level(Level::HIGHEST)];
     let records: Vec<_> = first.into_iter().chain(records).collect();
     let empty = Image::empty();
-    let image = empty.replayed(empty.offset(), &records).expect("they are sound");
+    let image = empty.replayed(empty.offset(), &records).expect("the records are valid");
     access.follow(image.access());
 }
 
-/// The state of a broker with these rules.
+/// The state of a broker that uses `access`.
 fn state_with(access: &Arc<Access>, change: impl FnOnce(&mut crate::BrokerOptions)) -> Arc<BrokerState> {
     let storage = MemoryStorage::new();
     let directories = Arc::new(testing::open(&storage));
@@ -62,7 +62,6 @@ fn state_with(access: &Arc<Access>, change: impl FnOnce(&mut crate::BrokerOption
     Arc::new(new_state(options, directories).expect("its directories are new"))
 }
 
-/// What its Kafka listeners share.
 fn server(state: Arc<BrokerState>) -> Arc<KafkaServer> {
     Arc::new(KafkaServer::new(Services::new(state)))
 }

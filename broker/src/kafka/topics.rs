@@ -1,4 +1,5 @@
-//! Topics and their leaders, changed: each request goes to the active controller by way of [`crate::requests::admin`].
+//! CreateTopics, DeleteTopics, CreatePartitions and ElectLeaders, forwarded to the active controller by
+//! [`crate::requests::admin`].
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -29,15 +30,15 @@ use super::errors::{self, NONE};
 use crate::configs as broker_configs;
 use crate::requests::{Operation, Resource, admin, authorise, may};
 
-/// The first versions of CreateTopics, DeleteTopics and CreatePartitions whose clients know the error for too many changes.
+/// The first versions of CreateTopics, DeleteTopics and CreatePartitions whose clients know
+/// THROTTLING_QUOTA_EXCEEDED.
 const STRICT_CREATION: i16 = 6;
 const STRICT_DELETION: i16 = 5;
 const STRICT_GROWTH: i16 = 3;
 
-/// The code and the words of one result among several.
+/// The error code and message of one item in a response.
 pub type Outcome = (i16, Option<String>);
 
-/// Reads it.
 pub fn outcome(error: Option<ErrorDetail>) -> Outcome {
     match error {
         None => (NONE, None),
@@ -45,32 +46,31 @@ pub fn outcome(error: Option<ErrorDetail>) -> Outcome {
     }
 }
 
-/// A number that is left to the cluster where it is -1.
-fn count(asked: i32, code: ErrorCode) -> Result<u32, Refusal> {
-    match asked {
+/// Converts a count. -1 means the cluster's default, which the controller takes as 0.
+fn count(requested: i32, code: ErrorCode) -> Result<u32, Refusal> {
+    match requested {
         -1 => Ok(0),
-        1.. => Ok(asked.unsigned_abs()),
-        _ => Err(Refusal::new(code, format!("{asked} is neither positive nor -1"))),
+        1.. => Ok(requested.unsigned_abs()),
+        _ => Err(Refusal::new(code, format!("{requested} is neither positive nor -1"))),
     }
 }
 
-/// The brokers that a partition is to have.
-///
-/// # Errors
-/// `INVALID_REPLICA_ASSIGNMENT` for a negative number.
+/// Converts a replica list; a negative id is an `INVALID_REPLICA_ASSIGNMENT`.
 pub fn brokers(ids: &[i32]) -> Result<ReplicaAssignment, Refusal> {
     let brokers = ids.iter().map(|id| u32::try_from(*id)).collect::<Result<_, _>>();
     let brokers = brokers
-        .map_err(|_| Refusal::new(ErrorCode::InvalidReplicaAssignment, "no broker has a negative number"))?;
+        .map_err(|_| Refusal::new(ErrorCode::InvalidReplicaAssignment, "a broker id must not be negative"))?;
     Ok(ReplicaAssignment { brokers })
 }
 
-fn new_topic(asked: &CreatableTopic) -> Result<NewTopic, Refusal> {
-    if !asked.assignments.is_empty() && (asked.num_partitions != -1 || asked.replication_factor != -1) {
+fn new_topic(requested: &CreatableTopic) -> Result<NewTopic, Refusal> {
+    if !requested.assignments.is_empty()
+        && (requested.num_partitions != -1 || requested.replication_factor != -1)
+    {
         let message = "with an assignment, the numbers of partitions and replicas are -1";
         return Err(Refusal::new(ErrorCode::InvalidRequest, message));
     }
-    let mut by_index: Vec<_> = asked.assignments.iter().collect();
+    let mut by_index: Vec<_> = requested.assignments.iter().collect();
     by_index.sort_unstable_by_key(|assignment| assignment.partition_index);
     if by_index
         .iter()
@@ -80,15 +80,11 @@ fn new_topic(asked: &CreatableTopic) -> Result<NewTopic, Refusal> {
         let message = "partitions should be a consecutive 0-based integer sequence";
         return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
     }
-    let config = |config: &vltava_kafka::messages::create_topics_request::CreatableTopicConfig| {
-        let null = || Refusal::new(ErrorCode::InvalidConfig, format!("config {} has no value", config.name));
-        Ok((config.name.clone(), config.value.clone().ok_or_else(null)?))
-    };
     Ok(NewTopic {
-        name: asked.name.clone(),
-        partition_count: count(asked.num_partitions, ErrorCode::InvalidPartitions)?,
-        replication_factor: count(asked.replication_factor.into(), ErrorCode::InvalidReplicationFactor)?,
-        configs: asked.configs.iter().map(config).collect::<Result<_, Refusal>>()?,
+        name: requested.name.clone(),
+        partition_count: count(requested.num_partitions, ErrorCode::InvalidPartitions)?,
+        replication_factor: count(requested.replication_factor.into(), ErrorCode::InvalidReplicationFactor)?,
+        configs: requested.configs.iter().map(parse_config).collect::<Result<_, Refusal>>()?,
         assignments: by_index
             .iter()
             .map(|assignment| brokers(&assignment.broker_ids))
@@ -96,10 +92,17 @@ fn new_topic(asked: &CreatableTopic) -> Result<NewTopic, Refusal> {
     })
 }
 
-/// Creates topics; each succeeds or fails by itself.
+fn parse_config(
+    config: &vltava_kafka::messages::create_topics_request::CreatableTopicConfig,
+) -> Result<(String, String), Refusal> {
+    let null = || Refusal::new(ErrorCode::InvalidConfig, format!("config {} has no value", config.name));
+    Ok((config.name.clone(), config.value.clone().ok_or_else(null)?))
+}
+
+/// Each topic succeeds or fails independently.
 pub async fn create(context: &Context, request: CreateTopicsRequest) -> CreateTopicsResponse {
     if !request.validate_only
-        && let Err(refusal) = context.admit_change(STRICT_CREATION)
+        && let Err(refusal) = context.admit_mutation(STRICT_CREATION)
     {
         let error_code = refusal.code.number();
         let refused =
@@ -113,36 +116,39 @@ pub async fn create(context: &Context, request: CreateTopicsRequest) -> CreateTo
     for topic in &request.topics {
         *named.entry(&topic.name).or_default() += 1;
     }
-    for asked in &request.topics {
-        let topic = match named[asked.name.as_str()] {
-            1 => new_topic(asked),
+    for requested in &request.topics {
+        let topic = match named[requested.name.as_str()] {
+            1 => new_topic(requested),
             _ => Err(Refusal::new(ErrorCode::InvalidRequest, "the request names the topic more than once")),
         };
         match topic {
             Ok(topic) => topics.push(topic),
-            Err(refusal) => results.push(refused(asked.name.clone(), &refusal)),
+            Err(refusal) => results.push(refused(requested.name.clone(), &refusal)),
         }
     }
     if topics.is_empty() {
         return CreateTopicsResponse { topics: results, ..CreateTopicsResponse::default() };
     }
-    let asked: BTreeMap<String, HashMap<String, String>> =
+    let requested: BTreeMap<String, HashMap<String, String>> =
         topics.iter().map(|topic| (topic.name.clone(), topic.configs.clone())).collect();
-    let passed =
+    let forwarded =
         v1::CreateTopicsRequest { topics, validate_only: request.validate_only, topic_ids: Vec::new() };
-    match admin::create_topics(&context.state, &context.caller, passed).await {
+    match admin::create_topics(&context.state, &context.caller, forwarded).await {
         Ok(response) => {
             if !request.validate_only {
                 let created = response.topics.iter().filter(|topic| topic.error.is_none());
-                context.changed(STRICT_CREATION, created.map(|topic| topic.partition_count as usize).sum());
+                context.record_mutation(
+                    STRICT_CREATION,
+                    created.map(|topic| topic.partition_count as usize).sum(),
+                );
             }
             let created = response.topics.into_iter().map(|topic| created(context, topic));
-            results.extend(created.map(|topic| match asked.get(&topic.name) {
+            results.extend(created.map(|topic| match requested.get(&topic.name) {
                 Some(set) => with_configs(topic, set),
                 None => topic,
             }));
         }
-        Err(refusal) => results.extend(asked.into_keys().map(|name| refused(name, &refusal))),
+        Err(refusal) => results.extend(requested.into_keys().map(|name| refused(name, &refusal))),
     }
     CreateTopicsResponse { topics: results, ..CreateTopicsResponse::default() }
 }
@@ -157,7 +163,7 @@ fn refused(name: String, refusal: &Refusal) -> CreatableTopicResult {
     }
 }
 
-/// Shows the configs that a request has set: those of a topic that was only validated are not in the metadata.
+/// Adds the configs that the request sets: a topic that was only validated is not in the metadata.
 fn with_configs(mut topic: CreatableTopicResult, set: &HashMap<String, String>) -> CreatableTopicResult {
     for config in topic.configs.iter_mut().flatten() {
         if let Some(value) = set.get(&config.name) {
@@ -168,7 +174,7 @@ fn with_configs(mut topic: CreatableTopicResult, set: &HashMap<String, String>) 
     topic
 }
 
-/// What became of one topic, with its configs if the caller may see them.
+/// The result for one topic, with its configs if the caller may describe them.
 pub fn created(context: &Context, topic: v1::CreatedTopic) -> CreatableTopicResult {
     let (error_code, error_message) = outcome(topic.error);
     if error_code != NONE {
@@ -190,7 +196,8 @@ pub fn created(context: &Context, topic: v1::CreatedTopic) -> CreatableTopicResu
             ..CreatableTopicResult::default()
         };
     }
-    let (image, target) = (context.state.image(), ConfigTarget::Topic(topic.name.as_str().into()));
+    let image = context.state.image();
+    let target = ConfigTarget::Topic(topic.name.as_str().into());
     let configs = broker_configs::effective(&image, &context.state.options, &target).into_iter();
     let configs = configs.map(|config| CreatableTopicConfigs {
         config_source: source(config.holds().source),
@@ -211,7 +218,7 @@ pub fn created(context: &Context, topic: v1::CreatedTopic) -> CreatableTopicResu
     }
 }
 
-/// Deletes topics, by name or id; each succeeds or fails by itself.
+/// Deletes topics by name or id; each succeeds or fails independently.
 pub async fn delete(context: &Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
     let mut names = request.topic_names;
     let mut topic_ids: Vec<[u8; 16]> = Vec::new();
@@ -221,30 +228,31 @@ pub async fn delete(context: &Context, request: DeleteTopicsRequest) -> DeleteTo
             None => topic_ids.push(topic.topic_id),
         }
     }
-    // A name that is deleted is not found any more, nor is the name of an id. What the caller may not describe has neither.
+    // Look up names and ids now: after the deletion they are gone. Neither is revealed for a topic that the
+    // caller may not describe.
     let image = context.state.image();
-    let shows =
+    let is_visible =
         |topic: &&Arc<TopicImage>| may(&context.caller, Operation::Describe, &Resource::Topic(&topic.name));
     let by_name = names.iter().map(|name| {
         let topic = image.topic_named(name);
-        (Some(name.clone()), topic.filter(shows).map_or([0; 16], |topic| topic.id.to_bytes()), topic)
+        (Some(name.clone()), topic.filter(is_visible).map_or([0; 16], |topic| topic.id.to_bytes()), topic)
     });
     let by_id = topic_ids.iter().map(|id| {
         let topic = TopicId::from_slice(id).and_then(|id| image.topic(id));
-        (topic.filter(shows).map(|topic| topic.name.to_string()), *id, topic)
+        (topic.filter(is_visible).map(|topic| topic.name.to_string()), *id, topic)
     });
-    let asked: Vec<_> = by_name.chain(by_id).collect();
-    let passed =
+    let requested: Vec<_> = by_name.chain(by_id).collect();
+    let forwarded =
         v1::DeleteTopicsRequest { names, topic_ids: topic_ids.iter().map(|id| id.to_vec().into()).collect() };
-    let outcomes: Vec<_> = match context.admit_change(STRICT_DELETION) {
-        Ok(()) => match admin::delete_topics(&context.state, &context.caller, passed).await {
+    let outcomes: Vec<_> = match context.admit_mutation(STRICT_DELETION) {
+        Ok(()) => match admin::delete_topics(&context.state, &context.caller, forwarded).await {
             Ok(response) => response.topics.into_iter().map(|topic| outcome(topic.error)).collect(),
-            Err(refusal) => vec![(errors::code(&refusal), Some(refusal.message)); asked.len()],
+            Err(refusal) => vec![(errors::code(&refusal), Some(refusal.message)); requested.len()],
         },
-        Err(refusal) => vec![(refusal.code.number(), Some(refusal.message)); asked.len()],
+        Err(refusal) => vec![(refusal.code.number(), Some(refusal.message)); requested.len()],
     };
     let mut deleted = 0;
-    let responses = asked.into_iter().zip(outcomes);
+    let responses = requested.into_iter().zip(outcomes);
     let responses = responses.map(|((name, topic_id, topic), (error_code, error_message))| {
         if let Some(topic) = topic.filter(|_| error_code == NONE) {
             deleted += topic.partitions().count();
@@ -252,11 +260,11 @@ pub async fn delete(context: &Context, request: DeleteTopicsRequest) -> DeleteTo
         DeletableTopicResult { name, topic_id, error_code, error_message }
     });
     let responses = responses.collect();
-    context.changed(STRICT_DELETION, deleted);
+    context.record_mutation(STRICT_DELETION, deleted);
     DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() }
 }
 
-/// Raises the number of partitions of topics, one after the other.
+/// Adds partitions to topics, one topic at a time.
 pub async fn create_partitions(
     context: &Context,
     request: CreatePartitionsRequest,
@@ -264,41 +272,46 @@ pub async fn create_partitions(
     let mut results = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let name = topic.name.clone();
-        let made = grow(context, topic, request.validate_only).await;
-        let knows = |refusal: &Refusal| {
+        let result = add_partitions(context, topic, request.validate_only).await;
+        let is_known_to_client = |refusal: &Refusal| {
             refusal.code == ErrorCode::ThrottlingQuotaExceeded && context.version >= STRICT_GROWTH
         };
-        let (error_code, error_message) = match made {
-            Err(refusal) if knows(&refusal) => (refusal.code.number(), Some(refusal.message)),
-            made => errors::told(&made),
+        let (error_code, error_message) = match result {
+            Err(refusal) if is_known_to_client(&refusal) => (refusal.code.number(), Some(refusal.message)),
+            result => errors::code_and_message(&result),
         };
         results.push(CreatePartitionsTopicResult { name, error_code, error_message });
     }
     CreatePartitionsResponse { results, ..CreatePartitionsResponse::default() }
 }
 
-async fn grow(context: &Context, topic: CreatePartitionsTopic, validate_only: bool) -> Result<(), Refusal> {
+async fn add_partitions(
+    context: &Context,
+    topic: CreatePartitionsTopic,
+    validate_only: bool,
+) -> Result<(), Refusal> {
     if !validate_only {
-        context.admit_change(STRICT_GROWTH)?;
+        context.admit_mutation(STRICT_GROWTH)?;
     }
-    // What is wrong with a request is for those who may make it.
+    // Authorise first: only callers with the permission get validation errors.
     authorise(&context.caller, Operation::Alter, &Resource::Topic(&topic.name))?;
     let before = context.state.image().topic_named(&topic.name).map_or(0, |topic| topic.partitions().count());
-    let passed = more_partitions(topic, validate_only)?;
-    let wanted = passed.total_count as usize;
-    admin::create_partitions(&context.state, &context.caller, passed).await?;
+    let forwarded = to_controller_request(topic, validate_only)?;
+    let total = forwarded.total_count as usize;
+    admin::create_partitions(&context.state, &context.caller, forwarded).await?;
     if !validate_only {
-        context.changed(STRICT_GROWTH, wanted.saturating_sub(before));
+        context.record_mutation(STRICT_GROWTH, total.saturating_sub(before));
     }
     Ok(())
 }
 
-fn more_partitions(
+fn to_controller_request(
     topic: CreatePartitionsTopic,
     validate_only: bool,
 ) -> Result<v1::CreatePartitionsRequest, Refusal> {
-    let negative = |_| Refusal::new(ErrorCode::InvalidPartitions, "the number of partitions is not positive");
-    let total_count = u32::try_from(topic.count).map_err(negative)?;
+    let total_count = u32::try_from(topic.count).map_err(|_| {
+        Refusal::new(ErrorCode::InvalidPartitions, "the number of partitions is not positive")
+    })?;
     // Null leaves the choice to the controller, to which an empty list would mean the same.
     if topic.assignments.as_ref().is_some_and(Vec::is_empty) {
         let message = "partitions are to be added, but only 0 assignment(s) were specified: name the brokers of each, or send null and the \
@@ -314,7 +327,6 @@ fn more_partitions(
     })
 }
 
-/// The kind of election that a number stands for.
 fn election(kind: i8) -> Result<ElectionType, Refusal> {
     match kind {
         0 => Ok(ElectionType::Preferred),
@@ -323,7 +335,7 @@ fn election(kind: i8) -> Result<ElectionType, Refusal> {
     }
 }
 
-/// Moves leaderships: of all partitions for null, of none for an empty list.
+/// Null means all partitions, an empty list none.
 pub async fn elect_leaders(context: &Context, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let asks_for_all = request.topic_partitions.is_none();
     let partitions = request.topic_partitions.into_iter().flatten().flat_map(|of| {
@@ -336,24 +348,27 @@ pub async fn elect_leaders(context: &Context, request: ElectLeadersRequest) -> E
     let partitions: Vec<_> = partitions.collect();
     let elected = async {
         let election = election(request.election_type)?;
-        // To controllers, no partition means all of them: an unclean election of these would lose records that nobody gave up.
+        // To the controller, an empty list means all partitions: an unclean election of those could lose
+        // records without anybody's consent.
         if partitions.is_empty() && !asks_for_all {
             authorise(&context.caller, Operation::Alter, &Resource::Cluster)?;
             return Ok(Vec::new());
         }
-        let passed = v1::ElectLeadersRequest { r#type: election.into(), partitions: partitions.clone() };
-        let response = admin::elect_leaders(&context.state, &context.caller, passed).await?;
-        let result =
-            |result: v1::ElectionResult| (result.partition.unwrap_or_default(), outcome(result.error));
-        Ok(response.results.into_iter().map(result).collect())
+        let forwarded = v1::ElectLeadersRequest { r#type: election.into(), partitions: partitions.clone() };
+        let response = admin::elect_leaders(&context.state, &context.caller, forwarded).await?;
+        Ok(response
+            .results
+            .into_iter()
+            .map(|result: v1::ElectionResult| (result.partition.unwrap_or_default(), outcome(result.error)))
+            .collect())
     };
     let (error_code, results) = match elected.await {
         Ok(results) => (NONE, results),
-        // The first version has no place for an error of them all.
+        // Version 0 has no top-level error code.
         Err(refusal) => {
             let refusal: Refusal = refusal;
-            let told = (errors::code(&refusal), Some(refusal.message));
-            (told.0, partitions.iter().map(|of| (of.clone(), told.clone())).collect())
+            let error = (errors::code(&refusal), Some(refusal.message));
+            (error.0, partitions.iter().map(|of| (of.clone(), error.clone())).collect())
         }
     };
     let replica_election_results = elections_by_topic(results);

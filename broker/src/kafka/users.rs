@@ -1,7 +1,7 @@
 //! DescribeUserScramCredentials and AlterUserScramCredentials: users that log in with a password.
 //!
-//! A client sends passwords salted and hashed. Whoever has one so can log in, therefore only the keys that are derived from it leave this
-//! module, and no request is ever logged.
+//! A client sends passwords salted and hashed, which is enough to log in. So only the keys derived from them
+//! leave this module, and no request is ever logged.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use super::context::Context;
 use super::errors;
 use crate::requests::access::{self, Freshness};
 
-/// Shows users with their mechanisms, all if none is named.
+/// Describes the named users with their mechanisms; all users if none is named.
 pub async fn describe(
     context: &Context,
     request: DescribeUserScramCredentialsRequest,
@@ -59,12 +59,8 @@ pub async fn describe(
             }
             (_, Some(credentials)) => Ok(credentials),
         };
-        let (error_code, error_message) = errors::told(&found);
-        let info = |(mechanism, iterations): (ScramMechanism, u32)| CredentialInfo {
-            mechanism: mechanism.number(),
-            iterations: i32::try_from(iterations).unwrap_or(i32::MAX),
-        };
-        let credential_infos = found.unwrap_or_default().into_iter().map(info).collect();
+        let (error_code, error_message) = errors::code_and_message(&found);
+        let credential_infos = found.unwrap_or_default().into_iter().map(credential_info).collect();
         DescribeUserScramCredentialsResult { user, error_code, error_message, credential_infos }
     });
     DescribeUserScramCredentialsResponse {
@@ -74,14 +70,21 @@ pub async fn describe(
     }
 }
 
-/// What is to be done to one user.
+fn credential_info((mechanism, iterations): (ScramMechanism, u32)) -> CredentialInfo {
+    CredentialInfo {
+        mechanism: mechanism.number(),
+        iterations: i32::try_from(iterations).unwrap_or(i32::MAX),
+    }
+}
+
+/// The changes to one user's credentials.
 #[derive(Default)]
-struct Changes {
+struct CredentialChanges {
     set: Vec<ScramCredential>,
     delete: Vec<ScramMechanism>,
 }
 
-impl Changes {
+impl CredentialChanges {
     fn mechanism(&self, number: i8) -> Result<ScramMechanism, Refusal> {
         let unknown = || {
             let message = format!("SCRAM mechanism {number} is unknown");
@@ -101,35 +104,44 @@ impl Changes {
         Ok(())
     }
 
-    fn set(&mut self, asked: ScramCredentialUpsertion) -> Result<(), Refusal> {
-        let mechanism = self.mechanism(asked.mechanism)?;
-        if asked.name.is_empty() {
-            return Err(Refusal::new(ErrorCode::UnacceptableCredential, "a user's name is not empty"));
+    fn set(&mut self, requested: ScramCredentialUpsertion) -> Result<(), Refusal> {
+        let mechanism = self.mechanism(requested.mechanism)?;
+        if requested.name.is_empty() {
+            return Err(Refusal::new(ErrorCode::UnacceptableCredential, "a user name must not be empty"));
         }
-        // A negative number is as bad as none.
-        let iterations = u32::try_from(asked.iterations).unwrap_or_default();
-        let made = scram::credential_of_salted(mechanism, &asked.salted_password, asked.salt, iterations);
-        let unacceptable =
-            |why: scram::Unacceptable| Refusal::new(ErrorCode::UnacceptableCredential, why.to_string());
-        self.set.push(made.map_err(unacceptable)?);
+        // A negative number is as invalid as 0.
+        let iterations = u32::try_from(requested.iterations).unwrap_or_default();
+        let credential =
+            scram::credential_of_salted(mechanism, &requested.salted_password, requested.salt, iterations);
+        self.set.push(credential.map_err(|why: scram::Unacceptable| {
+            Refusal::new(ErrorCode::UnacceptableCredential, why.to_string())
+        })?);
         Ok(())
     }
 }
 
-/// Reads a request. A user for whom something is wrong is not changed at all.
-fn read(request: AlterUserScramCredentialsRequest) -> BTreeMap<String, Result<Changes, Refusal>> {
-    let mut users: BTreeMap<String, Result<Changes, Refusal>> = BTreeMap::new();
-    let unchanged = || Ok(Changes::default());
+/// Groups a request by user. A user with any invalid change is not changed at all.
+fn changes_by_user(
+    request: AlterUserScramCredentialsRequest,
+) -> BTreeMap<String, Result<CredentialChanges, Refusal>> {
+    let mut users: BTreeMap<String, Result<CredentialChanges, Refusal>> = BTreeMap::new();
     for ScramCredentialDeletion { name, mechanism } in request.deletions {
-        add(users.entry(name).or_insert_with(unchanged), |changes| changes.delete(mechanism));
+        add(users.entry(name).or_insert_with(no_changes), |changes| changes.delete(mechanism));
     }
-    for asked in request.upsertions {
-        add(users.entry(asked.name.clone()).or_insert_with(unchanged), |changes| changes.set(asked));
+    for requested in request.upsertions {
+        add(users.entry(requested.name.clone()).or_insert_with(no_changes), |changes| changes.set(requested));
     }
     users
 }
 
-fn add(user: &mut Result<Changes, Refusal>, change: impl FnOnce(&mut Changes) -> Result<(), Refusal>) {
+fn no_changes() -> Result<CredentialChanges, Refusal> {
+    Ok(CredentialChanges::default())
+}
+
+fn add(
+    user: &mut Result<CredentialChanges, Refusal>,
+    change: impl FnOnce(&mut CredentialChanges) -> Result<(), Refusal>,
+) {
     if let Ok(changes) = user
         && let Err(refusal) = change(changes)
     {
@@ -142,8 +154,10 @@ pub async fn alter(
     context: &Context,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
-    let (mut set, mut delete, mut results) = (Vec::new(), Vec::new(), BTreeMap::new());
-    for (name, changes) in read(request) {
+    let mut set = Vec::new();
+    let mut delete = Vec::new();
+    let mut results = BTreeMap::new();
+    for (name, changes) in changes_by_user(request) {
         let result = changes.map(|changes| {
             set.extend(changes.set.into_iter().map(|credential| (name.clone(), credential)));
             delete.extend(changes.delete.into_iter().map(|mechanism| (name.clone(), mechanism)));
@@ -161,7 +175,7 @@ pub async fn alter(
         Err(refusal) => results.values_mut().for_each(|result| *result = Err(refusal.clone())),
     }
     let results = results.into_iter().map(|(user, result)| {
-        let (error_code, error_message) = errors::told(&result);
+        let (error_code, error_message) = errors::code_and_message(&result);
         AlterUserScramCredentialsResult { user, error_code, error_message }
     });
     AlterUserScramCredentialsResponse {
@@ -193,7 +207,7 @@ mod tests {
 
     #[test]
     fn a_user_may_have_a_password_for_each_mechanism_and_is_changed_once() {
-        let read = read(AlterUserScramCredentialsRequest {
+        let changes_by_user = changes_by_user(AlterUserScramCredentialsRequest {
             deletions: vec![deletion("ann", SHA_256), deletion("bob", SHA_256), deletion("cat", 3)],
             upsertions: vec![
                 upsertion("ann", SHA_512, 4096),
@@ -204,11 +218,12 @@ mod tests {
                 upsertion("", SHA_256, 4096),
             ],
         });
-        let outcome = |changes: &Result<Changes, Refusal>| match changes {
+        let outcome = |changes: &Result<CredentialChanges, Refusal>| match changes {
             Ok(changes) => Ok((changes.set.len(), changes.delete.len())),
             Err(refusal) => Err(refusal.code),
         };
-        let outcomes: Vec<_> = read.iter().map(|(name, changes)| (&**name, outcome(changes))).collect();
+        let outcomes: Vec<_> =
+            changes_by_user.iter().map(|(name, changes)| (&**name, outcome(changes))).collect();
         let unacceptable = Err(ErrorCode::UnacceptableCredential);
         assert_eq!(
             outcomes,

@@ -8,12 +8,12 @@ use vltava_kafka::{ApiKey, frame_response};
 use vltava_model::{ClusterId, ErrorCode, Level, NodeId};
 
 use super::apis::with_apis;
-use super::context::{Context, Pending, Reply};
+use super::context::{Context, PendingReply, Reply};
 use super::errors::NONE;
 use super::fields;
 
-/// Kafka's features with the level that a new cluster of Kafka 4.4 has. Never ours of the same name. Those of share groups and streams groups
-/// are absent, which means level 0.
+/// Kafka's features, at the levels of a new Kafka 4.4 cluster; unrelated to our feature levels. Those of
+/// share groups and streams groups are absent, which means level 0.
 const FEATURES: &[(&str, i16, i16)] = &[
     ("eligible.leader.replicas.version", 0, 1),
     ("group.version", 0, 1),
@@ -22,14 +22,15 @@ const FEATURES: &[(&str, i16, i16)] = &[
     TRANSACTIONS,
 ];
 
-/// By level 2 clients know that each end of a transaction raises the epoch, and that partitions need not be added to it (KIP-890). Shown once
-/// every node of the cluster can read transactions.
+/// Level 2 tells clients that each commit or abort bumps the epoch, and that partitions need not be added to
+/// a transaction (KIP-890). Advertised once every node of the cluster supports transactions.
 const TRANSACTIONS: (&str, i16, i16) = ("transaction.version", 0, 2);
 
 /// Clients from this version on can read a supported feature whose lowest level is 0.
 const KNOWS_LEVEL_0: i16 = 4;
 
-/// The first version in which clients name the cluster and the node that they mean, and the number in place of a node's.
+/// The first version in which clients name the cluster and node that they expect, and the id that means any
+/// node.
 const NAMES_NODE: i16 = 5;
 const ANY_NODE: i32 = -1;
 
@@ -42,14 +43,14 @@ macro_rules! served {
 
 with_apis!(served);
 
-/// Whether this very version is served.
 pub fn serves(key: ApiKey, version: i16) -> bool {
     SERVED.contains(&key) && key.versions().contains(&version)
 }
 
 fn advertised(key: ApiKey) -> ApiVersion {
     let (first, last) = key.versions().into_inner();
-    // Older librdkafka turns compression off without a word unless it can see the versions that Kafka itself dropped.
+    // Older librdkafka silently disables compression unless it sees the versions that Kafka itself has
+    // dropped.
     let min_version = if key == ApiKey::Produce { 0 } else { first };
     ApiVersion { api_key: key.number(), min_version, max_version: last }
 }
@@ -59,8 +60,7 @@ fn features(level: Level) -> impl Iterator<Item = &'static (&'static str, i16, i
     FEATURES.iter().filter(move |feature| level >= Level::TRANSACTIONS || **feature != TRANSACTIONS)
 }
 
-/// Answers.
-pub async fn answer(context: &Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
+pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
     let state = &context.state;
     if let Err(code) = check(&request, context.version, state.cluster_id(), state.node_id) {
         return ApiVersionsResponse { error_code: code.number(), ..ApiVersionsResponse::default() };
@@ -90,35 +90,45 @@ pub async fn answer(context: &Context, request: ApiVersionsRequest) -> ApiVersio
     }
 }
 
-/// Checks what a client says of itself (KIP-511) and of whom it means (KIP-1242). An address may belong to another broker by now, or to another
-/// cluster, which would take the client's records.
+/// Checks the client's software name and version (KIP-511), and the cluster and node that it expects
+/// (KIP-1242). An address may belong to another broker by now, or to another cluster, which would accept the
+/// client's records.
 fn check(
     request: &ApiVersionsRequest,
     version: i16,
     cluster: ClusterId,
     node: NodeId,
 ) -> Result<(), ErrorCode> {
-    if version >= 3 && !(is_name(&request.client_software_name) && is_name(&request.client_software_version))
+    if version >= 3
+        && !(is_valid_name(&request.client_software_name) && is_valid_name(&request.client_software_version))
     {
         return Err(ErrorCode::InvalidRequest);
     }
-    // Some clients name a node by mistake, and no cluster: that tells nothing.
-    let Some(meant) = request.cluster_id.as_ref().filter(|_| version >= NAMES_NODE) else { return Ok(()) };
-    match *meant == cluster.to_string() && [ANY_NODE, fields::number(node)].contains(&request.node_id) {
+    // Some clients name a node by mistake, without a cluster: ignore that.
+    let Some(expected) = request.cluster_id.as_ref().filter(|_| version >= NAMES_NODE) else { return Ok(()) };
+    match *expected == cluster.to_string() && [ANY_NODE, fields::node_id(node)].contains(&request.node_id) {
         true => Ok(()),
         false => Err(ErrorCode::RebootstrapRequired),
     }
 }
 
 /// Letters and digits, with dots and dashes between them.
-fn is_name(text: &str) -> bool {
-    let is_edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
-    let is_inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
-    is_edge(text.chars().next()) && is_edge(text.chars().last()) && text.chars().all(is_inner)
+fn is_valid_name(text: &str) -> bool {
+    is_valid_edge(text.chars().next())
+        && is_valid_edge(text.chars().last())
+        && text.chars().all(is_valid_inner)
 }
 
-/// The answer to a version that is not known: in the oldest one, with the versions to choose from.
-pub fn unsupported(context: &Context) -> Pending {
+fn is_valid_inner(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '.' | '-')
+}
+
+fn is_valid_edge(c: Option<char>) -> bool {
+    c.is_some_and(|c| c.is_ascii_alphanumeric())
+}
+
+/// The response to an unknown version: encoded in version 0, with the supported range.
+pub fn unsupported(context: &Context) -> PendingReply {
     let body = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.number(),
         api_keys: vec![advertised(ApiKey::ApiVersions)],
@@ -133,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_advertised_changes_on_purpose_only() {
+    fn advertised_versions_match_the_expected_list() {
         let all: Vec<String> = SERVED
             .iter()
             .map(|key| {
@@ -199,15 +209,16 @@ mod tests {
     }
 
     #[test]
-    fn clients_hear_of_transactions_once_every_node_can_read_them() {
+    fn transactions_are_advertised_once_every_node_supports_them() {
         let are_shown = |level| features(level).any(|feature| *feature == TRANSACTIONS);
         assert!(!are_shown(Level::FIRST) && are_shown(Level::TRANSACTIONS));
     }
 
     #[test]
-    fn a_client_that_means_another_cluster_or_node_is_sent_to_its_bootstrap_servers() {
-        let (ours, node) = (ClusterId::new(5), NodeId::new(2));
-        let told = |version, cluster: Option<ClusterId>, node_id| {
+    fn a_client_that_expects_another_cluster_or_node_must_rebootstrap() {
+        let ours = ClusterId::new(5);
+        let node = NodeId::new(2);
+        let check_with = |version, cluster: Option<ClusterId>, node_id| {
             let request = ApiVersionsRequest {
                 client_software_name: "tests".to_owned(),
                 client_software_version: "1".to_owned(),
@@ -217,14 +228,19 @@ mod tests {
             check(&request, version, ours, node)
         };
         let misrouted = Err(ErrorCode::RebootstrapRequired);
-        assert_eq!([told(5, Some(ours), 2), told(5, Some(ours), -1), told(5, None, -1)], [Ok(()); 3]);
-        assert_eq!([told(5, None, 0), told(4, Some(ClusterId::new(6)), 7)], [Ok(()); 2]);
-        assert_eq!([told(5, Some(ClusterId::new(6)), 2), told(5, Some(ours), 3)], [misrouted; 2]);
+        assert_eq!(
+            [check_with(5, Some(ours), 2), check_with(5, Some(ours), -1), check_with(5, None, -1)],
+            [Ok(()); 3]
+        );
+        assert_eq!([check_with(5, None, 0), check_with(4, Some(ClusterId::new(6)), 7)], [Ok(()); 2]);
+        assert_eq!([check_with(5, Some(ClusterId::new(6)), 2), check_with(5, Some(ours), 3)], [misrouted; 2]);
     }
 
     #[test]
-    fn clients_name_themselves_as_kafka_wants_it() {
-        assert!(is_name("apache-kafka-java") && is_name("4.2.0") && is_name("x"));
-        assert!(!is_name("") && !is_name("-x") && !is_name("x.") && !is_name("my client"));
+    fn software_names_follow_kafkas_rules() {
+        assert!(is_valid_name("apache-kafka-java") && is_valid_name("4.2.0") && is_valid_name("x"));
+        assert!(
+            !is_valid_name("") && !is_valid_name("-x") && !is_valid_name("x.") && !is_valid_name("my client")
+        );
     }
 }

@@ -12,21 +12,21 @@ use vltava_kafka::messages::list_groups_response::{ListGroupsResponse, ListedGro
 use vltava_model::ErrorCode;
 
 use crate::groups::requests as groups;
+use crate::kafka::authorized_operations;
 use crate::kafka::context::Context;
 use crate::kafka::errors::{self, NONE};
-use crate::kafka::rights;
 use crate::requests::{Operation, Resource, may};
 
 /// The type of groups whose members assign partitions among themselves.
 const CLASSIC: &str = "classic";
 /// The type of groups whose partitions the coordinator assigns.
 const CONSUMER: &str = "consumer";
-/// The state of a group that there is not.
+/// The state reported for a group that does not exist.
 const DEAD: &str = "Dead";
-/// The first version that has an error for a group that there is not.
-const NOT_FOUND: i16 = 6;
+/// The first version of DescribeGroups with an error for a group that does not exist.
+const KNOWS_NOT_FOUND: i16 = 6;
 
-/// Lists the groups that are coordinated here: clients ask every broker.
+/// Lists the groups that this broker coordinates: clients ask every broker.
 pub async fn list(context: &Context, request: ListGroupsRequest) -> ListGroupsResponse {
     let listed = groups::ask_all(context.groups(), |turn| turn.groups.list().collect::<Vec<_>>()).await;
     let listed = match listed {
@@ -38,11 +38,9 @@ pub async fn list(context: &Context, request: ListGroupsRequest) -> ListGroupsRe
             };
         }
     };
-    let is_wanted = |filter: &[String], value: &str| {
-        filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
-    };
-    let (caller, describes) = (&context.caller, Operation::Describe);
-    let sees_all = may(caller, describes, &Resource::Cluster);
+    let caller = &context.caller;
+    let operation = Operation::Describe;
+    let may_describe_all = may(caller, operation, &Resource::Cluster);
     let groups = listed.into_iter().flatten().map(|group| ListedGroup {
         group_id: group.id.to_string(),
         protocol_type: group.protocol_type.to_string(),
@@ -50,40 +48,43 @@ pub async fn list(context: &Context, request: ListGroupsRequest) -> ListGroupsRe
         group_type: (if group.is_consumer { CONSUMER } else { CLASSIC }).to_owned(),
     });
     let groups = groups.filter(|group| {
-        is_wanted(&request.states_filter, &group.group_state)
-            && is_wanted(&request.types_filter, &group.group_type)
-            && (sees_all || may(caller, describes, &Resource::Group(&group.group_id)))
+        matches_filter(&request.states_filter, &group.group_state)
+            && matches_filter(&request.types_filter, &group.group_type)
+            && (may_describe_all || may(caller, operation, &Resource::Group(&group.group_id)))
     });
     ListGroupsResponse { groups: groups.collect(), ..ListGroupsResponse::default() }
 }
 
-/// Describes groups with their members.
+fn matches_filter(filter: &[String], value: &str) -> bool {
+    filter.is_empty() || filter.iter().any(|expected| expected.eq_ignore_ascii_case(value))
+}
+
 pub async fn describe(context: &Context, request: DescribeGroupsRequest) -> DescribeGroupsResponse {
     let mut groups = Vec::with_capacity(request.groups.len());
     for group_id in request.groups {
         let group = GroupId::from(&*group_id);
         let id = group.clone();
-        let seen =
+        let description =
             groups::ask_any(context.groups(), &context.caller, Operation::Describe, &group, move |turn| {
                 turn.groups.describe(&id)
             });
-        let seen = seen.await.map(|seen| match seen {
-            Some(seen) if seen.epochs.is_none() => Ok(seen),
-            // Clients that know the newer groups ask for them by another request, once they have seen this error.
+        let description = description.await.map(|description| match description {
+            Some(description) if description.epochs.is_none() => Ok(description),
+            // After this error, clients that know consumer groups retry with ConsumerGroupDescribe.
             Some(_) => {
-                Err(format!("group '{group_id}' is no classic one: ConsumerGroupDescribe describes it"))
+                Err(format!("group '{group_id}' is not a classic group: ConsumerGroupDescribe describes it"))
             }
             None => Err(format!("there is no group '{group_id}'")),
         });
-        groups.push(match seen {
-            Ok(Ok(seen)) => {
+        groups.push(match description {
+            Ok(Ok(description)) => {
                 let authorized_operations = match request.include_authorized_operations {
-                    true => rights::to_group(&context.caller, &group_id),
-                    false => rights::UNASKED,
+                    true => authorized_operations::for_group(&context.caller, &group_id),
+                    false => authorized_operations::OMITTED,
                 };
-                DescribedGroup { authorized_operations, ..described(group_id, seen) }
+                DescribedGroup { authorized_operations, ..describe_group(group_id, description) }
             }
-            Ok(Err(why)) if context.version >= NOT_FOUND => DescribedGroup {
+            Ok(Err(why)) if context.version >= KNOWS_NOT_FOUND => DescribedGroup {
                 error_code: ErrorCode::GroupIdNotFound.number(),
                 error_message: Some(why),
                 group_state: DEAD.to_owned(),
@@ -104,26 +105,29 @@ pub async fn describe(context: &Context, request: DescribeGroupsRequest) -> Desc
     DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() }
 }
 
-fn described(group_id: String, seen: SeenGroup) -> DescribedGroup {
-    let member = |member: SeenMember| DescribedGroupMember {
+fn describe_group(group_id: String, description: SeenGroup) -> DescribedGroup {
+    DescribedGroup {
+        group_id,
+        group_state: description.state.to_string(),
+        protocol_type: description.protocol_type.to_string(),
+        protocol_data: description.protocol.to_string(),
+        members: description.members.into_iter().map(describe_member).collect(),
+        ..DescribedGroup::default()
+    }
+}
+
+fn describe_member(member: SeenMember) -> DescribedGroupMember {
+    DescribedGroupMember {
         member_id: member.member.to_string(),
         group_instance_id: member.instance.map(|instance| instance.to_string()),
         client_id: member.client_id.to_string(),
         client_host: member.client_host.to_string(),
         member_metadata: member.metadata,
         member_assignment: member.assignment,
-    };
-    DescribedGroup {
-        group_id,
-        group_state: seen.state.to_string(),
-        protocol_type: seen.protocol_type.to_string(),
-        protocol_data: seen.protocol.to_string(),
-        members: seen.members.into_iter().map(member).collect(),
-        ..DescribedGroup::default()
     }
 }
 
-/// Forgets groups that have no members.
+/// Deletes groups that have no members.
 pub async fn delete(context: &Context, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
     for group_id in request.groups_names {

@@ -1,4 +1,4 @@
-//! OffsetCommit and TxnOffsetCommit: note how far a group has read. Each partition succeeds or fails by itself.
+//! OffsetCommit and TxnOffsetCommit. Each partition succeeds or fails independently.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use vltava_kafka::messages::txn_offset_commit_response::{
 };
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal, TopicId, TopicPartition};
 
-use super::{Named, instance, member, topic};
+use super::{ResolvedTopic, instance, member, topic};
 use crate::groups::offset_changes;
 use crate::kafka::context::Context;
 use crate::kafka::errors::{self, NONE};
@@ -33,7 +33,7 @@ const KNOWS_ABORTABLE: i16 = 4;
 const ADDS_PARTITION: i16 = 5;
 
 /// One partition of a request.
-struct Asked<'a> {
+struct PartitionCommit<'a> {
     index: i32,
     offset: i64,
     leader_epoch: i32,
@@ -42,21 +42,26 @@ struct Asked<'a> {
 
 /// The partitions of a request.
 #[derive(Default)]
-struct Partitions {
+struct CommitPartitions {
     /// The offsets that can be committed.
     offsets: Vec<CommitOffset>,
-    /// For each partition: what is wrong with it, or its place among the offsets.
-    places: Vec<Result<usize, i16>>,
+    /// For each partition: its error code, or its index in `offsets`.
+    indexes: Vec<Result<usize, i16>>,
 }
 
-impl Partitions {
-    /// Adds those of one topic.
-    fn add<'a>(&mut self, context: &Context, asked: TopicRef<'_>, of: impl Iterator<Item = Asked<'a>>) {
-        let found = topic(context, Operation::Read, asked);
-        for asked in of {
+impl CommitPartitions {
+    /// Adds the partitions of one topic.
+    fn add<'a>(
+        &mut self,
+        context: &Context,
+        requested: TopicRef<'_>,
+        commits: impl Iterator<Item = PartitionCommit<'a>>,
+    ) {
+        let found = topic(context, Operation::Read, requested);
+        for requested in commits {
             let offset =
-                found.as_ref().map_err(errors::code).and_then(|topic| offset(context, topic, &asked));
-            self.places.push(offset.map(|offset| {
+                found.as_ref().map_err(errors::code).and_then(|topic| offset(context, topic, &requested));
+            self.indexes.push(offset.map(|offset| {
                 self.offsets.push(offset);
                 self.offsets.len() - 1
             }));
@@ -64,72 +69,78 @@ impl Partitions {
     }
 }
 
-/// The partitions of either request: both have the same fields, in types of their own.
+/// Collects the partitions of either request: both have the same fields, in different types.
 macro_rules! partitions {
     ($context:expr, $topics:expr, $by_id:expr) => {{
-        let mut partitions = Partitions::default();
-        for asked in $topics {
-            let id = TopicId::from_slice(&asked.topic_id).filter(|_| $context.version >= $by_id);
-            let of = asked.partitions.iter().map(|asked| Asked {
-                index: asked.partition_index,
-                offset: asked.committed_offset,
-                leader_epoch: asked.committed_leader_epoch,
-                metadata: asked.committed_metadata.as_deref(),
+        let mut partitions = CommitPartitions::default();
+        for requested in $topics {
+            let id = TopicId::from_slice(&requested.topic_id).filter(|_| $context.version >= $by_id);
+            let commits = requested.partitions.iter().map(|requested| PartitionCommit {
+                index: requested.partition_index,
+                offset: requested.committed_offset,
+                leader_epoch: requested.committed_leader_epoch,
+                metadata: requested.committed_metadata.as_deref(),
             });
-            partitions.add($context, TopicRef { id, name: &asked.name }, of);
+            partitions.add($context, TopicRef { id, name: &requested.name }, commits);
         }
         partitions
     }};
 }
 
-/// The topics of either answer, with the error code of each partition.
-macro_rules! answers {
+/// Builds the topics of either response, with each partition's error code.
+macro_rules! response_topics {
     ($topics:expr, $codes:expr, $topic:ident, $partition:ident) => {{
         let mut codes = $codes;
-        let topics = $topics.into_iter().map(|asked| $topic {
-            name: asked.name,
-            topic_id: asked.topic_id,
-            partitions: (asked.partitions.iter().zip(&mut codes))
-                .map(|(asked, error_code)| $partition { partition_index: asked.partition_index, error_code })
+        let topics = $topics.into_iter().map(|requested| $topic {
+            name: requested.name,
+            topic_id: requested.topic_id,
+            partitions: (requested.partitions.iter().zip(&mut codes))
+                .map(|(requested, error_code)| $partition {
+                    partition_index: requested.partition_index,
+                    error_code,
+                })
                 .collect(),
         });
         topics.collect()
     }};
 }
 
-/// Who may not commit for the group or in the transaction at all hears that, whatever it may do to topics.
+/// Authorisation errors for the group or the transactional id take precedence over those for topics.
 const FORBIDDEN: [i16; 2] =
     [ErrorCode::GroupAuthorizationFailed.number(), ErrorCode::TransactionalIdAuthorizationFailed.number()];
 
-/// The error code of each partition, in their order.
+/// The error code of each partition, in request order.
 fn codes(
-    places: Vec<Result<usize, i16>>,
+    indexes: Vec<Result<usize, i16>>,
     committed: Result<Vec<Result<(), ErrorCode>>, i16>,
 ) -> impl Iterator<Item = i16> {
-    places.into_iter().map(move |place| match (place, &committed) {
+    indexes.into_iter().map(move |index| match (index, &committed) {
         (_, Err(code)) if FORBIDDEN.contains(code) => *code,
         (Err(code), _) => code,
         (Ok(_), Err(code)) => *code,
-        (Ok(at), Ok(each)) => each[at].map_or_else(ErrorCode::number, |()| NONE),
+        (Ok(at), Ok(results)) => results[at].map_or_else(ErrorCode::number, |()| NONE),
     })
 }
 
-fn offset(context: &Context, topic: &Named, asked: &Asked<'_>) -> Result<CommitOffset, i16> {
-    let index = partition(asked.index).map_err(|refusal| errors::code(&refusal))?;
+fn offset(
+    context: &Context,
+    topic: &ResolvedTopic,
+    requested: &PartitionCommit<'_>,
+) -> Result<CommitOffset, i16> {
+    let index = partition(requested.index).map_err(|refusal| errors::code(&refusal))?;
     if context.state.image().partition(TopicPartition::new(topic.id, index)).is_none() {
         return Err(ErrorCode::UnknownTopicOrPartition.number());
     }
     Ok(CommitOffset {
         key: OffsetKey { topic: topic.name.clone(), partition: index },
         topic_id: Some(topic.id),
-        // In Kafka a negative offset is committed and then read as none: so clients are sent back to where they would begin.
-        offset: u64::try_from(asked.offset).ok().map(Offset::new),
-        leader_epoch: u32::try_from(asked.leader_epoch).ok().map(LeaderEpoch::new),
-        metadata: asked.metadata.unwrap_or_default().into(),
+        // Kafka stores a negative offset and reads it back as none, so that clients apply their reset policy.
+        offset: u64::try_from(requested.offset).ok().map(Offset::new),
+        leader_epoch: u32::try_from(requested.leader_epoch).ok().map(LeaderEpoch::new),
+        metadata: requested.metadata.unwrap_or_default().into(),
     })
 }
 
-/// Notes how far a group has read.
 pub async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let partitions = partitions!(context, &request.topics, BY_ID);
     let commit = Commit {
@@ -142,16 +153,17 @@ pub async fn commit(context: &Context, request: OffsetCommitRequest) -> OffsetCo
     let group = GroupId::from(request.group_id);
     let committed = offset_changes::commit(context.groups(), &context.caller, &group, commit);
     let committed = match committed.await {
-        Ok(Ok(each)) => Ok(each),
+        Ok(Ok(results)) => Ok(results),
         Ok(Err(code)) => Err(code.number()),
         Err(refusal) => Err(errors::code(&refusal)),
     };
-    let codes = codes(partitions.places, committed);
-    let topics = answers!(request.topics, codes, OffsetCommitResponseTopic, OffsetCommitResponsePartition);
+    let codes = codes(partitions.indexes, committed);
+    let topics =
+        response_topics!(request.topics, codes, OffsetCommitResponseTopic, OffsetCommitResponsePartition);
     OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
 }
 
-/// Notes how far a group has read if a producer's transaction is committed.
+/// Commits offsets that take effect when the producer's transaction commits.
 pub async fn commit_in_transaction(
     context: &Context,
     request: TxnOffsetCommitRequest,
@@ -159,7 +171,7 @@ pub async fn commit_in_transaction(
     let partitions = partitions!(context, &request.topics, BY_ID_IN_TRANSACTION);
     let committed = match producer(request.producer_id, request.producer_epoch) {
         Ok(producer) => {
-            let by = Transaction {
+            let transaction = Transaction {
                 id: request.transactional_id.into(),
                 producer,
                 version: if context.version >= ADDS_PARTITION { Version::V2 } else { Version::V1 },
@@ -173,20 +185,24 @@ pub async fn commit_in_transaction(
             };
             let group = request.group_id.into();
             let committed =
-                group_offsets::commit(context.transactions(), &context.caller, &group, &by, commit);
+                group_offsets::commit(context.transactions(), &context.caller, &group, &transaction, commit);
             committed.await
         }
         Err(refusal) => Err(refusal),
     };
     let committed = committed.map_err(|refusal| code(context.version, &refusal));
-    let codes = codes(partitions.places, committed);
-    let topics =
-        answers!(request.topics, codes, TxnOffsetCommitResponseTopic, TxnOffsetCommitResponsePartition);
+    let codes = codes(partitions.indexes, committed);
+    let topics = response_topics!(
+        request.topics,
+        codes,
+        TxnOffsetCommitResponseTopic,
+        TxnOffsetCommitResponsePartition
+    );
     TxnOffsetCommitResponse { topics, ..TxnOffsetCommitResponse::default() }
 }
 
-/// The code that a client of this version of TxnOffsetCommit handles. It gives up its transaction on most, and itself on all that it does
-/// not expect.
+/// The code that a client of this version of TxnOffsetCommit handles. Most codes make it abort the
+/// transaction; an unexpected one is fatal to the producer.
 fn code(version: i16, refusal: &Refusal) -> i16 {
     let code = match refusal.code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
@@ -201,19 +217,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_partition_has_its_own_code_and_the_groups_error_is_that_of_those_that_were_sound() {
-        let places = || vec![Ok(1), Err(3), Ok(0)];
-        let each = Ok(vec![Ok(()), Err(ErrorCode::OffsetMetadataTooLarge)]);
-        assert_eq!(codes(places(), each).collect::<Vec<_>>(), [12, 3, 0]);
-        assert_eq!(codes(places(), Err(16)).collect::<Vec<_>>(), [16, 3, 16]);
-        assert_eq!(codes(places(), Err(30)).collect::<Vec<_>>(), [30, 30, 30], "the group is forbidden");
+    fn each_partition_has_its_own_code_and_valid_ones_get_the_groups_error() {
+        let indexes = || vec![Ok(1), Err(3), Ok(0)];
+        let results = Ok(vec![Ok(()), Err(ErrorCode::OffsetMetadataTooLarge)]);
+        assert_eq!(codes(indexes(), results).collect::<Vec<_>>(), [12, 3, 0]);
+        assert_eq!(codes(indexes(), Err(16)).collect::<Vec<_>>(), [16, 3, 16]);
+        assert_eq!(codes(indexes(), Err(30)).collect::<Vec<_>>(), [30, 30, 30], "the group is forbidden");
     }
 
     #[test]
     fn clients_get_codes_that_they_handle_in_a_transaction() {
-        let told = |version, sent| code(version, &Refusal::new(sent, ""));
-        assert_eq!(told(5, ErrorCode::InvalidTxnState), ErrorCode::TransactionAbortable.number());
-        assert_eq!(told(3, ErrorCode::InvalidTxnState), ErrorCode::InvalidTxnState.number());
-        assert_eq!(told(3, ErrorCode::NotCoordinator), ErrorCode::NotCoordinator.number());
+        let code_for = |version, sent| code(version, &Refusal::new(sent, ""));
+        assert_eq!(code_for(5, ErrorCode::InvalidTxnState), ErrorCode::TransactionAbortable.number());
+        assert_eq!(code_for(3, ErrorCode::InvalidTxnState), ErrorCode::InvalidTxnState.number());
+        assert_eq!(code_for(3, ErrorCode::NotCoordinator), ErrorCode::NotCoordinator.number());
     }
 }

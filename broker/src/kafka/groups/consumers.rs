@@ -1,4 +1,5 @@
-//! ConsumerGroupHeartbeat and ConsumerGroupDescribe: groups whose partitions the coordinator assigns.
+//! ConsumerGroupHeartbeat and ConsumerGroupDescribe: groups whose partitions the coordinator assigns
+//! (KIP-848).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,28 +22,28 @@ use super::instance;
 use crate::groups::facts::{by_topic, partitions};
 use crate::groups::requests as groups;
 use crate::kafka::context::Context;
-use crate::kafka::{errors, rights};
+use crate::kafka::{authorized_operations, errors};
 use crate::requests::{Operation, Resource, may};
 
 /// The first version in which members choose their ids themselves.
-const OWN_ID: i16 = 1;
-/// A member's epoch when it joins.
-const JOINS: i32 = 0;
-/// Its epoch when it goes.
-const LEAVES: i32 = -1;
-/// That of a static member that will be back soon.
-const PAUSES: i32 = -2;
+const CLIENT_CHOOSES_ID: i16 = 1;
+/// The member epoch of a member that joins.
+const JOIN_EPOCH: i32 = 0;
+/// The member epoch of a member that leaves.
+const LEAVE_EPOCH: i32 = -1;
+/// The member epoch of a static member that leaves temporarily.
+const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// Takes a heartbeat.
 pub async fn heartbeat(
     context: &Context,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
-    let (group, said) = (GroupId::from(&*request.group_id), request.member_epoch);
-    let beaten = async {
-        let beat = read(context, request)?;
+    let group = GroupId::from(&*request.group_id);
+    let request_epoch = request.member_epoch;
+    let handled = async {
+        let beat = parse_heartbeat(context, request)?;
         let member = beat.member.clone();
-        let answer = groups::consumer_heartbeat(
+        let response = groups::consumer_heartbeat(
             context.groups(),
             &context.caller,
             &group,
@@ -50,16 +51,18 @@ pub async fn heartbeat(
             groups::InternalTopics::Matched,
         )
         .await?;
-        Ok((member, answer))
+        Ok((member, response))
     };
-    match beaten.await {
-        Ok((member, answer)) => ConsumerGroupHeartbeatResponse {
+    match handled.await {
+        Ok((member, response)) => ConsumerGroupHeartbeatResponse {
             member_id: Some(member.to_string()),
-            member_epoch: answer.epoch.unwrap_or(said),
-            heartbeat_interval_ms: i32::try_from(answer.interval.as_millis()).unwrap_or(i32::MAX),
-            assignment: answer.assignment.map(|partitions| {
-                let topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions };
-                Assignment { topic_partitions: by_topic(partitions).into_iter().map(topic).collect() }
+            member_epoch: response.epoch.unwrap_or(request_epoch),
+            heartbeat_interval_ms: i32::try_from(response.interval.as_millis()).unwrap_or(i32::MAX),
+            assignment: response.assignment.map(|partitions| Assignment {
+                topic_partitions: by_topic(partitions)
+                    .into_iter()
+                    .map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions })
+                    .collect(),
             }),
             ..ConsumerGroupHeartbeatResponse::default()
         },
@@ -71,36 +74,40 @@ pub async fn heartbeat(
     }
 }
 
-/// Converts a request, and refuses combinations of fields that have no meaning.
-fn read(context: &Context, request: ConsumerGroupHeartbeatRequest) -> Result<ConsumerHeartbeat, Refusal> {
-    let refuse = |why: &str| Err(Refusal::new(ErrorCode::InvalidRequest, why));
+/// Converts a request, and rejects invalid combinations of fields.
+fn parse_heartbeat(
+    context: &Context,
+    request: ConsumerGroupHeartbeatRequest,
+) -> Result<ConsumerHeartbeat, Refusal> {
     let standing = match request.member_epoch {
-        JOINS => Standing::Joining,
-        LEAVES => Standing::Leaving,
-        PAUSES if request.instance_id.is_none() => return refuse("MemberEpoch -2 is for static members"),
-        PAUSES => Standing::Pausing,
+        JOIN_EPOCH => Standing::Joining,
+        LEAVE_EPOCH => Standing::Leaving,
+        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
+            return invalid("MemberEpoch -2 is for static members");
+        }
+        STATIC_LEAVE_EPOCH => Standing::Pausing,
         epoch if epoch > 0 => Standing::Member(epoch),
-        _ => return refuse("MemberEpoch is below -2"),
+        _ => return invalid("MemberEpoch is below -2"),
     };
     if request.instance_id.as_deref() == Some("") || request.rack_id.as_deref() == Some("") {
-        return refuse("InstanceId and RackId are null where there is none, not empty");
+        return invalid("InstanceId and RackId may be null, but not empty");
     }
     let member = match (request.member_id.is_empty(), standing) {
         (false, _) => MemberId::from(request.member_id),
-        (true, Standing::Joining) if context.version < OWN_ID => {
+        (true, Standing::Joining) if context.version < CLIENT_CHOOSES_ID => {
             MemberId::from(format!("{:032x}", rand::random::<u128>()))
         }
-        (true, _) => return refuse("MemberId is empty"),
+        (true, _) => return invalid("MemberId is empty"),
     };
     if standing == Standing::Joining {
         if request.rebalance_timeout_ms < 0 {
-            return refuse("a member that joins has a RebalanceTimeoutMs");
+            return invalid("a member that joins must set RebalanceTimeoutMs");
         }
         if request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none() {
-            return refuse("a member that joins has SubscribedTopicNames or a SubscribedTopicRegex");
+            return invalid("a member that joins must set SubscribedTopicNames or SubscribedTopicRegex");
         }
         if request.topic_partitions.as_ref().is_none_or(|owned| !owned.is_empty()) {
-            return refuse("a member that joins has no TopicPartitions, and says so by an empty list");
+            return invalid("a member that joins must send an empty list of TopicPartitions");
         }
     }
     let owned = request.topic_partitions.map(|topics| {
@@ -124,7 +131,10 @@ fn read(context: &Context, request: ConsumerGroupHeartbeatRequest) -> Result<Con
     })
 }
 
-/// Describes groups with their members.
+fn invalid(why: &str) -> Result<ConsumerHeartbeat, Refusal> {
+    Err(Refusal::new(ErrorCode::InvalidRequest, why))
+}
+
 pub async fn describe(
     context: &Context,
     request: ConsumerGroupDescribeRequest,
@@ -133,17 +143,19 @@ pub async fn describe(
     for group_id in request.group_ids {
         let group = GroupId::from(&*group_id);
         let id = group.clone();
-        let seen = groups::ask(context.groups(), &context.caller, Operation::Describe, &group, move |turn| {
-            turn.groups.describe(&id)
-        });
+        let description =
+            groups::ask(context.groups(), &context.caller, Operation::Describe, &group, move |turn| {
+                turn.groups.describe(&id)
+            });
         let image = context.state.image();
         let authorized_operations = match request.include_authorized_operations {
-            true => rights::to_group(&context.caller, &group_id),
-            false => rights::UNASKED,
+            true => authorized_operations::for_group(&context.caller, &group_id),
+            false => authorized_operations::OMITTED,
         };
-        let shown = seen.await.and_then(|seen| show(context, &image, &group_id, seen));
-        let shown = shown.map(|group| DescribedGroup { authorized_operations, ..group });
-        groups.push(shown.unwrap_or_else(|refusal| DescribedGroup {
+        let result =
+            description.await.and_then(|description| describe_group(context, &image, &group_id, description));
+        let result = result.map(|group| DescribedGroup { authorized_operations, ..group });
+        groups.push(result.unwrap_or_else(|refusal| DescribedGroup {
             error_code: errors::code(&refusal),
             error_message: Some(refusal.message),
             group_id,
@@ -153,44 +165,50 @@ pub async fn describe(
     ConsumerGroupDescribeResponse { groups, ..ConsumerGroupDescribeResponse::default() }
 }
 
-fn show(
+fn describe_group(
     context: &Context,
     image: &Image,
     group_id: &str,
-    seen: Option<SeenGroup>,
+    description: Option<SeenGroup>,
 ) -> Result<DescribedGroup, Refusal> {
-    let not_found = |what: String| Refusal::new(ErrorCode::GroupIdNotFound, what);
-    let seen = seen.ok_or_else(|| not_found(format!("there is no group '{group_id}'")))?;
-    let epochs = seen.epochs.ok_or_else(|| {
-        not_found(format!("group '{group_id}' is a classic one: DescribeGroups describes it"))
+    let description = description.ok_or_else(|| not_found(format!("there is no group '{group_id}'")))?;
+    let epochs = description.epochs.ok_or_else(|| {
+        not_found(format!("group '{group_id}' is a classic group: DescribeGroups describes it"))
     })?;
-    let members = seen.members.into_iter().filter_map(|member| {
+    let members = description.members.into_iter().filter_map(|member| {
         let consumer = member.consumer.clone()?;
         Some((member, consumer))
     });
     let members: Vec<_> = members.collect();
-    // The answer names topics, which the caller needs the right to see. A refusal names none.
+    // The response names topics, which the caller must be allowed to describe. The refusal names none.
     let may_see = |name: &Arc<str>| may(&context.caller, Operation::Describe, &Resource::Topic(name));
-    let shows = |consumer: &SeenConsumer| {
+    let is_visible = |consumer: &SeenConsumer| {
         let read = consumer.assigned.iter().chain(&consumer.target).filter_map(|of| image.topic(of.topic));
         consumer.topics.iter().chain(read.map(|topic| &topic.name)).all(may_see)
     };
-    if !members.iter().all(|(_, consumer)| shows(consumer)) {
+    if !members.iter().all(|(_, consumer)| is_visible(consumer)) {
         let message = format!("group '{group_id}' reads topics that the client may not describe");
         return Err(Refusal::new(ErrorCode::TopicAuthorizationFailed, message));
     }
     Ok(DescribedGroup {
         group_id: group_id.to_owned(),
-        group_state: seen.state.to_string(),
+        group_state: description.state.to_string(),
         group_epoch: epochs.group,
         assignment_epoch: epochs.assignment,
-        assignor_name: seen.protocol.to_string(),
-        members: members.into_iter().map(|(member, consumer)| show_member(image, member, consumer)).collect(),
+        assignor_name: description.protocol.to_string(),
+        members: members
+            .into_iter()
+            .map(|(member, consumer)| describe_member(image, member, consumer))
+            .collect(),
         ..DescribedGroup::default()
     })
 }
 
-fn show_member(image: &Image, member: SeenMember, consumer: SeenConsumer) -> described::Member {
+fn not_found(what: String) -> Refusal {
+    Refusal::new(ErrorCode::GroupIdNotFound, what)
+}
+
+fn describe_member(image: &Image, member: SeenMember, consumer: SeenConsumer) -> described::Member {
     let assignment = |partitions: &[TopicPartition]| {
         let topic = |(topic_id, partitions): ([u8; 16], Vec<i32>)| {
             let topic = TopicId::from_slice(&topic_id).and_then(|id| image.topic(id));

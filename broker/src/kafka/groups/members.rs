@@ -21,25 +21,25 @@ use super::{instance, member};
 use crate::groups::requests as groups;
 use crate::kafka::context::Context;
 use crate::kafka::errors::{self, NONE};
-use crate::kafka::metadata::Node;
+use crate::kafka::metadata::BrokerEndpoint;
 use crate::requests::Operation;
 use crate::transactions::requests as transactional;
 
-/// The kinds of coordinators; there is one more for share groups.
+/// Coordinator key types; Kafka has a third for share groups.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
-/// The first version that asks for several at once.
-const SEVERAL: i16 = 4;
-/// The first version in which a new member is given its id before it joins.
+/// The first version of FindCoordinator with several keys.
+const BATCHED_FIND: i16 = 4;
+/// The first version of JoinGroup in which a new member gets its id before it joins.
 const ID_FIRST: i16 = 4;
-/// The first version in which a leader may be told that it need not assign.
+/// The first version of JoinGroup with `skip_assignment`.
 const KNOWS_SKIP: i16 = 9;
-/// The first version in which several members leave at once.
-const SEVERAL_LEAVE: i16 = 3;
+/// The first version of LeaveGroup with several members.
+const BATCHED_LEAVE: i16 = 3;
 
-/// Names the broker that coordinates each group or transactional id.
+/// Finds the coordinator of each group or transactional id.
 pub async fn find(context: &Context, request: FindCoordinatorRequest) -> FindCoordinatorResponse {
-    if context.version >= SEVERAL {
+    if context.version >= BATCHED_FIND {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in request.coordinator_keys {
             let found = locate(context, request.key_type, &key).await;
@@ -60,14 +60,15 @@ pub async fn find(context: &Context, request: FindCoordinatorRequest) -> FindCoo
     }
 }
 
-fn coordinator(key: String, found: Result<Node, Refusal>) -> Coordinator {
-    let (error_code, error_message) = errors::told(&found);
-    let node = found.unwrap_or_else(|_| Node { id: -1, host: String::new(), port: -1, rack: None });
+fn coordinator(key: String, found: Result<BrokerEndpoint, Refusal>) -> Coordinator {
+    let (error_code, error_message) = errors::code_and_message(&found);
+    let node = found.unwrap_or_else(|_| BrokerEndpoint { id: -1, host: String::new(), port: -1, rack: None });
     Coordinator { key, node_id: node.id, host: node.host, port: node.port, error_code, error_message }
 }
 
-async fn locate(context: &Context, kind: i8, key: &str) -> Result<Node, Refusal> {
-    let (state, caller) = (&context.state, &context.caller);
+async fn locate(context: &Context, kind: i8, key: &str) -> Result<BrokerEndpoint, Refusal> {
+    let state = &context.state;
+    let caller = &context.caller;
     let node = match kind {
         GROUP => groups::coordinator(state, caller, &key.into()).await?,
         TRANSACTION => transactional::coordinator(state, caller, &key.into()).await?,
@@ -77,25 +78,25 @@ async fn locate(context: &Context, kind: i8, key: &str) -> Result<Node, Refusal>
         }
     };
     let image = context.state.image();
-    image.broker(node).and_then(|broker| Node::new(broker, &context.caller.listener)).ok_or_else(|| {
-        let message = format!("node {node} has no listener {}", context.caller.listener);
-        Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
-    })
+    image.broker(node).and_then(|broker| BrokerEndpoint::new(broker, &context.caller.listener)).ok_or_else(
+        || {
+            let message = format!("node {node} has no listener {}", context.caller.listener);
+            Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
+        },
+    )
 }
 
-/// Joins, and answers when the others have joined.
+/// Responds when the other members have joined.
 pub async fn join(context: &Context, request: JoinGroupRequest) -> JoinGroupResponse {
     let caller = &context.caller;
-    let protocol = |protocol: vltava_kafka::messages::join_group_request::JoinGroupRequestProtocol| {
-        Protocol { name: protocol.name.into(), metadata: protocol.metadata }
-    };
     let join = Join {
         member: member(&request.member_id),
         instance: instance(request.group_instance_id),
         client: groups::client(caller),
-        session_timeout: time(request.session_timeout_ms),
-        // The first version has none.
-        rebalance_timeout: (request.rebalance_timeout_ms >= 0).then(|| time(request.rebalance_timeout_ms)),
+        session_timeout: duration(request.session_timeout_ms),
+        // Version 0 has none.
+        rebalance_timeout: (request.rebalance_timeout_ms >= 0)
+            .then(|| duration(request.rebalance_timeout_ms)),
         protocol_type: request.protocol_type.into(),
         protocols: request.protocols.into_iter().map(protocol).collect(),
         id_first: context.version >= ID_FIRST,
@@ -103,29 +104,29 @@ pub async fn join(context: &Context, request: JoinGroupRequest) -> JoinGroupResp
     };
     let joined = groups::join(context.groups(), caller, &request.group_id.into(), join).await;
     match joined {
-        Ok(Ok(joined)) => accepted(joined),
+        Ok(Ok(joined)) => join_response(joined),
         Ok(Err(JoinRefused { code, member })) => {
-            // The one who is given an id first has none yet to be called by.
+            // A new member gets its id with this refusal.
             let member_id = member.map_or(request.member_id, |id| id.to_string());
             JoinGroupResponse { error_code: code.number(), member_id, ..JoinGroupResponse::default() }
         }
         Err(refusal) => {
-            let (error_code, member_id) = (errors::code(&refusal), request.member_id);
+            let error_code = errors::code(&refusal);
+            let member_id = request.member_id;
             JoinGroupResponse { error_code, member_id, ..JoinGroupResponse::default() }
         }
     }
 }
 
-fn time(ms: i32) -> Duration {
+fn protocol(protocol: vltava_kafka::messages::join_group_request::JoinGroupRequestProtocol) -> Protocol {
+    Protocol { name: protocol.name.into(), metadata: protocol.metadata }
+}
+
+fn duration(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or_default())
 }
 
-fn accepted(joined: Joined) -> JoinGroupResponse {
-    let member = |member: vltava_coordinator::JoinedMember| JoinGroupResponseMember {
-        member_id: member.member.to_string(),
-        group_instance_id: member.instance.map(|instance| instance.to_string()),
-        metadata: member.metadata,
-    };
+fn join_response(joined: Joined) -> JoinGroupResponse {
     JoinGroupResponse {
         generation_id: joined.generation,
         protocol_type: Some(joined.protocol_type.to_string()),
@@ -133,12 +134,20 @@ fn accepted(joined: Joined) -> JoinGroupResponse {
         leader: joined.leader.to_string(),
         skip_assignment: joined.skip_assignment,
         member_id: joined.member.to_string(),
-        members: joined.members.into_iter().map(member).collect(),
+        members: joined.members.into_iter().map(joined_member).collect(),
         ..JoinGroupResponse::default()
     }
 }
 
-/// Hands out a member's assignment, once the leader has brought it.
+fn joined_member(member: vltava_coordinator::JoinedMember) -> JoinGroupResponseMember {
+    JoinGroupResponseMember {
+        member_id: member.member.to_string(),
+        group_instance_id: member.instance.map(|instance| instance.to_string()),
+        metadata: member.metadata,
+    }
+}
+
+/// Returns a member's assignment once the group's leader has sent it.
 pub async fn sync(context: &Context, request: SyncGroupRequest) -> SyncGroupResponse {
     let assignments = request.assignments.into_iter().map(|of| (MemberId::from(of.member_id), of.assignment));
     let sync = Sync {
@@ -160,8 +169,8 @@ pub async fn sync(context: &Context, request: SyncGroupRequest) -> SyncGroupResp
     }
 }
 
-/// The error of a sync. While the group is loaded the member is to join again: Java's client gives up on any error of a sync that it does not
-/// expect there, and that of loading is one.
+/// While the group is loading, the member must rejoin: Java's client gives up on any unexpected error of
+/// SyncGroup, and COORDINATOR_LOAD_IN_PROGRESS is one.
 fn sync_code<T>(synced: &Result<Result<T, ErrorCode>, Refusal>) -> i16 {
     match synced {
         Err(refusal) if refusal.code == ErrorCode::CoordinatorLoadInProgress => {
@@ -171,15 +180,15 @@ fn sync_code<T>(synced: &Result<Result<T, ErrorCode>, Refusal>) -> i16 {
     }
 }
 
-/// The error of a heartbeat. While the group is loaded there is none: the member's session begins anew afterwards.
-fn heartbeat_code(heard: &Result<Result<(), ErrorCode>, Refusal>) -> i16 {
-    match heard {
+/// While the group is loading there is no error: the member's session restarts afterwards.
+fn heartbeat_code(result: &Result<Result<(), ErrorCode>, Refusal>) -> i16 {
+    match result {
         Err(refusal) if refusal.code == ErrorCode::CoordinatorLoadInProgress => NONE,
         other => code(other),
     }
 }
 
-/// The error of a group, or of the way to it.
+/// The error from the group, or from reaching its coordinator.
 fn code<T>(result: &Result<Result<T, ErrorCode>, Refusal>) -> i16 {
     match result {
         Ok(Ok(_)) => NONE,
@@ -188,27 +197,26 @@ fn code<T>(result: &Result<Result<T, ErrorCode>, Refusal>) -> i16 {
     }
 }
 
-/// Takes a sign of life.
 pub async fn heartbeat(context: &Context, request: HeartbeatRequest) -> HeartbeatResponse {
     let heartbeat = Heartbeat {
         member: request.member_id.into(),
         instance: instance(request.group_instance_id),
         generation: request.generation_id,
     };
-    let taken =
+    let result =
         groups::heartbeat(context.groups(), &context.caller, &request.group_id.into(), heartbeat).await;
-    HeartbeatResponse { error_code: heartbeat_code(&taken), ..HeartbeatResponse::default() }
+    HeartbeatResponse { error_code: heartbeat_code(&result), ..HeartbeatResponse::default() }
 }
 
-/// Lets members go; each succeeds or fails by itself.
+/// Each member succeeds or fails independently.
 pub async fn leave(context: &Context, request: LeaveGroupRequest) -> LeaveGroupResponse {
-    let is_single = context.version < SEVERAL_LEAVE;
+    let is_single = context.version < BATCHED_LEAVE;
     let leaves: Vec<_> = if is_single {
         vec![Leave { member: member(&request.member_id), instance: None }]
     } else {
-        let leave = |gone: &vltava_kafka::messages::leave_group_request::MemberIdentity| Leave {
-            member: member(&gone.member_id),
-            instance: instance(gone.group_instance_id.clone()),
+        let leave = |identity: &vltava_kafka::messages::leave_group_request::MemberIdentity| Leave {
+            member: member(&identity.member_id),
+            instance: instance(identity.group_instance_id.clone()),
         };
         request.members.iter().map(leave).collect()
     };
@@ -227,17 +235,20 @@ pub async fn leave(context: &Context, request: LeaveGroupRequest) -> LeaveGroupR
             };
         }
     };
-    let code = |left: &Result<(), ErrorCode>| left.map_or_else(ErrorCode::number, |()| NONE);
     if is_single {
-        let error_code = left.first().map_or(NONE, code);
+        let error_code = left.first().map_or(NONE, leave_code);
         return LeaveGroupResponse { error_code, ..LeaveGroupResponse::default() };
     }
-    let members = request.members.into_iter().zip(&left).map(|(gone, left)| MemberResponse {
-        member_id: gone.member_id,
-        group_instance_id: gone.group_instance_id,
-        error_code: code(left),
+    let members = request.members.into_iter().zip(&left).map(|(identity, left)| MemberResponse {
+        member_id: identity.member_id,
+        group_instance_id: identity.group_instance_id,
+        error_code: leave_code(left),
     });
     LeaveGroupResponse { members: members.collect(), ..LeaveGroupResponse::default() }
+}
+
+fn leave_code(left: &Result<(), ErrorCode>) -> i16 {
+    left.map_or_else(ErrorCode::number, |()| NONE)
 }
 
 #[cfg(test)]
@@ -245,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_not_told_that_their_group_is_being_loaded() {
+    fn members_get_no_error_about_a_loading_group() {
         let refused = |code| Err::<Result<(), ErrorCode>, _>(Refusal::new(code, "now"));
         let loading = refused(ErrorCode::CoordinatorLoadInProgress);
         assert_eq!(

@@ -1,6 +1,6 @@
-//! Consumer groups as Kafka's clients see them.
+//! The Kafka APIs of consumer groups.
 //!
-//! | module | what |
+//! | module | APIs |
 //! |---|---|
 //! | [`members`] | FindCoordinator, JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
 //! | [`consumers`] | ConsumerGroupHeartbeat, ConsumerGroupDescribe |
@@ -22,7 +22,7 @@ use vltava_model::{Refusal, TopicId};
 use super::context::Context;
 use crate::requests::{Operation, TopicRef, target};
 
-/// A member's id, which requests leave empty where they have none.
+/// An empty member id means none.
 fn member(id: &str) -> Option<MemberId> {
     (!id.is_empty()).then(|| id.into())
 }
@@ -31,14 +31,14 @@ fn instance(id: Option<String>) -> Option<InstanceId> {
     id.map(Into::into)
 }
 
-/// A topic that a request names, as it is.
-struct Named {
+/// A topic that exists, with both its name and id.
+struct ResolvedTopic {
     name: Arc<str>,
     id: TopicId,
 }
 
-fn topic(context: &Context, operation: Operation, asked: TopicRef<'_>) -> Result<Named, Refusal> {
+fn topic(context: &Context, operation: Operation, requested: TopicRef<'_>) -> Result<ResolvedTopic, Refusal> {
     let image = context.state.image();
-    let topic = target::topic(&context.state, &image, &context.caller, operation, asked)?;
-    Ok(Named { name: topic.name.clone(), id: topic.id })
+    let topic = target::topic(&context.state, &image, &context.caller, operation, requested)?;
+    Ok(ResolvedTopic { name: topic.name.clone(), id: topic.id })
 }

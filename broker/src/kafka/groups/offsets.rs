@@ -28,31 +28,25 @@ use crate::requests::{Operation, Resource, TopicRef, authorise, may};
 
 /// The first version that names topics by id.
 const BY_ID: i16 = 10;
-/// The first version that asks for several groups at once.
-const SEVERAL: i16 = 8;
+/// The first version with several groups.
+const BATCHED: i16 = 8;
 /// The first version that has an error for the group as a whole.
 const GROUP_ERROR: i16 = 2;
 
-/// Says how far groups have read. Of a group that nobody knows, nothing is committed: that is no error.
+/// Returns committed offsets. An unknown group has none, which is no error.
 pub async fn fetch(context: &Context, request: OffsetFetchRequest) -> OffsetFetchResponse {
-    let only_stable = request.require_stable;
-    if context.version >= SEVERAL {
+    let require_stable = request.require_stable;
+    if context.version >= BATCHED {
         let mut groups = Vec::with_capacity(request.groups.len());
         for group in request.groups {
-            groups.push(fetch_group(context, group, only_stable).await);
+            groups.push(fetch_group(context, group, require_stable).await);
         }
         return OffsetFetchResponse { groups, ..OffsetFetchResponse::default() };
     }
-    let topics = request.topics.map(|topics| {
-        let topic = |topic: vltava_kafka::messages::offset_fetch_request::OffsetFetchRequestTopic| {
-            let (name, partition_indexes) = (topic.name, topic.partition_indexes);
-            OffsetFetchRequestTopics { name, partition_indexes, ..OffsetFetchRequestTopics::default() }
-        };
-        topics.into_iter().map(topic).collect()
-    });
+    let topics = request.topics.map(|topics| topics.into_iter().map(batched_topic).collect());
     let group =
         OffsetFetchRequestGroup { group_id: request.group_id, topics, ..OffsetFetchRequestGroup::default() };
-    let group = fetch_group(context, group, only_stable).await;
+    let group = fetch_group(context, group, require_stable).await;
     let topics = group.topics.into_iter().map(|topic| OffsetFetchResponseTopic {
         name: topic.name,
         partitions: topic
@@ -74,73 +68,84 @@ pub async fn fetch(context: &Context, request: OffsetFetchRequest) -> OffsetFetc
     }
 }
 
+fn batched_topic(
+    topic: vltava_kafka::messages::offset_fetch_request::OffsetFetchRequestTopic,
+) -> OffsetFetchRequestTopics {
+    let name = topic.name;
+    let partition_indexes = topic.partition_indexes;
+    OffsetFetchRequestTopics { name, partition_indexes, ..OffsetFetchRequestTopics::default() }
+}
+
 async fn fetch_group(
     context: &Context,
-    asked: OffsetFetchRequestGroup,
-    only_stable: bool,
+    requested: OffsetFetchRequestGroup,
+    require_stable: bool,
 ) -> OffsetFetchResponseGroup {
-    let group = GroupId::from(&*asked.group_id);
-    let member = asked.member_id.as_deref().and_then(member);
-    let reader = Reader { member, epoch: asked.member_epoch, only_stable };
-    let topics = match asked.topics {
+    let group = GroupId::from(&*requested.group_id);
+    let member = requested.member_id.as_deref().and_then(member);
+    let reader = OffsetReader { member, epoch: requested.member_epoch, require_stable };
+    let topics = match requested.topics {
         None => fetch_all(context, &group, reader).await,
         Some(topics) => fetch_some(context, &group, reader, topics).await,
     };
     match topics {
         Ok(topics) => OffsetFetchResponseGroup {
-            group_id: asked.group_id,
+            group_id: requested.group_id,
             topics,
             ..OffsetFetchResponseGroup::default()
         },
         Err((refusal, topics)) => {
             let error_code = errors::code(&refusal);
-            // Where the answer has no place for the group's error, its partitions have it.
+            // Versions without a group-level error code carry it in each partition.
             let topics = if context.version < GROUP_ERROR { refuse(topics, error_code) } else { Vec::new() };
-            OffsetFetchResponseGroup { group_id: asked.group_id, topics, error_code }
+            OffsetFetchResponseGroup { group_id: requested.group_id, topics, error_code }
         }
     }
 }
 
-/// Who fetches offsets.
-struct Reader {
-    /// The member that fetches its own; none for other clients, which need no membership.
+/// The client that fetches offsets.
+struct OffsetReader {
+    /// Set if a member fetches its own offsets; other clients need no membership.
     member: Option<MemberId>,
     epoch: i32,
-    /// Whether it would rather wait than get an offset that an open transaction may replace.
-    only_stable: bool,
+    /// Whether the client would rather retry than get an offset that an open transaction may replace.
+    require_stable: bool,
 }
 
-impl Reader {
+impl OffsetReader {
     fn check(&self, groups: &Coordinator, group: &GroupId) -> Result<(), ErrorCode> {
         self.member.as_ref().map_or(Ok(()), |member| groups.check_fetch(group, member, self.epoch))
     }
 
-    /// Whether an offset of this partition can be told.
+    /// Fails if the client requires stable offsets and this partition has a pending one.
     fn check_stable(&self, groups: &Coordinator, group: &GroupId, key: &OffsetKey) -> Result<(), ErrorCode> {
-        match self.only_stable && groups.is_pending(group, key) {
+        match self.require_stable && groups.is_pending(group, key) {
             true => Err(ErrorCode::UnstableOffsetCommit),
             false => Ok(()),
         }
     }
 }
 
-/// An error of the group itself, in words.
+/// Adds a message to a group-level error.
 fn refused(group: &GroupId, code: ErrorCode) -> Refusal {
-    Refusal::new(code, format!("offsets of group '{group}' are read by one who is no member in this epoch"))
+    Refusal::new(
+        code,
+        format!("offsets of group '{group}' are fetched by a client that is not a member in this epoch"),
+    )
 }
 
-type Fetched = Result<Vec<OffsetFetchResponseTopics>, (Refusal, Vec<OffsetFetchRequestTopics>)>;
+type FetchResult = Result<Vec<OffsetFetchResponseTopics>, (Refusal, Vec<OffsetFetchRequestTopics>)>;
 
 fn refuse(topics: Vec<OffsetFetchRequestTopics>, error_code: i16) -> Vec<OffsetFetchResponseTopics> {
     let refused = |topic: OffsetFetchRequestTopics| OffsetFetchResponseTopics {
         name: topic.name,
         topic_id: topic.topic_id,
-        partitions: topic.partition_indexes.into_iter().map(|index| nothing(index, error_code)).collect(),
+        partitions: topic.partition_indexes.into_iter().map(|index| no_offset(index, error_code)).collect(),
     };
     topics.into_iter().map(refused).collect()
 }
 
-fn nothing(partition_index: i32, error_code: i16) -> OffsetFetchResponsePartitions {
+fn no_offset(partition_index: i32, error_code: i16) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index,
         committed_offset: -1,
@@ -150,7 +155,7 @@ fn nothing(partition_index: i32, error_code: i16) -> OffsetFetchResponsePartitio
     }
 }
 
-fn found(partition_index: i32, committed: &Committed) -> OffsetFetchResponsePartitions {
+fn committed_offset(partition_index: i32, committed: &Committed) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index,
         committed_offset: committed.offset.get() as i64,
@@ -160,8 +165,8 @@ fn found(partition_index: i32, committed: &Committed) -> OffsetFetchResponsePart
     }
 }
 
-/// Everything that a group has committed, by topic.
-async fn fetch_all(context: &Context, group: &GroupId, reader: Reader) -> Fetched {
+/// All committed offsets of a group, by topic.
+async fn fetch_all(context: &Context, group: &GroupId, reader: OffsetReader) -> FetchResult {
     let id = group.clone();
     let all = groups::ask_any(context.groups(), &context.caller, Operation::Describe, group, move |turn| {
         reader.check(turn.groups, &id)?;
@@ -173,13 +178,13 @@ async fn fetch_all(context: &Context, group: &GroupId, reader: Reader) -> Fetche
     let all = all.map_err(|refusal| (refusal, Vec::new()))?;
     let image = context.state.image();
     let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
-    let shows = |(key, committed, _): &(OffsetKey, Committed, _)| {
-        is_of_this(&image, key, committed)
+    let is_visible = |(key, committed, _): &(OffsetKey, Committed, _)| {
+        is_of_current_topic(&image, key, committed)
             && may(&context.caller, Operation::Describe, &Resource::Topic(&key.topic))
     };
-    for (key, committed, stable) in all.into_iter().filter(shows) {
+    for (key, committed, stable) in all.into_iter().filter(is_visible) {
         if topics.last().is_none_or(|last| *last.name != *key.topic) {
-            // By id, a topic that is gone has no name to be called by.
+            // A deleted topic has no id to report.
             let id = image.topic_named(&key.topic).map(|topic| topic.id);
             if id.is_none() && context.version >= BY_ID {
                 continue;
@@ -194,43 +199,45 @@ async fn fetch_all(context: &Context, group: &GroupId, reader: Reader) -> Fetche
         if let Some(topic) = topics.last_mut() {
             let index = key.partition.get() as i32;
             topic.partitions.push(match stable {
-                Ok(()) => found(index, &committed),
-                Err(code) => nothing(index, code.number()),
+                Ok(()) => committed_offset(index, &committed),
+                Err(code) => no_offset(index, code.number()),
             });
         }
     }
     Ok(topics)
 }
 
-/// Whether an offset is of the topic that has its name now, or of one that is gone; not of one that another took the place of.
-fn is_of_this(image: &Image, key: &OffsetKey, committed: &Committed) -> bool {
+/// Whether an offset belongs to the topic that now has its name, or to a deleted one; not to one that was
+/// deleted and recreated.
+fn is_of_current_topic(image: &Image, key: &OffsetKey, committed: &Committed) -> bool {
     image.topic_named(&key.topic).is_none_or(|topic| committed.topic_id.is_none_or(|id| id == topic.id))
 }
 
 async fn fetch_some(
     context: &Context,
     group: &GroupId,
-    reader: Reader,
-    asked: Vec<OffsetFetchRequestTopics>,
-) -> Fetched {
-    // A topic that is gone may still have offsets, unless it is asked for by id.
-    let name = |asked: &OffsetFetchRequestTopics| {
+    reader: OffsetReader,
+    requested: Vec<OffsetFetchRequestTopics>,
+) -> FetchResult {
+    // A deleted topic may still have offsets, which only a request by name can get.
+    let name = |requested: &OffsetFetchRequestTopics| {
         if context.version >= BY_ID {
-            let asked = TopicRef { id: TopicId::from_slice(&asked.topic_id), name: "" };
-            topic(context, Operation::Describe, asked).map(|topic| topic.name)
+            let requested = TopicRef { id: TopicId::from_slice(&requested.topic_id), name: "" };
+            topic(context, Operation::Describe, requested).map(|topic| topic.name)
         } else {
-            authorise(&context.caller, Operation::Describe, &Resource::Topic(&asked.name))?;
-            Ok(Arc::from(&*asked.name))
+            authorise(&context.caller, Operation::Describe, &Resource::Topic(&requested.name))?;
+            Ok(Arc::from(&*requested.name))
         }
     };
-    let names: Vec<Result<Arc<str>, Refusal>> = asked.iter().map(name).collect();
-    let keys = asked.iter().zip(&names).flat_map(|(asked, name)| {
-        asked.partition_indexes.iter().map(move |index| {
+    let names: Vec<Result<Arc<str>, Refusal>> = requested.iter().map(name).collect();
+    let keys = requested.iter().zip(&names).flat_map(|(requested, name)| {
+        requested.partition_indexes.iter().map(move |index| {
             let topic = name.as_ref().ok()?.clone();
             Some(OffsetKey { topic, partition: PartitionIndex::new(u32::try_from(*index).ok()?) })
         })
     });
-    let (keys, id): (Vec<Option<OffsetKey>>, _) = (keys.collect(), group.clone());
+    let keys: Vec<Option<OffsetKey>> = keys.collect();
+    let id = group.clone();
     let image = context.state.image();
     let committed =
         groups::ask_any(context.groups(), &context.caller, Operation::Describe, group, move |turn| {
@@ -238,30 +245,30 @@ async fn fetch_some(
                 let Some(key) = key else { return Ok(None) };
                 reader.check_stable(turn.groups, &id, key)?;
                 let committed = turn.groups.committed(&id, key);
-                Ok(committed.filter(|committed| is_of_this(&image, key, committed)).cloned())
+                Ok(committed.filter(|committed| is_of_current_topic(&image, key, committed)).cloned())
             };
             reader.check(turn.groups, &id)?;
             Ok(keys.iter().map(committed).collect::<Vec<_>>())
         });
-    let committed = committed.await.and_then(|each| each.map_err(|code| refused(group, code)));
+    let committed = committed.await.and_then(|results| results.map_err(|code| refused(group, code)));
     let mut committed = match committed {
         Ok(committed) => committed.into_iter(),
-        Err(refusal) => return Err((refusal, asked)),
+        Err(refusal) => return Err((refusal, requested)),
     };
-    let topics = asked.into_iter().zip(names).map(|(asked, name)| {
+    let topics = requested.into_iter().zip(names).map(|(requested, name)| {
         let error_code = name.as_ref().map_or_else(errors::code, |_| NONE);
-        let partitions = asked.partition_indexes.into_iter().map(|index| match committed.next() {
-            Some(Ok(Some(committed))) => found(index, &committed),
-            Some(Err(code)) => nothing(index, code.number()),
-            Some(Ok(None)) | None => nothing(index, error_code),
+        let partitions = requested.partition_indexes.into_iter().map(|index| match committed.next() {
+            Some(Ok(Some(committed))) => committed_offset(index, &committed),
+            Some(Err(code)) => no_offset(index, code.number()),
+            Some(Ok(None)) | None => no_offset(index, error_code),
         });
         let partitions = partitions.collect();
-        OffsetFetchResponseTopics { name: asked.name, topic_id: asked.topic_id, partitions }
+        OffsetFetchResponseTopics { name: requested.name, topic_id: requested.topic_id, partitions }
     });
     Ok(topics.collect())
 }
 
-/// Forgets offsets of a group, but for topics that its members read.
+/// Deletes offsets of a group, except those of topics that its members subscribe to.
 pub async fn delete(context: &Context, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let read = |topic: &OffsetDeleteRequestTopic| {
         authorise(&context.caller, Operation::Read, &Resource::Topic(&topic.name))
@@ -270,23 +277,24 @@ pub async fn delete(context: &Context, request: OffsetDeleteRequest) -> OffsetDe
     let topics = request.topics.iter().zip(&readable).filter(|(_, readable)| readable.is_ok());
     let keys = topics.flat_map(|(topic, _)| {
         let name: Arc<str> = (&*topic.name).into();
-        topic.partitions.iter().map(move |asked| OffsetKey {
+        topic.partitions.iter().map(move |requested| OffsetKey {
             topic: name.clone(),
-            partition: PartitionIndex::new(u32::try_from(asked.partition_index).unwrap_or(u32::MAX)),
+            partition: PartitionIndex::new(u32::try_from(requested.partition_index).unwrap_or(u32::MAX)),
         })
     });
-    let (keys, group) = (keys.collect::<Vec<_>>(), GroupId::from(request.group_id));
+    let keys = keys.collect::<Vec<_>>();
+    let group = GroupId::from(request.group_id);
     let names: Vec<_> = keys.iter().map(|key| format!("{}-{}", key.topic, key.partition)).collect();
     let id = group.clone();
     let deleted = groups::ask(context.groups(), &context.caller, Operation::Delete, &group, move |turn| {
         turn.groups.delete_offsets(&id, keys, turn.output)
     });
-    let mut each = match deleted.await {
-        Ok(Ok(each)) => {
-            let deleted = names.iter().zip(&each).filter(|(_, deleted)| deleted.is_ok());
+    let mut results = match deleted.await {
+        Ok(Ok(results)) => {
+            let deleted = names.iter().zip(&results).filter(|(_, deleted)| deleted.is_ok());
             let changes: Vec<_> = deleted.map(|(name, _)| format!("offset of {name} deleted")).collect();
             offset_changes::log(&context.caller, "offset_delete", &group, &changes);
-            each.into_iter()
+            results.into_iter()
         }
         Ok(Err(code)) => return OffsetDeleteResponse { error_code: code.number(), ..Default::default() },
         Err(refusal) => {
@@ -294,12 +302,12 @@ pub async fn delete(context: &Context, request: OffsetDeleteRequest) -> OffsetDe
         }
     };
     let mut code = |readable: &Result<(), Refusal>| match readable {
-        Ok(()) => each.next().map_or(NONE, |one| one.map_or_else(ErrorCode::number, |()| NONE)),
+        Ok(()) => results.next().map_or(NONE, |one| one.map_or_else(ErrorCode::number, |()| NONE)),
         Err(refusal) => errors::code(refusal),
     };
     let topics = request.topics.into_iter().zip(&readable).map(|(topic, readable)| {
-        let partition = |asked: OffsetDeleteRequestPartition| OffsetDeleteResponsePartition {
-            partition_index: asked.partition_index,
+        let partition = |requested: OffsetDeleteRequestPartition| OffsetDeleteResponsePartition {
+            partition_index: requested.partition_index,
             error_code: code(readable),
         };
         let partitions = topic.partitions.into_iter().map(partition).collect();
@@ -317,8 +325,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_offset_that_a_transaction_may_replace_is_not_told_to_those_who_want_stable_ones() {
-        let (group, producer) = (GroupId::from("g"), ProducerId::new(1));
+    fn a_pending_offset_is_withheld_from_clients_that_require_stable_ones() {
+        let group = GroupId::from("g");
+        let producer = ProducerId::new(1);
         let key = |index| OffsetKey { topic: "t".into(), partition: PartitionIndex::new(index) };
         let value = Committed {
             offset: Offset::new(5),
@@ -335,8 +344,8 @@ mod tests {
             producer: Producer { id: producer, epoch: ProducerEpoch::ZERO },
             value,
         });
-        let check = |groups: &Coordinator, only_stable, index| {
-            let reader = Reader { member: None, epoch: -1, only_stable };
+        let check = |groups: &Coordinator, require_stable, index| {
+            let reader = OffsetReader { member: None, epoch: -1, require_stable };
             reader.check_stable(groups, &group, &key(index))
         };
         assert_eq!(check(&groups, true, 0), Err(ErrorCode::UnstableOffsetCommit));

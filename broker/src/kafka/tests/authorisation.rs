@@ -1,47 +1,53 @@
-//! What a caller needs for each API: with it nothing is refused, without it the answer says so or shows nothing, and nothing has changed.
+//! Each API succeeds with the permissions that it needs. Without them it returns an error or hides the
+//! resource, and changes nothing.
 
 mod rules;
 
 use vltava_kafka::ApiKey;
 use vltava_proto::v1::CreatedTopic;
 
-use self::rules::{Need, REFUSALS, Rule, Without, rules};
-use super::broker::{self, Broker, ORDERS, Right};
+use self::rules::{Denial, REFUSALS, Requirement, Rule, rules};
+use super::broker::{self, Broker, Grant, ORDERS};
 use crate::kafka::throttle::Mute;
 use crate::kafka::versions::SERVED;
 use crate::kafka::{request, topics};
 use crate::requests::Operation;
 
-/// What alice is answered, who has these rights and is denied the others.
-async fn ask(broker: &Broker, rule: &Rule, allowed: &[Right], denied: &[Right]) -> String {
+/// The response to alice, with these permissions allowed and denied.
+async fn respond(broker: &Broker, rule: &Rule, allowed: &[Grant], denied: &[Grant]) -> String {
     let alice = broker.alice(allowed, denied, Vec::new());
-    (rule.show)(rule.version, broker.answer(&alice, rule.key, rule.frame.clone()).await)
+    (rule.show)(rule.version, broker.handle(&alice, rule.key, rule.frame.clone()).await)
 }
 
-/// Those whose rules name several resources, of which each is changed by itself.
-const IN_PARTS: [ApiKey; 2] = [ApiKey::AlterConfigs, ApiKey::IncrementalAlterConfigs];
+/// APIs whose test requests name several resources, each of which is changed independently.
+const PER_RESOURCE: [ApiKey; 2] = [ApiKey::AlterConfigs, ApiKey::IncrementalAlterConfigs];
 
 impl Rule {
-    /// The first way to satisfy each need but one.
-    fn others(&self, place: usize) -> Vec<Right> {
-        let others = self.needs.iter().enumerate().filter(|(other, _)| *other != place);
-        others.map(|(_, Need(rights, _))| rights[0]).collect()
+    /// The first permission of every requirement except one.
+    fn others(&self, index: usize) -> Vec<Grant> {
+        let others = self.requirements.iter().enumerate().filter(|(other, _)| *other != index);
+        others.map(|(_, Requirement(grants, _))| grants[0]).collect()
     }
 }
 
-/// Checks that an API does nothing for somebody without any of the rights that satisfy one need.
-async fn refuses(broker: &Broker, rule: &Rule, place: usize) {
-    let (name, Need(rights, without)) = (rule.key.name(), &rule.needs[place]);
-    let others = rule.others(place);
-    let every: Vec<Right> = rule.needs.iter().flat_map(|Need(rights, _)| *rights).copied().collect();
-    let weaker = rights.iter().filter(|(operation, _)| *operation != Operation::Describe);
+/// Checks that an API has no effect for a caller that meets all requirements but one.
+async fn assert_refused(broker: &Broker, rule: &Rule, index: usize) {
+    let name = rule.key.name();
+    let Requirement(grants, denial) = &rule.requirements[index];
+    let others = rule.others(index);
+    let every: Vec<Grant> =
+        rule.requirements.iter().flat_map(|Requirement(grants, _)| *grants).copied().collect();
+    let weaker = grants.iter().filter(|(operation, _)| *operation != Operation::Describe);
     let weaker = weaker.map(|(_, resource)| (Operation::Describe, *resource));
-    let describes: Vec<Right> = others.iter().copied().chain(weaker).collect();
-    for (allowed, denied) in [(&others, &[][..]), (&describes, &[]), (&every, *rights)] {
+    let describes: Vec<Grant> = others.iter().copied().chain(weaker).collect();
+    for (allowed, denied) in [(&others, &[][..]), (&describes, &[]), (&every, *grants)] {
         let before = broker.effects().await;
-        let answer = ask(broker, rule, allowed, denied).await;
-        assert!(without.fits(&answer), "{name} is answered with {allowed:?} without {rights:?}: {answer}");
-        if !IN_PARTS.contains(&rule.key) {
+        let response = respond(broker, rule, allowed, denied).await;
+        assert!(
+            denial.matches(&response),
+            "{name} is allowed with {allowed:?} without {grants:?}: {response}"
+        );
+        if !PER_RESOURCE.contains(&rule.key) {
             assert_eq!(
                 broker.effects().await,
                 before,
@@ -60,28 +66,28 @@ fn each_api_that_is_served_has_a_rule() {
 }
 
 #[tokio::test]
-async fn nobody_gets_more_than_its_rights_allow() {
+async fn no_caller_gets_more_than_its_permissions_allow() {
     let broker = Broker::start().await;
     let rules = rules();
-    // First what is refused: what is answered goes on having effects for a while.
+    // Refusals first: accepted requests keep having effects for a while.
     for rule in &rules {
-        for place in 0..rule.needs.len() {
-            refuses(&broker, rule, place).await;
+        for index in 0..rule.requirements.len() {
+            assert_refused(&broker, rule, index).await;
         }
     }
     for rule in &rules {
         let name = rule.key.name();
-        for (place, Need(rights, without)) in rule.needs.iter().enumerate() {
-            for right in *rights {
-                let allowed = [&rule.others(place)[..], &[*right]].concat();
-                let answer = ask(&broker, rule, &allowed, &[]).await;
-                assert!(!without.fits(&answer), "{name} is refused with {allowed:?}: {answer}");
+        for (index, Requirement(grants, denial)) in rule.requirements.iter().enumerate() {
+            for grant in *grants {
+                let allowed = [&rule.others(index)[..], &[*grant]].concat();
+                let response = respond(&broker, rule, &allowed, &[]).await;
+                assert!(!denial.matches(&response), "{name} is refused with {allowed:?}: {response}");
             }
         }
-        if rule.needs.is_empty() {
-            let answer = ask(&broker, rule, &[], &[]).await;
-            let is_refused = REFUSALS.into_iter().any(|code| Without::Refused(code).fits(&answer));
-            assert!(!is_refused, "{name} is for everybody: {answer}");
+        if rule.requirements.is_empty() {
+            let response = respond(&broker, rule, &[], &[]).await;
+            let is_refused = REFUSALS.into_iter().any(|code| Denial::Refused(code).matches(&response));
+            assert!(!is_refused, "{name} is for everybody: {response}");
         }
     }
     broker.close().await;
@@ -90,10 +96,11 @@ async fn nobody_gets_more_than_its_rights_allow() {
 #[tokio::test]
 async fn a_new_topics_configs_are_shown_to_those_who_may_see_them() {
     let broker = Broker::start().await;
-    let sees: Right = (Operation::DescribeConfigs, ORDERS);
-    for (rights, error_code) in [(&[sees][..], 0), (&[], 29)] {
+    let describe_configs: Grant = (Operation::DescribeConfigs, ORDERS);
+    for (grants, error_code) in [(&[describe_configs][..], 0), (&[], 29)] {
         let rule = rules().into_iter().find(|rule| rule.key == ApiKey::CreateTopics).expect("there is one");
-        let (mut alice, mute) = (broker.alice(rights, &[], Vec::new()), Mute::default());
+        let mut alice = broker.alice(grants, &[], Vec::new());
+        let mute = Mute::default();
         let decoded = request::decode(&broker.server, &mut alice, &mute, rule.key, rule.frame);
         let (context, _) = decoded.expect("it is a request");
         let created =

@@ -1,4 +1,4 @@
-//! A broker that runs in a test, with something of everything that clients may ask for.
+//! A broker for tests, with a topic, groups and a transaction.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -47,7 +47,7 @@ pub(super) const KNOWN: Resource<'static> = Resource::TransactionalId("known");
 /// Its producer.
 pub(super) const PRODUCER: Producer = Producer { id: ProducerId::new(7), epoch: ProducerEpoch::ZERO };
 
-pub(super) type Right = (Operation, Resource<'static>);
+pub(super) type Grant = (Operation, Resource<'static>);
 
 pub(super) fn commit(group: Resource<'_>) -> OffsetCommitRequest {
     let partitions = vec![OffsetCommitRequestPartition::default()];
@@ -66,16 +66,16 @@ pub(super) fn join(group: Resource<'_>, member: &str) -> ConsumerGroupHeartbeatR
     }
 }
 
-/// Nothing here takes so long.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// A timeout that no passing test reaches.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// See the module. Its controller can do nothing.
+/// Its controller fails every request.
 pub(super) struct Broker {
     pub(super) server: Arc<KafkaServer>,
     pub(super) access: Arc<Access>,
     partitions: Vec<PartitionHandle>,
-    /// How many requests it has passed on to the controller for its clients.
-    passed_on: Arc<AtomicUsize>,
+    /// How many client requests it has forwarded to the controller.
+    forwarded: Arc<AtomicUsize>,
 }
 
 impl Broker {
@@ -90,28 +90,28 @@ impl Broker {
             records.push(record::partition(partition, &alone()));
         }
         let mut image = Image::empty();
-        image.apply(MetadataOffset::ZERO, &records).expect("they are sound");
+        image.apply(MetadataOffset::ZERO, &records).expect("the records are valid");
         state.image.store(Arc::new(image));
         let mut partitions = Vec::new();
         for (id, name, _) in topics {
             let partition = TopicPartition::new(TopicId::new(id), PartitionIndex::new(0));
             partitions.push(lead(&state, partition, name).await);
         }
-        let passed_on = Arc::default();
+        let forwarded = Arc::default();
         state.controller.set(Some(Target {
             node: ME,
-            channel: controller(&passed_on).await,
+            channel: controller(&forwarded).await,
             committed: MetadataOffset::ZERO,
         }));
         let server = server(state);
         tokio::spawn(server.services.groups.clone().run());
         tokio::spawn(server.services.transactions.clone().run());
-        let broker = Self { server, access, partitions, passed_on };
-        tokio::time::timeout(PATIENCE, broker.fill()).await.expect("its coordinators begin");
+        let broker = Self { server, access, partitions, forwarded };
+        tokio::time::timeout(TIMEOUT, broker.populate()).await.expect("its coordinators begin");
         broker
     }
 
-    async fn fill(&self) {
+    async fn populate(&self) {
         let node = Caller::node();
         let is_loaded = async || {
             let group = GroupId::from(WORKERS.name());
@@ -144,29 +144,29 @@ impl Broker {
         done.await.expect("it is done").expect("it is stored");
     }
 
-    /// Answers a request without its length, by an answer without one.
-    pub(super) async fn answer(&self, caller: &Caller, key: ApiKey, frame: Bytes) -> Bytes {
+    /// Handles a request frame and returns the response frame, both without the length prefix.
+    pub(super) async fn handle(&self, caller: &Caller, key: ApiKey, frame: Bytes) -> Bytes {
         let mut caller = caller.clone();
         let decoded = request::decode(&self.server, &mut caller, &Mute::default(), key, frame);
         let (context, request) = decoded.unwrap_or_else(|error| panic!("{}: {error}", key.name()));
         let request = request.expect("its version is known");
-        let answer = async { connection::begin(context, request).await.await };
-        let answer = tokio::time::timeout(PATIENCE, answer).await;
-        match answer.unwrap_or_else(|_| panic!("{} is not answered in time", key.name())) {
+        let response = async { connection::begin(context, request).await.await };
+        let response = tokio::time::timeout(TIMEOUT, response).await;
+        match response.unwrap_or_else(|_| panic!("{} gets no response in time", key.name())) {
             Reply::Send(pieces, _) => Bytes::from(pieces.into_vec().concat()).slice(4..),
-            Reply::Nothing | Reply::Close(_) => panic!("{} is not answered", key.name()),
+            Reply::Nothing | Reply::Close(_) => panic!("{} gets no response", key.name()),
         }
     }
 
     pub(super) async fn call<R: Call>(&self, caller: &Caller, version: i16, request: &R) -> R::Response {
         let frame = Bytes::from(frame_request(version, 1, Some("test"), request).into_vec().concat());
-        let answer = self.answer(caller, R::KEY, frame.slice(4..)).await;
-        decode_response::<R>(version, answer).expect("it is an answer").1
+        let response = self.handle(caller, R::KEY, frame.slice(4..)).await;
+        decode_response::<R>(version, response).expect("the response decodes").1
     }
 
-    /// A user who has these rights and is denied the others; `others` holds, too.
-    pub(super) fn alice(&self, allowed: &[Right], denied: &[Right], others: Vec<MetadataRecord>) -> Caller {
-        let entry = |(operation, resource): &Right, permission| Acl {
+    /// A user with these permissions allowed and denied; the records in `others` are applied too.
+    pub(super) fn alice(&self, allowed: &[Grant], denied: &[Grant], others: Vec<MetadataRecord>) -> Caller {
+        let entry = |(operation, resource): &Grant, permission| Acl {
             resource: resource.kind(),
             pattern: PatternType::Literal,
             name: resource.name().into(),
@@ -175,9 +175,9 @@ impl Broker {
             operation: *operation,
             permission,
         };
-        let allowed = allowed.iter().map(|right| entry(right, Permission::Allow));
-        let denied = denied.iter().map(|right| entry(right, Permission::Deny));
-        // One right may serve several needs.
+        let allowed = allowed.iter().map(|grant| entry(grant, Permission::Allow));
+        let denied = denied.iter().map(|grant| entry(grant, Permission::Deny));
+        // One permission may satisfy several requirements.
         let acls: BTreeSet<_> = allowed.chain(denied).collect();
         follow(&self.access, acls.iter().map(record::acl).chain(others));
         Caller {
@@ -188,8 +188,8 @@ impl Broker {
         }
     }
 
-    /// Changes whenever a request has an effect that outlasts it: the ends of all logs, among them those of groups and transactions, the
-    /// groups' members, and how often the controller was asked to change something.
+    /// Changes whenever a request has a lasting effect: the end offsets of all logs (including those of
+    /// groups and transactions), the groups' members, and the number of requests forwarded to the controller.
     pub(super) async fn effects(&self) -> (Vec<Offset>, String, usize) {
         let ends = self.partitions.iter().map(|log| log.shared().log_end()).collect();
         let groups = [WORKERS, READERS].map(|group| GroupId::from(group.name()));
@@ -197,7 +197,7 @@ impl Broker {
             format!("{:?}", groups.each_ref().map(|group| turn.groups.describe(group)))
         });
         let members = members.await.expect("they are loaded").concat();
-        (ends, members, self.passed_on.load(Ordering::Relaxed))
+        (ends, members, self.forwarded.load(Ordering::Relaxed))
     }
 
     pub(super) async fn close(self) {
@@ -209,13 +209,13 @@ impl Broker {
     }
 }
 
-/// A server that knows none of a controller's services.
-async fn controller(passed_on: &Arc<AtomicUsize>) -> tonic::transport::Channel {
+/// A gRPC server without any of the controller's services.
+async fn controller(forwarded: &Arc<AtomicUsize>) -> tonic::transport::Channel {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("there is a port");
     let address = listener.local_addr().expect("it has one").to_string();
     let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
     let (_, health) = tonic_health::server::health_reporter();
-    let mut server = tonic::transport::Server::builder().layer(testing::count_passed_on(passed_on));
+    let mut server = tonic::transport::Server::builder().layer(testing::count_passed_on(forwarded));
     tokio::spawn(server.add_service(health).serve_with_incoming(incoming));
     crate::channel::lazy(&Dialer::default(), &address).expect("it is an address")
 }

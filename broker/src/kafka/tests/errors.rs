@@ -1,4 +1,4 @@
-//! What clients hear while the broker has no controller to ask.
+//! The errors that clients get while the broker has no controller.
 
 use vltava_access::Caller;
 use vltava_kafka::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
@@ -9,8 +9,9 @@ use vltava_model::ErrorCode;
 use super::broker::{Broker, WORKERS, commit};
 
 #[tokio::test]
-async fn without_a_controller_clients_hear_what_they_try_again() {
-    let (broker, node) = (Broker::start().await, Caller::node());
+async fn without_a_controller_clients_get_retriable_errors() {
+    let broker = Broker::start().await;
+    let node = Caller::node();
     broker.server.services.state.controller.set(None);
 
     // Another broker may know of the topic.

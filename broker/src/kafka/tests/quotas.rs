@@ -1,4 +1,4 @@
-//! What clients hear that use more than they may.
+//! Responses to clients that exceed their quotas.
 
 use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use vltava_kafka::messages::fetch_response::FetchResponse;
@@ -31,7 +31,7 @@ fn bytes(fetched: &FetchResponse) -> usize {
 }
 
 #[tokio::test]
-async fn who_has_fetched_too_much_gets_nothing_for_a_while() {
+async fn a_consumer_over_its_quota_gets_empty_responses() {
     let broker = Broker::start().await;
     let quotas = vec![quota("alice", QuotaKey::ConsumerByteRate, 10.0)];
     let alice = broker.alice(&[(Read, ORDERS), (Write, ORDERS)], &[], quotas);

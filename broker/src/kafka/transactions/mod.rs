@@ -1,6 +1,6 @@
-//! Transactions as Kafka's clients see them.
+//! The Kafka APIs of transactions.
 //!
-//! | module | what |
+//! | module | APIs |
 //! |---|---|
 //! | [`producers`] | InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn |
 //! | [`admin`] | DescribeTransactions, ListTransactions, WriteTxnMarkers |
@@ -11,22 +11,19 @@ pub mod producers;
 use vltava_coordinator::transactions::Producer;
 use vltava_model::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
 
-/// A producer by the numbers of Kafka's fields.
-///
-/// # Errors
-/// When it is none.
+/// Fails for a negative id or epoch.
 pub fn producer(id: i64, epoch: i16) -> Result<Producer, Refusal> {
     match (u64::try_from(id), u16::try_from(epoch)) {
         (Ok(id), Ok(epoch)) => Ok(Producer { id: ProducerId::new(id), epoch: ProducerEpoch::new(epoch) }),
         _ => {
-            let message = format!("{id} with epoch {epoch} is no producer");
+            let message = format!("producer id {id} with epoch {epoch} is invalid");
             Err(Refusal::new(ErrorCode::InvalidProducerIdMapping, message))
         }
     }
 }
 
-/// A producer as Kafka's fields carry it.
-fn numbers(producer: Producer) -> (i64, i16) {
+/// A producer's id and epoch in Kafka's types.
+fn producer_fields(producer: Producer) -> (i64, i16) {
     (i64::try_from(producer.id.get()).unwrap_or(i64::MAX), producer.epoch.get() as i16)
 }
 

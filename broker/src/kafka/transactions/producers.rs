@@ -20,7 +20,7 @@ use vltava_kafka::messages::init_producer_id_request::InitProducerIdRequest;
 use vltava_kafka::messages::init_producer_id_response::InitProducerIdResponse;
 use vltava_model::{ErrorCode, ProducerEpoch, Refusal};
 
-use super::{numbers, producer};
+use super::{producer, producer_fields};
 use crate::kafka::context::Context;
 use crate::kafka::errors::{self, NONE};
 use crate::kafka::fields::partition;
@@ -30,14 +30,14 @@ use crate::transactions::requests as transactional;
 
 /// The first version of InitProducerId that has an error for producers that were fenced.
 const INIT_KNOWS_FENCED: i16 = 4;
-/// The same of the other requests.
+/// The same for the other requests.
 const KNOWS_FENCED: i16 = 2;
 /// The first version of AddPartitionsToTxn that is for brokers, with several transactions at once.
-const SEVERAL: i16 = 4;
-/// The first version of EndTxn that raises the producer's epoch.
-const RAISES_EPOCH: i16 = 5;
+const BATCHED: i16 = 4;
+/// The first version of EndTxn that bumps the producer epoch.
+const BUMPS_EPOCH: i16 = 5;
 
-/// The code of a refusal. Clients that do not know of fenced producers know of old epochs.
+/// Clients that don't know PRODUCER_FENCED get INVALID_PRODUCER_EPOCH.
 fn code(context: &Context, knows_fenced: i16, refusal: &Refusal) -> i16 {
     match refusal.code {
         ErrorCode::ProducerFenced if context.version < knows_fenced => {
@@ -49,13 +49,13 @@ fn code(context: &Context, knows_fenced: i16, refusal: &Refusal) -> i16 {
 
 /// Gives a producer its id and epoch.
 pub async fn init(context: &Context, request: InitProducerIdRequest) -> InitProducerIdResponse {
-    let given = match &request.transactional_id {
-        Some(id) => begin(context, &TransactionalId::from(&**id), &request).await,
-        None => fresh(context).await,
+    let result = match &request.transactional_id {
+        Some(id) => init_transactional(context, &TransactionalId::from(&**id), &request).await,
+        None => init_idempotent(context).await,
     };
-    match given {
+    match result {
         Ok(producer) => {
-            let (producer_id, producer_epoch) = numbers(producer);
+            let (producer_id, producer_epoch) = producer_fields(producer);
             InitProducerIdResponse { producer_id, producer_epoch, ..InitProducerIdResponse::default() }
         }
         Err(refusal) => InitProducerIdResponse {
@@ -67,14 +67,14 @@ pub async fn init(context: &Context, request: InitProducerIdRequest) -> InitProd
     }
 }
 
-/// A producer without transactions.
-async fn fresh(context: &Context) -> Result<Producer, Refusal> {
+/// Allocates an id for a producer without transactions.
+async fn init_idempotent(context: &Context) -> Result<Producer, Refusal> {
     authorise_producer(&context.caller)?;
     let id = context.state.producer_ids.next().await?;
     Ok(Producer { id, epoch: ProducerEpoch::ZERO })
 }
 
-async fn begin(
+async fn init_transactional(
     context: &Context,
     id: &TransactionalId,
     request: &InitProducerIdRequest,
@@ -90,12 +90,13 @@ async fn begin(
     transactional::ask(context.transactions(), &context.caller, id, Request::Init(init)).await
 }
 
-/// Makes partitions part of a producer's transaction. Later versions are for brokers, which may also only ask whether they are.
+/// Adds partitions to a producer's transaction. Later versions are for brokers, which may also just verify
+/// that they were added.
 pub async fn add_partitions(
     context: &Context,
     request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
-    if context.version < SEVERAL {
+    if context.version < BATCHED {
         let transaction = AddPartitionsToTxnTransaction {
             transactional_id: request.v3_and_below_transactional_id,
             producer_id: request.v3_and_below_producer_id,
@@ -115,14 +116,15 @@ pub async fn add_partitions(
         };
     }
     // The other broker has checked what the producer may do.
-    let (node, mut results_by_transaction) = (Caller::node(), Vec::with_capacity(request.transactions.len()));
+    let node = Caller::node();
+    let mut results_by_transaction = Vec::with_capacity(request.transactions.len());
     for transaction in request.transactions {
         results_by_transaction.push(add(context, &node, transaction).await);
     }
     AddPartitionsToTxnResponse { results_by_transaction, ..AddPartitionsToTxnResponse::default() }
 }
 
-/// All of a transaction's partitions or none.
+/// Adds all of a transaction's partitions or none.
 async fn add(
     context: &Context,
     caller: &Caller,
@@ -137,24 +139,25 @@ async fn add(
         if *verify_only {
             return transactional::verify(transactions, caller, &id, producer, partitions).await;
         }
-        let (count, add) = (partitions.len(), Add { producer, partitions });
+        let count = partitions.len();
+        let add = Add { producer, partitions };
         transactional::ask(transactions, caller, &id, Request::Add(add)).await.map(|_| vec![true; count])
     };
-    let (refused, parts) = match done.await {
-        Ok(parts) => (NONE, parts),
+    let (refused, are_added) = match done.await {
+        Ok(are_added) => (NONE, are_added),
         Err(refusal) => (code(context, KNOWS_FENCED, &refusal), Vec::new()),
     };
     let is_forbidden = refused == ErrorCode::TopicAuthorizationFailed.number();
-    let mut parts = parts.into_iter();
+    let mut are_added = are_added.into_iter();
     let topic_results = transaction.topics.into_iter().map(|topic| {
-        // Clients name the topics with the other code as those that they may not write to.
+        // Clients report the topics that keep the authorisation error as those that they may not write to.
         let refused = match is_forbidden && may(caller, Operation::Write, &Resource::Topic(&topic.name)) {
             true => ErrorCode::OperationNotAttempted.number(),
             false => refused,
         };
         let result = |partition_index| AddPartitionsToTxnPartitionResult {
             partition_index,
-            partition_error_code: match parts.next() {
+            partition_error_code: match are_added.next() {
                 Some(true) => NONE,
                 Some(false) => ErrorCode::InvalidTxnState.number(),
                 None => refused,
@@ -178,11 +181,12 @@ fn keys(topics: &[AddPartitionsToTxnTopic]) -> Result<Vec<OffsetKey>, Refusal> {
     Ok(keys)
 }
 
-/// Makes a group's offsets part of a producer's transaction.
+/// Adds a group's offsets to a producer's transaction.
 pub async fn add_offsets(context: &Context, request: AddOffsetsToTxnRequest) -> AddOffsetsToTxnResponse {
     let AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, group_id } = request;
     let added = async {
-        let (id, producer) = (transactional_id.into(), producer(producer_id, producer_epoch)?);
+        let id = transactional_id.into();
+        let producer = producer(producer_id, producer_epoch)?;
         transactional::add_offsets(context.transactions(), &context.caller, &id, producer, &group_id.into())
             .await
     };
@@ -199,14 +203,14 @@ pub async fn end(context: &Context, request: EndTxnRequest) -> EndTxnResponse {
         let end = End {
             producer: producer(request.producer_id, request.producer_epoch)?,
             commits: request.committed,
-            version: if context.version >= RAISES_EPOCH { Version::V2 } else { Version::V1 },
+            version: if context.version >= BUMPS_EPOCH { Version::V2 } else { Version::V1 },
         };
         let id = request.transactional_id.into();
         transactional::ask(context.transactions(), &context.caller, &id, Request::End(end)).await
     };
     match ended.await {
         Ok(producer) => {
-            let (producer_id, producer_epoch) = numbers(producer);
+            let (producer_id, producer_epoch) = producer_fields(producer);
             EndTxnResponse { producer_id, producer_epoch, ..EndTxnResponse::default() }
         }
         Err(refusal) => EndTxnResponse {

@@ -1,4 +1,4 @@
-//! The table: a request of each API, and the rights that it needs.
+//! A request for each API, and the permissions that it needs.
 
 #![allow(clippy::needless_update, reason = "some requests have few fields")]
 
@@ -12,26 +12,26 @@ use vltava_model::access::acl::ANY;
 use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp};
 use vltava_model::{ErrorCode, Sequence, TopicId};
 
-use super::broker::{KNOWN, ORDERS, PRODUCER, READERS, Right, WORKERS, commit, join};
+use super::broker::{Grant, KNOWN, ORDERS, PRODUCER, READERS, WORKERS, commit, join};
 use crate::requests::{Operation, Resource};
 
 /// A topic that does not exist.
 const NEW: Resource<'static> = Resource::Topic("new");
-/// One that nobody has used.
+/// An unused transactional id.
 const WRITER: Resource<'static> = Resource::TransactionalId("writer");
 const CLUSTER: Resource<'static> = Resource::Cluster;
 
-/// One of these rights, and what the answer is like without any.
-pub(super) struct Need(pub(super) &'static [Right], pub(super) Without);
+/// Any one of these permissions, and what the response looks like without them.
+pub(super) struct Requirement(pub(super) &'static [Grant], pub(super) Denial);
 
-pub(super) enum Without {
-    /// It has that error.
+pub(super) enum Denial {
+    /// The response has this error.
     Refused(ErrorCode),
-    /// It does not show that name.
+    /// The response omits this name.
     Hidden(&'static str),
 }
 
-/// The errors for lack of a right.
+/// The authorisation errors.
 pub(super) const REFUSALS: [ErrorCode; 4] = [
     ErrorCode::TopicAuthorizationFailed,
     ErrorCode::GroupAuthorizationFailed,
@@ -39,11 +39,11 @@ pub(super) const REFUSALS: [ErrorCode; 4] = [
     ErrorCode::ClusterAuthorizationFailed,
 ];
 
-impl Without {
-    pub(super) fn fits(&self, answer: &str) -> bool {
+impl Denial {
+    pub(super) fn matches(&self, response: &str) -> bool {
         match self {
             Self::Refused(code) => {
-                let codes = answer.split("error_code: ").skip(1);
+                let codes = response.split("error_code: ").skip(1);
                 let number = |rest: &str| -> String {
                     rest.chars()
                         .take_while(|character| *character == '-' || character.is_ascii_digit())
@@ -51,53 +51,57 @@ impl Without {
                 };
                 codes.map(number).any(|number| number == code.number().to_string())
             }
-            Self::Hidden(name) => !answer.contains(&format!("{name:?}")),
+            Self::Hidden(name) => !response.contains(&format!("{name:?}")),
         }
     }
 }
 
-fn topic(rights: &'static [Right]) -> Need {
-    Need(rights, Without::Refused(ErrorCode::TopicAuthorizationFailed))
+fn topic(grants: &'static [Grant]) -> Requirement {
+    Requirement(grants, Denial::Refused(ErrorCode::TopicAuthorizationFailed))
 }
 
-fn group(rights: &'static [Right]) -> Need {
-    Need(rights, Without::Refused(ErrorCode::GroupAuthorizationFailed))
+fn group(grants: &'static [Grant]) -> Requirement {
+    Requirement(grants, Denial::Refused(ErrorCode::GroupAuthorizationFailed))
 }
 
-fn id(rights: &'static [Right]) -> Need {
-    Need(rights, Without::Refused(ErrorCode::TransactionalIdAuthorizationFailed))
+fn id(grants: &'static [Grant]) -> Requirement {
+    Requirement(grants, Denial::Refused(ErrorCode::TransactionalIdAuthorizationFailed))
 }
 
-fn cluster(rights: &'static [Right]) -> Need {
-    Need(rights, Without::Refused(ErrorCode::ClusterAuthorizationFailed))
+fn cluster(grants: &'static [Grant]) -> Requirement {
+    Requirement(grants, Denial::Refused(ErrorCode::ClusterAuthorizationFailed))
 }
 
-fn hides(name: &'static str, rights: &'static [Right]) -> Need {
-    Need(rights, Without::Hidden(name))
+fn hides(name: &'static str, grants: &'static [Grant]) -> Requirement {
+    Requirement(grants, Denial::Hidden(name))
 }
 
-/// A request, and all that it needs.
+/// A request and its requirements.
 pub(super) struct Rule {
     pub(super) key: ApiKey,
     pub(super) version: i16,
-    /// Without its length.
+    /// Without the length prefix.
     pub(super) frame: Bytes,
-    /// Reads the answer.
+    /// Decodes the response into its `Debug` text.
     pub(super) show: fn(i16, Bytes) -> String,
-    pub(super) needs: Vec<Need>,
+    pub(super) requirements: Vec<Requirement>,
 }
 
-pub(super) fn rule<R: Call<Response: Debug>>(version: i16, request: R, needs: impl Into<Vec<Need>>) -> Rule {
+pub(super) fn rule<R: Call<Response: Debug>>(
+    version: i16,
+    request: R,
+    requirements: impl Into<Vec<Requirement>>,
+) -> Rule {
     let frame = Bytes::from(frame_request(version, 1, Some("test"), &request).into_vec().concat());
-    let show = |version, answer| {
-        let (_, response) = decode_response::<R>(version, answer).expect("it is an answer");
+    let show = |version, response| {
+        let (_, response) = decode_response::<R>(version, response).expect("the response decodes");
         format!("{response:?}")
     };
-    Rule { key: R::KEY, version, frame: frame.slice(4..), show, needs: needs.into() }
+    Rule { key: R::KEY, version, frame: frame.slice(4..), show, requirements: requirements.into() }
 }
 
-/// A message with its defaults but for these fields.
-macro_rules! of {
+/// A message with these fields, and defaults for the others.
+macro_rules! message {
     ($module:ident::$name:ident { $($field:ident: $value:expr),* $(,)? }) => {
         m::$module::$name { $($field: $value,)* ..Default::default() }
     };
@@ -116,93 +120,95 @@ fn batch(transactional: bool) -> Option<Bytes> {
 }
 
 pub(super) fn rules() -> Vec<Rule> {
-    let mut all = reading_and_writing();
-    all.extend(of_groups());
-    all.extend(of_transactions());
-    all.extend(of_topics());
-    all.extend(of_the_cluster());
+    let mut all = data_rules();
+    all.extend(group_rules());
+    all.extend(transaction_rules());
+    all.extend(topic_rules());
+    all.extend(cluster_rules());
     all
 }
 
-fn reading_and_writing() -> Vec<Rule> {
+fn data_rules() -> Vec<Rule> {
     use Operation::{Delete, Describe, Read, Write};
     let produce = |version, transactional_id: Option<String>, records| {
-        let data = of!(produce_request::PartitionProduceData { records: records });
-        let topic = of!(produce_request::TopicProduceData { name: text(ORDERS), partition_data: vec![data] });
-        let needs = match &transactional_id {
+        let data = message!(produce_request::PartitionProduceData { records: records });
+        let topic =
+            message!(produce_request::TopicProduceData { name: text(ORDERS), partition_data: vec![data] });
+        let requirements = match &transactional_id {
             None => vec![self::topic(&[(Write, ORDERS)])],
             Some(_) => vec![self::topic(&[(Write, ORDERS)]), id(&[(Write, WRITER)])],
         };
         let topic_data = vec![topic];
         rule(
             version,
-            of!(produce_request::ProduceRequest {
+            message!(produce_request::ProduceRequest {
                 acks: -1,
                 topic_data: topic_data,
                 transactional_id: transactional_id
             }),
-            needs,
+            requirements,
         )
     };
-    let fetch = of!(fetch_request::FetchTopic { topic: text(ORDERS), partitions: vec![Default::default()] });
-    let offsets = of!(list_offsets_request::ListOffsetsTopic {
+    let fetch =
+        message!(fetch_request::FetchTopic { topic: text(ORDERS), partitions: vec![Default::default()] });
+    let offsets = message!(list_offsets_request::ListOffsetsTopic {
         name: text(ORDERS),
         partitions: vec![Default::default()]
     });
-    let epochs = of!(offset_for_leader_epoch_request::OffsetForLeaderTopic {
+    let epochs = message!(offset_for_leader_epoch_request::OffsetForLeaderTopic {
         topic: text(ORDERS),
         partitions: vec![Default::default()],
     });
-    let deleted = of!(delete_records_request::DeleteRecordsTopic {
+    let deleted = message!(delete_records_request::DeleteRecordsTopic {
         name: text(ORDERS),
         partitions: vec![Default::default()],
     });
     let producers =
-        of!(describe_producers_request::TopicRequest { name: text(ORDERS), partition_indexes: vec![0] });
+        message!(describe_producers_request::TopicRequest { name: text(ORDERS), partition_indexes: vec![0] });
     vec![
         produce(9, None, batch(false)),
         produce(11, Some(text(WRITER)), batch(true)),
         rule(
             12,
-            of!(fetch_request::FetchRequest { replica_id: -1, topics: vec![fetch] }),
+            message!(fetch_request::FetchRequest { replica_id: -1, topics: vec![fetch] }),
             [topic(&[(Read, ORDERS)])],
         ),
         rule(
             7,
-            of!(list_offsets_request::ListOffsetsRequest { topics: vec![offsets] }),
+            message!(list_offsets_request::ListOffsetsRequest { topics: vec![offsets] }),
             [topic(&[(Describe, ORDERS)])],
         ),
         rule(
             4,
-            of!(offset_for_leader_epoch_request::OffsetForLeaderEpochRequest { topics: vec![epochs] }),
+            message!(offset_for_leader_epoch_request::OffsetForLeaderEpochRequest { topics: vec![epochs] }),
             [topic(&[(Describe, ORDERS)])],
         ),
         rule(
             2,
-            of!(delete_records_request::DeleteRecordsRequest { topics: vec![deleted] }),
+            message!(delete_records_request::DeleteRecordsRequest { topics: vec![deleted] }),
             [topic(&[(Delete, ORDERS)])],
         ),
         rule(
             0,
-            of!(describe_producers_request::DescribeProducersRequest { topics: vec![producers] }),
+            message!(describe_producers_request::DescribeProducersRequest { topics: vec![producers] }),
             [topic(&[(Read, ORDERS)])],
         ),
     ]
 }
 
-fn of_groups() -> Vec<Rule> {
+fn group_rules() -> Vec<Rule> {
     use Operation::{Delete, Describe, Read};
     let member = || "member".to_owned();
     let fetch = |topics| {
-        of!(offset_fetch_request::OffsetFetchRequestGroup { group_id: text(WORKERS), topics: topics })
+        message!(offset_fetch_request::OffsetFetchRequestGroup { group_id: text(WORKERS), topics: topics })
     };
-    let orders = of!(offset_fetch_request::OffsetFetchRequestTopics {
+    let orders = message!(offset_fetch_request::OffsetFetchRequestTopics {
         name: text(ORDERS),
         partition_indexes: vec![0]
     });
     // Nothing was committed there, so the group stays.
-    let partition = of!(offset_delete_request::OffsetDeleteRequestPartition { partition_index: 7 });
-    let uncommitted = of!(offset_delete_request::OffsetDeleteRequestTopic {
+    let partition = message!(offset_delete_request::OffsetDeleteRequestPartition { partition_index: 7 });
+    let uncommitted = message!(offset_delete_request::OffsetDeleteRequestTopic {
         name: text(ORDERS),
         partitions: vec![partition]
     });
@@ -210,43 +216,48 @@ fn of_groups() -> Vec<Rule> {
     vec![
         rule(
             4,
-            of!(find_coordinator_request::FindCoordinatorRequest { coordinator_keys: vec![text(WORKERS)] }),
+            message!(find_coordinator_request::FindCoordinatorRequest {
+                coordinator_keys: vec![text(WORKERS)]
+            }),
             [group(&[(Describe, WORKERS)])],
         ),
         rule(
             5,
-            of!(join_group_request::JoinGroupRequest { group_id: text(WORKERS), session_timeout_ms: 10_000 }),
+            message!(join_group_request::JoinGroupRequest {
+                group_id: text(WORKERS),
+                session_timeout_ms: 10_000
+            }),
             read(),
         ),
         rule(
             4,
-            of!(sync_group_request::SyncGroupRequest { group_id: text(WORKERS), member_id: member() }),
+            message!(sync_group_request::SyncGroupRequest { group_id: text(WORKERS), member_id: member() }),
             read(),
         ),
         rule(
             4,
-            of!(heartbeat_request::HeartbeatRequest { group_id: text(WORKERS), member_id: member() }),
+            message!(heartbeat_request::HeartbeatRequest { group_id: text(WORKERS), member_id: member() }),
             read(),
         ),
         rule(
             2,
-            of!(leave_group_request::LeaveGroupRequest { group_id: text(WORKERS), member_id: member() }),
+            message!(leave_group_request::LeaveGroupRequest { group_id: text(WORKERS), member_id: member() }),
             read(),
         ),
         rule(8, commit(WORKERS), [group(&[(Read, WORKERS)]), topic(&[(Read, ORDERS)])]),
         rule(
             8,
-            of!(offset_fetch_request::OffsetFetchRequest { groups: vec![fetch(Some(vec![orders]))] }),
+            message!(offset_fetch_request::OffsetFetchRequest { groups: vec![fetch(Some(vec![orders]))] }),
             [group(&[(Describe, WORKERS)]), topic(&[(Describe, ORDERS)])],
         ),
         rule(
             8,
-            of!(offset_fetch_request::OffsetFetchRequest { groups: vec![fetch(None)] }),
+            message!(offset_fetch_request::OffsetFetchRequest { groups: vec![fetch(None)] }),
             [group(&[(Describe, WORKERS)]), hides("orders", &[(Describe, ORDERS)])],
         ),
         rule(
             0,
-            of!(offset_delete_request::OffsetDeleteRequest {
+            message!(offset_delete_request::OffsetDeleteRequest {
                 group_id: text(WORKERS),
                 topics: vec![uncommitted]
             }),
@@ -254,23 +265,23 @@ fn of_groups() -> Vec<Rule> {
         ),
         rule(
             4,
-            of!(list_groups_request::ListGroupsRequest {}),
+            message!(list_groups_request::ListGroupsRequest {}),
             [hides("workers", &[(Describe, WORKERS), (Describe, CLUSTER)])],
         ),
         rule(
             5,
-            of!(describe_groups_request::DescribeGroupsRequest { groups: vec![text(WORKERS)] }),
+            message!(describe_groups_request::DescribeGroupsRequest { groups: vec![text(WORKERS)] }),
             [group(&[(Describe, WORKERS)])],
         ),
         rule(
             2,
-            of!(delete_groups_request::DeleteGroupsRequest { groups_names: vec!["gone".to_owned()] }),
+            message!(delete_groups_request::DeleteGroupsRequest { groups_names: vec!["gone".to_owned()] }),
             [group(&[(Delete, Resource::Group("gone"))])],
         ),
         rule(1, join(READERS, "another"), [group(&[(Read, READERS)]), topic(&[(Describe, ORDERS)])]),
         rule(
             1,
-            of!(consumer_group_describe_request::ConsumerGroupDescribeRequest {
+            message!(consumer_group_describe_request::ConsumerGroupDescribeRequest {
                 group_ids: vec![text(READERS)]
             }),
             [group(&[(Describe, READERS)]), topic(&[(Describe, ORDERS)])],
@@ -278,26 +289,26 @@ fn of_groups() -> Vec<Rule> {
     ]
 }
 
-fn of_transactions() -> Vec<Rule> {
+fn transaction_rules() -> Vec<Rule> {
     use Operation::{Alter, ClusterAction, Describe, IdempotentWrite, Read, Write};
-    const WRITES: &[Right] = &[(Write, WRITER)];
+    const WRITES: &[Grant] = &[(Write, WRITER)];
     let writer = || text(WRITER);
     let added = || {
-        vec![of!(add_partitions_to_txn_request::AddPartitionsToTxnTopic {
+        vec![message!(add_partitions_to_txn_request::AddPartitionsToTxnTopic {
             name: text(ORDERS),
             partitions: vec![0]
         })]
     };
-    let by_broker = of!(add_partitions_to_txn_request::AddPartitionsToTxnTransaction {
+    let by_broker = message!(add_partitions_to_txn_request::AddPartitionsToTxnTransaction {
         transactional_id: writer(),
         topics: added(),
     });
-    let offsets = of!(txn_offset_commit_request::TxnOffsetCommitRequestTopic {
+    let offsets = message!(txn_offset_commit_request::TxnOffsetCommitRequestTopic {
         name: text(ORDERS),
         partitions: vec![Default::default()],
     });
-    let marker = of!(write_txn_markers_request::WritableTxnMarker {
-        topics: vec![of!(write_txn_markers_request::WritableTxnMarkerTopic {
+    let marker = message!(write_txn_markers_request::WritableTxnMarker {
+        topics: vec![message!(write_txn_markers_request::WritableTxnMarkerTopic {
             name: "none".to_owned(),
             partition_indexes: vec![0],
         })],
@@ -305,7 +316,7 @@ fn of_transactions() -> Vec<Rule> {
     vec![
         rule(
             4,
-            of!(find_coordinator_request::FindCoordinatorRequest {
+            message!(find_coordinator_request::FindCoordinatorRequest {
                 key_type: 1,
                 coordinator_keys: vec![writer()]
             }),
@@ -313,12 +324,12 @@ fn of_transactions() -> Vec<Rule> {
         ),
         rule(
             4,
-            of!(init_producer_id_request::InitProducerIdRequest { transactional_id: None }),
+            message!(init_producer_id_request::InitProducerIdRequest { transactional_id: None }),
             [cluster(&[(IdempotentWrite, CLUSTER), (Write, ORDERS)])],
         ),
         rule(
             4,
-            of!(init_producer_id_request::InitProducerIdRequest {
+            message!(init_producer_id_request::InitProducerIdRequest {
                 transactional_id: Some(writer()),
                 transaction_timeout_ms: 1000,
             }),
@@ -326,7 +337,7 @@ fn of_transactions() -> Vec<Rule> {
         ),
         rule(
             3,
-            of!(add_partitions_to_txn_request::AddPartitionsToTxnRequest {
+            message!(add_partitions_to_txn_request::AddPartitionsToTxnRequest {
                 v3_and_below_transactional_id: writer(),
                 v3_and_below_topics: added(),
             }),
@@ -334,21 +345,23 @@ fn of_transactions() -> Vec<Rule> {
         ),
         rule(
             4,
-            of!(add_partitions_to_txn_request::AddPartitionsToTxnRequest { transactions: vec![by_broker] }),
+            message!(add_partitions_to_txn_request::AddPartitionsToTxnRequest {
+                transactions: vec![by_broker]
+            }),
             [cluster(&[(ClusterAction, CLUSTER)])],
         ),
         rule(
             3,
-            of!(add_offsets_to_txn_request::AddOffsetsToTxnRequest {
+            message!(add_offsets_to_txn_request::AddOffsetsToTxnRequest {
                 transactional_id: writer(),
                 group_id: text(WORKERS),
             }),
             [id(WRITES), group(&[(Read, WORKERS)])],
         ),
-        rule(3, of!(end_txn_request::EndTxnRequest { transactional_id: writer() }), [id(WRITES)]),
+        rule(3, message!(end_txn_request::EndTxnRequest { transactional_id: writer() }), [id(WRITES)]),
         rule(
             3,
-            of!(txn_offset_commit_request::TxnOffsetCommitRequest {
+            message!(txn_offset_commit_request::TxnOffsetCommitRequest {
                 transactional_id: writer(),
                 group_id: text(WORKERS),
                 topics: vec![offsets],
@@ -357,103 +370,103 @@ fn of_transactions() -> Vec<Rule> {
         ),
         rule(
             1,
-            of!(write_txn_markers_request::WriteTxnMarkersRequest { markers: vec![marker] }),
+            message!(write_txn_markers_request::WriteTxnMarkersRequest { markers: vec![marker] }),
             [cluster(&[(Alter, CLUSTER), (ClusterAction, CLUSTER)])],
         ),
         rule(
             0,
-            of!(describe_transactions_request::DescribeTransactionsRequest {
+            message!(describe_transactions_request::DescribeTransactionsRequest {
                 transactional_ids: vec![text(KNOWN)]
             }),
             [id(&[(Describe, KNOWN)]), hides("orders", &[(Describe, ORDERS)])],
         ),
         rule(
             1,
-            of!(list_transactions_request::ListTransactionsRequest {}),
+            message!(list_transactions_request::ListTransactionsRequest {}),
             [hides("known", &[(Describe, KNOWN)])],
         ),
     ]
 }
 
-fn of_topics() -> Vec<Rule> {
+fn topic_rules() -> Vec<Rule> {
     use Operation::{Alter, Create, Delete, Describe};
     let metadata = |topic| {
-        let topics = Some(vec![of!(metadata_request::MetadataRequestTopic { name: Some(text(topic)) })]);
-        of!(metadata_request::MetadataRequest { topics: topics, allow_auto_topic_creation: true })
+        let topics = Some(vec![message!(metadata_request::MetadataRequestTopic { name: Some(text(topic)) })]);
+        message!(metadata_request::MetadataRequest { topics: topics, allow_auto_topic_creation: true })
     };
-    let by_name = of!(delete_topics_request::DeleteTopicState { name: Some(text(ORDERS)) });
-    let by_id = of!(delete_topics_request::DeleteTopicState { topic_id: TopicId::new(1).to_bytes() });
-    let created = of!(create_topics_request::CreatableTopic {
+    let by_name = message!(delete_topics_request::DeleteTopicState { name: Some(text(ORDERS)) });
+    let by_id = message!(delete_topics_request::DeleteTopicState { topic_id: TopicId::new(1).to_bytes() });
+    let created = message!(create_topics_request::CreatableTopic {
         name: text(NEW),
         num_partitions: 1,
         replication_factor: 1,
     });
-    let more = of!(create_partitions_request::CreatePartitionsTopic { name: text(ORDERS), count: 3 });
-    let described = of!(describe_topic_partitions_request::TopicRequest { name: text(ORDERS) });
+    let more = message!(create_partitions_request::CreatePartitionsTopic { name: text(ORDERS), count: 3 });
+    let described = message!(describe_topic_partitions_request::TopicRequest { name: text(ORDERS) });
     vec![
         rule(12, metadata(ORDERS), [topic(&[(Describe, ORDERS)])]),
         rule(12, metadata(NEW), [topic(&[(Describe, NEW)]), topic(&[(Create, NEW), (Create, CLUSTER)])]),
         rule(
             12,
-            of!(metadata_request::MetadataRequest { topics: None }),
+            message!(metadata_request::MetadataRequest { topics: None }),
             [hides("orders", &[(Describe, ORDERS)])],
         ),
         rule(
             0,
-            of!(describe_topic_partitions_request::DescribeTopicPartitionsRequest {
+            message!(describe_topic_partitions_request::DescribeTopicPartitionsRequest {
                 topics: vec![described]
             }),
             [topic(&[(Describe, ORDERS)])],
         ),
         rule(
             0,
-            of!(describe_topic_partitions_request::DescribeTopicPartitionsRequest {}),
+            message!(describe_topic_partitions_request::DescribeTopicPartitionsRequest {}),
             [hides("orders", &[(Describe, ORDERS)])],
         ),
         rule(
             7,
-            of!(create_topics_request::CreateTopicsRequest { topics: vec![created] }),
+            message!(create_topics_request::CreateTopicsRequest { topics: vec![created] }),
             [topic(&[(Create, NEW), (Create, CLUSTER)])],
         ),
         rule(
             6,
-            of!(delete_topics_request::DeleteTopicsRequest { topics: vec![by_name] }),
+            message!(delete_topics_request::DeleteTopicsRequest { topics: vec![by_name] }),
             [topic(&[(Delete, ORDERS)])],
         ),
         rule(
             6,
-            of!(delete_topics_request::DeleteTopicsRequest { topics: vec![by_id] }),
+            message!(delete_topics_request::DeleteTopicsRequest { topics: vec![by_id] }),
             [topic(&[(Delete, ORDERS)])],
         ),
         rule(
             3,
-            of!(create_partitions_request::CreatePartitionsRequest { topics: vec![more] }),
+            message!(create_partitions_request::CreatePartitionsRequest { topics: vec![more] }),
             [topic(&[(Alter, ORDERS)])],
         ),
     ]
 }
 
-fn of_the_cluster() -> Vec<Rule> {
+fn cluster_rules() -> Vec<Rule> {
     use Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
-    const DESCRIBES: &[Right] = &[(Describe, CLUSTER)];
-    const ALTERS: &[Right] = &[(Alter, CLUSTER)];
+    const DESCRIBES: &[Grant] = &[(Describe, CLUSTER)];
+    const ALTERS: &[Grant] = &[(Alter, CLUSTER)];
     // A topic, this broker, and a group.
     let resources = || [(2, text(ORDERS)), (4, "1".to_owned()), (32, text(WORKERS))];
     let described = resources().map(|(resource_type, resource_name)| {
-        of!(describe_configs_request::DescribeConfigsResource {
+        message!(describe_configs_request::DescribeConfigsResource {
             resource_type: resource_type,
             resource_name: resource_name,
             configuration_keys: None,
         })
     });
     let altered = resources().map(|(resource_type, resource_name)| {
-        of!(alter_configs_request::AlterConfigsResource {
+        message!(alter_configs_request::AlterConfigsResource {
             resource_type: resource_type,
             resource_name: resource_name,
         })
     });
     let changed = resources().map(|(resource_type, resource_name)| {
-        of!(incremental_alter_configs_request::AlterConfigsResource {
+        message!(incremental_alter_configs_request::AlterConfigsResource {
             resource_type: resource_type,
             resource_name: resource_name,
         })
@@ -465,7 +478,7 @@ fn of_the_cluster() -> Vec<Rule> {
             group(&[(AlterConfigs, WORKERS)]),
         ]
     };
-    let creation = of!(create_acls_request::AclCreation {
+    let creation = message!(create_acls_request::AclCreation {
         resource_type: 2,
         resource_name: text(ORDERS),
         resource_pattern_type: 3,
@@ -474,37 +487,35 @@ fn of_the_cluster() -> Vec<Rule> {
         operation: 3,
         permission_type: 3,
     });
-    let filter = of!(delete_acls_request::DeleteAclsFilter {
+    let filter = message!(delete_acls_request::DeleteAclsFilter {
         resource_type_filter: 1,
         pattern_type_filter: 1,
         operation: 1,
         permission_type: 1,
     });
-    let (any, deletion) = (
-        filter.clone(),
-        of!(alter_user_scram_credentials_request::ScramCredentialDeletion {
-            name: "bob".to_owned(),
-            mechanism: 1,
-        }),
-    );
-    let quota = of!(alter_client_quotas_request::EntryData {
-        entity: vec![of!(alter_client_quotas_request::EntityData {
+    let any = filter.clone();
+    let deletion = message!(alter_user_scram_credentials_request::ScramCredentialDeletion {
+        name: "bob".to_owned(),
+        mechanism: 1,
+    });
+    let quota = message!(alter_client_quotas_request::EntryData {
+        entity: vec![message!(alter_client_quotas_request::EntityData {
             entity_type: "user".to_owned(),
             entity_name: None
         })],
     });
-    let reassigned = of!(alter_partition_reassignments_request::ReassignableTopic {
+    let reassigned = message!(alter_partition_reassignments_request::ReassignableTopic {
         name: text(ORDERS),
         partitions: vec![Default::default()],
     });
     vec![
-        rule(0, of!(api_versions_request::ApiVersionsRequest {}), []),
-        rule(1, of!(sasl_handshake_request::SaslHandshakeRequest {}), []),
-        rule(2, of!(sasl_authenticate_request::SaslAuthenticateRequest {}), []),
-        rule(1, of!(describe_cluster_request::DescribeClusterRequest {}), []),
+        rule(0, message!(api_versions_request::ApiVersionsRequest {}), []),
+        rule(1, message!(sasl_handshake_request::SaslHandshakeRequest {}), []),
+        rule(2, message!(sasl_authenticate_request::SaslAuthenticateRequest {}), []),
+        rule(1, message!(describe_cluster_request::DescribeClusterRequest {}), []),
         rule(
             4,
-            of!(describe_configs_request::DescribeConfigsRequest { resources: described.into() }),
+            message!(describe_configs_request::DescribeConfigsRequest { resources: described.into() }),
             [
                 topic(&[(DescribeConfigs, ORDERS)]),
                 cluster(&[(DescribeConfigs, CLUSTER)]),
@@ -513,24 +524,24 @@ fn of_the_cluster() -> Vec<Rule> {
         ),
         rule(
             2,
-            of!(alter_configs_request::AlterConfigsRequest { resources: altered.into() }),
+            message!(alter_configs_request::AlterConfigsRequest { resources: altered.into() }),
             alters_configs(),
         ),
         rule(
             1,
-            of!(incremental_alter_configs_request::IncrementalAlterConfigsRequest {
+            message!(incremental_alter_configs_request::IncrementalAlterConfigsRequest {
                 resources: changed.into()
             }),
             alters_configs(),
         ),
         rule(
             1,
-            of!(list_config_resources_request::ListConfigResourcesRequest {}),
+            message!(list_config_resources_request::ListConfigResourcesRequest {}),
             [cluster(&[(DescribeConfigs, CLUSTER)]), hides("orders", &[(DescribeConfigs, ORDERS)])],
         ),
         rule(
             3,
-            of!(describe_acls_request::DescribeAclsRequest {
+            message!(describe_acls_request::DescribeAclsRequest {
                 resource_type_filter: any.resource_type_filter,
                 pattern_type_filter: any.pattern_type_filter,
                 operation: any.operation,
@@ -538,61 +549,75 @@ fn of_the_cluster() -> Vec<Rule> {
             }),
             [cluster(DESCRIBES)],
         ),
-        rule(3, of!(create_acls_request::CreateAclsRequest { creations: vec![creation] }), [cluster(ALTERS)]),
-        rule(3, of!(delete_acls_request::DeleteAclsRequest { filters: vec![filter] }), [cluster(ALTERS)]),
+        rule(
+            3,
+            message!(create_acls_request::CreateAclsRequest { creations: vec![creation] }),
+            [cluster(ALTERS)],
+        ),
+        rule(
+            3,
+            message!(delete_acls_request::DeleteAclsRequest { filters: vec![filter] }),
+            [cluster(ALTERS)],
+        ),
         rule(
             1,
-            of!(describe_client_quotas_request::DescribeClientQuotasRequest {}),
+            message!(describe_client_quotas_request::DescribeClientQuotasRequest {}),
             [cluster(&[(DescribeConfigs, CLUSTER)])],
         ),
         rule(
             1,
-            of!(alter_client_quotas_request::AlterClientQuotasRequest { entries: vec![quota] }),
+            message!(alter_client_quotas_request::AlterClientQuotasRequest { entries: vec![quota] }),
             [cluster(&[(AlterConfigs, CLUSTER)])],
         ),
         rule(
             0,
-            of!(describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest {}),
+            message!(describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest {}),
             [cluster(DESCRIBES)],
         ),
         rule(
             0,
-            of!(alter_user_scram_credentials_request::AlterUserScramCredentialsRequest {
+            message!(alter_user_scram_credentials_request::AlterUserScramCredentialsRequest {
                 deletions: vec![deletion]
             }),
             [cluster(ALTERS)],
         ),
         rule(
             4,
-            of!(describe_log_dirs_request::DescribeLogDirsRequest { topics: None }),
+            message!(describe_log_dirs_request::DescribeLogDirsRequest { topics: None }),
             [cluster(DESCRIBES)],
         ),
-        rule(1, of!(describe_quorum_request::DescribeQuorumRequest {}), [cluster(DESCRIBES)]),
+        rule(1, message!(describe_quorum_request::DescribeQuorumRequest {}), [cluster(DESCRIBES)]),
         rule(
             2,
-            of!(elect_leaders_request::ElectLeadersRequest { topic_partitions: None }),
+            message!(elect_leaders_request::ElectLeadersRequest { topic_partitions: None }),
             [cluster(ALTERS)],
         ),
         rule(
             1,
-            of!(alter_partition_reassignments_request::AlterPartitionReassignmentsRequest {
+            message!(alter_partition_reassignments_request::AlterPartitionReassignmentsRequest {
                 topics: vec![reassigned]
             }),
             [cluster(ALTERS)],
         ),
         rule(
             0,
-            of!(list_partition_reassignments_request::ListPartitionReassignmentsRequest { topics: None }),
+            message!(list_partition_reassignments_request::ListPartitionReassignmentsRequest {
+                topics: None
+            }),
             [cluster(DESCRIBES)],
         ),
-        // It names none, of which no controller need be asked.
+        // An empty list is handled without the controller.
         rule(
             0,
-            of!(list_partition_reassignments_request::ListPartitionReassignmentsRequest {
+            message!(list_partition_reassignments_request::ListPartitionReassignmentsRequest {
                 topics: Some(Vec::new())
             }),
             [cluster(DESCRIBES)],
         ),
-        rule(0, of!(unregister_broker_request::UnregisterBrokerRequest { broker_id: 99 }), [cluster(ALTERS)]),
+        rule(
+            0,
+            message!(unregister_broker_request::UnregisterBrokerRequest { broker_id: 99 }),
+            [cluster(ALTERS)],
+        ),
     ]
 }

@@ -1,4 +1,4 @@
-//! The topics and partitions that requests name, to notice those that this broker has not heard of yet.
+//! Checks whether this broker's metadata has the topics and partitions that a request names.
 
 use vltava_kafka::Request;
 use vltava_metadata::Image;
@@ -6,11 +6,12 @@ use vltava_model::{PartitionIndex, TopicId};
 
 use crate::requests::{Caller, Operation, Resource, TopicRef, may, target};
 
-/// The type of topics in requests about configs.
+/// The config resource type of topics.
 const TOPIC: i8 = 2;
 
-/// Whether `image` has all topics and partitions that a request names. Those that the controller decides on are its own business. One that
-/// the caller may not know of counts as known: whether it exists must not show by the time that the answer takes.
+/// Whether `image` has all topics and partitions that a request names. Requests that go to the controller are
+/// checked there. A topic that the caller may not describe counts as known: the response time must not reveal
+/// whether it exists.
 pub fn are_known(image: &Image, caller: &Caller, request: &Request) -> bool {
     let is_known = |name: &str, id: &[u8; 16], partition: Option<i32>| {
         let id = TopicId::from_slice(id).filter(|_| *id != [0; 16]);

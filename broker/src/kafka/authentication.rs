@@ -1,7 +1,7 @@
-//! The way of a new connection to its first request: the TLS handshake, then a login where the listener asks for one.
+//! Takes a new connection to its first request: the TLS handshake, then a login if the listener requires one.
 //!
-//! Whoever is on it may be anybody. So all of it has bounds of its own, and takes nothing of what requests share: see [`PATIENCE`],
-//! [`REQUEST_MAX`] and [`strangers`](super::strangers).
+//! The peer may be anybody, so this phase has its own limits and uses no memory that requests share: see
+//! [`LOGIN_TIMEOUT`], [`LOGIN_REQUEST_MAX`] and [`unauthenticated`](super::unauthenticated).
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -29,64 +29,56 @@ use vltava_transport::Connection;
 use super::context::{Context, Reply};
 use super::errors::NONE;
 use super::frames::{self, FrameError};
-use super::login::{self, Login, Next, Session};
-use super::request::{self, Unanswerable};
+use super::login::{self, Login, LoginAction, LoginSession};
+use super::request::{self, RequestError};
 use super::server::KafkaServer;
 use super::throttle::Mute;
 use super::versions;
 
-/// How long all of it may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// For the handshake and the login together.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest request until somebody has logged in, in bytes: tokens have up to 32 KiB.
-const REQUEST_MAX: usize = 64 * 1024;
+/// The longest request before a login, in bytes: tokens have up to 32 KiB.
+const LOGIN_REQUEST_MAX: usize = 64 * 1024;
 
-/// How long the answer to a failed login takes, and with it the next attempt.
-pub const SETBACK: Duration = Duration::from_millis(100);
+/// Delays the response to a failed login, and so the next attempt.
+pub const FAILED_LOGIN_DELAY: Duration = Duration::from_millis(100);
 
-/// A connection whose requests are answered.
-pub struct Entered {
-    /// Who sends them.
+/// A connection that may send requests.
+pub struct AuthenticatedClient {
     pub caller: Caller,
-    /// What it has to renew, where it had to log in.
-    pub session: Option<Session>,
+    /// The SASL session, if the listener requires a login.
+    pub session: Option<LoginSession>,
 }
 
 /// Why a connection ends before its first request.
 #[derive(Debug, thiserror::Error)]
-pub enum Rejected {
-    /// It broke, or the client has hung up.
+pub enum AuthenticationError {
+    /// An I/O error, or the client has disconnected.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// What it sent is no request that could be answered.
     #[error(transparent)]
-    Request(#[from] Unanswerable),
-    /// Too long a request.
-    #[error("a request of {0} bytes before a login, which may have {REQUEST_MAX}")]
+    Request(#[from] RequestError),
+    #[error("a request of {0} bytes before a login, which may have {LOGIN_REQUEST_MAX}")]
     TooLong(u32),
-    /// A request that needs a login.
     #[error(
         "{0} before a login: the listener asks for one, the client needs security.protocol=SASL_PLAINTEXT or SASL_SSL"
     )]
-    NotYet(&'static str),
-    /// Nobody has logged in.
+    LoginRequired(&'static str),
     #[error("its login failed: {0}")]
     Refused(String),
-    /// Its certificate's owner has no name here.
+    /// No mapping rule turns the certificate's subject into a principal.
     #[error("its certificate names no user: {0}")]
-    Unnamed(#[from] UnmappedName),
-    /// There are too many like it.
-    #[error("too many connections have not logged in: it had to make room")]
-    Crowded,
-    /// Its address has a quota.
+    UnmappedCertificate(#[from] UnmappedName),
+    #[error("too many connections have not logged in: it was evicted")]
+    TooManyUnauthenticated,
     #[error("its address opens more connections than its quota connection_creation_rate allows")]
-    TooOften,
-    /// It took too long.
-    #[error("no login within {} s", PATIENCE.as_secs())]
-    Slow,
+    ConnectionRateExceeded,
+    #[error("no login within {} s", LOGIN_TIMEOUT.as_secs())]
+    Timeout,
 }
 
-impl From<FrameError> for Rejected {
+impl From<FrameError> for AuthenticationError {
     fn from(error: FrameError) -> Self {
         match error {
             FrameError::Io(error) => Self::Io(error),
@@ -96,30 +88,29 @@ impl From<FrameError> for Rejected {
     }
 }
 
-/// Accompanies a connection until it may send requests.
-///
-/// # Errors
-/// When it has to be closed.
-pub async fn enter(
+/// Drives a connection until it may send requests. On an error it must be closed.
+pub async fn authenticate_connection(
     server: &Arc<KafkaServer>,
     door: &Door,
     connection: &mut Connection,
-) -> Result<Entered, Rejected> {
+) -> Result<AuthenticatedClient, AuthenticationError> {
     let host = connection.peer().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical());
-    let mut entering = pin!(tokio::time::timeout(PATIENCE, admit(server, door, host, connection)));
-    // Without TLS and logins there is nothing to wait for, and nobody is a stranger.
-    let entered = match poll_fn(|context| Poll::Ready(entering.as_mut().poll(context))).await {
-        Poll::Ready(entered) => entered,
+    let mut authenticating = pin!(tokio::time::timeout(LOGIN_TIMEOUT, admit(server, door, host, connection)));
+    // Without TLS and logins this completes at once, and the connection never counts as unauthenticated.
+    let result = match poll_fn(|context| Poll::Ready(authenticating.as_mut().poll(context))).await {
+        Poll::Ready(result) => result,
         Poll::Pending => {
-            let _of_address = door.access.stranger(host).ok_or(Rejected::Crowded)?;
-            let mut place = server.strangers.come().ok_or(Rejected::Crowded)?;
+            let _address_slot =
+                door.access.stranger(host).ok_or(AuthenticationError::TooManyUnauthenticated)?;
+            let mut slot =
+                server.unauthenticated.acquire().ok_or(AuthenticationError::TooManyUnauthenticated)?;
             tokio::select! {
-                entered = entering => entered,
-                () = place.sent_away() => return Err(Rejected::Crowded),
+                result = authenticating => result,
+                () = slot.evicted() => return Err(AuthenticationError::TooManyUnauthenticated),
             }
         }
     };
-    entered.unwrap_or(Err(Rejected::Slow))
+    result.unwrap_or(Err(AuthenticationError::Timeout))
 }
 
 async fn admit(
@@ -127,16 +118,16 @@ async fn admit(
     door: &Door,
     host: IpAddr,
     connection: &mut Connection,
-) -> Result<Entered, Rejected> {
+) -> Result<AuthenticatedClient, AuthenticationError> {
     let wait = door.access.connected(host);
     if !wait.is_zero() {
-        // Closed at once, it would be back at once.
+        // If it were closed at once, the client would reconnect at once.
         tokio::time::sleep(wait).await;
-        return Err(Rejected::TooOften);
+        return Err(AuthenticationError::ConnectionRateExceeded);
     }
     connection.handshake().await?;
     let principal = match door.needs_login() {
-        // Who it will be is not known yet: a certificate alone is no login here.
+        // The principal is not known yet: on this listener a certificate alone is no login.
         true => Principal::anonymous(),
         false => door.principal_of(connection.certificate().as_deref())?,
     };
@@ -153,58 +144,60 @@ async fn admit(
     if door.needs_login() {
         return log_in(server, door, caller, connection).await;
     }
-    Ok(Entered { caller, session: None })
+    Ok(AuthenticatedClient { caller, session: None })
 }
 
-/// Answers requests until somebody has logged in.
+/// Handles requests until the client has logged in.
 async fn log_in(
     server: &Arc<KafkaServer>,
     door: &Door,
     mut caller: Caller,
     connection: &mut Connection,
-) -> Result<Entered, Rejected> {
+) -> Result<AuthenticatedClient, AuthenticationError> {
     let mut login = Login::new(&door.mechanisms);
     loop {
-        let length = frames::read_length(connection, REQUEST_MAX).await?;
+        let length = frames::read_length(connection, LOGIN_REQUEST_MAX).await?;
         let length = length.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
-        let (answer, next) = if login.is_bare() {
+        let (buffers, next) = if login.uses_raw_tokens() {
             let mut message = vec![0; length];
             connection.read_exact(&mut message).await?;
-            answer_bare(&mut login, door, caller.host, message.into()).await
+            handle_raw_token(&mut login, door, caller.host, message.into()).await
         } else {
             let number = frames::read_key(connection, length).await?;
             let key = request::key(number, length)?;
-            if !is_of_login(key) {
-                return Err(Rejected::NotYet(key.name()));
+            if !is_login_api(key) {
+                return Err(AuthenticationError::LoginRequired(key.name()));
             }
             let frame = frames::read_rest(connection, number, length).await?;
             let (context, request) = request::decode(server, &mut caller, &Mute::default(), key, frame)?;
             let (reply, next) = match request {
-                None if login.takes_versions() => (Some(versions::unsupported(&context).await), Next::GoOn),
-                None => return Err(Rejected::NotYet(key.name())),
-                Some(request) => answer(&mut login, door, &context, request).await,
+                None if login.accepts_api_versions() => {
+                    (Some(versions::unsupported(&context).await), LoginAction::Continue)
+                }
+                None => return Err(AuthenticationError::LoginRequired(key.name())),
+                Some(request) => handle_login_request(&mut login, door, &context, request).await,
             };
             (reply.map(pieces), next)
         };
-        if let Next::Refuse(_) = next {
-            tokio::time::sleep(SETBACK).await;
+        if let LoginAction::Refuse(_) = next {
+            tokio::time::sleep(FAILED_LOGIN_DELAY).await;
         }
-        for piece in answer.into_iter().flatten() {
+        for piece in buffers.into_iter().flatten() {
             connection.write_all(&piece).await?;
         }
         connection.flush().await?;
         match next {
-            Next::GoOn => {}
-            Next::Enter(session) => {
+            LoginAction::Continue => {}
+            LoginAction::Accept(session) => {
                 caller.principal = session.principal.clone();
-                caller.expires = session.ends;
+                caller.expires = session.expires;
                 caller.session = door.access.session(session.principal.name(), session.mechanism);
-                return Ok(Entered { caller, session: Some(session) });
+                return Ok(AuthenticatedClient { caller, session: Some(session) });
             }
-            Next::Refuse(cause) => {
-                // What the client is told must arrive before the end.
+            LoginAction::Refuse(cause) => {
+                // The response must arrive before the connection closes.
                 connection.shutdown().await?;
-                return Err(Rejected::Refused(cause));
+                return Err(AuthenticationError::Refused(cause));
             }
         }
     }
@@ -217,57 +210,61 @@ fn pieces(reply: Reply) -> Vec<Bytes> {
     }
 }
 
-/// Whether a client may send this to log in.
-fn is_of_login(key: ApiKey) -> bool {
+/// Whether this API is allowed before a login.
+fn is_login_api(key: ApiKey) -> bool {
     matches!(key, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
 }
 
-/// Answers a request of a login. Without an answer the connection just ends.
-pub async fn answer(
+/// Handles a request during a login. Without a response the connection is just closed.
+pub async fn handle_login_request(
     login: &mut Login,
     door: &Door,
     context: &Context,
     request: Request,
-) -> (Option<Reply>, Next) {
+) -> (Option<Reply>, LoginAction) {
     match request {
-        Request::ApiVersions(request) if login.takes_versions() => {
-            let mut response = versions::answer(context, request).await;
+        Request::ApiVersions(request) if login.accepts_api_versions() => {
+            let mut response = versions::handle(context, request).await;
             if response.error_code == NONE {
-                login.greeted();
+                login.mark_versions_sent();
             }
-            (Some(context.reply(&mut response)), Next::GoOn)
+            (Some(context.reply(&mut response)), LoginAction::Continue)
         }
         Request::ApiVersions(_) => {
             let error_code = ErrorCode::IllegalSaslState.number();
             let mut response = ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() };
-            (Some(context.reply(&mut response)), Next::Refuse("ApiVersions within it".to_owned()))
+            (
+                Some(context.reply(&mut response)),
+                LoginAction::Refuse("ApiVersions during the login".to_owned()),
+            )
         }
         Request::SaslHandshake(request) => {
             let begin = |mechanism| door.access.begin(mechanism);
-            let (mut response, next) = login.shake_hands(&request.mechanism, context.version, begin);
+            let (mut response, next) = login.handshake(&request.mechanism, context.version, begin);
             (Some(context.reply(&mut response)), next)
         }
         Request::SaslAuthenticate(request) => {
             let (response, next) = step(login, door, context.caller.host, request.auth_bytes).await;
             (response.map(|mut response| context.reply(&mut response)), next)
         }
-        _ => (None, Next::Refuse(format!("{} within it", context.key.name()))),
+        _ => (None, LoginAction::Refuse(format!("{} during the login", context.key.name()))),
     }
 }
 
-/// The same for a message without a header, whose answer has none either: a refusal is only the end of the connection.
-async fn answer_bare(
+/// Handles a SASL token without a Kafka header. Its response has none either, so a refusal only closes the
+/// connection.
+async fn handle_raw_token(
     login: &mut Login,
     door: &Door,
     host: IpAddr,
     message: Bytes,
-) -> (Option<Vec<Bytes>>, Next) {
+) -> (Option<Vec<Bytes>>, LoginAction) {
     let (response, next) = step(login, door, host, message).await;
-    let answer = response.filter(|response| response.error_code == NONE).map(|response| {
+    let buffers = response.filter(|response| response.error_code == NONE).map(|response| {
         let length = u32::try_from(response.auth_bytes.len()).unwrap_or(u32::MAX);
         vec![Bytes::copy_from_slice(&length.to_be_bytes()), response.auth_bytes]
     });
-    (answer, next)
+    (buffers, next)
 }
 
 async fn step(
@@ -275,7 +272,7 @@ async fn step(
     door: &Door,
     host: IpAddr,
     message: Bytes,
-) -> (Option<SaslAuthenticateResponse>, Next) {
+) -> (Option<SaslAuthenticateResponse>, LoginAction) {
     let Some((mechanism, exchange)) = login.exchange() else {
         let (response, next) = login::unexpected();
         return (Some(response), next);
@@ -287,19 +284,19 @@ async fn step(
         Step::Refused(refusal) => door.audit_login(host, mechanism, Err(refusal)),
     }
     if let Step::Refused(busy @ Refusal::Busy) = step {
-        // Clients try again after a connection that broke, and give up for good after a refusal.
-        return (None, Next::Refuse(busy.to_string()));
+        // Clients retry after a broken connection, but give up permanently after a refusal.
+        return (None, LoginAction::Refuse(busy.to_string()));
     }
-    let (response, next) = login.stepped(step, Instant::now());
+    let (response, next) = login.apply_step(step, Instant::now());
     (Some(response), next)
 }
 
-/// SaslHandshake where nobody has to log in, or not again.
+/// SaslHandshake when no login is required or allowed.
 pub async fn handshake(_: &Context, _: SaslHandshakeRequest) -> SaslHandshakeResponse {
     SaslHandshakeResponse { error_code: ErrorCode::IllegalSaslState.number(), mechanisms: Vec::new() }
 }
 
-/// SaslAuthenticate where nobody has to log in, or not again.
+/// SaslAuthenticate when no login is in progress.
 pub async fn authenticate(_: &Context, _: SaslAuthenticateRequest) -> SaslAuthenticateResponse {
     login::unexpected().0
 }

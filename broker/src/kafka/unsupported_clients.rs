@@ -1,4 +1,4 @@
-//! Programs that send versions which are not served: the log names each once in a while, with what to do about it.
+//! Logs clients that send unsupported versions: each once in a while, with the remedy.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,35 +8,37 @@ use tokio::time::Instant;
 use vltava_access::Caller;
 use vltava_kafka::ApiKey;
 
-/// A program that tries again and again is named once in this time.
-const SILENCE: Duration = Duration::from_secs(600);
+/// A client that keeps retrying is logged once in this time.
+const LOG_INTERVAL: Duration = Duration::from_secs(600);
 
-/// How many programs are remembered. Client ids are whatever clients send: further ones are not named until others are forgotten.
-const PROGRAMS_MAX: usize = 50;
+/// How many clients are remembered. Client ids are arbitrary, so further ones get no warning until entries
+/// expire.
+const CLIENTS_MAX: usize = 50;
 
-/// The programs that the log has named, by client id and API.
+/// When each client id and API was last logged.
 #[derive(Default)]
-pub struct UnservedPrograms(Mutex<BTreeMap<(Arc<str>, i16), Instant>>);
+pub struct UnsupportedClients(Mutex<BTreeMap<(Arc<str>, i16), Instant>>);
 
-impl UnservedPrograms {
-    /// Logs that a connection is closed because of such a request.
+impl UnsupportedClients {
+    /// Logs that a connection is closed because of an unsupported version.
     pub fn report(&self, address: &str, caller: &Caller, (key, version): (ApiKey, i16)) {
         let client_id = caller.client_id.clone().unwrap_or_default();
         let what = format!("{} version {version}, which is not served: {}", key.name(), remedy(key, version));
-        if self.is_news((client_id.clone(), key.number())) {
+        if self.should_warn((client_id.clone(), key.number())) {
             tracing::warn!(client = address, %client_id, "closing a Kafka client's connection: {what}");
         } else {
             tracing::debug!(client = address, %client_id, "closing a Kafka client's connection: {what}");
         }
     }
 
-    fn is_news(&self, program: (Arc<str>, i16)) -> bool {
-        let (mut named, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
-        named.retain(|_, at| now - *at < SILENCE);
-        if named.len() >= PROGRAMS_MAX || named.contains_key(&program) {
+    fn should_warn(&self, client: (Arc<str>, i16)) -> bool {
+        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        logged.retain(|_, at| now - *at < LOG_INTERVAL);
+        if logged.len() >= CLIENTS_MAX || logged.contains_key(&client) {
             return false;
         }
-        named.insert(program, now);
+        logged.insert(client, now);
         true
     }
 }
@@ -62,15 +64,15 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn each_program_is_named_once_in_a_while() {
-        let programs = UnservedPrograms::default();
-        let is_news = |name: &str, key| programs.is_news((name.into(), key));
-        assert!(is_news("billing", 0) && !is_news("billing", 0));
-        assert!(is_news("billing", 1) && is_news("audit", 0));
-        tokio::time::sleep(SILENCE).await;
-        assert!(is_news("billing", 0));
-        let lines = (0..1_000).filter(|n| is_news(&n.to_string(), 0)).count();
-        assert_eq!(lines, PROGRAMS_MAX - 1, "who invents client ids does not fill the log");
+    async fn each_client_is_logged_once_in_a_while() {
+        let clients = UnsupportedClients::default();
+        let should_warn = |name: &str, key| clients.should_warn((name.into(), key));
+        assert!(should_warn("billing", 0) && !should_warn("billing", 0));
+        assert!(should_warn("billing", 1) && should_warn("audit", 0));
+        tokio::time::sleep(LOG_INTERVAL).await;
+        assert!(should_warn("billing", 0));
+        let lines = (0..1_000).filter(|n| should_warn(&n.to_string(), 0)).count();
+        assert_eq!(lines, CLIENTS_MAX - 1, "arbitrary client ids do not flood the log");
     }
 
     #[test]
