@@ -1,4 +1,4 @@
-//! The `Access` service of a broker: converts messages to requests about access control lists, users and quotas, and the results back.
+//! The `Access` service: converts requests about ACLs, users and quotas, and their results.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -16,14 +16,12 @@ use crate::requests::access::{self, Freshness};
 use crate::requests::{Caller, Operation, Resource, admin};
 use crate::state::BrokerState;
 
-/// Serves administrators of access.
 #[derive(Clone)]
 pub struct AccessService {
     state: Arc<BrokerState>,
 }
 
 impl AccessService {
-    /// Serves for the broker that `state` belongs to.
     pub fn new(state: Arc<BrokerState>) -> Self {
         Self { state }
     }
@@ -35,56 +33,56 @@ impl Access for AccessService {
         &self,
         request: Request<DescribeAclsRequest>,
     ) -> Result<Response<DescribeAclsResponse>, Status> {
-        answer!(&self.state, request, describe_acls)
+        unary!(&self.state, request, describe_acls)
     }
 
     async fn create_acls(
         &self,
         request: Request<CreateAclsRequest>,
     ) -> Result<Response<CreateAclsResponse>, Status> {
-        answer!(&self.state, request, admin::create_acls)
+        unary!(&self.state, request, admin::create_acls)
     }
 
     async fn delete_acls(
         &self,
         request: Request<DeleteAclsRequest>,
     ) -> Result<Response<DeleteAclsResponse>, Status> {
-        answer!(&self.state, request, admin::delete_acls)
+        unary!(&self.state, request, admin::delete_acls)
     }
 
     async fn check_access(
         &self,
         request: Request<CheckAccessRequest>,
     ) -> Result<Response<CheckAccessResponse>, Status> {
-        answer!(&self.state, request, check)
+        unary!(&self.state, request, check)
     }
 
     async fn describe_users(
         &self,
         request: Request<DescribeUsersRequest>,
     ) -> Result<Response<DescribeUsersResponse>, Status> {
-        answer!(&self.state, request, describe_users)
+        unary!(&self.state, request, describe_users)
     }
 
     async fn alter_users(
         &self,
         request: Request<AlterUsersRequest>,
     ) -> Result<Response<AlterUsersResponse>, Status> {
-        answer!(&self.state, request, admin::alter_users)
+        unary!(&self.state, request, admin::alter_users)
     }
 
     async fn describe_quotas(
         &self,
         request: Request<DescribeQuotasRequest>,
     ) -> Result<Response<DescribeQuotasResponse>, Status> {
-        answer!(&self.state, request, describe_quotas)
+        unary!(&self.state, request, describe_quotas)
     }
 
     async fn alter_quotas(
         &self,
         request: Request<AlterQuotasRequest>,
     ) -> Result<Response<AlterQuotasResponse>, Status> {
-        answer!(&self.state, request, admin::alter_quotas)
+        unary!(&self.state, request, admin::alter_quotas)
     }
 }
 
@@ -144,16 +142,16 @@ async fn describe_users(
     request: DescribeUsersRequest,
 ) -> Result<DescribeUsersResponse, Refusal> {
     let names = Some(request.names).filter(|names| !names.is_empty());
-    let credential = |(mechanism, iterations): (ScramMechanism, u32)| UserCredential {
-        mechanism: mechanism.number().into(),
-        iterations,
-    };
     let users = access::describe_users(state, caller, names, Freshness::Current)?;
     let users = users.into_iter().map(|(name, credentials)| User {
         name,
-        credentials: credentials.into_iter().map(credential).collect(),
+        credentials: credentials.into_iter().map(user_credential).collect(),
     });
     Ok(DescribeUsersResponse { users: users.collect() })
+}
+
+fn user_credential((mechanism, iterations): (ScramMechanism, u32)) -> UserCredential {
+    UserCredential { mechanism: mechanism.number().into(), iterations }
 }
 
 async fn describe_quotas(

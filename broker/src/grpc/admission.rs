@@ -1,7 +1,8 @@
-//! Turns clients away while this broker does not serve them: a layer around all services of the gRPC listener.
+//! A layer around all services of the gRPC listener that rejects clients while this broker does not serve
+//! them.
 //!
-//! Other brokers, and whoever asks for the state of the cluster, are answered at any time. Each of those handlers refuses by itself what it
-//! can't know.
+//! Other brokers, and queries about the cluster's state, are served at any time. Each of those handlers
+//! refuses by itself what it can't know.
 
 use std::future::{Future, ready};
 use std::pin::Pin;
@@ -21,8 +22,8 @@ use vltava_proto::status;
 use crate::admission;
 use crate::state::BrokerState;
 
-/// What is answered at any time: whole packages and services, and single calls.
-const ALWAYS: &[&str] = &[
+/// Served at any time: whole packages and services, and single methods.
+const ALWAYS_SERVED: &[&str] = &[
     "/grpc.health.",
     "/grpc.reflection.",
     "/vltava.v1.GroupPeer/",
@@ -41,40 +42,40 @@ const ALWAYS: &[&str] = &[
     "/vltava.v1.Condition/",
 ];
 
-fn is_always_answered(path: &str) -> bool {
-    ALWAYS.iter().any(|known| match known.ends_with(['.', '/']) {
+fn is_always_served(path: &str) -> bool {
+    ALWAYS_SERVED.iter().any(|known| match known.ends_with(['.', '/']) {
         true => path.starts_with(known),
         false => path == *known,
     })
 }
 
-/// The layer, for tonic's `Server::builder().layer(…)`. Outside of the one that checks logins: before there are metadata, no user is known.
+/// For tonic's `Server::builder().layer(…)`. It must wrap the layer that checks logins: no user is known
+/// before the metadata is loaded.
 #[derive(Clone)]
 pub struct AdmissionLayer(Arc<BrokerState>);
 
 impl AdmissionLayer {
-    /// For the broker that `state` belongs to.
     pub fn new(state: Arc<BrokerState>) -> Self {
         Self(state)
     }
 }
 
 impl<S> Layer<S> for AdmissionLayer {
-    type Service = Admitted<S>;
+    type Service = AdmissionService<S>;
 
-    fn layer(&self, inner: S) -> Admitted<S> {
-        Admitted { state: self.0.clone(), inner }
+    fn layer(&self, inner: S) -> AdmissionService<S> {
+        AdmissionService { state: self.0.clone(), inner }
     }
 }
 
 /// Services behind an [`AdmissionLayer`].
 #[derive(Clone)]
-pub struct Admitted<S> {
+pub struct AdmissionService<S> {
     state: Arc<BrokerState>,
     inner: S,
 }
 
-impl<S, A> Service<Request<A>> for Admitted<S>
+impl<S, A> Service<Request<A>> for AdmissionService<S>
 where
     S: Service<Request<A>, Response = Response<Body>>,
     S::Future: Send + 'static,
@@ -89,23 +90,24 @@ where
     }
 
     fn call(&mut self, request: Request<A>) -> Self::Future {
-        let is_client = !is_always_answered(request.uri().path());
+        let is_client = !is_always_served(request.uri().path());
         if is_client && let Err(refusal) = self.state.admit_client() {
             return Box::pin(ready(Ok(status::refused(refusal).into_http())));
         }
-        let (state, answering) = (self.state.clone(), self.inner.call(request));
+        let state = self.state.clone();
+        let handling = self.inner.call(request);
         Box::pin(async move {
-            let response = answering.await?;
+            let response = handling.await?;
             Ok(match is_client {
-                true => response.map(|body| Body::new(UntilLeft::new(body, state))),
-                false => doubted(&state, response),
+                true => response.map(|body| Body::new(ClientBody::new(body, state))),
+                false => retriable_without_metadata(&state, response),
             })
         })
     }
 }
 
-/// Before there are metadata, nobody's password and rights are known: that somebody may not do something is no final answer then.
-fn doubted(state: &BrokerState, response: Response<Body>) -> Response<Body> {
+/// Until the metadata is loaded, no password or ACL is known: replaces a denial with a retriable error.
+fn retriable_without_metadata(state: &BrokerState, response: Response<Body>) -> Response<Body> {
     let refused = Status::from_header_map(response.headers()).map(|status| status.code());
     match (refused, state.check_metadata(&state.image())) {
         (Some(Code::Unauthenticated | Code::PermissionDenied), Err(unknown)) => {
@@ -115,20 +117,21 @@ fn doubted(state: &BrokerState, response: Response<Body>) -> Response<Body> {
     }
 }
 
-/// The body of a response to a client. It ends with an error when the broker leaves the cluster: streams would go on with what was known then.
-struct UntilLeft {
+/// The body of a response to a client. It ends with an error when the broker leaves the cluster, since
+/// streams would otherwise continue on stale metadata.
+struct ClientBody {
     body: Body,
     left: Pin<Box<dyn Future<Output = ()> + Send>>,
-    is_over: bool,
+    has_ended: bool,
 }
 
-impl UntilLeft {
+impl ClientBody {
     fn new(body: Body, state: Arc<BrokerState>) -> Self {
-        Self { body, left: Box::pin(admission::left(state.admission.phases())), is_over: false }
+        Self { body, left: Box::pin(admission::left(state.admission.phases())), has_ended: false }
     }
 }
 
-impl http_body::Body for UntilLeft {
+impl http_body::Body for ClientBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -136,23 +139,23 @@ impl http_body::Body for UntilLeft {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if self.is_over {
+        if self.has_ended {
             return Poll::Ready(None);
         }
-        // First, so that a stream in full use costs nothing more: it has to wait now and then.
+        // Polled first, so that a busy stream pays nothing for the check: it is pending now and then anyway.
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
             return Poll::Ready(frame);
         }
         if self.left.as_mut().poll(context).is_pending() {
             return Poll::Pending;
         }
-        self.is_over = true;
+        self.has_ended = true;
         self.body = Body::empty();
         Poll::Ready(Some(Ok(Frame::trailers(trailers()))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.is_over || self.body.is_end_stream()
+        self.has_ended || self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -173,13 +176,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_nodes_and_questions_about_the_cluster_are_always_answered() {
+    fn only_peers_and_cluster_queries_are_always_served() {
         for path in [
             "/grpc.health.v1.Health/Check",
             "/vltava.v1.Replica/Replicate",
             "/vltava.v1.Admin/DescribeQuorum",
         ] {
-            assert!(is_always_answered(path), "{path}");
+            assert!(is_always_served(path), "{path}");
         }
         for path in [
             "/vltava.v1.Log/Metadata",
@@ -187,7 +190,7 @@ mod tests {
             "/vltava.v1.Admin/DescribeQuorums",
             "/",
         ] {
-            assert!(!is_always_answered(path), "{path}");
+            assert!(!is_always_served(path), "{path}");
         }
     }
 }

@@ -1,18 +1,18 @@
-//! Leaves out of an answer what readers of committed records are not to see.
+//! Removes from a response what `read_committed` consumers must not see.
 
 use bytes::{Bytes, BytesMut};
 use vltava_commitlog::log::{AbortedBatches, AbortedTransaction};
 use vltava_model::batch::{BatchError, BatchHeader, HEADER_BYTES};
 
-/// Of whole batches, those with records that hold: neither markers nor what these transactions wrote. Copies nothing where that is all.
-///
-/// # Errors
-/// When they are damaged.
+/// Removes end markers and the batches of aborted transactions. Copies nothing if there are none.
 pub fn only_committed(batches: Bytes, aborted: &[AbortedTransaction]) -> Result<Bytes, BatchError> {
     let aborted = AbortedBatches::new(aborted);
-    let (mut kept, mut at, mut copied) = (BytesMut::new(), 0, 0);
+    let mut kept = BytesMut::new();
+    let mut at = 0;
+    let mut copied = 0;
     while at < batches.len() {
-        let (have, rest) = (batches.len() - at, &batches[at..]);
+        let have = batches.len() - at;
+        let rest = &batches[at..];
         let header = BatchHeader::peek(rest)?.ok_or(BatchError::Truncated { have, need: HEADER_BYTES })?;
         let end = at + header.length.min(have);
         if header.is_control || aborted.has(&header) {
@@ -37,11 +37,12 @@ mod tests {
 
     use super::*;
 
-    /// One record; of a transaction if it has a producer.
+    /// A batch of one record; transactional if it has a producer.
     fn batch(base: u64, producer: Option<u64>) -> Batch {
         let mut builder = BatchBuilder::new(Compression::None);
         if let Some(id) = producer {
-            let (id, epoch) = (ProducerId::new(id), ProducerEpoch::ZERO);
+            let id = ProducerId::new(id);
+            let epoch = ProducerEpoch::ZERO;
             let stamp = ProducerStamp { id, epoch, base_sequence: Sequence::ZERO };
             builder = builder.transactional(stamp);
         }
@@ -66,8 +67,8 @@ mod tests {
             batch(4, Some(1)),
             batch(5, None),
         ];
-        let bytes = |places: &[usize]| -> Bytes {
-            places.iter().flat_map(|place| all[*place].bytes().to_vec()).collect()
+        let bytes = |indexes: &[usize]| -> Bytes {
+            indexes.iter().flat_map(|index| all[*index].bytes().to_vec()).collect()
         };
         let aborted = |first, marker| AbortedTransaction {
             producer: ProducerId::new(1),

@@ -16,13 +16,11 @@ use crate::configs;
 use crate::requests::{Caller, Operation, Resource, authorise};
 use crate::state::BrokerState;
 
-/// How long another broker may take to tell its configs.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for another broker's configs.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Describes configs; each target by itself.
-///
-/// # Errors
-/// When the image is not current: what was set meanwhile would be shown as not set.
+/// Each target succeeds or fails independently. The request fails if the image is not current: recent changes
+/// would appear as unset.
 pub async fn describe(
     state: &Arc<BrokerState>,
     caller: &Caller,
@@ -31,30 +29,30 @@ pub async fn describe(
     let image = state.image();
     state.check_current(&image)?;
     let mut targets = Vec::with_capacity(request.targets.len());
-    let mut elsewhere: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-    for asked in request.targets {
-        let found = resolve(&image, caller, &asked);
+    let mut remote: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
+    for requested in request.targets {
+        let found = resolve(&image, caller, &requested);
         if let Ok(ConfigTarget::Broker(node)) = found
             && node != state.node_id
         {
-            elsewhere.entry(node).or_default().push(targets.len());
+            remote.entry(node).or_default().push(targets.len());
         }
         let entries = found.map(|target| configs::describe(&image, &state.options, &target));
-        targets.push(description(asked, entries));
+        targets.push(description(requested, entries));
     }
-    let mut asking = JoinSet::new();
-    for (node, places) in elsewhere {
-        let asked = places.iter().filter_map(|place| targets[*place].target.clone()).collect();
+    let mut tasks = JoinSet::new();
+    for (node, indexes) in remote {
+        let remote_targets = indexes.iter().filter_map(|index| targets[*index].target.clone()).collect();
         let state = state.clone();
-        asking.spawn(async move { (places, ask(&state, node, asked).await) });
+        tasks.spawn(async move { (indexes, describe_remote(&state, node, remote_targets).await) });
     }
-    while let Some(answer) = asking.join_next().await {
-        let Ok((places, answered)) = answer else { continue };
-        for (at, place) in places.into_iter().enumerate() {
-            targets[place] = match &answered {
-                Ok(answers) => answers[at].clone(),
+    while let Some(joined) = tasks.join_next().await {
+        let Ok((indexes, result)) = joined else { continue };
+        for (at, index) in indexes.into_iter().enumerate() {
+            targets[index] = match &result {
+                Ok(descriptions) => descriptions[at].clone(),
                 Err(refusal) => {
-                    description(targets[place].target.take().unwrap_or_default(), Err(refusal.clone()))
+                    description(targets[index].target.take().unwrap_or_default(), Err(refusal.clone()))
                 }
             };
         }
@@ -70,9 +68,9 @@ fn description(target: v1::ConfigTarget, entries: Result<Vec<ConfigEntry>, Refus
     }
 }
 
-/// What is meant, if the caller may see it.
-fn resolve(image: &Image, caller: &Caller, asked: &v1::ConfigTarget) -> Result<ConfigTarget, Refusal> {
-    let target = ConfigTarget::from_proto(asked.resource, &asked.name)
+/// Resolves a target, and checks that the caller may describe its configs.
+fn resolve(image: &Image, caller: &Caller, requested: &v1::ConfigTarget) -> Result<ConfigTarget, Refusal> {
+    let target = ConfigTarget::from_proto(requested.resource, &requested.name)
         .map_err(|fault| Refusal::new(ErrorCode::InvalidRequest, fault.to_string()))?;
     let resource = match &target {
         ConfigTarget::Topic(name) => Resource::Topic(name),
@@ -90,20 +88,24 @@ fn resolve(image: &Image, caller: &Caller, asked: &v1::ConfigTarget) -> Result<C
     }
 }
 
-/// As many descriptions as targets.
-async fn ask(
+/// Returns one description per target.
+async fn describe_remote(
     state: &BrokerState,
     node: NodeId,
     targets: Vec<v1::ConfigTarget>,
 ) -> Result<Vec<ConfigDescription>, Refusal> {
     let unknown = |why: &str| {
-        let message = format!("only broker {node} knows what it is set to: {why}");
+        let message = format!("only broker {node} knows its configs: {why}");
         Refusal::new(ErrorCode::BrokerNotAvailable, message)
     };
-    let many = targets.len();
-    let question =
+    let count = targets.len();
+    let call =
         async |channel| AdminClient::new(channel).describe_configs(DescribeConfigsRequest { targets }).await;
-    let answer = state.peers.ask(node, ASK_TIMEOUT, question).await;
-    let answer = answer.map_err(|refusal| unknown(&refusal.message))?;
-    if answer.targets.len() == many { Ok(answer.targets) } else { Err(unknown("its answer is not complete")) }
+    let response = state.peers.ask(node, PEER_TIMEOUT, call).await;
+    let response = response.map_err(|refusal| unknown(&refusal.message))?;
+    if response.targets.len() == count {
+        Ok(response.targets)
+    } else {
+        Err(unknown("its response is incomplete"))
+    }
 }

@@ -1,4 +1,4 @@
-//! Descriptions for administrators: topics with their leaders' offsets, the cluster.
+//! DescribeTopics, with the offsets from the partitions' leaders, and DescribeCluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,16 +18,14 @@ use crate::admission::Phase;
 use crate::requests::{Caller, Operation, Resource, authorise, may};
 use crate::state::BrokerState;
 
-/// How long one leader may take to tell its offsets; without them the description goes out all the same.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for one leader's offsets; the description is sent without them.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Log start and high watermark of partitions, as far as their leaders told.
-type Offsets = BTreeMap<TopicPartition, (u64, u64)>;
+/// The log start offset and high watermark of the partitions whose leaders responded.
+type OffsetRanges = BTreeMap<TopicPartition, (u64, u64)>;
 
-/// Describes topics.
-///
-/// # Errors
-/// When all are wanted, or one is missing, and the image is not current; when this broker has left the cluster.
+/// Needs a current image if all topics are requested, a named one is missing, or this broker has left the
+/// cluster.
 pub async fn topics(
     state: &Arc<BrokerState>,
     caller: &Caller,
@@ -35,26 +33,27 @@ pub async fn topics(
 ) -> Result<DescribeTopicsResponse, Refusal> {
     let image = state.image();
     let has_left = state.admission.phase() == Phase::Left;
-    if has_left || request.names.is_empty() || metadata::lacks(&image, caller, &request.names) {
+    if has_left || request.names.is_empty() || metadata::lacks_topic(&image, caller, &request.names) {
         state.check_current(&image)?;
     }
     let without_offsets = request.without_offsets;
-    let wanted: Vec<Result<Arc<TopicImage>, (String, Refusal)>> = if request.names.is_empty() {
-        metadata::visible(&image, caller).cloned().map(Ok).collect()
+    let selected: Vec<Result<Arc<TopicImage>, (String, Refusal)>> = if request.names.is_empty() {
+        metadata::visible_topics(&image, caller).cloned().map(Ok).collect()
     } else {
-        let named =
-            |name: String| metadata::named(&image, caller, &name).cloned().map_err(|refusal| (name, refusal));
+        let named = |name: String| {
+            metadata::find_topic(&image, caller, &name).cloned().map_err(|refusal| (name, refusal))
+        };
         request.names.into_iter().map(named).collect()
     };
     let offsets = match without_offsets {
-        true => Offsets::new(),
-        false => offsets(state, wanted.iter().flatten()).await,
+        true => OffsetRanges::new(),
+        false => offsets(state, selected.iter().flatten()).await,
     };
     let describe = |topic: Result<Arc<TopicImage>, (String, Refusal)>| match topic {
         Ok(topic) => {
             let target = ConfigTarget::Topic(topic.name.clone());
-            let sees_configs = may(caller, Operation::DescribeConfigs, &Resource::Topic(&topic.name));
-            let configs = image.configs().of(&target).filter(|_| sees_configs);
+            let may_describe_configs = may(caller, Operation::DescribeConfigs, &Resource::Topic(&topic.name));
+            let configs = image.configs().of(&target).filter(|_| may_describe_configs);
             TopicDescription {
                 name: topic.name.to_string(),
                 topic_id: topic.id.to_bytes().to_vec().into(),
@@ -70,10 +69,10 @@ pub async fn topics(
             TopicDescription { error: Some(refusal.into()), name, ..TopicDescription::default() }
         }
     };
-    Ok(DescribeTopicsResponse { topics: wanted.into_iter().map(describe).collect() })
+    Ok(DescribeTopicsResponse { topics: selected.into_iter().map(describe).collect() })
 }
 
-fn partitions(topic: &TopicImage, offsets: &Offsets) -> Vec<PartitionDescription> {
+fn partitions(topic: &TopicImage, offsets: &OffsetRanges) -> Vec<PartitionDescription> {
     topic
         .partitions()
         .map(|(index, partition)| {
@@ -88,10 +87,13 @@ fn partitions(topic: &TopicImage, offsets: &Offsets) -> Vec<PartitionDescription
         .collect()
 }
 
-/// Asks each leader once for each topic, all at the same time.
-async fn offsets<'a>(state: &Arc<BrokerState>, topics: impl Iterator<Item = &'a Arc<TopicImage>>) -> Offsets {
-    let mut known = Offsets::new();
-    let mut asked = JoinSet::new();
+/// Asks each leader once per topic, all concurrently.
+async fn offsets<'a>(
+    state: &Arc<BrokerState>,
+    topics: impl Iterator<Item = &'a Arc<TopicImage>>,
+) -> OffsetRanges {
+    let mut known = OffsetRanges::new();
+    let mut tasks = JoinSet::new();
     for topic in topics {
         let mut by_leader: BTreeMap<NodeId, Vec<PartitionIndex>> = BTreeMap::new();
         for (index, partition) in topic.partitions() {
@@ -105,30 +107,29 @@ async fn offsets<'a>(state: &Arc<BrokerState>, topics: impl Iterator<Item = &'a 
             }
         }
         for (leader, indexes) in by_leader {
-            let (state, topic) = (state.clone(), topic.clone());
-            asked.spawn(async move { ask(&state, leader, &topic, &indexes).await });
+            let state = state.clone();
+            let topic = topic.clone();
+            tasks.spawn(async move { remote_offsets(&state, leader, &topic, &indexes).await });
         }
     }
-    while let Some(answer) = asked.join_next().await {
-        if let Ok(Some(answer)) = answer {
-            known.extend(answer);
+    while let Some(result) = tasks.join_next().await {
+        if let Ok(Some(result)) = result {
+            known.extend(result);
         }
     }
     known
 }
 
-async fn ask(
+async fn remote_offsets(
     state: &BrokerState,
     leader: NodeId,
     topic: &TopicImage,
     indexes: &[PartitionIndex],
-) -> Option<Offsets> {
-    let query =
-        |index: &PartitionIndex, at: offset_query::At| OffsetQuery { partition: index.get(), at: Some(at) };
-    let earliest = indexes.iter().map(|index| query(index, offset_query::At::Earliest(true)));
-    let latest = indexes.iter().map(|index| query(index, offset_query::At::Latest(true)));
-    let answers = ask_leader(state, leader, topic, earliest.chain(latest).collect()).await.ok()?;
-    let (earliest, latest) = answers.split_at_checked(indexes.len())?;
+) -> Option<OffsetRanges> {
+    let earliest = indexes.iter().map(|index| offset_query(index, offset_query::At::Earliest(true)));
+    let latest = indexes.iter().map(|index| offset_query(index, offset_query::At::Latest(true)));
+    let results = list_leader_offsets(state, leader, topic, earliest.chain(latest).collect()).await.ok()?;
+    let (earliest, latest) = results.split_at_checked(indexes.len())?;
     let pairs = earliest.iter().zip(latest).filter_map(|(earliest, latest)| {
         let key = topic.name_partition(PartitionIndex::new(earliest.partition));
         Some((key, (earliest.offset?, latest.offset?)))
@@ -136,8 +137,12 @@ async fn ask(
     Some(pairs.collect())
 }
 
-/// Asks another broker for offsets of partitions that it leads: one answer for each query, in order.
-pub async fn ask_leader(
+fn offset_query(index: &PartitionIndex, at: offset_query::At) -> OffsetQuery {
+    OffsetQuery { partition: index.get(), at: Some(at) }
+}
+
+/// Asks another broker for offsets of partitions that it leads: one result per query, in order.
+pub async fn list_leader_offsets(
     state: &BrokerState,
     leader: NodeId,
     topic: &TopicImage,
@@ -146,14 +151,11 @@ pub async fn ask_leader(
     let topic_id = topic.id.to_bytes().to_vec().into();
     let request =
         ListOffsetsRequest { topic: topic.name.to_string(), partitions, topic_id, ..Default::default() };
-    let question = async |channel| LogClient::new(channel).list_offsets(request).await;
-    Ok(state.peers.ask(leader, ASK_TIMEOUT, question).await?.partitions)
+    let call = async |channel| LogClient::new(channel).list_offsets(request).await;
+    Ok(state.peers.ask(leader, PEER_TIMEOUT, call).await?.partitions)
 }
 
-/// Describes the cluster.
-///
-/// # Errors
-/// When the image is not current.
+/// Fails if the image is not current.
 pub async fn cluster(
     state: &BrokerState,
     caller: &Caller,
@@ -174,11 +176,11 @@ pub async fn cluster(
     })
 }
 
-/// How many topics and partitions the caller may know of.
+/// How many topics and partitions the caller may describe.
 fn count(state: &BrokerState, image: &Image, caller: &Caller) -> (usize, usize) {
     if !state.access().is_enabled() {
         return (image.topic_count(), image.partition_count());
     }
-    let visible = metadata::visible(image, caller);
+    let visible = metadata::visible_topics(image, caller);
     visible.fold((0, 0), |(topics, partitions), topic| (topics + 1, partitions + topic.partitions().count()))
 }

@@ -1,11 +1,11 @@
-//! DescribeLogDirs: this broker's log directories, and those of others, asked of them.
+//! DescribeLogDirs: this broker's log directories, and those collected from the others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use vltava_metadata::BrokerState as Standing;
+use vltava_metadata::BrokerState as RegistrationState;
 use vltava_model::{ErrorCode, NodeId, Refusal};
 use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::{
@@ -16,13 +16,10 @@ use crate::channel::MAX_MESSAGE_BYTES;
 use crate::requests::{Caller, Operation, Resource, authorise, disks, may};
 use crate::state::BrokerState;
 
-/// How long one broker may take; the others' answers go out without it.
-const ANSWER: Duration = Duration::from_secs(2);
+/// How long to wait for one broker; the response is sent without its part.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Describes log directories, with the replicas of topics that the caller may know of.
-///
-/// # Errors
-/// When the caller may not see them, or it is not known which brokers there are.
+/// Omits the replicas of topics that the caller may not describe.
 pub async fn describe(
     state: &Arc<BrokerState>,
     caller: &Caller,
@@ -33,34 +30,35 @@ pub async fn describe(
         state.check_metadata(&state.image())?;
     }
     let mut brokers = match request.here {
-        true => vec![here(state, &request).await],
-        false => everywhere(state, request).await,
+        true => vec![describe_local(state, &request).await],
+        false => describe_all(state, request).await,
     };
     for directory in brokers.iter_mut().flat_map(|broker| &mut broker.log_dirs) {
-        let sees =
+        let may_describe =
             |replica: &LogDirReplica| may(caller, Operation::Describe, &Resource::Topic(&replica.topic));
-        directory.replicas.retain(sees);
+        directory.replicas.retain(may_describe);
     }
     Ok(DescribeLogDirsResponse { brokers })
 }
 
-async fn everywhere(state: &Arc<BrokerState>, request: DescribeLogDirsRequest) -> Vec<BrokerLogDirs> {
+async fn describe_all(state: &Arc<BrokerState>, request: DescribeLogDirsRequest) -> Vec<BrokerLogDirs> {
     let image = state.image();
-    let wanted: BTreeSet<NodeId> = match request.broker_ids.is_empty() {
+    let nodes: BTreeSet<NodeId> = match request.broker_ids.is_empty() {
         true => image.brokers().map(|broker| broker.node_id).collect(),
         false => request.broker_ids.iter().copied().map(NodeId::new).collect(),
     };
-    let mut asked = JoinSet::new();
-    for node in wanted {
-        let (state, request) = (state.clone(), DescribeLogDirsRequest { here: true, ..request.clone() });
-        // One that is fenced would only cost time.
-        let is_there = image.broker(node).is_some_and(|broker| broker.state != Standing::Fenced);
-        asked.spawn(async move {
+    let mut tasks = JoinSet::new();
+    for node in nodes {
+        let state = state.clone();
+        let request = DescribeLogDirsRequest { here: true, ..request.clone() };
+        // Asking a fenced broker would only time out.
+        let is_live = image.broker(node).is_some_and(|broker| broker.state != RegistrationState::Fenced);
+        tasks.spawn(async move {
             let found = match node == state.node_id {
-                true => Ok(here(&state, &request).await),
-                false if is_there => there(&state, node, request).await,
+                true => Ok(describe_local(&state, &request).await),
+                false if is_live => describe_remote(&state, node, request).await,
                 false => {
-                    Err(Refusal::new(ErrorCode::BrokerNotAvailable, format!("broker {node} does not run")))
+                    Err(Refusal::new(ErrorCode::BrokerNotAvailable, format!("broker {node} is not running")))
                 }
             };
             found.unwrap_or_else(|refusal| BrokerLogDirs {
@@ -70,40 +68,40 @@ async fn everywhere(state: &Arc<BrokerState>, request: DescribeLogDirsRequest) -
             })
         });
     }
-    let mut brokers = asked.join_all().await;
+    let mut brokers = tasks.join_all().await;
     brokers.sort_by_key(|broker| broker.broker_id);
     brokers
 }
 
-async fn there(
+async fn describe_remote(
     state: &BrokerState,
     node: NodeId,
     request: DescribeLogDirsRequest,
 ) -> Result<BrokerLogDirs, Refusal> {
-    let question = async |channel| {
+    let call = async |channel| {
         let mut admin = AdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         admin.describe_log_dirs(request).await
     };
-    let answer = state.peers.ask(node, ANSWER, question).await?;
-    let found = answer.brokers.into_iter().find(|found| found.broker_id == node.get());
+    let response = state.peers.ask(node, PEER_TIMEOUT, call).await?;
+    let found = response.brokers.into_iter().find(|found| found.broker_id == node.get());
     found.ok_or_else(|| {
-        let message = format!("another broker answers at the address of broker {node}");
+        let message = format!("another broker responds at the address of broker {node}");
         Refusal::new(ErrorCode::BrokerNotAvailable, message)
     })
 }
 
-async fn here(state: &Arc<BrokerState>, request: &DescribeLogDirsRequest) -> BrokerLogDirs {
+async fn describe_local(state: &Arc<BrokerState>, request: &DescribeLogDirsRequest) -> BrokerLogDirs {
     let without_replicas = request.without_replicas;
-    let found = disks::look(state.clone(), |_, _| true).await;
-    let log_dirs = found.into_iter().map(|found| LogDir {
-        directory_id: found.id.to_bytes().to_vec().into(),
-        path: found.path,
-        has_failed: found.has_failed,
-        total_bytes: found.total,
-        free_bytes: found.free,
+    let directories = disks::look(state.clone(), |_, _| true).await;
+    let log_dirs = directories.into_iter().map(|directory| LogDir {
+        directory_id: directory.id.to_bytes().to_vec().into(),
+        path: directory.path,
+        has_failed: directory.has_failed,
+        total_bytes: directory.total,
+        free_bytes: directory.free,
         min_free_bytes: state.options.min_free_bytes,
-        replica_bytes: found.replicas.iter().filter_map(|replica| replica.bytes).sum(),
-        replicas: found
+        replica_bytes: directory.replicas.iter().filter_map(|replica| replica.bytes).sum(),
+        replicas: directory
             .replicas
             .iter()
             .filter(|_| !without_replicas)

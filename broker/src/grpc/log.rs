@@ -17,7 +17,7 @@ use vltava_proto::v1::{
 };
 use vltava_transport::Holds;
 
-use super::{caller_of, consume, fetch, heard_of, metadata, offsets, produce};
+use super::{await_metadata, caller_of, consume, fetch, metadata, offsets, produce};
 use crate::requests::append::authorise_producer;
 use crate::requests::{Operation, Resource, authorise};
 use crate::services::Services;
@@ -27,7 +27,7 @@ use crate::{compaction, replication};
 
 type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// The services that clients and peers speak with a broker.
+/// The `Log` service, for clients and other brokers.
 #[derive(Clone)]
 pub struct LogService {
     state: Arc<BrokerState>,
@@ -40,8 +40,8 @@ impl LogService {
     }
 }
 
-/// A response whose messages may hold something until they are sent.
-fn with<T>(holds: Holds, message: T) -> Response<T> {
+/// A response whose messages hold memory permits until they are sent.
+fn with_holds<T>(holds: Holds, message: T) -> Response<T> {
     let mut response = Response::new(message);
     response.extensions_mut().insert(holds);
     response
@@ -58,19 +58,21 @@ impl Log for LogService {
         request: Request<Streaming<ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
         let caller = caller_of(&request);
-        let (queue, begun) = mpsc::channel(produce::PIPELINE);
+        let (queue, in_flight) = mpsc::channel(produce::IN_FLIGHT_MAX);
         tokio::spawn(produce::stream(self.transactions.clone(), caller, request.into_inner(), queue));
         let state = self.state.clone();
-        let answers = ReceiverStream::new(begun).then(move |begun: Result<produce::Begun, Status>| {
-            let state = state.clone();
-            async move { Ok(begun?.answer(&state).await) }
-        });
-        Ok(Response::new(Box::pin(answers)))
+        let responses = ReceiverStream::new(in_flight).then(
+            move |in_flight: Result<produce::InFlightRequest, Status>| {
+                let state = state.clone();
+                async move { Ok(in_flight?.response(&state).await) }
+            },
+        );
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn append(&self, request: Request<ProduceRequest>) -> Result<Response<ProduceResponse>, Status> {
         let caller = caller_of(&request);
-        let response = produce::once(&self.transactions, &caller, request.into_inner()).await;
+        let response = produce::append_once(&self.transactions, &caller, request.into_inner()).await;
         match response.error {
             Some(error) => Err(status::from_detail(error)),
             None => Ok(Response::new(response)),
@@ -80,11 +82,12 @@ impl Log for LogService {
     async fn fetch(&self, request: Request<FetchRequest>) -> Result<Response<FetchResponse>, Status> {
         let caller = caller_of(&request);
         let request = request.into_inner();
-        heard_of(&self.state, &caller, &request.topic_id, &request.topic, Some(request.partition)).await;
-        let (fetched, room) = fetch::fetch(&self.state, &caller, request).await.map_err(status::refused)?;
+        await_metadata(&self.state, &caller, &request.topic_id, &request.topic, Some(request.partition))
+            .await;
+        let (fetched, permit) = fetch::fetch(&self.state, &caller, request).await.map_err(status::refused)?;
         let holds = Holds::default();
-        holds.hold(room);
-        Ok(with(holds, fetched))
+        holds.hold(permit);
+        Ok(with_holds(holds, fetched))
     }
 
     async fn consume(
@@ -95,12 +98,12 @@ impl Log for LogService {
         let responses = consume::serve(self.state.clone(), caller, request.into_inner()).await?;
         let holds = Holds::default();
         let held = holds.clone();
-        let responses = ReceiverStream::new(responses).map(move |answer| {
-            let (response, room) = answer?;
-            held.hold(room);
+        let responses = ReceiverStream::new(responses).map(move |budgeted| {
+            let (response, permit) = budgeted?;
+            held.hold(permit);
             Ok(response)
         });
-        Ok(with(holds, Box::pin(responses) as Self::ConsumeStream))
+        Ok(with_holds(holds, Box::pin(responses) as Self::ConsumeStream))
     }
 
     async fn list_offsets(
@@ -109,7 +112,7 @@ impl Log for LogService {
     ) -> Result<Response<ListOffsetsResponse>, Status> {
         let caller = caller_of(&request);
         let request = request.into_inner();
-        heard_of(&self.state, &caller, &request.topic_id, &request.topic, None).await;
+        await_metadata(&self.state, &caller, &request.topic_id, &request.topic, None).await;
         Ok(Response::new(offsets::list(&self.state, &caller, request).await))
     }
 
@@ -118,10 +121,12 @@ impl Log for LogService {
         request: Request<MetadataRequest>,
     ) -> Result<Response<MetadataResponse>, Status> {
         let caller = caller_of(&request);
-        if metadata::lacks(&self.state.image(), &caller, &request.get_ref().topics) {
+        if metadata::lacks_topic(&self.state.image(), &caller, &request.get_ref().topics) {
             self.state.read_index.catch_up().await;
         }
-        metadata::answer(&self.state, &caller, request.get_ref()).map(Response::new).map_err(status::refused)
+        metadata::build_response(&self.state, &caller, request.get_ref())
+            .map(Response::new)
+            .map_err(status::refused)
     }
 
     async fn watch_metadata(
@@ -143,14 +148,13 @@ impl Log for LogService {
     }
 }
 
-/// The service that following brokers speak.
+/// The service that followers replicate from.
 #[derive(Clone)]
 pub struct ReplicaService {
     state: Arc<BrokerState>,
 }
 
 impl ReplicaService {
-    /// Serves what `state` holds.
     pub fn new(state: Arc<BrokerState>) -> Self {
         Self { state }
     }

@@ -1,5 +1,5 @@
-//! The end of a login. A stream that outlives the token or session by which it began ends, and the client begins it anew with another; one
-//! whose user is deleted ends for good.
+//! Ends streams with their login. When the token or session expires, the client may reopen the stream with a
+//! new one; when its user is deleted, it may not.
 
 use std::future::pending;
 
@@ -11,8 +11,8 @@ use vltava_proto::v1::ErrorAction;
 
 use crate::requests::Caller;
 
-/// The error that ends a stream then.
-fn over() -> Status {
+/// The error for an expired login.
+fn expired_status() -> Status {
     let message = "the token or session by which this stream began has ended: log in again";
     let mut detail = status::detail(ErrorCode::SaslAuthenticationFailed, message);
     // Unlike after a wrong password, the next login may succeed.
@@ -21,24 +21,21 @@ fn over() -> Status {
 }
 
 /// The error that ends a stream whose user was deleted.
-fn deleted() -> Status {
+fn deleted_status() -> Status {
     let message = "the user by whose password this stream began was deleted";
     status::status(ErrorCode::SaslAuthenticationFailed, message)
 }
 
-/// Checks that the caller's login has not ended.
-///
-/// # Errors
-/// `UNAUTHENTICATED`, for the client to log in anew.
+/// Fails with `UNAUTHENTICATED` if the caller's login has ended.
 pub fn check(caller: &Caller) -> Result<(), Status> {
     match caller.expires {
-        _ if caller.is_user_deleted() => Err(deleted()),
-        Some(at) if at <= Instant::now() => Err(over()),
+        _ if caller.is_user_deleted() => Err(deleted_status()),
+        Some(at) if at <= Instant::now() => Err(expired_status()),
         _ => Ok(()),
     }
 }
 
-/// Waits until the caller's login ends, for ever where it does not. Returns the error of [`check`].
+/// Waits until the caller's login ends, which may be never. Returns the error of [`check`].
 pub async fn end(caller: &Caller) -> Status {
     let expired = async {
         match caller.expires {
@@ -47,7 +44,7 @@ pub async fn end(caller: &Caller) -> Status {
         }
     };
     tokio::select! {
-        () = expired => over(),
-        () = caller.user_deleted() => deleted(),
+        () = expired => expired_status(),
+        () = caller.user_deleted() => deleted_status(),
     }
 }

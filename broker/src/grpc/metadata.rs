@@ -1,4 +1,4 @@
-//! Metadata: brokers, topics and leaders as this broker knows them, once or again at each change.
+//! Metadata and WatchMetadata: brokers, topics and leaders as this broker knows them.
 
 use std::sync::Arc;
 
@@ -13,30 +13,28 @@ use super::login;
 use crate::requests::{Caller, Operation, Resource, authorise, may};
 use crate::state::BrokerState;
 
-/// Answers that may wait for a watcher; changes that come meanwhile are told together.
+/// Responses that may wait for a watcher; further changes are merged into the next one.
 const WATCH_QUEUE: usize = 1;
 
-/// Answers from the visible image. Without a session it names what it knows, and no controller: so clients can tell that a list of
-/// all topics or brokers may be old.
-///
-/// # Errors
-/// When there is no metadata yet, or a topic is missing from an image that is not current.
-pub fn answer(
+/// Responds from the published image. Without a controller session it names no controller, by which clients
+/// can tell that a list of all topics or brokers may be stale. Fails if there is no metadata yet, or a topic
+/// is missing from an image that is not current.
+pub fn build_response(
     state: &BrokerState,
     caller: &Caller,
     request: &MetadataRequest,
 ) -> Result<MetadataResponse, Refusal> {
     let image = state.image();
     let names = if request.brokers_only { &[][..] } else { &request.topics[..] };
-    if image.offset() == MetadataOffset::ZERO || lacks(&image, caller, names) {
+    if image.offset() == MetadataOffset::ZERO || lacks_topic(&image, caller, names) {
         state.check_current(&image)?;
     }
     let topics = if request.brokers_only {
         Vec::new()
     } else if request.topics.is_empty() {
-        visible(&image, caller).map(|topic| topic_metadata(state, topic)).collect()
+        visible_topics(&image, caller).map(|topic| topic_metadata(state, topic)).collect()
     } else {
-        request.topics.iter().map(|name| described(state, &image, caller, name)).collect()
+        request.topics.iter().map(|name| named_topic_metadata(state, &image, caller, name)).collect()
     };
     Ok(MetadataResponse {
         cluster_id: state.cluster_id().to_bytes().to_vec().into(),
@@ -63,29 +61,26 @@ pub fn brokers(image: &Image) -> Vec<BrokerMetadata> {
         .collect()
 }
 
-/// All topics that the caller may know of.
-pub fn visible<'a>(image: &'a Image, caller: &'a Caller) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+/// All topics that the caller may describe.
+pub fn visible_topics<'a>(image: &'a Image, caller: &'a Caller) -> impl Iterator<Item = &'a Arc<TopicImage>> {
     image.topics().filter(|topic| may(caller, Operation::Describe, &Resource::Topic(&topic.name)))
 }
 
-/// Whether a topic is missing of those that the caller may know of.
-pub fn lacks(image: &Image, caller: &Caller, names: &[String]) -> bool {
-    let sees = |name: &str| may(caller, Operation::Describe, &Resource::Topic(name));
-    names.iter().any(|name| image.topic_named(name).is_none() && sees(name))
+/// Whether the image lacks one of the named topics that the caller may describe.
+pub fn lacks_topic(image: &Image, caller: &Caller, names: &[String]) -> bool {
+    let may_describe = |name: &str| may(caller, Operation::Describe, &Resource::Topic(name));
+    names.iter().any(|name| image.topic_named(name).is_none() && may_describe(name))
 }
 
-/// The topic of that name.
-///
-/// # Errors
-/// When there is none, or the caller may not know of it.
-pub fn named<'a>(image: &'a Image, caller: &Caller, name: &str) -> Result<&'a Arc<TopicImage>, Refusal> {
+/// Finds a topic that the caller may describe.
+pub fn find_topic<'a>(image: &'a Image, caller: &Caller, name: &str) -> Result<&'a Arc<TopicImage>, Refusal> {
     authorise(caller, Operation::Describe, &Resource::Topic(name))?;
     let unknown = || Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("no topic is named '{name}'"));
     image.topic_named(name).ok_or_else(unknown)
 }
 
-fn described(state: &BrokerState, image: &Image, caller: &Caller, name: &str) -> TopicMetadata {
-    match named(image, caller, name) {
+fn named_topic_metadata(state: &BrokerState, image: &Image, caller: &Caller, name: &str) -> TopicMetadata {
+    match find_topic(image, caller, name) {
         Ok(topic) => topic_metadata(state, topic),
         Err(refusal) => {
             TopicMetadata { name: name.to_owned(), error: Some(refusal.into()), ..TopicMetadata::default() }
@@ -94,7 +89,7 @@ fn described(state: &BrokerState, image: &Image, caller: &Caller, name: &str) ->
 }
 
 fn topic_metadata(state: &BrokerState, topic: &TopicImage) -> TopicMetadata {
-    let most = state.topic_config(topic.id).max_message_bytes.min(state.options.max_batch_bytes as u64);
+    let max_bytes = state.topic_config(topic.id).max_message_bytes.min(state.options.max_batch_bytes as u64);
     TopicMetadata {
         name: topic.name.to_string(),
         topic_id: topic.id.to_bytes().to_vec().into(),
@@ -104,24 +99,26 @@ fn topic_metadata(state: &BrokerState, topic: &TopicImage) -> TopicMetadata {
             .collect(),
         error: None,
         internal: topic.internal,
-        max_message_bytes: Some(most),
+        max_message_bytes: Some(max_bytes),
     }
 }
 
-/// One partition.
 pub fn partition_metadata(index: PartitionIndex, partition: &PartitionImage) -> PartitionMetadata {
-    let raw = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
     PartitionMetadata {
         partition: index.get(),
         leader: partition.leader.map(NodeId::get),
         leader_epoch: partition.leader_epoch.get(),
-        replicas: raw(&partition.replicas),
-        isr: raw(&partition.isr),
-        elr: raw(&partition.elr),
+        replicas: node_ids(&partition.replicas),
+        isr: node_ids(&partition.isr),
+        elr: node_ids(&partition.elr),
     }
 }
 
-/// Answers now, and again whenever the answer differs from the last one sent.
+fn node_ids(nodes: &[NodeId]) -> Vec<u32> {
+    nodes.iter().map(|node| node.get()).collect()
+}
+
+/// Responds at once, and again whenever the response differs from the last one sent.
 pub fn watch(
     state: Arc<BrokerState>,
     caller: Caller,
@@ -133,7 +130,7 @@ pub fn watch(
         let mut last: Option<MetadataResponse> = None;
         loop {
             published.borrow_and_update();
-            match answer(&state, &caller, &request) {
+            match build_response(&state, &caller, &request) {
                 Ok(response) if last.as_ref().is_none_or(|last| differs(last, &response)) => {
                     last = Some(response.clone());
                     if out.send(Ok(response)).await.is_err() {
@@ -142,18 +139,18 @@ pub fn watch(
                 }
                 Ok(_) => {}
                 Err(refusal) if last.is_none() => {
-                    // Nobody may be listening any more.
+                    // The client may have disconnected.
                     let _ = out.send(Err(status::refused(refusal))).await;
                     return;
                 }
-                // A topic went while this broker catches up: it is told when it has.
+                // A topic is missing while this broker catches up: the client is notified afterwards.
                 Err(_) => {}
             }
             tokio::select! {
                 changed = published.changed() => if changed.is_err() { return },
                 () = out.closed() => return,
-                over = login::end(&caller) => {
-                    let _ = out.send(Err(over)).await;
+                status = login::end(&caller) => {
+                    let _ = out.send(Err(status)).await;
                     return;
                 }
             }

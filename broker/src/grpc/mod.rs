@@ -1,11 +1,11 @@
-//! The gRPC listener's handlers: each converts a message into a request of [`crate::requests`], and its result into a
-//! message. Nothing is decided here.
+//! The gRPC listener's handlers: each converts a message into a request of [`crate::requests`], and its
+//! result into a message.
 
-/// Names the caller of a unary call, makes the request, and turns its end into the call's.
-macro_rules! answer {
-    ($of:expr, $request:ident, $answer:path) => {{
+/// Runs the handler of a unary call for the call's caller, and converts its result.
+macro_rules! unary {
+    ($context:expr, $request:ident, $handler:path) => {{
         let caller = $crate::grpc::caller_of(&$request);
-        $answer($of, &caller, $request.into_inner())
+        $handler($context, &caller, $request.into_inner())
             .await
             .map(tonic::Response::new)
             .map_err(vltava_proto::status::refused)
@@ -51,14 +51,20 @@ fn topic_ref<'a>(id: &[u8], name: &'a str) -> Result<TopicRef<'a>, Refusal> {
     Ok(TopicRef { id: Some(id), name })
 }
 
-/// Waits until this broker has heard of what a message names, if that exists: a client may know of it from another broker. Not for those
-/// who may not know of it.
-async fn heard_of(state: &BrokerState, caller: &Caller, id: &[u8], topic: &str, partition: Option<u32>) {
-    let Ok(asked) = topic_ref(id, topic) else { return };
-    if asked.id.is_none() && !may(caller, Operation::Describe, &Resource::Topic(topic)) {
+/// Catches up with the controller if this broker does not know the topic or partition: the client may know it
+/// from another broker. Skipped if the caller may not describe the topic.
+async fn await_metadata(
+    state: &BrokerState,
+    caller: &Caller,
+    id: &[u8],
+    topic: &str,
+    partition: Option<u32>,
+) {
+    let Ok(requested) = topic_ref(id, topic) else { return };
+    if requested.id.is_none() && !may(caller, Operation::Describe, &Resource::Topic(topic)) {
         return;
     }
-    if !target::is_known(&state.image(), asked, partition.map(PartitionIndex::new)) {
+    if !target::is_known(&state.image(), requested, partition.map(PartitionIndex::new)) {
         state.read_index.catch_up().await;
     }
 }

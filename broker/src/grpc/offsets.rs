@@ -13,26 +13,26 @@ use crate::requests::read::Isolation;
 use crate::requests::{Caller, Operation, TopicRef, target};
 use crate::state::BrokerState;
 
-/// Answers each query by itself.
+/// Each query succeeds or fails independently.
 pub async fn list(state: &BrokerState, caller: &Caller, request: ListOffsetsRequest) -> ListOffsetsResponse {
     let topic = topic_ref(&request.topic_id, &request.topic);
     let isolation = isolation(request.isolation_level);
     let mut partitions = Vec::with_capacity(request.partitions.len());
     for query in request.partitions {
         let found = match (&topic, &isolation) {
-            (Ok(topic), Ok(isolation)) => answer(state, caller, *topic, query, *isolation).await,
+            (Ok(topic), Ok(isolation)) => find_offset(state, caller, *topic, query, *isolation).await,
             (Err(refusal), _) | (_, Err(refusal)) => Err(refusal.clone()),
         };
-        let answer = found.unwrap_or_else(|refusal| OffsetAnswer {
+        let result = found.unwrap_or_else(|refusal| OffsetAnswer {
             error: Some(refusal.into()),
             ..OffsetAnswer::default()
         });
-        partitions.push(OffsetAnswer { partition: query.partition, ..answer });
+        partitions.push(OffsetAnswer { partition: query.partition, ..result });
     }
     ListOffsetsResponse { partitions }
 }
 
-async fn answer(
+async fn find_offset(
     state: &BrokerState,
     caller: &Caller,
     topic: TopicRef<'_>,
@@ -55,18 +55,16 @@ async fn answer(
     })
 }
 
-/// Deletes records below an offset, on the leader.
-///
-/// # Errors
-/// When nothing was deleted, or it is not known.
+/// Deletes the records below an offset, on the leader. After an error it may be unknown whether they were
+/// deleted.
 pub async fn delete_records(
     state: &BrokerState,
     caller: &Caller,
     request: DeleteRecordsRequest,
 ) -> Result<DeleteRecordsResponse, Refusal> {
     let topic = topic_ref(&request.topic_id, &request.topic)?;
-    let (partition, before) =
-        (PartitionIndex::new(request.partition), request.before_offset.map(Offset::new));
+    let partition = PartitionIndex::new(request.partition);
+    let before = request.before_offset.map(Offset::new);
     let log_start = offsets::delete_records(state, caller, topic, partition, before).await?;
     Ok(DeleteRecordsResponse { log_start_offset: log_start.get() })
 }

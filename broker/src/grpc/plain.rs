@@ -8,33 +8,22 @@ use vltava_model::{ErrorCode, Offset, ProducerEpoch, ProducerId, Refusal, Sequen
 use vltava_proto::plain::PlainError;
 use vltava_proto::v1::{self, PlainRecords};
 
-/// Why records are not taken.
+/// Why records can't be converted.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordsError {
-    /// The bytes are no sound batch.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// The bytes are no records.
     #[error(transparent)]
     Plain(#[from] PlainError),
-    /// So many small records that the batch would be much larger than what was sent.
+    /// So many small records that the batch would be much larger than the request.
     #[error("{count} records in {bytes} bytes make too large a batch: send fewer at once")]
-    TooSmall {
-        /// How many there are.
-        count: usize,
-        /// How many bytes they take on the wire.
-        bytes: usize,
-    },
-    /// No records at all.
+    TooSmall { count: usize, bytes: usize },
     #[error("a batch must hold at least one record")]
     Empty,
-    /// An unknown compression.
     #[error("compression {0} is none of 0 to 4")]
     Compression(i32),
-    /// A producer's epoch that can't be one.
     #[error("producer epoch {0} is above 32,767")]
     ProducerEpoch(u32),
-    /// Records of a transaction that is nobody's.
     #[error("the records are part of a transaction, and name no producer_id")]
     NoProducer,
 }
@@ -54,13 +43,10 @@ impl From<RecordsError> for Refusal {
     }
 }
 
-/// How many bytes a batch may have beyond the records' bytes on the wire.
+/// How many bytes larger a batch may be than its records on the wire.
 const GROWTH_MAX: usize = 512 * 1024;
 
 /// The producer that plain records name.
-///
-/// # Errors
-/// When it can't be one.
 pub fn producer(plain: &PlainRecords) -> Result<Option<ProducerStamp>, RecordsError> {
     let Some(id) = plain.producer_id else { return Ok(None) };
     let epoch = u16::try_from(plain.producer_epoch)
@@ -74,11 +60,8 @@ pub fn producer(plain: &PlainRecords) -> Result<Option<ProducerStamp>, RecordsEr
     }))
 }
 
-/// Makes a batch of plain records; those without a timestamp get `now_ms`. Takes no more memory than twice the records'
-/// bytes and 1 MiB.
-///
-/// # Errors
-/// When the records can't form a batch.
+/// Builds a batch from plain records; those without a timestamp get `now_ms`. Needs at most twice the
+/// records' bytes plus 1 MiB of memory.
 pub fn encode(plain: &PlainRecords, now_ms: i64, is_transactional: bool) -> Result<Bytes, RecordsError> {
     if plain.is_empty() {
         return Err(RecordsError::Empty);
@@ -107,66 +90,59 @@ pub fn encode(plain: &PlainRecords, now_ms: i64, is_transactional: bool) -> Resu
     Ok(builder.build())
 }
 
-/// Stored batches that are taken apart into bounded answers: what they unpack to may be thousands of times their size.
+/// Unpacks stored batches into chunks of bounded size: they may decompress to thousands of times their size.
 pub struct Unpacking {
     batches: std::vec::IntoIter<Batch>,
     /// The batch that is being read.
     open: Option<Records>,
-    /// A record that did not fit into the answer before.
-    held: Option<v1::Record>,
+    /// A record that did not fit into the previous chunk.
+    carried_over: Option<v1::Record>,
     from: Offset,
     end: Offset,
 }
 
-/// Plain records for one answer.
+/// The plain records of one response.
 #[derive(Debug, Default, PartialEq)]
-pub struct Unpacked {
-    /// The records.
+pub struct RecordChunk {
     pub records: Vec<v1::Record>,
-    /// Where to read on.
+    /// The offset of the next read.
     pub next: Offset,
     /// How much memory the records take.
     pub bytes: usize,
 }
 
 impl Unpacking {
-    /// Whole batches that end at `end`, from whose record at `from` on is wanted.
-    ///
-    /// # Errors
-    /// When they are damaged.
+    /// `batches` are whole and end at `end`; records before `from` are skipped.
     pub fn new(batches: Bytes, from: Offset, end: Offset) -> Result<Self, RecordsError> {
         let batches = Batch::split(batches, usize::MAX)?.into_iter();
-        Ok(Self { batches, open: None, held: None, from, end })
+        Ok(Self { batches, open: None, carried_over: None, from, end })
     }
 
-    /// The next records, in `max_bytes` of memory and one batch beyond; one record at least, if there is any. Says where to read on.
-    ///
-    /// # Errors
-    /// When a batch can't be decoded.
-    pub fn answer(&mut self, max_bytes: usize) -> Result<Unpacked, RecordsError> {
-        let mut answer = Unpacked::default();
-        // The records keep all in memory that was unpacked with them.
+    /// The next records, within `max_bytes` of memory plus one batch; at least one record, if any is left.
+    pub fn answer(&mut self, max_bytes: usize) -> Result<RecordChunk, RecordsError> {
+        let mut chunk = RecordChunk::default();
+        // The records keep the whole decompressed batch alive.
         let mut unpacked = 0;
         loop {
             while let Some(record) = self.next_record()? {
-                let bytes = memory_of(&record);
-                if !answer.records.is_empty() && answer.bytes + bytes > max_bytes {
-                    answer.next = Offset::new(record.offset);
-                    self.held = Some(record);
-                    return Ok(answer);
+                let bytes = memory_size(&record);
+                if !chunk.records.is_empty() && chunk.bytes + bytes > max_bytes {
+                    chunk.next = Offset::new(record.offset);
+                    self.carried_over = Some(record);
+                    return Ok(chunk);
                 }
-                answer.bytes += bytes;
-                answer.records.push(record);
+                chunk.bytes += bytes;
+                chunk.records.push(record);
             }
             match self.batches.as_slice().first() {
-                Some(batch) if unpacked >= max_bytes && !answer.records.is_empty() => {
-                    answer.next = batch.header().base_offset;
-                    return Ok(answer);
+                Some(batch) if unpacked >= max_bytes && !chunk.records.is_empty() => {
+                    chunk.next = batch.header().base_offset;
+                    return Ok(chunk);
                 }
                 Some(_) => {}
                 None => {
-                    answer.next = self.end;
-                    return Ok(answer);
+                    chunk.next = self.end;
+                    return Ok(chunk);
                 }
             }
             let batch = self.batches.next().filter(|batch| !batch.header().is_control);
@@ -175,20 +151,19 @@ impl Unpacking {
         }
     }
 
-    /// Whether all was handed out.
     pub fn is_done(&self) -> bool {
-        self.held.is_none() && self.open.is_none() && self.batches.as_slice().is_empty()
+        self.carried_over.is_none() && self.open.is_none() && self.batches.as_slice().is_empty()
     }
 
-    /// How much memory the batch takes that is being read.
+    /// The decompressed size of the open batch.
     pub fn open_bytes(&self) -> usize {
         self.open.as_ref().map_or(0, Records::decompressed_bytes)
     }
 
     /// The next record of the batch that is open.
     fn next_record(&mut self) -> Result<Option<v1::Record>, BatchError> {
-        if self.held.is_some() {
-            return Ok(self.held.take());
+        if self.carried_over.is_some() {
+            return Ok(self.carried_over.take());
         }
         for record in self.open.iter_mut().flatten() {
             let record = record?;
@@ -212,12 +187,16 @@ fn plain(record: Record) -> v1::Record {
     }
 }
 
-/// At least as much as it takes on the wire.
-fn memory_of(record: &v1::Record) -> usize {
-    let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+/// Never less than the record's size on the wire.
+fn memory_size(record: &v1::Record) -> usize {
     let headers = record.headers.iter();
-    let headers = headers.map(|header| size_of::<v1::Header>() + header.key.len() + len(&header.value));
-    size_of::<v1::Record>() + len(&record.key) + len(&record.value) + headers.sum::<usize>()
+    let headers =
+        headers.map(|header| size_of::<v1::Header>() + header.key.len() + optional_len(&header.value));
+    size_of::<v1::Record>() + optional_len(&record.key) + optional_len(&record.value) + headers.sum::<usize>()
+}
+
+fn optional_len(bytes: &Option<Bytes>) -> usize {
+    bytes.as_ref().map_or(0, Bytes::len)
 }
 
 #[cfg(test)]
@@ -226,7 +205,7 @@ mod tests {
 
     use super::*;
 
-    /// So many records of this value in one batch from `base` on.
+    /// One batch of `count` records with this value, starting at offset `base`.
     fn batch(base: u64, count: usize, value: &[u8]) -> Bytes {
         let mut builder = BatchBuilder::new(Compression::Zstd);
         for _ in 0..count {
@@ -235,29 +214,29 @@ mod tests {
         builder.build_batch().with_position(Offset::new(base), LeaderEpoch::ZERO).into_bytes()
     }
 
-    fn offsets(answer: &Unpacked) -> Vec<u64> {
-        answer.records.iter().map(|record| record.offset).collect()
+    fn offsets(chunk: &RecordChunk) -> Vec<u64> {
+        chunk.records.iter().map(|record| record.offset).collect()
     }
 
     #[test]
-    fn answers_stop_within_a_batch_and_go_on_there() {
+    fn a_chunk_may_end_within_a_batch_and_the_next_continues_there() {
         let stored = [batch(0, 5, &[7; 1000]), batch(5, 1, &[7; 50_000]), batch(6, 2, b"x")].concat();
         assert!(stored.len() < 1000);
         let mut all = Unpacking::new(stored.into(), Offset::new(1), Offset::new(8)).unwrap();
-        let mut seen = Vec::new();
+        let mut chunks = Vec::new();
         while !all.is_done() {
-            let answer = all.answer(2500).unwrap();
-            assert!(answer.bytes <= 2500 || answer.records.len() == 1);
-            let wire: usize = answer.records.iter().map(prost::Message::encoded_len).sum();
-            assert!(wire <= answer.bytes);
-            seen.push((offsets(&answer), answer.next.get()));
+            let chunk = all.answer(2500).unwrap();
+            assert!(chunk.bytes <= 2500 || chunk.records.len() == 1);
+            let wire: usize = chunk.records.iter().map(prost::Message::encoded_len).sum();
+            assert!(wire <= chunk.bytes);
+            chunks.push((offsets(&chunk), chunk.next.get()));
         }
         let expected = [(vec![1, 2], 3), (vec![3, 4], 5), (vec![5], 6), (vec![6, 7], 8)];
-        assert_eq!(seen, expected);
+        assert_eq!(chunks, expected);
     }
 
     #[test]
-    fn no_answer_keeps_several_large_batches_for_a_few_records() {
+    fn no_chunk_retains_several_large_batches_for_a_few_records() {
         // The end of one batch, and what follows it.
         let stored = [batch(0, 100, &[7; 1000]), batch(100, 100, &[7; 1000])].concat();
         let mut all = Unpacking::new(stored.into(), Offset::new(99), Offset::new(200)).unwrap();
@@ -270,8 +249,8 @@ mod tests {
     #[test]
     fn small_records_count_as_what_they_take_in_memory() {
         let mut all = Unpacking::new(batch(0, 10_000, b""), Offset::ZERO, Offset::new(10_000)).unwrap();
-        let answer = all.answer(100_000).unwrap();
-        assert!(answer.records.len() * size_of::<v1::Record>() <= 100_000);
-        assert!(answer.records.len() > 100);
+        let chunk = all.answer(100_000).unwrap();
+        assert!(chunk.records.len() * size_of::<v1::Record>() <= 100_000);
+        assert!(chunk.records.len() > 100);
     }
 }

@@ -14,7 +14,7 @@ use vltava_proto::v1::produce_request::Payload;
 use vltava_proto::v1::{self, ProduceRequest, ProduceResponse};
 
 use super::transactions::errors;
-use super::{heard_of, login, plain, quotas, topic_ref};
+use super::{await_metadata, login, plain, quotas, topic_ref};
 use crate::request_memory::MemoryPermit;
 use crate::requests::append::{self, Append};
 use crate::requests::membership::{self, Membership};
@@ -23,22 +23,22 @@ use crate::shard::command::Acks;
 use crate::state::BrokerState;
 use crate::transactions::{TransactionCoordinators, admission};
 
-/// Requests of one stream that may wait for their answer.
-pub const PIPELINE: usize = 4096;
+/// The most requests in flight on one stream.
+pub const IN_FLIGHT_MAX: usize = 4096;
 
-/// Bytes of their records, in KiB; a single larger request is taken by itself.
-const KIB_MAX: u32 = 32 * 1024;
+/// The most record bytes in flight on one stream, in KiB; a larger request is accepted alone.
+const STREAM_KIB_MAX: u32 = 32 * 1024;
 
-/// An append under way.
-struct Pending {
+/// An append in flight.
+struct PendingAppend {
     correlation_id: u64,
-    /// Errors after which the producer's transaction is to be aborted; none without one.
+    /// Errors after which the producer must abort its transaction; empty without one.
     aborts: &'static [ErrorCode],
     append: append::Pending,
 }
 
-impl Pending {
-    async fn answer(self, state: &BrokerState) -> ProduceResponse {
+impl PendingAppend {
+    async fn response(self, state: &BrokerState) -> ProduceResponse {
         let correlation_id = self.correlation_id;
         match self.append.answer(state).await {
             Ok(appended) => ProduceResponse {
@@ -57,67 +57,68 @@ impl Pending {
     }
 }
 
-/// See [`Pending::aborts`].
+/// See [`PendingAppend::aborts`].
 fn aborts(request: &ProduceRequest) -> &'static [ErrorCode] {
-    if request.transactional_id.is_empty() { &[] } else { errors::BREAK }
+    if request.transactional_id.is_empty() { &[] } else { errors::ABORT_TRANSACTION }
 }
 
-/// Answers one request by itself.
-pub async fn once(
+/// Handles a unary Append.
+pub async fn append_once(
     transactions: &TransactionCoordinators,
     caller: &Caller,
     mut request: ProduceRequest,
 ) -> ProduceResponse {
     let state = &transactions.state;
     quotas::wait(caller, QuotaKey::ProducerByteRate).await;
-    quotas::used(caller, QuotaKey::ProducerByteRate, length(request.payload.as_ref()));
-    heard_of(state, caller, &request.topic_id, &request.topic, Some(request.partition)).await;
-    let (correlation_id, now) = (request.correlation_id, Instant::now());
+    quotas::record_bytes(caller, QuotaKey::ProducerByteRate, length(request.payload.as_ref()));
+    await_metadata(state, caller, &request.topic_id, &request.topic, Some(request.partition)).await;
+    let correlation_id = request.correlation_id;
+    let now = Instant::now();
     let payload = request.payload.take();
-    let _room = state.memory.acquire_for_grpc_records(length(payload.as_ref())).await;
-    let append = match asked(transactions, caller, &request, payload.as_ref()).await {
+    let _shared_permit = state.memory.acquire_for_grpc_records(length(payload.as_ref())).await;
+    let append = match prepare_append(transactions, caller, &request, payload.as_ref()).await {
         Ok(append) => {
             let encoded = |now_ms| encoded(payload, now_ms, append.transaction.is_some());
             append::begin(state, caller, &append, encoded, now)
         }
         Err(refusal) => append::refused(refusal),
     };
-    Pending { correlation_id, aborts: aborts(&request), append }.answer(state).await
+    PendingAppend { correlation_id, aborts: aborts(&request), append }.response(state).await
 }
 
-/// A request of a stream under way, and its part of the stream's bytes. Answers must be awaited in the order of the requests.
-pub struct Begun {
-    pending: Pending,
-    _bytes: OwnedSemaphorePermit,
-    /// Of what all streams have in common.
-    _room: MemoryPermit,
+/// A stream's request in flight, with its memory permits. Responses must be awaited in request order.
+pub struct InFlightRequest {
+    pending: PendingAppend,
+    _stream_permit: OwnedSemaphorePermit,
+    /// From the budget that all streams share.
+    _shared_permit: MemoryPermit,
 }
 
-impl Begun {
-    /// The answer.
-    pub async fn answer(self, state: &BrokerState) -> ProduceResponse {
-        self.pending.answer(state).await
+impl InFlightRequest {
+    pub async fn response(self, state: &BrokerState) -> ProduceResponse {
+        self.pending.response(state).await
     }
 }
 
-/// Begins the requests of a stream one after the other, as long as there is room for those that wait for their answer. A client that has
-/// used more than its quota is not listened to for a while. The error that ends the stream comes last, if there is one.
+/// Starts the requests of a stream in order, within the limits on those in flight. A client over its quota is
+/// not read from for a while. An error that ends the stream is queued last.
 pub async fn stream(
     transactions: Arc<TransactionCoordinators>,
     caller: Caller,
     mut inbound: Streaming<ProduceRequest>,
-    queue: mpsc::Sender<Result<Begun, Status>>,
+    queue: mpsc::Sender<Result<InFlightRequest, Status>>,
 ) {
     let state = &transactions.state;
-    let bytes = Arc::new(Semaphore::new(KIB_MAX as usize));
+    let bytes = Arc::new(Semaphore::new(STREAM_KIB_MAX as usize));
     let mut logged_out = std::pin::pin!(login::end(&caller));
     loop {
-        // Room first: what was read must be submitted, and what was submitted must be answered.
-        let Ok(room) = queue.reserve().await else { return };
+        // Reserve a slot first: a request that was read must be submitted, and one that was submitted must
+        // get its response.
+        let Ok(slot) = queue.reserve().await else { return };
         let message = tokio::select! {
             message = inbound.message() => message,
-            over = &mut logged_out => {
-                room.send(Err(over));
+            status = &mut logged_out => {
+                slot.send(Err(status));
                 return;
             }
         };
@@ -131,28 +132,29 @@ pub async fn stream(
         };
         let payload = request.payload.take();
         let length = length(payload.as_ref());
-        let kib = u32::try_from(length / 1024 + 1).unwrap_or(u32::MAX).min(KIB_MAX);
-        let permit = bytes.clone().acquire_many_owned(kib).await.expect("nobody closes it");
-        let common = state.memory.acquire_for_grpc_records(length).await;
-        heard_of(state, &caller, &request.topic_id, &request.topic, Some(request.partition)).await;
-        let (correlation_id, now) = (request.correlation_id, Instant::now());
-        let append = match asked(&transactions, &caller, &request, payload.as_ref()).await {
+        let kib = u32::try_from(length / 1024 + 1).unwrap_or(u32::MAX).min(STREAM_KIB_MAX);
+        let permit = bytes.clone().acquire_many_owned(kib).await.expect("the semaphore is never closed");
+        let shared_permit = state.memory.acquire_for_grpc_records(length).await;
+        await_metadata(state, &caller, &request.topic_id, &request.topic, Some(request.partition)).await;
+        let correlation_id = request.correlation_id;
+        let now = Instant::now();
+        let append = match prepare_append(&transactions, &caller, &request, payload.as_ref()).await {
             Ok(append) => {
                 let encoded = |now_ms| encoded(payload, now_ms, append.transaction.is_some());
                 append::begin_patiently(state, &caller, &append, encoded, now).await
             }
             Err(refusal) => append::refused(refusal),
         };
-        let pending = Pending { correlation_id, aborts: aborts(&request), append };
-        room.send(Ok(Begun { pending, _bytes: permit, _room: common }));
-        let wait = quotas::used(&caller, QuotaKey::ProducerByteRate, length);
+        let pending = PendingAppend { correlation_id, aborts: aborts(&request), append };
+        slot.send(Ok(InFlightRequest { pending, _stream_permit: permit, _shared_permit: shared_permit }));
+        let wait = quotas::record_bytes(&caller, QuotaKey::ProducerByteRate, length);
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
         }
     }
 }
 
-/// How many bytes the records of a request have.
+/// The size of a request's records, in bytes.
 fn length(payload: Option<&Payload>) -> usize {
     match payload {
         Some(Payload::Batch(batch)) => batch.len(),
@@ -161,8 +163,9 @@ fn length(payload: Option<&Payload>) -> usize {
     }
 }
 
-/// Where and how, as the request says. The first records of a transaction wait until its coordinator knows of the partition.
-async fn asked<'a>(
+/// Converts a request. A transaction's first records for a partition wait until its coordinator has added the
+/// partition.
+async fn prepare_append<'a>(
     transactions: &TransactionCoordinators,
     caller: &Caller,
     request: &'a ProduceRequest,
@@ -188,12 +191,13 @@ async fn asked<'a>(
     if request.transactional_id.is_empty() {
         return Ok(append);
     }
-    let membership = join(transactions, caller, &request.transactional_id, &append, payload).await?;
+    let membership =
+        join_transaction(transactions, caller, &request.transactional_id, &append, payload).await?;
     Ok(Append { transaction: Some(membership), ..append })
 }
 
-/// Makes a partition part of the transaction that its records belong to.
-async fn join(
+/// Adds the partition to the transaction that its records belong to.
+async fn join_transaction(
     transactions: &TransactionCoordinators,
     caller: &Caller,
     transactional_id: &str,
@@ -221,13 +225,14 @@ async fn join(
     };
     let state = &transactions.state;
     let partition = target::partition(state, caller, Operation::Write, append.topic, append.partition)?;
-    // The append is held to the epoch in which the coordinator is asked; so the client's own is looked at before.
+    // The append is pinned to the leader epoch in which the coordinator is asked, so check the client's epoch
+    // first.
     membership::log_end(state, &partition, append.expected_epoch)?;
     let producer = Producer { id: stamp.id, epoch: stamp.epoch };
-    let members =
+    let memberships =
         admission::admit(transactions, caller, &transactional_id.into(), producer, &[partition], true)
             .await?;
-    Ok(members.into_iter().next().unwrap_or(Membership::Unasked))
+    Ok(memberships.into_iter().next().unwrap_or(Membership::Unasked))
 }
 
 fn encoded(payload: Option<Payload>, now_ms: i64, is_transactional: bool) -> Result<Bytes, Refusal> {

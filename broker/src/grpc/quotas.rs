@@ -1,5 +1,5 @@
-//! Quotas of clients that speak gRPC. Kafka's clients are told how long to wait, and do so by themselves; these are served later, which
-//! holds up neither others nor other streams.
+//! Quotas of gRPC clients. Kafka's clients get a throttle time and wait by themselves; these are served with
+//! a delay, which affects neither other clients nor other streams.
 
 use std::time::Duration;
 
@@ -13,31 +13,32 @@ use vltava_proto::v1::{
 use crate::requests::{Caller, admin};
 use crate::state::BrokerState;
 
-/// The longest wait for one request: clients take a broker that is silent for long for one that is gone.
+/// The longest delay for one request: clients treat a broker that is silent for long as down.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Counts bytes that a client has produced or fetched. Returns how long it has to wait for what comes next.
-pub fn used(caller: &Caller, key: QuotaKey, bytes: usize) -> Duration {
+/// Records produced or fetched bytes. Returns how long the next request must wait.
+pub fn record_bytes(caller: &Caller, key: QuotaKey, bytes: usize) -> Duration {
     caller.access.used(key, caller, bytes as f64).min(WAIT_MAX)
 }
 
-/// Waits if a client has used too much before. What it asks for is done afterwards: one that gives up meanwhile has caused nothing.
+/// Waits if the client is over its quota. The request runs afterwards, so it has no effect if the client
+/// gives up meanwhile.
 pub async fn wait(caller: &Caller, key: QuotaKey) {
-    let wait = used(caller, key, 0);
+    let wait = record_bytes(caller, key, 0);
     if !wait.is_zero() {
         tokio::time::sleep(wait).await;
     }
 }
 
-/// How many bytes of those that a client asks for it gets at once.
-pub fn at_once(caller: &Caller, bytes: usize) -> usize {
+/// Limits the size of one response to the burst that the client's quota allows.
+pub fn limit_to_burst(caller: &Caller, bytes: usize) -> usize {
     let most = caller.access.most_at_once(QuotaKey::ConsumerByteRate, caller);
-    // A number that is too large for the type becomes its largest one.
+    // The cast saturates.
     most.map_or(bytes, |most| bytes.min(most as usize))
 }
 
-/// Refuses changes of a client whose earlier ones were too many.
-fn admit(caller: &Caller) -> Result<(), Refusal> {
+/// Fails with `THROTTLING_QUOTA_EXCEEDED` if the client is over its mutation quota.
+fn admit_mutation(caller: &Caller) -> Result<(), Refusal> {
     caller.access.admit_change(caller, 0.0).map_err(|wait| {
         let message = format!(
             "the client has created or deleted more partitions than its quota controller_mutation_rate allows: try again in {} s",
@@ -47,63 +48,55 @@ fn admit(caller: &Caller) -> Result<(), Refusal> {
     })
 }
 
-/// Counts partitions that were created or deleted: only later changes have to wait for that.
-fn changed(caller: &Caller, partitions: usize) {
+/// Records created or deleted partitions; only later changes are throttled for them.
+fn record_mutation(caller: &Caller, partitions: usize) {
     caller.access.record_change(caller, partitions as f64);
 }
 
 /// Creates topics, within the client's quota.
-///
-/// # Errors
-/// As [`admin::create_topics`]; `THROTTLING_QUOTA_EXCEEDED`.
 pub async fn create_topics(
     state: &BrokerState,
     caller: &Caller,
     request: CreateTopicsRequest,
 ) -> Result<CreateTopicsResponse, Refusal> {
-    admit(caller)?;
+    admit_mutation(caller)?;
     let validate_only = request.validate_only;
     let response = admin::create_topics(state, caller, request).await?;
     if !validate_only {
         let created = response.topics.iter().filter(|topic| topic.error.is_none());
-        changed(caller, created.map(|topic| topic.partition_count as usize).sum());
+        record_mutation(caller, created.map(|topic| topic.partition_count as usize).sum());
     }
     Ok(response)
 }
 
 /// Deletes topics, within the client's quota.
-///
-/// # Errors
-/// As [`admin::delete_topics`]; `THROTTLING_QUOTA_EXCEEDED`.
 pub async fn delete_topics(
     state: &BrokerState,
     caller: &Caller,
     request: DeleteTopicsRequest,
 ) -> Result<DeleteTopicsResponse, Refusal> {
-    admit(caller)?;
+    admit_mutation(caller)?;
     let before = state.image();
     let response = admin::delete_topics(state, caller, request).await?;
     let deleted = response.topics.iter().filter(|topic| topic.error.is_none());
     let deleted = deleted.filter_map(|topic| before.topic_named(&topic.name));
-    changed(caller, deleted.map(|topic| topic.partitions().count()).sum());
+    record_mutation(caller, deleted.map(|topic| topic.partitions().count()).sum());
     Ok(response)
 }
 
-/// Raises a topic's number of partitions, within the client's quota.
-///
-/// # Errors
-/// As [`admin::create_partitions`]; `THROTTLING_QUOTA_EXCEEDED`.
+/// Adds partitions to a topic, within the client's quota.
 pub async fn create_partitions(
     state: &BrokerState,
     caller: &Caller,
     request: CreatePartitionsRequest,
 ) -> Result<CreatePartitionsResponse, Refusal> {
-    admit(caller)?;
-    let (validate_only, total) = (request.validate_only, request.total_count as usize);
+    admit_mutation(caller)?;
+    let validate_only = request.validate_only;
+    let total = request.total_count as usize;
     let before = state.image().topic_named(&request.topic).map_or(0, |topic| topic.partitions().count());
     let response = admin::create_partitions(state, caller, request).await?;
     if !validate_only {
-        changed(caller, total.saturating_sub(before));
+        record_mutation(caller, total.saturating_sub(before));
     }
     Ok(response)
 }

@@ -1,15 +1,15 @@
-//! A broker that is alone in its cluster, as clients see it: through its gRPC listener.
+//! Tests of a single broker through its gRPC listener.
 //!
-//! | module | what is held against it |
+//! | module | what it tests |
 //! |---|---|
-//! | `budget` | what answers take of the memory that all clients share |
-//! | `patterns` | what members get that subscribe by a regular expression |
-//! | `rights` | what each call needs, and that one which is refused changes nothing |
-//! | `streams` | how long streams last, and how fast they are |
+//! | `authorisation` | the permissions of each call, and that a refused one changes nothing |
+//! | `budget` | the memory that responses take of the budget of all clients |
+//! | `patterns` | subscriptions by regular expression |
+//! | `streams` | when streams end, and their quotas |
 
+mod authorisation;
 mod budget;
 mod patterns;
-mod rights;
 mod streams;
 
 use std::future::pending;
@@ -26,7 +26,7 @@ use tonic::service::Routes;
 use tonic::transport::{Channel, Server};
 use tonic::{Request, Status, Streaming};
 use vltava_access::{Access, Door, Settings};
-use vltava_coordinator::transactions::{Init, Producer, Request as OfProducer};
+use vltava_coordinator::transactions::{Init, Producer, Request as TransactionRequest};
 use vltava_coordinator::{Commit, CommitOffset, GroupId, OffsetKey};
 use vltava_metadata::{Image, record};
 use vltava_model::access::ScramMechanism;
@@ -53,12 +53,12 @@ use crate::state::BrokerState;
 use crate::transactions::{TOPIC, requests as transactional};
 use crate::{channel, listener, testing};
 
-/// Its only topic that is a client's; the group that has read it; the transactional id of a producer.
+/// The only client topic, the group that has read it, and a producer's transactional id.
 const ORDERS: &str = "orders";
 const WORKERS: &str = "workers";
 const PAYER: &str = "payer";
 
-/// The only user, `alice` with the password `secret`, as the metadata `authorization` has them.
+/// The `authorization` header of the only user: `alice` with the password `secret`.
 const ALICE: &str = "Basic YWxpY2U6c2VjcmV0";
 static PASSWORD: LazyLock<MetadataRecord> = LazyLock::new(|| {
     let salt = Bytes::from_static(b"salt");
@@ -67,21 +67,20 @@ static PASSWORD: LazyLock<MetadataRecord> = LazyLock::new(|| {
 });
 
 /// How long a test may take before it counts as hanging.
-const PATIENCE: Duration = Duration::from_secs(50);
+const TEST_TIMEOUT: Duration = Duration::from_secs(50);
 
-/// Runs a test, which fails where it would wait for ever.
-async fn in_time(test: impl Future<Output = ()>) {
-    tokio::time::timeout(PATIENCE, test).await.expect("the broker does not answer");
+/// Runs a test, and fails it if it hangs.
+async fn with_timeout(test: impl Future<Output = ()>) {
+    tokio::time::timeout(TEST_TIMEOUT, test).await.expect("the test timed out");
 }
 
-/// See the module.
 struct Broker {
     state: Arc<BrokerState>,
     channel: Channel,
     payer: ProducerIdentity,
     logs: Vec<PartitionHandle>,
-    /// How many requests it has passed on to the controller for its clients.
-    passed_on: Arc<AtomicUsize>,
+    /// How many client requests it has forwarded to the controller.
+    forwarded: Arc<AtomicUsize>,
     _tasks: JoinSet<()>,
 }
 
@@ -98,9 +97,9 @@ impl Broker {
         let services = Services::new(state.clone());
         tasks.spawn(services.groups.clone().run());
         tasks.spawn(services.transactions.clone().run());
-        let passed_on = Arc::<AtomicUsize>::default();
-        let counting = testing::count_passed_on(&passed_on);
-        // It knows no request, and says so at once.
+        let forwarded = Arc::<AtomicUsize>::default();
+        let counting = testing::count_passed_on(&forwarded);
+        // A controller that rejects every request at once.
         let controller = serve(&mut tasks, |listener| async move {
             let incoming = listener.incoming(Places::new(10));
             Server::builder()
@@ -109,7 +108,8 @@ impl Broker {
                 .serve_with_incoming(incoming)
                 .await
         });
-        let (channel, committed) = (controller.await, state.image().offset());
+        let channel = controller.await;
+        let committed = state.image().offset();
         state.controller.set(Some(Target { node: NodeId::new(2), channel, committed }));
         testing::serve_clients(&state);
         let own = services.clone();
@@ -117,11 +117,12 @@ impl Broker {
             let (_, health) = tonic_health::server::health_reporter();
             listener::serve(own, listener, health, pending()).await
         });
-        let (channel, payer) = (channel.await, begin(&services).await);
-        Self { state, channel, payer, logs, passed_on, _tasks: tasks }
+        let channel = channel.await;
+        let payer = populate(&services).await;
+        Self { state, channel, payer, logs, forwarded, _tasks: tasks }
     }
 
-    /// Has these records hold for its clients, and none of an earlier call. There is always [`ALICE`].
+    /// Replaces the access records of earlier calls with these. [`ALICE`] always exists.
     fn set_access(&self, records: &[MetadataRecord]) {
         self.set_access_without_users(&[records, std::slice::from_ref(&*PASSWORD)].concat());
     }
@@ -142,12 +143,12 @@ impl Broker {
         self.state.published.send_replace(offset);
     }
 
-    /// Sends one message, and no end of the request where `stays`.
+    /// Sends one message; with `keep_open` the request stream is not closed after it.
     async fn call(
         &self,
         method: &str,
         request: Request<Bytes>,
-        stays: bool,
+        keep_open: bool,
     ) -> Result<Streaming<Bytes>, Status> {
         let path: PathAndQuery = format!("/vltava.v1.{method}").parse().unwrap();
         let mut client = tonic::client::Grpc::new(self.channel.clone());
@@ -155,20 +156,20 @@ impl Broker {
         let (sender, messages) = tokio::sync::mpsc::channel(1);
         let (metadata, extensions, message) = request.into_parts();
         sender.try_send(message).unwrap();
-        match stays {
+        match keep_open {
             true => _ = tokio::spawn(async move { sender.closed().await }),
             false => drop(sender),
         }
         let messages = tokio_stream::wrappers::ReceiverStream::new(messages);
         let request = Request::from_parts(metadata, extensions, messages);
-        Ok(client.streaming(request, path, Raw).await?.into_inner())
+        Ok(client.streaming(request, path, RawCodec).await?.into_inner())
     }
 
-    /// Changes whenever a request has an effect that outlasts it: the ends of all logs, among them those of groups and transactions, and
-    /// how often the controller was asked to change something.
+    /// Changes whenever a request has a lasting effect: the end offsets of all logs (including those of
+    /// groups and transactions), and the number of requests forwarded to the controller.
     fn effects(&self) -> (Vec<Offset>, usize) {
         let ends = self.logs.iter().map(|log| log.shared().log_end()).collect();
-        (ends, self.passed_on.load(Ordering::Relaxed))
+        (ends, self.forwarded.load(Ordering::Relaxed))
     }
 
     async fn close(self) {
@@ -180,7 +181,7 @@ impl Broker {
     }
 }
 
-/// A server on a port of its own, and the way to it.
+/// Starts a server on its own port, and returns a channel to it.
 async fn serve<F>(tasks: &mut JoinSet<()>, server: impl FnOnce(Listener) -> F) -> Channel
 where
     F: Future<Output = Result<(), tonic::transport::Error>> + Send + 'static,
@@ -192,7 +193,7 @@ where
     channel::lazy(&Dialer::default(), &address).unwrap()
 }
 
-/// Has the broker lead the only partitions of [`ORDERS`] and of the topics that coordinators need.
+/// Makes the broker lead [`ORDERS`] and the coordinators' topics, each with one partition.
 async fn lead_topics(state: &Arc<BrokerState>) -> Vec<PartitionHandle> {
     let topics = [(1, OFFSETS.name, true), (2, TOPIC.name, true), (3, ORDERS, false)];
     let topics = topics.map(|(id, name, internal)| {
@@ -213,10 +214,11 @@ async fn lead_topics(state: &Arc<BrokerState>) -> Vec<PartitionHandle> {
     logs
 }
 
-/// Has [`WORKERS`] commit an offset, and [`PAYER`] begin.
-async fn begin(services: &Services) -> ProducerIdentity {
+/// Commits an offset for [`WORKERS`], and initialises the producer of [`PAYER`].
+async fn populate(services: &Services) -> ProducerIdentity {
     services.state.producer_ids.grant(10..1_000);
-    let (node, group) = (Caller::node(), GroupId::from(WORKERS));
+    let node = Caller::node();
+    let group = GroupId::from(WORKERS);
     let offset = CommitOffset {
         key: OffsetKey { topic: ORDERS.into(), partition: PartitionIndex::new(0) },
         topic_id: Some(TopicId::new(3)),
@@ -226,8 +228,9 @@ async fn begin(services: &Services) -> ProducerIdentity {
     };
     let commit =
         Commit { member: None, instance: None, generation: None, retention: None, offsets: vec![offset] };
-    loaded(|| {
-        let (own, commit) = (group.clone(), commit.clone());
+    once_loaded(|| {
+        let own = group.clone();
+        let commit = commit.clone();
         groups::ask(&services.groups, &node, Operation::Read, &group, move |turn| {
             turn.groups.commit(&mut turn.context, &own, commit, turn.output).unwrap()
         })
@@ -235,9 +238,10 @@ async fn begin(services: &Services) -> ProducerIdentity {
     .await;
     let init = Init { timeout: Duration::from_secs(60), current: None };
     let id = PAYER.into();
-    let producer: Producer =
-        loaded(|| transactional::ask(&services.transactions, &node, &id, OfProducer::Init(init.clone())))
-            .await;
+    let producer: Producer = once_loaded(|| {
+        transactional::ask(&services.transactions, &node, &id, TransactionRequest::Init(init.clone()))
+    })
+    .await;
     ProducerIdentity {
         transactional_id: PAYER.into(),
         producer_id: producer.id.get(),
@@ -245,22 +249,22 @@ async fn begin(services: &Services) -> ProducerIdentity {
     }
 }
 
-/// Asks a coordinator until it has loaded its topic.
-async fn loaded<T, F: Future<Output = Result<T, Refusal>>>(ask: impl Fn() -> F) -> T {
+/// Retries a request until the coordinator has loaded its partition.
+async fn once_loaded<T, F: Future<Output = Result<T, Refusal>>>(ask: impl Fn() -> F) -> T {
     loop {
         match ask().await {
             Err(refusal) if refusal.code == ErrorCode::CoordinatorLoadInProgress => {
                 tokio::task::yield_now().await;
             }
-            answer => return answer.unwrap(),
+            result => return result.unwrap(),
         }
     }
 }
 
-/// Messages as their bytes, so that one function can call every method.
-struct Raw;
+/// A codec of raw bytes, so that one function can call every method.
+struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -275,7 +279,7 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -285,7 +289,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 

@@ -1,11 +1,11 @@
-//! The services about transactions.
+//! The transaction services.
 //!
-//! | module | whose requests |
+//! | module | serves |
 //! |---|---|
 //! | [`producer`] | producers |
 //! | [`admin`] | administrators |
 //! | this one | other brokers |
-//! | [`errors`] | what producers are to do about errors |
+//! | [`errors`] | the action that a producer takes after an error |
 
 mod admin;
 pub mod errors;
@@ -31,7 +31,6 @@ use crate::transactions::TransactionCoordinators;
 use crate::transactions::markers::{self, End};
 use crate::transactions::requests::{self, Join};
 
-/// Serves all three.
 #[derive(Clone)]
 pub struct TransactionService {
     transactions: Arc<TransactionCoordinators>,
@@ -43,13 +42,13 @@ impl TransactionService {
     }
 }
 
-/// Answers a producer's request that another broker has authorised and passed on.
+/// Handles a producer's request that another broker has authorised and forwarded.
 macro_rules! forwarded {
-    ($self:ident, $request:ident, $answer:path) => {{
+    ($self:ident, $request:ident, $handler:path) => {{
         authorise(&caller_of(&$request), Operation::ClusterAction, &Resource::Cluster)
             .map_err(status::refused)?;
-        let answered = $answer(&$self.transactions, &Caller::node(), $request.into_inner()).await;
-        answered.map(Response::new).map_err(status::refused)
+        let result = $handler(&$self.transactions, &Caller::node(), $request.into_inner()).await;
+        result.map(Response::new).map_err(status::refused)
     }};
 }
 
@@ -62,7 +61,7 @@ impl TransactionPeer for TransactionService {
         authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
             .map_err(status::refused)?;
         let (end, partitions) = End::from_proto(request.get_ref())
-            .ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a topic id or an epoch is none"))?;
+            .ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a topic id or an epoch is invalid"))?;
         let results = markers::here(&self.transactions, end, partitions).await;
         let error_codes = results.into_iter().map(markers::to_code).collect();
         Ok(Response::new(EndTransactionResponse { error_codes }))
@@ -75,15 +74,12 @@ impl TransactionPeer for TransactionService {
         authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
             .map_err(status::refused)?;
         let request = request.into_inner();
-        let epoch = markers::epoch(request.producer_epoch)
-            .ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a producer's epoch is below 32,768"))?;
-        let key = |partition: NamedPartition| OffsetKey {
-            topic: partition.topic.into(),
-            partition: PartitionIndex::new(partition.partition),
-        };
+        let epoch = markers::epoch(request.producer_epoch).ok_or_else(|| {
+            status::status(ErrorCode::InvalidRequest, "a producer epoch must be below 32,768")
+        })?;
         let join = Join {
             producer: Producer { id: ProducerId::new(request.producer_id), epoch },
-            partitions: request.partitions.into_iter().map(key).collect(),
+            partitions: request.partitions.into_iter().map(offset_key).collect(),
             adds: !request.verify_only,
         };
         let joined = requests::join_here(&self.transactions, &request.transactional_id.into(), join).await;
@@ -94,20 +90,24 @@ impl TransactionPeer for TransactionService {
         &self,
         request: Request<InitTransactionsRequest>,
     ) -> Result<Response<InitTransactionsResponse>, Status> {
-        forwarded!(self, request, producer::init_here)
+        forwarded!(self, request, producer::init_local)
     }
 
     async fn forward_finish(
         &self,
         request: Request<FinishTransactionRequest>,
     ) -> Result<Response<FinishTransactionResponse>, Status> {
-        forwarded!(self, request, producer::finish_here)
+        forwarded!(self, request, producer::finish_local)
     }
 
     async fn forward_offsets(
         &self,
         request: Request<SendOffsetsRequest>,
     ) -> Result<Response<SendOffsetsResponse>, Status> {
-        forwarded!(self, request, producer::offsets_here)
+        forwarded!(self, request, producer::commit_offsets_local)
     }
+}
+
+fn offset_key(partition: NamedPartition) -> OffsetKey {
+    OffsetKey { topic: partition.topic.into(), partition: PartitionIndex::new(partition.partition) }
 }

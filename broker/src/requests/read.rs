@@ -18,56 +18,54 @@ use crate::state::BrokerState;
 /// Where to read.
 #[derive(Clone)]
 pub struct Position {
-    /// From where.
     pub handle: PartitionHandle,
-    /// The first offset wanted.
+    /// The first offset to read.
     pub offset: Offset,
-    /// How many bytes at the most, one batch excepted.
+    /// A single batch may exceed this.
     pub max_bytes: usize,
-    /// The leader epoch that the client believes in.
+    /// The leader epoch that the client expects.
     pub epoch: Option<LeaderEpoch>,
-    /// Which records.
     pub isolation: Isolation,
 }
 
 /// Committed batches.
 #[derive(Clone, Debug, Default)]
 pub struct Slice {
-    /// Whole batches, the first may begin before the offset asked for.
+    /// Whole batches; the first may start before the requested offset.
     pub bytes: Bytes,
-    /// Where to read on.
+    /// The offset of the next read.
     pub next: Offset,
-    /// The transactions that were aborted and may have records here, by their first offsets. Only with [`Isolation::ReadCommitted`].
+    /// The aborted transactions that may have records here, by first offset. Only with
+    /// [`Isolation::ReadCommitted`].
     pub aborted: Vec<AbortedTransaction>,
 }
 
 impl Slice {
-    /// Nothing, so far.
-    const fn none(next: Offset) -> Self {
+    const fn empty(next: Offset) -> Self {
         Self { bytes: Bytes::new(), next, aborted: Vec::new() }
     }
 }
 
-/// What several partitions may send together.
+/// Limits on a read across all its partitions.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Wait until there are so many bytes in all.
+    /// Wait until this many bytes are available.
     pub min_bytes: usize,
-    /// Send no more in all; the first batch found is sent whatever its size.
+    /// The first batch is returned even if it is larger.
     pub max_bytes: usize,
-    /// Until when to wait.
     pub deadline: Instant,
 }
 
-/// What is known of how much there is to read from a position, without having read it.
+/// How many bytes are available from a position, measured without reading them.
 #[derive(Clone, Copy, Debug)]
-struct Measured {
+struct AvailableBytes {
     bytes: usize,
     up_to: Offset,
 }
 
-/// Reads from several partitions. Answers when there is enough, when time is up, or when one can't be read: one result for each
-/// position, in order. `grant` is told how many bytes are to be read, before that is done, and may allow fewer.
+/// Reads from several partitions. Returns when `min_bytes` are available, the deadline has passed, or one
+/// partition can't be read: one result per position, in order. `grant` is called before reading with the
+/// number of bytes, and may allow fewer.
 pub async fn read_any(
     state: &Arc<BrokerState>,
     positions: &[Position],
@@ -75,17 +73,15 @@ pub async fn read_any(
     mut grant: impl FnMut(usize) -> usize,
 ) -> Vec<Result<Slice, Refusal>> {
     let mut measured: Vec<_> =
-        positions.iter().map(|position| Measured { bytes: 0, up_to: position.offset }).collect();
+        positions.iter().map(|position| AvailableBytes { bytes: 0, up_to: position.offset }).collect();
     loop {
-        // Registered before looking, so that no move is missed.
+        // Register before checking, so that no wakeup is missed.
         let mut moved: Vec<_> =
             positions.iter().map(|position| Box::pin(position.handle.shared().moved())).collect();
-        let is_late = limits.deadline <= Instant::now();
-        if is_late || is_enough(positions, &mut measured, limits).await {
+        let is_expired = limits.deadline <= Instant::now();
+        if is_expired || is_enough(positions, &mut measured, limits).await {
             let results = read_all(state, positions, grant(limits.max_bytes)).await;
-            let is_empty =
-                |result: &Result<Slice, Refusal>| result.as_ref().is_ok_and(|slice| slice.bytes.is_empty());
-            if is_late || limits.min_bytes == 0 || !results.iter().all(is_empty) {
+            if is_expired || limits.min_bytes == 0 || !results.iter().all(is_empty) {
                 return results;
             }
         }
@@ -93,14 +89,18 @@ pub async fn read_any(
             let has_moved = moved.iter_mut().any(|moved| moved.as_mut().poll(context).is_ready());
             if has_moved { Poll::Ready(()) } else { Poll::Pending }
         });
-        // Whatever there is then is read.
+        // After a timeout, whatever is available is read.
         let _ = tokio::time::timeout_at(limits.deadline, any).await;
     }
 }
 
-/// Whether there are as many bytes as are waited for, or something that can't wait. What was measured once is not looked at again.
-async fn is_enough(positions: &[Position], measured: &mut [Measured], limits: Limits) -> bool {
-    // More than is sent is never waited for.
+fn is_empty(result: &Result<Slice, Refusal>) -> bool {
+    result.as_ref().is_ok_and(|slice| slice.bytes.is_empty())
+}
+
+/// Whether `min_bytes` are available, or an error must be returned at once. Bytes are measured only once.
+async fn is_enough(positions: &[Position], measured: &mut [AvailableBytes], limits: Limits) -> bool {
+    // Never wait for more than can be returned.
     let min_bytes = limits.min_bytes.min(limits.max_bytes);
     let mut bytes = 0;
     for (position, measured) in positions.iter().zip(measured) {
@@ -120,7 +120,7 @@ async fn is_enough(positions: &[Position], measured: &mut [Measured], limits: Li
             if up_to <= measured.up_to {
                 break;
             }
-            *measured = Measured { bytes: measured.bytes + more, up_to };
+            *measured = AvailableBytes { bytes: measured.bytes + more, up_to };
         }
         bytes += measured.bytes.min(position.max_bytes.max(1));
         if bytes >= min_bytes {
@@ -130,7 +130,7 @@ async fn is_enough(positions: &[Position], measured: &mut [Measured], limits: Li
     bytes >= min_bytes
 }
 
-/// `None` when it can't be read.
+/// `None` if the log can't be read.
 async fn measure(reader: &LogReader, from: Offset, max: usize, committed: Offset) -> Option<(usize, Offset)> {
     if let Some(measured) = reader.measure_tail(from, committed) {
         return Some(measured);
@@ -148,17 +148,17 @@ async fn read_all(
     let mut results = Vec::with_capacity(positions.len());
     let mut bytes = 0;
     for position in positions {
-        let left = max_bytes.saturating_sub(bytes);
-        let nothing = Slice::none(position.offset);
-        if left == 0 && bytes > 0 {
-            results.push(Ok(nothing));
+        let remaining = max_bytes.saturating_sub(bytes);
+        let empty = Slice::empty(position.offset);
+        if remaining == 0 && bytes > 0 {
+            results.push(Ok(empty));
             continue;
         }
         let result =
-            read(state, &Position { max_bytes: position.max_bytes.min(left), ..position.clone() }).await;
+            read(state, &Position { max_bytes: position.max_bytes.min(remaining), ..position.clone() }).await;
         match result {
-            // A first batch is larger than all that was left.
-            Ok(slice) if bytes > 0 && slice.bytes.len() > left => results.push(Ok(nothing)),
+            // This partition's first batch exceeds the remaining bytes.
+            Ok(slice) if bytes > 0 && slice.bytes.len() > remaining => results.push(Ok(empty)),
             result => {
                 bytes += result.as_ref().map_or(0, |slice| slice.bytes.len());
                 results.push(result);
@@ -168,10 +168,7 @@ async fn read_all(
     results
 }
 
-/// Reads what is committed from the position on; empty when there is nothing yet.
-///
-/// # Errors
-/// When this broker can't answer for the offset.
+/// Reads committed batches from the position on; empty if there are none yet.
 pub async fn read(state: &Arc<BrokerState>, position: &Position) -> Result<Slice, Refusal> {
     let slice = read_committed(state, position).await?;
     position.handle.shared().traffic().fetched(count_records(&slice.bytes), slice.bytes.len());
@@ -193,7 +190,8 @@ async fn read_committed(state: &Arc<BrokerState>, position: &Position) -> Result
     let explain = |code| explain(state, position.handle.partition(), code);
     let (_, _, reader) = shared.lead(position.epoch).map_err(explain)?;
     let committed = shared.readable(position.isolation);
-    let (start, end) = (shared.log_start(), shared.log_end());
+    let start = shared.log_start();
+    let end = shared.log_end();
     if position.offset < start {
         return Err(out_of_range(position.offset, start, committed));
     }
@@ -202,11 +200,11 @@ async fn read_committed(state: &Arc<BrokerState>, position: &Position) -> Result
         if position.offset > shared.log_end() {
             return Err(out_of_range(position.offset, start, committed));
         }
-        return Ok(Slice::none(position.offset));
+        return Ok(Slice::empty(position.offset));
     }
     if position.offset >= committed {
-        // At the end, or behind an end that a new leader does not know to be committed yet.
-        return Ok(Slice::none(position.offset));
+        // At the end, or beyond the high watermark of a new leader that has not caught up with it yet.
+        return Ok(Slice::empty(position.offset));
     }
     match read_isolated(&reader, position, committed).await {
         Ok(slice) => Ok(slice),
@@ -220,11 +218,9 @@ async fn read_committed(state: &Arc<BrokerState>, position: &Position) -> Result
     }
 }
 
-/// Makes sure that this broker leads the partition, before it denies what a client has read: another one may lead by now and have more
-/// records. Clients take the denial for a loss, and begin anew at the end or the beginning.
-///
-/// # Errors
-/// When another one leads, or it can't be known.
+/// Confirms that this broker still leads the partition, before it rejects an offset that a client has read:
+/// another leader may have more records. Clients treat the rejection as data loss, and reset to the earliest
+/// or latest offset. Fails if leadership has moved or can't be confirmed.
 pub async fn confirm_leadership(state: &Arc<BrokerState>, position: &Position) -> Result<(), Refusal> {
     let partition = position.handle.partition();
     let is_current = state.read_index.catch_up_once().await;
@@ -241,7 +237,8 @@ async fn read_isolated(
     position: &Position,
     committed: Offset,
 ) -> Result<Slice, ReadError> {
-    let (from, max) = (position.offset, position.max_bytes);
+    let from = position.offset;
+    let max = position.max_bytes;
     loop {
         let removals = match position.isolation {
             Isolation::ReadUncommitted => None,
@@ -271,10 +268,10 @@ async fn read_some(
     }
 }
 
-/// `committed` is the end of what this reader gets: by it, consumers begin anew at the latest offset.
-fn out_of_range(asked: Offset, start: Offset, committed: Offset) -> Refusal {
+/// `committed` is the end of what this reader may read: consumers use it to reset to the latest offset.
+fn out_of_range(requested: Offset, start: Offset, committed: Offset) -> Refusal {
     let message = format!(
-        "offset {asked} is not in [{start}, {committed}]: begin at the earliest or the latest offset"
+        "offset {requested} is not in [{start}, {committed}]: begin at the earliest or the latest offset"
     );
     Refusal {
         log_start: Some(start),
@@ -291,7 +288,7 @@ mod tests {
     use crate::testing;
 
     #[tokio::test]
-    async fn a_leader_without_a_controller_denies_no_offset_behind_its_end() {
+    async fn a_leader_without_a_controller_does_not_report_an_offset_beyond_its_end_as_out_of_range() {
         let (state, handle) = testing::lead_internal(&MemoryStorage::new(), "orders").await;
         let at = |offset| Position {
             handle: handle.clone(),
@@ -306,7 +303,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_clients_write_and_read_is_counted() {
+    async fn produced_and_fetched_records_are_counted() {
         let (state, handle) = testing::lead_internal(&MemoryStorage::new(), "orders").await;
         let first = testing::produce(&handle, &[b"a", b"b", b"c"]).await as u64;
         let second = testing::produce(&handle, &[b"d"]).await as u64;
@@ -317,7 +314,7 @@ mod tests {
             epoch: None,
             isolation: Isolation::ReadUncommitted,
         };
-        // From within the first batch, then the last one again, then nothing.
+        // From inside the first batch, then the last batch again, then nothing.
         for (offset, bytes) in [(1, first + second), (3, second), (4, 0)] {
             assert_eq!(read(&state, &at(offset)).await.unwrap().bytes.len() as u64, bytes);
         }

@@ -1,4 +1,4 @@
-//! The topic and partition that a request names, and errors about them in words.
+//! Resolves the topic and partition that a request names, and builds error messages about them.
 
 use std::sync::Arc;
 
@@ -12,57 +12,52 @@ use crate::state::BrokerState;
 /// How a request names a topic: by id, by name, or by both, which must then agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicRef<'a> {
-    /// Its id.
     pub id: Option<TopicId>,
-    /// Its name; empty where only the id is given.
+    /// Empty if only the id is given.
     pub name: &'a str,
 }
 
 impl<'a> TopicRef<'a> {
-    /// By name.
     pub const fn named(name: &'a str) -> Self {
         Self { id: None, name }
     }
 
-    /// By id.
     pub const fn with_id(id: TopicId) -> Self {
         Self { id: Some(id), name: "" }
     }
 }
 
-/// Whether there is such a topic, with such a partition if one is named. If not, a client may know more than this broker:
-/// [`crate::controller_client::read_index`].
-pub fn is_known(image: &Image, asked: TopicRef<'_>, partition: Option<PartitionIndex>) -> bool {
-    let topic = match asked.id {
+/// Whether the topic exists, with the partition if one is given. If not, the client's metadata may be newer
+/// than this broker's: see [`crate::controller_client::read_index`].
+pub fn is_known(image: &Image, requested: TopicRef<'_>, partition: Option<PartitionIndex>) -> bool {
+    let topic = match requested.id {
         Some(id) => image.topic(id),
-        None => image.topic_named(asked.name),
+        None => image.topic_named(requested.name),
     };
     topic.is_some_and(|topic| {
         partition.is_none_or(|index| image.partition(TopicPartition::new(topic.id, index)).is_some())
     })
 }
 
-/// Finds a topic that the caller may do this to. An id is never taken for another topic of the name. One that the caller may not even
-/// describe is refused by name as if there were none, and by id without its name.
-///
-/// # Errors
-/// When it is unknown, or the caller may not; clients can only read the cluster's own topics.
+/// Finds a topic and authorises the operation on it. An id never resolves to another topic of the same name.
+/// If the caller may not describe the topic, the refusal reveals neither whether a name exists nor the name
+/// of an id. Clients can only read internal topics.
 pub fn topic<'i>(
     state: &BrokerState,
     image: &'i Image,
     caller: &Caller,
     operation: Operation,
-    asked: TopicRef<'_>,
+    requested: TopicRef<'_>,
 ) -> Result<&'i Arc<TopicImage>, Refusal> {
-    let topic = find(state, image, caller, operation, asked)?;
-    if topic.internal && changes(operation) && !caller.is_node() {
+    let topic = find(state, image, caller, operation, requested)?;
+    if topic.internal && is_modifying(operation) && !caller.is_node() {
         return Err(Refusal::internal_topic(&topic.name));
     }
     Ok(topic)
 }
 
-/// Whether the topic may be another one afterwards.
-const fn changes(operation: Operation) -> bool {
+/// Whether the operation modifies the topic.
+const fn is_modifying(operation: Operation) -> bool {
     matches!(
         operation,
         Operation::Write | Operation::Create | Operation::Delete | Operation::Alter | Operation::AlterConfigs
@@ -74,12 +69,12 @@ fn find<'i>(
     image: &'i Image,
     caller: &Caller,
     operation: Operation,
-    asked: TopicRef<'_>,
+    requested: TopicRef<'_>,
 ) -> Result<&'i Arc<TopicImage>, Refusal> {
-    let Some(id) = asked.id else {
-        authorise(caller, operation, &Resource::Topic(asked.name))?;
-        return image.topic_named(asked.name).ok_or_else(|| {
-            let message = format!("no topic is named '{}': see `vltava topics list`", asked.name);
+    let Some(id) = requested.id else {
+        authorise(caller, operation, &Resource::Topic(requested.name))?;
+        return image.topic_named(requested.name).ok_or_else(|| {
+            let message = format!("no topic is named '{}': see `vltava topics list`", requested.name);
             state.missing(image, ErrorCode::UnknownTopicOrPartition, message)
         });
     };
@@ -91,30 +86,27 @@ fn find<'i>(
         if may(caller, Operation::Describe, &resource) {
             return refusal;
         }
-        // The name is not to be known either.
+        // Don't reveal the name.
         let message = format!("{} may not {operation} on the topic with id {id}", caller.principal);
         Refusal { message, ..refusal }
     })?;
-    if !asked.name.is_empty() && *topic.name != *asked.name {
-        let message = format!("the topic with id {id} is named '{}', not '{}'", topic.name, asked.name);
+    if !requested.name.is_empty() && *topic.name != *requested.name {
+        let message = format!("the topic with id {id} is named '{}', not '{}'", topic.name, requested.name);
         return Err(Refusal::new(ErrorCode::InconsistentTopicId, message));
     }
     Ok(topic)
 }
 
-/// Finds a partition that is held here, of a topic that the caller may do this to.
-///
-/// # Errors
-/// When it is unknown or held elsewhere, or the caller may not.
+/// Finds a partition that has a replica on this broker, and authorises the operation on its topic.
 pub fn partition(
     state: &BrokerState,
     caller: &Caller,
     operation: Operation,
-    asked: TopicRef<'_>,
+    requested: TopicRef<'_>,
     partition: PartitionIndex,
 ) -> Result<PartitionHandle, Refusal> {
     let image = state.image();
-    let topic = topic(state, &image, caller, operation, asked)?;
+    let topic = topic(state, &image, caller, operation, requested)?;
     let key = TopicPartition::new(topic.id, partition);
     if let Some(handle) = state.partition(key) {
         return Ok(handle);
@@ -126,7 +118,7 @@ pub fn partition(
     Err(state.missing(&image, ErrorCode::UnknownTopicOrPartition, message))
 }
 
-/// An error about a partition in words, with the leader where that helps.
+/// Turns an error code about a partition into a refusal with a message and the current leader.
 pub fn explain(state: &BrokerState, partition: TopicPartition, code: ErrorCode) -> Refusal {
     let image = state.image();
     let (leader, epoch) =
@@ -171,13 +163,14 @@ pub fn explain(state: &BrokerState, partition: TopicPartition, code: ErrorCode) 
         ErrorCode::OutOfOrderSequenceNumber => format!("{what}: the batch's sequence leaves a gap"),
         ErrorCode::UnknownProducerId => format!(
             "{what} does not know this producer, or has forgotten it since it was silent for long, and wrote nothing of the \
-             batch now: take a new producer id, number from 0 again, and send the batch anew if no earlier attempt of it is \
-             without an answer"
+             batch now: take a new producer id, number from 0 again, and send the batch again if no earlier attempt of it is \
+             without a response"
         ),
         ErrorCode::InvalidProducerEpoch => format!("{what}: a newer incarnation of this producer exists"),
         _ => what,
     };
-    // A client that is sent back here needs no epoch: this broker is about to lead, or to hear that it does not any more.
+    // A client that is redirected to this broker needs no epoch: the broker is about to lead, or to learn
+    // that it no longer does.
     let leader_epoch = epoch.filter(|_| leader != Some(state.node_id));
     Refusal { leader_epoch, ..Refusal::new(code, message).with_leader(leader) }
 }

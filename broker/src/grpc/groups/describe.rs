@@ -10,8 +10,8 @@ use vltava_proto::v1::{
     NamedPartition,
 };
 
-use super::list::kind;
-use super::{ask_any, unknown};
+use super::list::group_type;
+use super::{query_existing, unknown};
 use crate::groups::GroupCoordinators;
 use crate::groups::reader::Readers;
 use crate::groups::topic;
@@ -21,10 +21,7 @@ use crate::requests::{Caller, Operation, Resource, may};
 /// The protocol type whose assignments have a known format.
 const CONSUMER: &str = "consumer";
 
-/// Describes a group that is coordinated here, without partitions of topics that the caller may not know of.
-///
-/// # Errors
-/// When there is none, or another broker coordinates it.
+/// Describes a group that this broker coordinates, without the topics that the caller may not describe.
 pub async fn describe(
     groups: &Arc<GroupCoordinators>,
     caller: &Caller,
@@ -33,25 +30,25 @@ pub async fn describe(
     let state = &groups.state;
     let group = GroupId::from(request.group_id);
     let id = group.clone();
-    let seen = ask_any(groups, caller, Operation::Describe, &group, move |turn| {
+    let description = query_existing(groups, caller, Operation::Describe, &group, move |turn| {
         let committed = turn.groups.all_committed(&id);
         let committed: BTreeMap<_, _> = committed.map(|(key, at)| (key.clone(), at.clone())).collect();
         Some((turn.groups.describe(&id)?, committed))
     });
-    let (seen, mut committed) = seen.await?.ok_or_else(|| unknown(&group))?;
+    let (description, mut committed) = description.await?.ok_or_else(|| unknown(&group))?;
     let image = state.image();
-    let sees = |key: &OffsetKey| may(caller, Operation::Describe, &Resource::Topic(&key.topic));
-    committed.retain(|key, at| !topic::is_gone(&image, key, at) && sees(key));
-    // Other types, such as workers of Kafka Connect, have formats of their own.
-    let reads = *seen.protocol_type == *CONSUMER;
-    let owned = seen.members.iter().map(|member| {
-        let mut owned = if reads { member.partitions() } else { Vec::new() };
-        owned.retain(sees);
+    let may_describe = |key: &OffsetKey| may(caller, Operation::Describe, &Resource::Topic(&key.topic));
+    committed.retain(|key, at| !topic::is_gone(&image, key, at) && may_describe(key));
+    // Other protocol types, such as that of Kafka Connect's workers, have their own formats.
+    let is_consumer = *description.protocol_type == *CONSUMER;
+    let owned = description.members.iter().map(|member| {
+        let mut owned = if is_consumer { member.partitions() } else { Vec::new() };
+        owned.retain(may_describe);
         owned
     });
     let owned: Vec<_> = owned.collect();
     let keys: BTreeSet<_> = committed.keys().chain(owned.iter().flatten()).cloned().collect();
-    let readers = Readers::of(&seen);
+    let readers = Readers::of(&description);
     let query = |key: OffsetKey| {
         let partition = TopicPartition::new(image.topic_named(&key.topic)?.id, key.partition);
         let from = committed.get(&key).map(|at| at.offset);
@@ -69,26 +66,33 @@ pub async fn describe(
         partitions: partitions.collect(),
         group: Some(ListedGroup {
             group_id: group.to_string(),
-            r#type: kind(seen.epochs.is_some()).to_owned(),
-            state: seen.state.to_string(),
-            protocol_type: seen.protocol_type.to_string(),
+            r#type: group_type(description.epochs.is_some()).to_owned(),
+            state: description.state.to_string(),
+            protocol_type: description.protocol_type.to_string(),
             coordinator_id: state.node_id.get(),
         }),
-        protocol: seen.protocol.to_string(),
-        members: seen.members.into_iter().zip(owned).map(|(seen, owned)| member(seen, owned)).collect(),
+        protocol: description.protocol.to_string(),
+        members: description
+            .members
+            .into_iter()
+            .zip(owned)
+            .map(|(description, owned)| member(description, owned))
+            .collect(),
     })
 }
 
-fn member(seen: SeenMember, owned: Vec<OffsetKey>) -> GroupMember {
-    let named =
-        |key: OffsetKey| NamedPartition { topic: key.topic.to_string(), partition: key.partition.get() };
+fn member(description: SeenMember, owned: Vec<OffsetKey>) -> GroupMember {
     GroupMember {
-        member_id: seen.member.to_string(),
-        instance_id: seen.instance.map(|instance| instance.to_string()),
-        client_id: seen.client_id.to_string(),
-        client_host: seen.client_host.to_string(),
-        partitions: owned.into_iter().map(named).collect(),
+        member_id: description.member.to_string(),
+        instance_id: description.instance.map(|instance| instance.to_string()),
+        client_id: description.client_id.to_string(),
+        client_host: description.client_host.to_string(),
+        partitions: owned.into_iter().map(named_partition).collect(),
     }
+}
+
+fn named_partition(key: OffsetKey) -> NamedPartition {
+    NamedPartition { topic: key.topic.to_string(), partition: key.partition.get() }
 }
 
 fn partition(

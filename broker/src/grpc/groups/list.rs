@@ -14,7 +14,7 @@ use crate::requests::{Caller, Operation, Resource, may};
 use crate::state::BrokerState;
 
 /// Kafka's name of a group's type.
-pub const fn kind(is_consumer: bool) -> &'static str {
+pub const fn group_type(is_consumer: bool) -> &'static str {
     if is_consumer { "consumer" } else { "classic" }
 }
 
@@ -26,34 +26,32 @@ impl Listed for ListedGroup {
     }
 }
 
-/// Lists the groups that the caller may see.
-///
-/// # Errors
-/// `BROKER_NOT_AVAILABLE` without current metadata.
+/// Lists the groups that the caller may describe. Fails with `BROKER_NOT_AVAILABLE` without current metadata.
 pub async fn list(
     groups: &Arc<GroupCoordinators>,
     caller: &Caller,
     request: ListGroupsRequest,
 ) -> Result<ListGroupsResponse, Refusal> {
-    let mut response = if request.here { here(groups).await } else { everywhere(groups).await? };
-    // As in Kafka, who may describe the cluster sees all of them.
+    let mut response = if request.here { list_local(groups).await } else { list_all(groups).await? };
+    // As in Kafka, permission to describe the cluster shows all groups.
     if !may(caller, Operation::Describe, &Resource::Cluster) {
-        let sees = |group: &ListedGroup| may(caller, Operation::Describe, &Resource::Group(&group.group_id));
-        response.groups.retain(sees);
+        let may_describe =
+            |group: &ListedGroup| may(caller, Operation::Describe, &Resource::Group(&group.group_id));
+        response.groups.retain(may_describe);
     }
     Ok(response)
 }
 
-async fn everywhere(groups: &Arc<GroupCoordinators>) -> Result<ListGroupsResponse, Refusal> {
+async fn list_all(groups: &Arc<GroupCoordinators>) -> Result<ListGroupsResponse, Refusal> {
     let ask = |node: NodeId| {
         let groups = groups.clone();
         async move {
-            let answer = if node == groups.state.node_id {
-                here(&groups).await
+            let response = if node == groups.state.node_id {
+                list_local(&groups).await
             } else {
-                there(&groups.state, node).await?
+                list_remote(&groups.state, node).await?
             };
-            Ok::<_, Refusal>(Part { listed: answer.groups, covered: answer.covered })
+            Ok::<_, Refusal>(Part { listed: response.groups, covered: response.covered })
         }
     };
     let found = listing::everywhere(&groups.state, &OFFSETS, ask).await?;
@@ -61,24 +59,24 @@ async fn everywhere(groups: &Arc<GroupCoordinators>) -> Result<ListGroupsRespons
     Ok(ListGroupsResponse { groups: found.listed, covered, error: found.missing.map(Into::into) })
 }
 
-async fn there(state: &BrokerState, node: NodeId) -> Result<ListGroupsResponse, Refusal> {
-    let question = async |channel| {
+async fn list_remote(state: &BrokerState, node: NodeId) -> Result<ListGroupsResponse, Refusal> {
+    let call = async |channel| {
         let mut admin = GroupAdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         admin.list_groups(ListGroupsRequest { here: true }).await
     };
-    state.peers.ask(node, ANSWER, question).await
+    state.peers.ask(node, ANSWER, call).await
 }
 
-async fn here(groups: &Arc<GroupCoordinators>) -> ListGroupsResponse {
+async fn list_local(groups: &Arc<GroupCoordinators>) -> ListGroupsResponse {
     let state = &groups.state;
     let mut response = ListGroupsResponse::default();
     for (partition, listed) in groups::ask_each(groups, |turn| turn.groups.list().collect::<Vec<_>>()).await {
-        // Those that are being loaded are missing.
+        // Partitions that are still loading are left out.
         let Ok(listed) = listed else { continue };
         response.covered.push(partition.get());
         response.groups.extend(listed.into_iter().map(|group| ListedGroup {
             group_id: group.id.to_string(),
-            r#type: kind(group.is_consumer).to_owned(),
+            r#type: group_type(group.is_consumer).to_owned(),
             state: group.state.to_string(),
             protocol_type: group.protocol_type.to_string(),
             coordinator_id: state.node_id.get(),

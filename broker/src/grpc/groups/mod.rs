@@ -1,4 +1,4 @@
-//! The services about consumer groups: for administrators, and for other brokers.
+//! The consumer group services: `GroupAdmin` for administrators, `GroupPeer` for other brokers.
 //!
 //! | module | contents |
 //! |---|---|
@@ -27,7 +27,6 @@ use crate::groups::{GroupCoordinators, consumed, requests as groups};
 use crate::requests::backlog::{self, Backlog, Query};
 use crate::requests::{Caller, Operation, Resource, authorise};
 
-/// Serves both.
 #[derive(Clone)]
 pub struct GroupService {
     groups: Arc<GroupCoordinators>,
@@ -45,35 +44,35 @@ impl GroupAdmin for GroupService {
         &self,
         request: Request<ListGroupsRequest>,
     ) -> Result<Response<ListGroupsResponse>, Status> {
-        answer!(&self.groups, request, list::list)
+        unary!(&self.groups, request, list::list)
     }
 
     async fn describe_group(
         &self,
         request: Request<DescribeGroupRequest>,
     ) -> Result<Response<DescribeGroupResponse>, Status> {
-        answer!(&self.groups, request, describe::describe)
+        unary!(&self.groups, request, describe::describe)
     }
 
     async fn alter_group_offsets(
         &self,
         request: Request<AlterGroupOffsetsRequest>,
     ) -> Result<Response<AlterGroupOffsetsResponse>, Status> {
-        answer!(&self.groups, request, offsets::alter)
+        unary!(&self.groups, request, offsets::alter)
     }
 
     async fn delete_group_offsets(
         &self,
         request: Request<DeleteGroupOffsetsRequest>,
     ) -> Result<Response<DeleteGroupOffsetsResponse>, Status> {
-        answer!(&self.groups, request, offsets::delete)
+        unary!(&self.groups, request, offsets::delete)
     }
 
     async fn delete_group(
         &self,
         request: Request<DeleteGroupRequest>,
     ) -> Result<Response<DeleteGroupResponse>, Status> {
-        answer!(&self.groups, request, delete)
+        unary!(&self.groups, request, delete)
     }
 }
 
@@ -111,16 +110,14 @@ impl GroupPeer for GroupService {
     }
 }
 
-/// A group that has neither members nor offsets.
+/// The error for a group that has neither members nor offsets.
 fn unknown(group: &GroupId) -> Refusal {
     Refusal::new(ErrorCode::GroupIdNotFound, format!("there is no group '{group}'"))
 }
 
-/// Asks a group that may not exist: without `__consumer_offsets` no broker coordinates any.
-///
-/// # Errors
-/// As [`groups::ask`]; `GROUP_ID_NOT_FOUND` when there are none; `BROKER_NOT_AVAILABLE` if that is not certain.
-async fn ask_any<T: Send + 'static>(
+/// As [`groups::ask`], for a group that may not exist: without `__consumer_offsets` no broker coordinates
+/// any. Fails with `GROUP_ID_NOT_FOUND` then, or with `BROKER_NOT_AVAILABLE` if the metadata may be stale.
+async fn query_existing<T: Send + 'static>(
     groups: &GroupCoordinators,
     caller: &Caller,
     operation: Operation,
@@ -128,18 +125,18 @@ async fn ask_any<T: Send + 'static>(
     act: impl FnOnce(&mut Turn<'_>) -> T + Send + 'static,
 ) -> Result<T, Refusal> {
     let state = &groups.state;
-    let asked = groups::ask(groups, caller, operation, group, act).await;
+    let result = groups::ask(groups, caller, operation, group, act).await;
     let image = state.image();
-    match asked {
+    match result {
         Err(refusal) if refusal.code == ErrorCode::NotCoordinator && OFFSETS.find(&image).is_none() => {
             state.check_current(&image)?;
             Err(unknown(group))
         }
-        asked => asked,
+        result => result,
     }
 }
 
-/// Forgets a group without members.
+/// Deletes a group without members.
 async fn delete(
     groups: &Arc<GroupCoordinators>,
     caller: &Caller,
@@ -147,9 +144,9 @@ async fn delete(
 ) -> Result<DeleteGroupResponse, Refusal> {
     let group = GroupId::from(request.group_id);
     let id = group.clone();
-    let deleted = ask_any(groups, caller, Operation::Delete, &group, move |turn| {
+    let deleted = query_existing(groups, caller, Operation::Delete, &group, move |turn| {
         turn.groups.delete_group(&id, turn.output).map_err(|code| match code {
-            ErrorCode::NonEmptyGroup => offsets::occupied(turn.groups, &id),
+            ErrorCode::NonEmptyGroup => offsets::non_empty_group(turn.groups, &id),
             ErrorCode::GroupIdNotFound => unknown(&id),
             code => Refusal::new(code, format!("group '{id}' can't be deleted")),
         })

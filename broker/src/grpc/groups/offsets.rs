@@ -1,4 +1,4 @@
-//! Sets and forgets committed offsets for administrators.
+//! Resets and deletes committed offsets for administrators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use vltava_proto::v1::{
     OffsetAnswer, OffsetQuery,
 };
 
-use super::{ask_any, unknown};
+use super::{query_existing, unknown};
 use crate::groups::job::Turn;
 use crate::groups::topic::OFFSETS;
 use crate::groups::{GroupCoordinators, offset_changes, requests as groups};
@@ -25,10 +25,7 @@ use crate::requests::several::{in_order, set_aside};
 use crate::requests::{Caller, Operation, Resource, TopicRef, authorise, target};
 use crate::state::BrokerState;
 
-/// Commits offsets for a group without members that is coordinated here: for all partitions or none.
-///
-/// # Errors
-/// When nothing was committed, or it is not known.
+/// Commits offsets for an empty group that this broker coordinates: for all partitions or none.
 pub async fn alter(
     groups: &Arc<GroupCoordinators>,
     caller: &Caller,
@@ -37,59 +34,62 @@ pub async fn alter(
     let state = &groups.state;
     let group = GroupId::from(request.group_id);
     authorise(caller, Operation::Read, &Resource::Group(group.as_str()))?;
-    let logs = logs(state, caller, &request.partitions).await?;
-    // The group may begin with this.
+    let ranges = log_ranges(state, caller, &request.partitions).await?;
+    // This request may create the group.
     OFFSETS.ensure(state).await?;
-    // The caller was authorised before.
-    let (id, validate_only, node) = (group.clone(), request.validate_only, Caller::node());
+    // The caller was authorised above.
+    let id = group.clone();
+    let validate_only = request.validate_only;
+    let node = Caller::node();
     let altered = groups::ask(groups, &node, Operation::Read, &group, move |turn| {
-        commit(turn, &id, request.partitions.into_iter().zip(logs).collect(), validate_only)
+        commit(turn, &id, request.partitions.into_iter().zip(ranges).collect(), validate_only)
     });
     let partitions = altered.await??;
     if !validate_only {
-        let change = |altered: &AlteredGroupOffset| {
-            let AlteredGroupOffset { topic, partition, before, offset } = altered;
-            offset_changes::described(&format!("{topic}-{partition}"), *before, Some(*offset))
-        };
-        let changes: Vec<_> = partitions.iter().map(change).collect();
+        let changes: Vec<_> = partitions.iter().map(describe_change).collect();
         offset_changes::log(caller, "alter_group_offsets", &group, &changes);
     }
     Ok(AlterGroupOffsetsResponse { partitions })
 }
 
-/// The offsets of a partition's log that a reset may go to.
+fn describe_change(altered: &AlteredGroupOffset) -> String {
+    let AlteredGroupOffset { topic, partition, before, offset } = altered;
+    offset_changes::described(&format!("{topic}-{partition}"), *before, Some(*offset))
+}
+
+/// The range of a partition's log within which a reset may land.
 #[derive(Clone, Copy, Debug, Default)]
-struct Log {
+struct LogRange {
     topic: TopicId,
     start: u64,
     end: u64,
-    /// The first record of the time asked for.
+    /// The offset of the first record at or after the requested timestamp.
     at_time: Option<u64>,
 }
 
-impl Log {
-    /// The offset that is meant, within the log; `None` when it hangs on a committed one and there is none.
+impl LogRange {
+    /// The target offset, clamped to the log; `None` for a shift without a committed offset.
     fn offset(&self, to: Option<&To>, committed: Option<Offset>) -> Option<u64> {
-        let wanted = match to {
+        let target = match to {
             Some(To::Offset(offset)) => *offset,
             Some(To::Earliest(_)) => self.start,
             Some(To::Latest(_)) | None => self.end,
             Some(To::TimestampMs(_)) => self.at_time.unwrap_or(self.end),
             Some(To::ShiftBy(by)) => committed?.get().saturating_add_signed(*by),
         };
-        Some(wanted.min(self.end).max(self.start))
+        Some(target.min(self.end).max(self.start))
     }
 }
 
-/// Asks the leaders of the partitions: one log for each, in order.
-async fn logs(
+/// Asks the partitions' leaders: one range per partition, in order.
+async fn log_ranges(
     state: &Arc<BrokerState>,
     caller: &Caller,
-    wanted: &[NewGroupOffset],
-) -> Result<Vec<Log>, Refusal> {
+    resets: &[NewGroupOffset],
+) -> Result<Vec<LogRange>, Refusal> {
     let image = state.image();
     let mut by_leader: BTreeMap<(NodeId, TopicId), (Arc<TopicImage>, Vec<usize>)> = BTreeMap::new();
-    for (place, new) in wanted.iter().enumerate() {
+    for (index, new) in resets.iter().enumerate() {
         let topic = target::topic(state, &image, caller, Operation::Read, TopicRef::named(&new.topic))?;
         let partition = image.partition(topic.name_partition(PartitionIndex::new(new.partition)));
         let partition = partition.ok_or_else(|| {
@@ -101,41 +101,45 @@ async fn logs(
             Refusal::new(ErrorCode::LeaderNotAvailable, message)
         })?;
         let of_leader = by_leader.entry((leader, topic.id)).or_insert_with(|| (topic.clone(), Vec::new()));
-        of_leader.1.push(place);
+        of_leader.1.push(index);
     }
-    let mut asking = JoinSet::new();
-    for ((leader, _), (topic, places)) in by_leader {
-        let queries = places.iter().flat_map(|place| queries(&wanted[*place])).collect();
-        let (state, caller) = (state.clone(), caller.clone());
-        asking.spawn(async move { (ask(&state, &caller, leader, &topic, queries).await, topic, places) });
+    let mut tasks = JoinSet::new();
+    for ((leader, _), (topic, indexes)) in by_leader {
+        let queries = indexes.iter().flat_map(|index| queries(&resets[*index])).collect();
+        let state = state.clone();
+        let caller = caller.clone();
+        tasks.spawn(
+            async move { (list_offsets(&state, &caller, leader, &topic, queries).await, topic, indexes) },
+        );
     }
-    let mut logs = vec![Log::default(); wanted.len()];
-    while let Some(asked) = asking.join_next().await {
-        let (answers, topic, places) =
-            asked.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
-        let answers = answers?;
-        for (at, place) in places.into_iter().enumerate() {
-            // Empty where the leader has answered less than was asked.
-            let answers = answers.get(at * QUERIES..(at + 1) * QUERIES).unwrap_or_default();
-            if let Some(error) = answers.iter().find_map(|answer| answer.error.as_ref()) {
+    let mut ranges = vec![LogRange::default(); resets.len()];
+    while let Some(joined) = tasks.join_next().await {
+        let (results, topic, indexes) =
+            joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+        let results = results?;
+        for (at, index) in indexes.into_iter().enumerate() {
+            // Empty if the leader returned too few results.
+            let results =
+                results.get(at * QUERIES_PER_PARTITION..(at + 1) * QUERIES_PER_PARTITION).unwrap_or_default();
+            if let Some(error) = results.iter().find_map(|result| result.error.as_ref()) {
                 return Err(Refusal::new(status::code_of(error), error.message.clone()));
             }
-            let offset = |at: usize| answers.get(at).and_then(|answer| answer.offset);
+            let offset = |at: usize| results.get(at).and_then(|result| result.offset);
             let (Some(start), Some(end)) = (offset(0), offset(1)) else {
                 let message =
-                    format!("the leader of {}-{} tells no offsets", topic.name, wanted[place].partition);
+                    format!("the leader of {}-{} returned no offsets", topic.name, resets[index].partition);
                 return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message));
             };
-            logs[place] = Log { topic: topic.id, start, end, at_time: offset(2) };
+            ranges[index] = LogRange { topic: topic.id, start, end, at_time: offset(2) };
         }
     }
-    Ok(logs)
+    Ok(ranges)
 }
 
-/// How many questions there are for each partition.
-const QUERIES: usize = 3;
+/// The offset queries for each partition.
+const QUERIES_PER_PARTITION: usize = 3;
 
-fn queries(new: &NewGroupOffset) -> [OffsetQuery; QUERIES] {
+fn queries(new: &NewGroupOffset) -> [OffsetQuery; QUERIES_PER_PARTITION] {
     let time = match new.to {
         Some(To::TimestampMs(timestamp)) => At::TimestampMs(timestamp),
         _ => At::Latest(true),
@@ -144,7 +148,7 @@ fn queries(new: &NewGroupOffset) -> [OffsetQuery; QUERIES] {
         .map(|at| OffsetQuery { partition: new.partition, at: Some(at) })
 }
 
-async fn ask(
+async fn list_offsets(
     state: &BrokerState,
     caller: &Caller,
     leader: NodeId,
@@ -152,7 +156,7 @@ async fn ask(
     partitions: Vec<OffsetQuery>,
 ) -> Result<Vec<OffsetAnswer>, Refusal> {
     if leader != state.node_id {
-        return describe::ask_leader(state, leader, topic, partitions).await;
+        return describe::list_leader_offsets(state, leader, topic, partitions).await;
     }
     let topic_id = topic.id.to_bytes().to_vec().into();
     let request =
@@ -163,27 +167,28 @@ async fn ask(
 fn commit(
     turn: &mut Turn<'_>,
     group: &GroupId,
-    wanted: Vec<(NewGroupOffset, Log)>,
+    resets: Vec<(NewGroupOffset, LogRange)>,
     validate_only: bool,
 ) -> Result<Vec<AlteredGroupOffset>, Refusal> {
-    if turn.groups.describe(group).is_some_and(|seen| seen.state != GroupState::Empty) {
-        return Err(occupied(turn.groups, group));
+    if turn.groups.describe(group).is_some_and(|description| description.state != GroupState::Empty) {
+        return Err(non_empty_group(turn.groups, group));
     }
-    let (mut altered, mut offsets) = (Vec::with_capacity(wanted.len()), Vec::with_capacity(wanted.len()));
-    for (NewGroupOffset { topic, partition, to }, log) in wanted {
+    let mut altered = Vec::with_capacity(resets.len());
+    let mut offsets = Vec::with_capacity(resets.len());
+    for (NewGroupOffset { topic, partition, to }, range) in resets {
         let key = OffsetKey { topic: topic.as_str().into(), partition: PartitionIndex::new(partition) };
         let before = turn.groups.committed(group, &key);
         // An offset of an earlier topic of that name does not count.
-        let before = before.filter(|before| before.topic_id.is_none_or(|id| id == log.topic));
+        let before = before.filter(|before| before.topic_id.is_none_or(|id| id == range.topic));
         let before = before.map(|before| before.offset);
-        let offset = log.offset(to.as_ref(), before).ok_or_else(|| {
+        let offset = range.offset(to.as_ref(), before).ok_or_else(|| {
             let message =
                 format!("group '{group}' has committed nothing of {topic}-{partition} that could be shifted");
             Refusal::new(ErrorCode::InvalidRequest, message)
         })?;
         offsets.push(CommitOffset {
             key,
-            topic_id: Some(log.topic),
+            topic_id: Some(range.topic),
             offset: Some(Offset::new(offset)),
             leader_epoch: None,
             metadata: "".into(),
@@ -194,20 +199,20 @@ fn commit(
         let commit = Commit { member: None, instance: None, generation: None, retention: None, offsets };
         let committed = turn.groups.commit(&mut turn.context, group, commit, turn.output);
         let refused = |code| Refusal::new(code, format!("offsets of group '{group}' can't be committed"));
-        committed.and_then(|each| each.into_iter().collect::<Result<(), _>>()).map_err(refused)?;
+        committed.and_then(|results| results.into_iter().collect::<Result<(), _>>()).map_err(refused)?;
     }
     Ok(altered)
 }
 
-/// The error for a change to a group with members, which would overwrite it or not notice it.
-pub fn occupied(groups: &Coordinator, group: &GroupId) -> Refusal {
-    let members = groups.describe(group).map(|seen| seen.members).unwrap_or_default();
+/// The error for a change to a group with members, which would overwrite or miss it.
+pub fn non_empty_group(groups: &Coordinator, group: &GroupId) -> Refusal {
+    let members = groups.describe(group).map(|description| description.members).unwrap_or_default();
     let who = match members.as_slice() {
         [] => "members that are joining it".to_owned(),
         [one] => format!("a member: client '{}' at {}", one.client_id, one.client_host),
         [first, ..] => {
-            let many = members.len();
-            format!("{many} members, such as client '{}' at {}", first.client_id, first.client_host)
+            let count = members.len();
+            format!("{count} members, such as client '{}' at {}", first.client_id, first.client_host)
         }
     };
     let message =
@@ -215,10 +220,7 @@ pub fn occupied(groups: &Coordinator, group: &GroupId) -> Refusal {
     Refusal::new(ErrorCode::NonEmptyGroup, message)
 }
 
-/// Forgets offsets of a group that is coordinated here; each by itself.
-///
-/// # Errors
-/// When nothing was forgotten, or it is not known.
+/// Deletes offsets of a group that this broker coordinates; each succeeds or fails independently.
 pub async fn delete(
     groups: &Arc<GroupCoordinators>,
     caller: &Caller,
@@ -229,14 +231,11 @@ pub async fn delete(
         let refusal = authorise(caller, Operation::Read, &Resource::Topic(&partition.topic)).err()?;
         Some(DeletedGroupOffset { partition: Some(partition.clone()), error: Some(refusal.into()) })
     });
-    let key = |partition: &NamedPartition| OffsetKey {
-        topic: partition.topic.as_str().into(),
-        partition: PartitionIndex::new(partition.partition),
-    };
-    let (keys, id) = (request.partitions.iter().map(key).collect(), group.clone());
-    let deleted = ask_any(groups, caller, Operation::Delete, &group, move |turn| {
+    let keys = request.partitions.iter().map(offset_key).collect();
+    let id = group.clone();
+    let deleted = query_existing(groups, caller, Operation::Delete, &group, move |turn| {
         turn.groups.delete_offsets(&id, keys, turn.output).map_err(|code| match code {
-            ErrorCode::NonEmptyGroup => occupied(turn.groups, &id),
+            ErrorCode::NonEmptyGroup => non_empty_group(turn.groups, &id),
             ErrorCode::GroupIdNotFound => unknown(&id),
             code => Refusal::new(code, format!("offsets of group '{id}' can't be deleted")),
         })
@@ -251,10 +250,17 @@ pub async fn delete(
     let partitions: Vec<_> = partitions.collect();
     let deleted = partitions.iter().filter(|deleted| deleted.error.is_none());
     let deleted = deleted.filter_map(|deleted| deleted.partition.as_ref());
-    let change = |of: &NamedPartition| format!("offset of {}-{} deleted", of.topic, of.partition);
-    let changes: Vec<_> = deleted.map(change).collect();
+    let changes: Vec<_> = deleted.map(describe_deletion).collect();
     offset_changes::log(caller, "delete_group_offsets", &group, &changes);
     Ok(DeleteGroupOffsetsResponse { partitions: in_order(refused, partitions) })
+}
+
+fn describe_deletion(of: &NamedPartition) -> String {
+    format!("offset of {}-{} deleted", of.topic, of.partition)
+}
+
+fn offset_key(partition: &NamedPartition) -> OffsetKey {
+    OffsetKey { topic: partition.topic.as_str().into(), partition: PartitionIndex::new(partition.partition) }
 }
 
 #[cfg(test)]
@@ -263,8 +269,8 @@ mod tests {
 
     #[test]
     fn new_offsets_lie_within_the_log() {
-        let log = Log { topic: TopicId::new(1), start: 10, end: 30, at_time: Some(17) };
-        let offset = |to: Option<&To>, committed: Option<u64>| log.offset(to, committed.map(Offset::new));
+        let range = LogRange { topic: TopicId::new(1), start: 10, end: 30, at_time: Some(17) };
+        let offset = |to: Option<&To>, committed: Option<u64>| range.offset(to, committed.map(Offset::new));
         assert_eq!(offset(None, None), Some(30));
         for (to, expected) in [
             (To::Earliest(true), 10),
@@ -281,7 +287,7 @@ mod tests {
             assert_eq!(offset(Some(&to), Some(20)), Some(expected), "{to:?}");
         }
         assert_eq!(offset(Some(&To::ShiftBy(1)), None), None);
-        let later = Log { at_time: None, ..log };
+        let later = LogRange { at_time: None, ..range };
         assert_eq!(later.offset(Some(&To::TimestampMs(5)), None), Some(30), "no record is that late");
     }
 }

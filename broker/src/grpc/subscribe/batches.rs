@@ -1,5 +1,5 @@
-//! Messages that go to a client together, and so in few HTTP/2 frames: clients end a connection that has many small ones which they have
-//! not read yet.
+//! Sends messages in batches, and so in few HTTP/2 frames: clients close a connection that has many small
+//! unread frames.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -9,32 +9,31 @@ use tokio::sync::mpsc;
 use tokio_stream::Stream;
 use tonic::Status;
 
-/// What was put together: messages, or the error that ends the stream.
+/// Messages to send together, or the error that ends the stream.
 pub type Batch<T> = Result<Vec<T>, Status>;
 
-/// See the module.
-pub struct Batches<T> {
+pub struct BatchedStream<T> {
     batches: mpsc::Receiver<Batch<T>>,
-    begun: vec::IntoIter<T>,
+    current: vec::IntoIter<T>,
 }
 
-impl<T> Batches<T> {
-    /// A stream of all messages that come by a queue.
+impl<T> BatchedStream<T> {
+    /// Flattens a queue of batches into a stream of messages.
     pub fn new(batches: mpsc::Receiver<Batch<T>>) -> Self {
-        Self { batches, begun: Vec::new().into_iter() }
+        Self { batches, current: Vec::new().into_iter() }
     }
 }
 
-impl<T: Unpin> Stream for Batches<T> {
+impl<T: Unpin> Stream for BatchedStream<T> {
     type Item = Result<T, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
-            if let Some(message) = self.begun.next() {
+            if let Some(message) = self.current.next() {
                 return Poll::Ready(Some(Ok(message)));
             }
             match ready!(self.batches.poll_recv(context)) {
-                Some(Ok(batch)) => self.begun = batch.into_iter(),
+                Some(Ok(batch)) => self.current = batch.into_iter(),
                 Some(Err(status)) => return Poll::Ready(Some(Err(status))),
                 None => return Poll::Ready(None),
             }

@@ -1,5 +1,5 @@
-//! A member that lives in a stream: sends its heartbeats to the coordinator, passes assignments on to the client, and commits the
-//! client's offsets.
+//! The group member behind a Subscribe stream: sends heartbeats to the coordinator, passes assignments on to
+//! the client, and commits the client's offsets.
 //!
 //! | module | contents |
 //! |---|---|
@@ -21,24 +21,23 @@ use vltava_proto::v1::{
     SubscribeResponse,
 };
 
-use super::held::Held;
-use super::streams::{Speaker, Streams};
+use super::owned_partitions::OwnedPartitions;
+use super::streams::{MemberStreams, StreamLease};
 use crate::groups::GroupCoordinators;
 use crate::groups::requests::{self as groups, InternalTopics};
 use crate::requests::{Caller, Operation, Resource, authorise};
 
 /// The default session timeout: how long a member keeps its partitions without a stream.
-const SESSION: Duration = Duration::from_secs(3);
+const SESSION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(3);
 /// `group.max.session.timeout.ms`, as for all groups.
-const SESSION_MAX: Duration = Duration::from_secs(30 * 60);
+const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(30 * 60);
 /// The default rebalance timeout, as Kafka's `max.poll.interval.ms`.
-const REBALANCE: Duration = Duration::from_secs(300);
-/// How soon a coordinator is asked again that can't answer now.
-const RETRY: Duration = Duration::from_millis(100);
-/// The longest id or name of a member, in bytes: each description of the group has them.
+const REBALANCE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(300);
+/// How soon a request is retried after a transient error of the coordinator.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// The longest id or name of a member, in bytes: every description of the group includes them.
 const NAME_MAX: usize = 255;
 
-/// See the module.
 pub struct Member {
     groups: Arc<GroupCoordinators>,
     caller: Caller,
@@ -47,10 +46,10 @@ pub struct Member {
     instance: Option<InstanceId>,
     session: Duration,
     epoch: i32,
-    held: Held,
-    beat_at: Instant,
+    partitions: OwnedPartitions,
+    next_heartbeat: Instant,
     /// Messages that wait to be sent to the client.
-    told: Vec<SubscribeResponse>,
+    outbox: Vec<SubscribeResponse>,
 }
 
 fn millis(ms: u32, default: Duration) -> Duration {
@@ -62,41 +61,39 @@ fn invalid(why: &str) -> Refusal {
 }
 
 /// Fields that only the first heartbeat has.
-struct About {
+struct Subscription {
     rebalance_timeout: Duration,
     topics: Vec<Arc<str>>,
     pattern: Arc<str>,
 }
 
 impl Member {
-    /// Makes a client a member, or finds the one that it was.
-    ///
-    /// # Errors
-    /// When another broker coordinates the group; when the client can't be a member.
+    /// Joins the group, or resumes the client's earlier membership. Fails if another broker coordinates the
+    /// group.
     pub async fn join(
         groups: Arc<GroupCoordinators>,
-        streams: &Arc<Streams>,
+        streams: &Arc<MemberStreams>,
         mut caller: Caller,
         join: JoinGroup,
-    ) -> Result<(Self, Speaker), Refusal> {
+    ) -> Result<(Self, StreamLease), Refusal> {
         if join.group_id.is_empty() {
             return Err(Refusal::new(ErrorCode::InvalidGroupId, "a group's id is not empty"));
         }
         if join.topics.is_empty() && join.topic_pattern.is_empty() {
-            return Err(invalid("a member subscribes to topics or a topic_pattern"));
+            return Err(invalid("a member must subscribe to topics or a topic_pattern"));
         }
         let names = [&join.member_id, &join.member_name, &join.client_id];
         if names.iter().any(|name| name.len() > NAME_MAX) {
             return Err(invalid("member_id, member_name and client_id have at most 255 bytes"));
         }
-        let session = millis(join.session_timeout_ms, SESSION);
-        if session > SESSION_MAX {
-            let message = format!("session_timeout_ms is at most {}", SESSION_MAX.as_millis());
+        let session = millis(join.session_timeout_ms, SESSION_TIMEOUT_DEFAULT);
+        if session > SESSION_TIMEOUT_MAX {
+            let message = format!("session_timeout_ms is at most {}", SESSION_TIMEOUT_MAX.as_millis());
             return Err(Refusal::new(ErrorCode::InvalidSessionTimeout, message));
         }
         caller.client_id = Some(join.client_id.into());
         let group = GroupId::from(join.group_id);
-        // Before anything else: the new stream ends the one that the member has now.
+        // Authorise first: the new stream ends the member's current one.
         authorise(&caller, Operation::Read, &Resource::Group(group.as_str()))?;
         for topic in &join.topics {
             authorise(&caller, Operation::Describe, &Resource::Topic(topic))?;
@@ -111,9 +108,9 @@ impl Member {
             "" => MemberId::from(format!("{:032x}", rand::random::<u128>())),
             known => MemberId::from(known),
         };
-        let speaker = streams.speak(&group, &id);
-        let about = About {
-            rebalance_timeout: millis(join.rebalance_timeout_ms, REBALANCE),
+        let lease = streams.register(&group, &id);
+        let subscription = Subscription {
+            rebalance_timeout: millis(join.rebalance_timeout_ms, REBALANCE_TIMEOUT_DEFAULT),
             topics: join.topics.into_iter().map(Into::into).collect(),
             pattern: join.topic_pattern.into(),
         };
@@ -126,25 +123,27 @@ impl Member {
             instance,
             session,
             epoch: 0,
-            held: Held::default(),
-            beat_at: Instant::now(),
-            told: Vec::new(),
+            partitions: OwnedPartitions::default(),
+            next_heartbeat: Instant::now(),
+            outbox: Vec::new(),
         };
         let resumed = member.resume(&join.owned, &join.releasing).await?;
         let event = JoinedGroup { member_id: member.id.to_string(), resumed };
-        member.tell(Event::Joined(event));
+        member.send_event(Event::Joined(event));
         let standing = if member.epoch > 0 { Standing::Member(member.epoch) } else { Standing::Joining };
-        member.beat(standing, Some(about)).await?;
-        Ok((member, speaker))
+        member.heartbeat(standing, Some(subscription)).await?;
+        Ok((member, lease))
     }
 
-    /// Finds out whether the coordinator still has the member, with all the partitions that the client still reads.
+    /// Finds out whether the coordinator still has the member, with all the partitions that the client still
+    /// reads.
     async fn resume(
         &mut self,
         owned: &[NamedPartition],
         releasing: &[NamedPartition],
     ) -> Result<bool, Refusal> {
-        let (group, id) = (self.group.clone(), self.id.clone());
+        let group = self.group.clone();
+        let id = self.id.clone();
         let kept = groups::ask(&self.groups, &self.caller, Operation::Read, &self.group, move |turn| {
             turn.groups.consumer_member(&group, &id)
         });
@@ -157,33 +156,39 @@ impl Member {
             kept.partitions.contains(&of).then(|| (of, topic.name.clone()))
         };
         let Some(read) = owned.iter().map(find).collect::<Option<Vec<_>>>() else { return Ok(false) };
-        self.held = Held::of(read);
+        self.partitions = OwnedPartitions::new(read);
         // Those that are missing here were released before the stream broke.
-        self.held.add_revoked(releasing.iter().filter_map(find));
+        self.partitions.add_revoked(releasing.iter().filter_map(find));
         Ok(true)
     }
 
-    /// One more heartbeat. A coordinator that can't answer now is asked again.
-    async fn beat_on(&mut self) -> Result<(), Refusal> {
-        match self.beat(Standing::Member(self.epoch), None).await {
+    /// Sends a regular heartbeat, and schedules a retry after a transient error.
+    async fn regular_heartbeat(&mut self) -> Result<(), Refusal> {
+        match self.heartbeat(Standing::Member(self.epoch), None).await {
             Err(refusal)
                 if refusal.code != ErrorCode::NotCoordinator
                     && refusal.code.class() != ErrorClass::GiveUp =>
             {
-                tracing::debug!(group = %self.group, member = %self.id, %refusal, "the heartbeat is repeated");
-                self.beat_at = Instant::now() + RETRY;
+                tracing::debug!(group = %self.group, member = %self.id, %refusal, "the heartbeat is retried");
+                self.next_heartbeat = Instant::now() + RETRY_BACKOFF;
                 Ok(())
             }
-            beaten => beaten,
+            result => result,
         }
     }
 
-    async fn beat(&mut self, standing: Standing, about: Option<About>) -> Result<(), Refusal> {
-        let (rebalance_timeout, topics, pattern) = match about {
-            Some(about) => (Some(about.rebalance_timeout), Some(about.topics), Some(about.pattern)),
+    async fn heartbeat(
+        &mut self,
+        standing: Standing,
+        subscription: Option<Subscription>,
+    ) -> Result<(), Refusal> {
+        let (rebalance_timeout, topics, pattern) = match subscription {
+            Some(subscription) => {
+                (Some(subscription.rebalance_timeout), Some(subscription.topics), Some(subscription.pattern))
+            }
             None => (None, None, None),
         };
-        let beat = ConsumerHeartbeat {
+        let heartbeat = ConsumerHeartbeat {
             member: self.id.clone(),
             standing,
             instance: self.instance.clone(),
@@ -193,37 +198,38 @@ impl Member {
             topics,
             pattern,
             assignor: None,
-            owned: Some(self.held.all()),
+            owned: Some(self.partitions.all()),
         };
         let hidden = InternalTopics::Hidden;
-        let answer =
-            groups::consumer_heartbeat(&self.groups, &self.caller, &self.group, beat, hidden).await?;
-        self.beat_at = Instant::now() + answer.interval;
-        self.epoch = answer.epoch.unwrap_or(self.epoch);
-        if let Some(assignment) = answer.assignment {
-            self.held.assign(assignment);
+        let response =
+            groups::consumer_heartbeat(&self.groups, &self.caller, &self.group, heartbeat, hidden).await?;
+        self.next_heartbeat = Instant::now() + response.interval;
+        self.epoch = response.epoch.unwrap_or(self.epoch);
+        if let Some(assignment) = response.assignment {
+            self.partitions.assign(assignment);
         }
-        if let Err(refusal) = self.follow().await {
-            // It is a member all the same. The next heartbeat tries again, and fails where that can't help.
+        if let Err(refusal) = self.send_assignment().await {
+            // It is a member nevertheless. The next heartbeat retries, and fails if the error is permanent.
             tracing::debug!(group = %self.group, member = %self.id, %refusal, "committed offsets can't be read now");
-            self.beat_at = Instant::now() + RETRY;
+            self.next_heartbeat = Instant::now() + RETRY_BACKOFF;
         }
         Ok(())
     }
 
-    /// Sends the client its revoked and its new partitions, these with their committed offsets: as Kafka's consumers do, it waits for those
-    /// that are part of an open transaction.
-    async fn follow(&mut self) -> Result<(), Refusal> {
-        let partitions = self.held.revoke();
+    /// Sends the client its revoked partitions, and its new ones with their committed offsets. Like Kafka's
+    /// consumers, it waits for offsets that are pending in an open transaction.
+    async fn send_assignment(&mut self) -> Result<(), Refusal> {
+        let partitions = self.partitions.revoke();
         if !partitions.is_empty() {
-            self.tell(Event::Revoked(PartitionsRevoked { partitions }));
+            self.send_event(Event::Revoked(PartitionsRevoked { partitions }));
         }
         let image = self.groups.state.image();
-        let missing = self.held.missing(|id| image.topic(id).map(|topic| topic.name.clone()));
+        let missing = self.partitions.missing(|id| image.topic(id).map(|topic| topic.name.clone()));
         if missing.is_empty() {
             return Ok(());
         }
-        let (group, wanted) = (self.group.clone(), missing.clone());
+        let group = self.group.clone();
+        let keys = missing.clone();
         let found = groups::ask(&self.groups, &self.caller, Operation::Read, &self.group, move |turn| {
             let find = |(of, topic): &(TopicPartition, Arc<str>)| {
                 let key = OffsetKey { topic: topic.clone(), partition: of.partition };
@@ -231,64 +237,68 @@ impl Member {
                     return None;
                 }
                 // An offset of an earlier topic of that name does not count.
-                let is_of_this = |at: &&Committed| at.topic_id.is_none_or(|id| id == of.topic);
-                Some(turn.groups.committed(&group, &key).filter(is_of_this).cloned())
+                let is_of_current_topic = |at: &&Committed| at.topic_id.is_none_or(|id| id == of.topic);
+                Some(turn.groups.committed(&group, &key).filter(is_of_current_topic).cloned())
             };
-            wanted.iter().map(find).collect::<Vec<_>>()
+            keys.iter().map(find).collect::<Vec<_>>()
         });
-        // From an offset that an open transaction replaces, records would be processed twice. The others need not wait for its end.
-        let (found, count) = (found.await?, missing.len());
+        // Starting from an offset that an open transaction replaces would process records twice. The other
+        // partitions need not wait.
+        let found = found.await?;
+        let count = missing.len();
         let stable = missing.into_iter().zip(found).filter_map(|(of, found)| Some((of, found?)));
         let (missing, committed): (Vec<_>, Vec<_>) = stable.unzip();
         if missing.len() < count {
-            self.beat_at = self.beat_at.min(Instant::now() + RETRY);
+            self.next_heartbeat = self.next_heartbeat.min(Instant::now() + RETRY_BACKOFF);
         }
         if missing.is_empty() {
             return Ok(());
         }
-        let given = missing.iter().zip(committed).map(|((of, topic), committed)| AssignedPartition {
-            topic: topic.to_string(),
-            topic_id: of.topic.to_bytes().to_vec().into(),
-            partition: of.partition.get(),
-            committed_offset: committed.as_ref().map(|committed| committed.offset.get()),
-            metadata: committed.map(|committed| committed.metadata.to_string()).unwrap_or_default(),
-        });
+        let new_partitions =
+            missing.iter().zip(committed).map(|((of, topic), committed)| AssignedPartition {
+                topic: topic.to_string(),
+                topic_id: of.topic.to_bytes().to_vec().into(),
+                partition: of.partition.get(),
+                committed_offset: committed.as_ref().map(|committed| committed.offset.get()),
+                metadata: committed.map(|committed| committed.metadata.to_string()).unwrap_or_default(),
+            });
         let member_epoch = u32::try_from(self.epoch).unwrap_or_default();
-        let assigned = PartitionsAssigned { partitions: given.collect(), member_epoch };
-        self.held.add(missing);
-        self.tell(Event::Assigned(assigned));
+        let assigned = PartitionsAssigned { partitions: new_partitions.collect(), member_epoch };
+        self.partitions.add(missing);
+        self.send_event(Event::Assigned(assigned));
         Ok(())
     }
 
-    fn tell(&mut self, event: Event) {
-        self.told.push(SubscribeResponse { event: Some(event) });
+    fn send_event(&mut self, event: Event) {
+        self.outbox.push(SubscribeResponse { event: Some(event) });
     }
 
-    /// Lets others have the partitions at once. Those of a member with a name wait for whoever comes back with it.
+    /// Frees the partitions at once. Those of a static member are kept for the client that returns with its
+    /// name.
     async fn leave(&mut self) {
         let standing = if self.instance.is_some() { Standing::Pausing } else { Standing::Leaving };
-        (self.held, self.epoch) = (Held::default(), 0);
-        if let Err(refusal) = self.beat(standing, None).await {
-            tracing::debug!(group = %self.group, member = %self.id, %refusal, "a member left without a goodbye");
+        (self.partitions, self.epoch) = (OwnedPartitions::default(), 0);
+        if let Err(refusal) = self.heartbeat(standing, None).await {
+            tracing::debug!(group = %self.group, member = %self.id, %refusal, "the heartbeat of a leaving member failed");
         }
     }
 
-    /// Keeps the member for as long as its client may take to come back.
-    async fn linger(mut self, speaker: &mut Speaker) {
+    /// Keeps the membership for the session timeout, in case the client reconnects.
+    async fn linger(mut self, lease: &mut StreamLease) {
         let until = Instant::now() + self.session;
         if self.instance.is_some() && self.epoch > 0 {
             self.leave().await;
         }
         if self.instance.take().is_some() {
-            // It is away, and the coordinator expects nothing of it.
-            self.beat_at = until;
+            // A static member has left temporarily: the coordinator expects no heartbeats.
+            self.next_heartbeat = until;
         }
         while Instant::now() < until {
             tokio::select! {
-                () = speaker.replaced() => return,
-                () = tokio::time::sleep_until(self.beat_at.min(until)) => {}
+                () = lease.replaced() => return,
+                () = tokio::time::sleep_until(self.next_heartbeat.min(until)) => {}
             }
-            if self.beat_at < until && self.beat_on().await.is_err() {
+            if self.next_heartbeat < until && self.regular_heartbeat().await.is_err() {
                 return;
             }
         }

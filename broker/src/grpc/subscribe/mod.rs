@@ -1,18 +1,18 @@
-//! Subscribe: a member of a consumer group that lives in a stream of this broker, which coordinates the group.
+//! Subscribe: a consumer group member that is bound to a stream on the group's coordinator.
 //!
-//! Only the group's coordinator serves the stream: a new assignment reaches the client at once, and no second broker can fail between
-//! them. To the group it is a member like those of Kafka's newer clients.
+//! Only the coordinator serves the stream: a new assignment reaches the client at once, and no second broker
+//! can fail between them. To the group it is a member like those of Kafka's newer clients (KIP-848).
 //!
 //! | module | contents |
 //! |---|---|
 //! | [`member`] | the member: heartbeats, assignments, commits |
-//! | [`held`] | the client's partitions: assigned, revoked, released |
+//! | [`owned_partitions`] | the client's partitions: assigned, revoked, released |
 //! | [`batches`] | the response stream, which sends messages in batches |
 //! | [`streams`] | the current stream of each member, when clients reconnect |
 
 mod batches;
-mod held;
 mod member;
+mod owned_partitions;
 mod streams;
 
 use std::sync::Arc;
@@ -24,17 +24,17 @@ use vltava_proto::v1::consumer_group_server::ConsumerGroup;
 use vltava_proto::v1::subscribe_request::Action;
 use vltava_proto::v1::{ErrorAction, ErrorDetail, SubscribeRequest, SubscribeResponse};
 
-use self::batches::Batches;
+use self::batches::BatchedStream;
 use self::member::Member;
-use self::streams::Streams;
+use self::streams::MemberStreams;
 use super::caller_of;
 use crate::groups::GroupCoordinators;
 
-/// The service that members of consumer groups speak.
+/// The service for members of consumer groups.
 #[derive(Clone)]
 pub struct ConsumerGroupService {
     groups: Arc<GroupCoordinators>,
-    streams: Arc<Streams>,
+    streams: Arc<MemberStreams>,
 }
 
 impl ConsumerGroupService {
@@ -43,15 +43,16 @@ impl ConsumerGroupService {
     }
 }
 
-/// An error that ends a stream. Where a client can be a member again by subscribing anew, it says so, whatever the code says to
-/// clients of Kafka. That another process has the member's name may only mean that its end is not known yet.
-fn ended(refusal: Refusal) -> Status {
-    let begins_anew = matches!(
+/// The status that ends a stream. It says to retry if subscribing again restores the membership, whatever the
+/// code means to Kafka's clients. If another process has the member's name, its exit may just not be known
+/// yet.
+fn end_status(refusal: Refusal) -> Status {
+    let is_retriable = matches!(
         refusal.code,
         ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::UnreleasedInstanceId
     );
     let mut detail = ErrorDetail::from(refusal);
-    if begins_anew {
+    if is_retriable {
         detail.action = ErrorAction::Retry.into();
     }
     status::from_detail(detail)
@@ -59,7 +60,7 @@ fn ended(refusal: Refusal) -> Status {
 
 #[tonic::async_trait]
 impl ConsumerGroup for ConsumerGroupService {
-    type SubscribeStream = Batches<SubscribeResponse>;
+    type SubscribeStream = BatchedStream<SubscribeResponse>;
 
     async fn subscribe(
         &self,
@@ -71,13 +72,14 @@ impl ConsumerGroup for ConsumerGroupService {
         let Some(Action::Join(join)) = first else {
             return Err(status::status(ErrorCode::InvalidRequest, "the first message must say what to join"));
         };
-        let (groups, streams) = (self.groups.clone(), self.streams.clone());
-        // A task of its own: when the client goes meanwhile, the member still leaves the group as others do.
+        let groups = self.groups.clone();
+        let streams = self.streams.clone();
+        // In its own task, so that the member leaves the group normally if the client disconnects meanwhile.
         let joining = tokio::spawn(async move {
-            let (member, speaker) = Member::join(groups, &streams, caller, join).await?;
-            Ok::<_, Refusal>(member.spawn(speaker, inbound))
+            let (member, lease) = Member::join(groups, &streams, caller, join).await?;
+            Ok::<_, Refusal>(member.spawn(lease, inbound))
         });
         let joined = joining.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
-        Ok(Response::new(Batches::new(joined.map_err(ended)?)))
+        Ok(Response::new(BatchedStream::new(joined.map_err(end_status)?)))
     }
 }

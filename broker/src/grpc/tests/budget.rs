@@ -1,17 +1,17 @@
-//! Answers that nobody reads take a part of the memory that the answers to all clients share, whichever call asked for them.
+//! Unread responses count against the memory budget of all clients, whichever call requested them.
 
 use prost::Message;
 use vltava_proto::v1::*;
 
 use super::*;
 
-/// A record is so long, and there are so many: more than one answer has.
+/// The size and number of the records: more than fits into one response.
 const BYTES: usize = 900_000;
 const RECORDS: usize = 20;
 
 #[tokio::test]
-async fn answers_that_are_not_read_share_a_budget_and_give_it_back() {
-    in_time(async {
+async fn unread_responses_share_a_budget_and_release_it() {
+    with_timeout(async {
         let broker = Broker::start(Settings::default()).await;
         let mut log = log_client::LogClient::new(broker.channel.clone());
         for _ in 0..RECORDS {
@@ -21,8 +21,8 @@ async fn answers_that_are_not_read_share_a_budget_and_give_it_back() {
                 ProduceRequest { topic: ORDERS.into(), payload: Some(records), ..Default::default() };
             log.append(request).await.unwrap();
         }
-        let left = || broker.state.memory.take_for_records(usize::MAX, &mut None);
-        let all = left();
+        let available = || broker.state.memory.take_for_records(usize::MAX, &mut None);
+        let all = available();
         for format in [RecordFormat::Batches, RecordFormat::Plain] {
             let max_bytes = 16 << 20;
             let fetch =
@@ -31,16 +31,16 @@ async fn answers_that_are_not_read_share_a_budget_and_give_it_back() {
             for (method, message) in
                 [("Log/Fetch", fetch.encode_to_vec()), ("Log/Consume", consume.encode_to_vec())]
             {
-                // Each is longer than what the connection takes of a stream that nobody reads.
-                let mut answers = Vec::new();
-                while left() > all / 2 {
-                    assert!(answers.len() < 100, "{method} takes nothing of the budget");
+                // Each response is larger than the flow control window of an unread stream.
+                let mut responses = Vec::new();
+                while available() > all / 2 {
+                    assert!(responses.len() < 100, "{method} takes nothing of the budget");
                     let request = Request::new(message.clone().into());
-                    // A request that goes on would keep the stream open when its answers are dropped.
-                    answers.push(broker.call(method, request, false).await.unwrap());
+                    // An open request would keep the stream alive after its responses are dropped.
+                    responses.push(broker.call(method, request, false).await.unwrap());
                 }
-                drop(answers);
-                while left() < all {
+                drop(responses);
+                while available() < all {
                     tokio::task::yield_now().await;
                 }
             }

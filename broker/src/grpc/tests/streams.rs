@@ -1,4 +1,4 @@
-//! Streams end with the login by which they began, and are as fast as their client's quota.
+//! Streams end with their login, and are limited by their client's quota.
 
 use prost::Message;
 use tokio::time::Instant;
@@ -10,7 +10,7 @@ use vltava_security::acls;
 use vltava_security::principal::Principal;
 use vltava_security::quotas::Windows;
 
-use super::rights::{self, entry};
+use super::authorisation::{self, entry};
 use super::*;
 
 fn fetch() -> FetchRequest {
@@ -25,7 +25,7 @@ fn produce(bytes: usize) -> ProduceRequest {
 
 #[tokio::test]
 async fn a_stream_ends_with_the_login_that_began_it() {
-    in_time(async {
+    with_timeout(async {
         let session = Duration::from_millis(300);
         let super_users = [Principal::user("alice")].into();
         let acls = acls::Settings { enabled: true, super_users, ..Default::default() };
@@ -35,32 +35,33 @@ async fn a_stream_ends_with_the_login_that_began_it() {
         let join = JoinGroup { group_id: "g".into(), topics: vec![ORDERS.into()], ..Default::default() };
         let join = SubscribeRequest { action: Some(subscribe_request::Action::Join(join)) };
         let consume = ConsumeRequest { start: Some(fetch()), grant_bytes: 1 };
-        // Of each: whether the client may say more.
+        // The flag says whether the request is a stream that stays open.
         let streams = [
             ("Log/Produce", produce(1).encode_to_vec(), true),
             ("Log/Consume", consume.encode_to_vec(), true),
             ("Log/WatchMetadata", MetadataRequest::default().encode_to_vec(), false),
             ("ConsumerGroup/Subscribe", join.encode_to_vec(), true),
         ];
-        for (method, message, stays) in streams {
+        for (method, message, keep_open) in streams {
             let began = Instant::now();
             let mut request = Request::new(message.into());
             request.metadata_mut().insert("authorization", ALICE.parse().unwrap());
             let ended = async {
-                let mut answers = broker.call(method, request, stays).await.unwrap();
+                let mut responses = broker.call(method, request, keep_open).await.unwrap();
                 loop {
-                    match answers.message().await {
+                    match responses.message().await {
                         Ok(Some(_)) => {}
                         Ok(None) => panic!("{method} ends without an error"),
                         Err(status) => return status,
                     }
                 }
             };
-            let ended =
-                tokio::time::timeout(PATIENCE / 5, ended).await.unwrap_or_else(|_| panic!("{method} lasts"));
+            let ended = tokio::time::timeout(TEST_TIMEOUT / 5, ended)
+                .await
+                .unwrap_or_else(|_| panic!("{method} lasts"));
             assert_eq!(ended.code(), Code::Unauthenticated, "{method}: {ended:?}");
             assert_eq!(status::detail_of(&ended).action(), ErrorAction::Retry, "{method}: {ended:?}");
-            // The wall clock, by which a login ends, and this one may differ a little.
+            // Logins expire by the wall clock, which may differ a little from this one.
             assert!(began.elapsed() >= session / 2, "{method} ended after {:?}", began.elapsed());
         }
         broker.close().await;
@@ -70,15 +71,15 @@ async fn a_stream_ends_with_the_login_that_began_it() {
 
 #[tokio::test]
 async fn a_stream_ends_with_its_user() {
-    in_time(async {
-        let broker = rights::start().await;
+    with_timeout(async {
+        let broker = authorisation::start().await;
         broker.set_access(&[]);
         let consume = ConsumeRequest { start: Some(fetch()), grant_bytes: 1 };
         let mut request = Request::new(consume.encode_to_vec().into());
         request.metadata_mut().insert("authorization", ALICE.parse().unwrap());
-        let mut answers = broker.call("Log/Consume", request, true).await.unwrap();
+        let mut responses = broker.call("Log/Consume", request, true).await.unwrap();
         broker.set_access_without_users(&[]);
-        let ended = answers.message().await.unwrap_err();
+        let ended = responses.message().await.unwrap_err();
         assert_eq!(ended.code(), Code::Unauthenticated);
         assert!(ended.message().contains("was deleted"), "{ended:?}");
         assert_eq!(status::detail_of(&ended).action(), ErrorAction::GiveUp, "no later login succeeds");
@@ -88,20 +89,20 @@ async fn a_stream_ends_with_its_user() {
 }
 
 #[tokio::test]
-async fn a_stream_brings_nothing_more_when_its_client_may_not_read_any_more() {
-    in_time(async {
-        let broker = rights::start().await;
+async fn a_stream_ends_when_its_client_loses_the_permission_to_read() {
+    with_timeout(async {
+        let broker = authorisation::start().await;
         let orders = |operation| entry(Permission::Allow, (operation, ResourceType::Topic, ORDERS));
         broker.set_access(&[orders(Operation::Read), orders(Operation::Write)]);
         let consume = ConsumeRequest { start: Some(fetch()), grant_bytes: u64::MAX };
         let consume = Request::new(consume.encode_to_vec().into());
-        let mut answers = broker.call("Log/Consume", consume, true).await.unwrap();
+        let mut responses = broker.call("Log/Consume", consume, true).await.unwrap();
         let mut log = log_client::LogClient::new(broker.channel.clone());
         log.append(produce(1)).await.unwrap();
-        assert!(answers.message().await.unwrap().is_some());
+        assert!(responses.message().await.unwrap().is_some());
         broker.set_access(&[orders(Operation::Write)]);
         log.append(produce(1)).await.unwrap();
-        let ended = answers.message().await.unwrap_err();
+        let ended = responses.message().await.unwrap_err();
         assert_eq!(status::refusal_of(&ended).code, ErrorCode::TopicAuthorizationFailed);
         broker.close().await;
     })
@@ -109,11 +110,11 @@ async fn a_stream_brings_nothing_more_when_its_client_may_not_read_any_more() {
 }
 
 #[tokio::test]
-async fn a_stream_is_as_fast_as_its_clients_quota() {
-    in_time(async {
+async fn a_stream_is_limited_by_its_clients_quota() {
+    with_timeout(async {
         const BYTES: usize = 1_000;
         const BATCHES: u32 = 6;
-        // A second's worth of 10,000 bytes lasts for that long at least, less what may be used at once.
+        // At 10,000 bytes per second each batch takes 100 ms, less the burst that the windows allow.
         let windows = Windows { count: 2, length: Duration::from_millis(100) };
         let broker = Broker::start(Settings { quota_windows: windows, ..Settings::default() }).await;
         let everybody = QuotaEntity::Client { user: Some(None), client_id: None };
@@ -123,9 +124,10 @@ async fn a_stream_is_as_fast_as_its_clients_quota() {
         let mut log = log_client::LogClient::new(broker.channel.clone());
         let produced = async |log: &mut log_client::LogClient<Channel>| {
             let requests = tokio_stream::iter(std::iter::repeat_n(produce(BYTES), BATCHES as usize));
-            let (began, mut answers) = (Instant::now(), log.produce(requests).await.unwrap().into_inner());
-            while let Some(answer) = answers.message().await.unwrap() {
-                assert_eq!(answer.error, None);
+            let began = Instant::now();
+            let mut responses = log.produce(requests).await.unwrap().into_inner();
+            while let Some(response) = responses.message().await.unwrap() {
+                assert_eq!(response.error, None);
             }
             began.elapsed()
         };
@@ -136,15 +138,16 @@ async fn a_stream_is_as_fast_as_its_clients_quota() {
         broker.set_access(&[quota(QuotaKey::ConsumerByteRate)]);
         let start = FetchRequest { format: RecordFormat::Batches.into(), ..fetch() };
         let consume = ConsumeRequest { start: Some(start), grant_bytes: u64::MAX };
-        let (began, mut bytes) = (Instant::now(), 0);
-        let mut answers = log.consume(tokio_stream::once(consume)).await.unwrap().into_inner();
-        while let Some(answer) = answers.message().await.unwrap() {
-            bytes += answer.batches.len();
+        let began = Instant::now();
+        let mut bytes = 0;
+        let mut responses = log.consume(tokio_stream::once(consume)).await.unwrap().into_inner();
+        while let Some(response) = responses.message().await.unwrap() {
+            bytes += response.batches.len();
         }
         let took = began.elapsed();
         assert!(
             bytes >= BYTES * BATCHES as usize,
-            "a client that says no more gets all there is: {bytes} bytes"
+            "a client that has closed its side gets all available records: {bytes} bytes"
         );
         assert!(took >= least, "fetched within {took:?}");
         broker.close().await;

@@ -1,4 +1,4 @@
-//! Requests of administrators about transactions.
+//! The `TransactionAdmin` service.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use vltava_proto::v1::transaction_admin_server::TransactionAdmin;
 use vltava_proto::v1::*;
 
 use super::TransactionService;
-use crate::grpc::heard_of;
+use crate::grpc::await_metadata;
 use crate::requests::{Caller, Operation, Resource, TopicRef, may, target};
 use crate::state::BrokerState;
 use crate::transactions::{TOPIC, TransactionCoordinators, hanging, listing, markers, partitions, requests};
@@ -21,44 +21,45 @@ impl TransactionAdmin for TransactionService {
         &self,
         request: Request<ListTransactionsRequest>,
     ) -> Result<Response<ListTransactionsResponse>, Status> {
-        answer!(&self.transactions, request, listing::list)
+        unary!(&self.transactions, request, listing::list)
     }
 
     async fn describe_transaction(
         &self,
         request: Request<DescribeTransactionRequest>,
     ) -> Result<Response<DescribeTransactionResponse>, Status> {
-        answer!(&self.transactions, request, describe)
+        unary!(&self.transactions, request, describe)
     }
 
     async fn list_open_transactions(
         &self,
         request: Request<ListOpenTransactionsRequest>,
     ) -> Result<Response<ListOpenTransactionsResponse>, Status> {
-        answer!(&self.transactions, request, list_open)
+        unary!(&self.transactions, request, list_open)
     }
 
     async fn abort_transaction(
         &self,
         request: Request<AbortTransactionRequest>,
     ) -> Result<Response<AbortTransactionResponse>, Status> {
-        answer!(&self.transactions, request, abort)
+        unary!(&self.transactions, request, abort)
     }
 
     async fn abort_hanging_transaction(
         &self,
         request: Request<AbortHangingTransactionRequest>,
     ) -> Result<Response<AbortHangingTransactionResponse>, Status> {
-        answer!(&self.transactions, request, abort_hanging)
+        unary!(&self.transactions, request, abort_hanging)
     }
 }
 
-/// The error for a transactional id that may not exist: without `__transaction_state` no broker coordinates any.
+/// The error for a transactional id that may not exist: without `__transaction_state` no broker coordinates
+/// any.
 fn or_unknown(state: &BrokerState, id: &TransactionalId, refusal: Refusal) -> Refusal {
     let image = state.image();
-    let is_asked =
+    let has_reached_coordinator =
         !matches!(refusal.code, ErrorCode::NotCoordinator | ErrorCode::UnsupportedForMessageFormat);
-    if is_asked || TOPIC.find(&image).is_some() {
+    if has_reached_coordinator || TOPIC.find(&image).is_some() {
         return refusal;
     }
     state.check_current(&image).err().unwrap_or_else(|| requests::unknown(id))
@@ -73,15 +74,17 @@ async fn describe(
     let id = TransactionalId::from(request.transactional_id);
     let described = requests::describe(transactions, caller, &id).await;
     let (record, missing) = described.map_err(|refusal| or_unknown(state, &id, refusal))?;
-    let sees = |key: &&OffsetKey| may(caller, Operation::Describe, &Resource::Topic(&key.topic));
-    let named =
-        |key: &OffsetKey| NamedPartition { topic: key.topic.to_string(), partition: key.partition.get() };
+    let may_describe = |key: &&OffsetKey| may(caller, Operation::Describe, &Resource::Topic(&key.topic));
     Ok(DescribeTransactionResponse {
         transaction: Some(listing::listed(&id, &record, state.node_id, state.clock.now_ms())),
         timeout_ms: u64::try_from(record.timeout.as_millis()).unwrap_or(u64::MAX),
-        partitions: record.partitions.iter().filter(sees).map(named).collect(),
-        missing: missing.iter().filter(sees).map(named).collect(),
+        partitions: record.partitions.iter().filter(may_describe).map(named_partition).collect(),
+        missing: missing.iter().filter(may_describe).map(named_partition).collect(),
     })
+}
+
+fn named_partition(key: &OffsetKey) -> NamedPartition {
+    NamedPartition { topic: key.topic.to_string(), partition: key.partition.get() }
 }
 
 async fn list_open(
@@ -95,7 +98,7 @@ async fn list_open(
         target::is_known(&image, TopicRef::named(&at.topic), Some(PartitionIndex::new(at.partition)))
     };
     if !request.partitions.iter().all(is_known) {
-        // The client may know of it from another broker.
+        // The client may know the partition from another broker.
         state.read_index.catch_up().await;
     }
     Ok(ListOpenTransactionsResponse { partitions: partitions::list(transactions, caller, request).await })
@@ -109,7 +112,7 @@ async fn abort(
     let state = &transactions.state;
     let id = TransactionalId::from(request.transactional_id);
     let epoch = markers::epoch(request.producer_epoch)
-        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a producer's epoch is below 32,768"))?;
+        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a producer epoch must be below 32,768"))?;
     let producer = Producer { id: ProducerId::new(request.producer_id), epoch };
     let aborted = requests::abort(transactions, caller, &id, producer).await;
     aborted.map_err(|refusal| or_unknown(state, &id, refusal))?;
@@ -125,7 +128,7 @@ async fn abort_hanging(
 ) -> Result<AbortHangingTransactionResponse, Refusal> {
     let state = &transactions.state;
     let at = request.partition.clone().unwrap_or_default();
-    heard_of(state, caller, &[], &at.topic, Some(at.partition)).await;
+    await_metadata(state, caller, &[], &at.topic, Some(at.partition)).await;
     let aborted = hanging::abort(transactions, caller, request).await?;
     let change =
         format!("transaction of producer {} in partition {} aborted", aborted.producer_id, at.partition);

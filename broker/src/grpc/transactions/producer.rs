@@ -1,6 +1,7 @@
-//! Transactions of producers that speak gRPC. Any broker takes their requests, and passes on what another one coordinates.
+//! Transactions of gRPC producers. Any broker accepts their requests, and forwards them to the coordinator.
 //!
-//! Everything is decided by the functions that serve Kafka's clients: [`transactional`] and [`group_offsets`].
+//! Everything is decided by the functions that also serve Kafka's clients: [`requests`] and
+//! [`group_offsets`].
 
 use std::time::Duration;
 
@@ -24,11 +25,11 @@ use crate::state::BrokerState;
 use crate::transactions::group_offsets::{self, Transaction};
 use crate::transactions::{TransactionCoordinators, markers, requests};
 
-/// How long another broker has to answer as a coordinator.
-const ANSWER: Duration = Duration::from_secs(8);
+/// How long to wait for a coordinator on another broker.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// After which time a transaction is aborted, unless the producer says otherwise: Kafka's `transaction.timeout.ms`.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// The default of Kafka's `transaction.timeout.ms`.
+const TRANSACTION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
 #[tonic::async_trait]
 impl TransactionalProducer for TransactionService {
@@ -37,8 +38,8 @@ impl TransactionalProducer for TransactionService {
         request: Request<InitTransactionsRequest>,
     ) -> Result<Response<InitTransactionsResponse>, Status> {
         let caller = caller_of(&request);
-        let begun = init(&self.transactions, &caller, request.into_inner()).await;
-        begun.map(Response::new).map_err(|refusal| errors::status(refusal, &[]))
+        let result = init(&self.transactions, &caller, request.into_inner()).await;
+        result.map(Response::new).map_err(|refusal| errors::status(refusal, &[]))
     }
 
     async fn send_offsets(
@@ -47,7 +48,7 @@ impl TransactionalProducer for TransactionService {
     ) -> Result<Response<SendOffsetsResponse>, Status> {
         let caller = caller_of(&request);
         let sent = offsets(&self.transactions, &caller, request.into_inner()).await;
-        sent.map(Response::new).map_err(|refusal| errors::status(refusal, errors::BREAK))
+        sent.map(Response::new).map_err(|refusal| errors::status(refusal, errors::ABORT_TRANSACTION))
     }
 
     async fn finish_transaction(
@@ -55,15 +56,15 @@ impl TransactionalProducer for TransactionService {
         request: Request<FinishTransactionRequest>,
     ) -> Result<Response<FinishTransactionResponse>, Status> {
         let caller = caller_of(&request);
-        // An abort that is refused alike comes too late: the transaction was committed.
+        // An abort with the same error came too late: the transaction was committed.
         let aborts: &[_] = if request.get_ref().commit { errors::NOTHING_TO_COMMIT } else { &[] };
         let finished = finish(&self.transactions, &caller, request.into_inner()).await;
         finished.map(Response::new).map_err(|refusal| errors::status(refusal, aborts))
     }
 }
 
-/// The other broker that coordinates a transactional id; `None` when this one does.
-async fn elsewhere(
+/// The coordinator of a transactional id; `None` if it is this broker.
+async fn remote_coordinator(
     transactions: &TransactionCoordinators,
     caller: &Caller,
     id: &TransactionalId,
@@ -74,7 +75,6 @@ async fn elsewhere(
     Ok(Some(coordinator).filter(|node| *node != state.node_id))
 }
 
-/// Passes a request on to a coordinator, and returns its answer.
 async fn forward<T, F>(
     state: &BrokerState,
     coordinator: NodeId,
@@ -83,7 +83,10 @@ async fn forward<T, F>(
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
-    state.peers.ask(coordinator, ANSWER, |channel| request(TransactionPeerClient::new(channel))).await
+    state
+        .peers
+        .ask(coordinator, FORWARD_TIMEOUT, |channel| request(TransactionPeerClient::new(channel)))
+        .await
 }
 
 async fn init(
@@ -92,14 +95,14 @@ async fn init(
     request: InitTransactionsRequest,
 ) -> Result<InitTransactionsResponse, Refusal> {
     let state = &transactions.state;
-    match elsewhere(transactions, caller, &(*request.transactional_id).into()).await? {
-        None => init_here(transactions, caller, request).await,
+    match remote_coordinator(transactions, caller, &(*request.transactional_id).into()).await? {
+        None => init_local(transactions, caller, request).await,
         Some(node) => forward(state, node, async |mut peer| peer.forward_init(request).await).await,
     }
 }
 
-/// Begins as a producer whose transactions are coordinated here.
-pub(super) async fn init_here(
+/// Initialises a producer whose transactions this broker coordinates.
+pub(super) async fn init_local(
     transactions: &TransactionCoordinators,
     caller: &Caller,
     request: InitTransactionsRequest,
@@ -107,7 +110,7 @@ pub(super) async fn init_here(
     let state = &transactions.state;
     let id = TransactionalId::from(request.transactional_id);
     let timeout = match request.transaction_timeout_ms {
-        0 => TIMEOUT.min(state.options.transactions.settings.timeout_max),
+        0 => TRANSACTION_TIMEOUT_DEFAULT.min(state.options.transactions.settings.timeout_max),
         ms => Duration::from_millis(ms.into()),
     };
     let init = coordinator::Request::Init(Init { timeout, current: None });
@@ -122,14 +125,14 @@ async fn finish(
 ) -> Result<FinishTransactionResponse, Refusal> {
     let state = &transactions.state;
     let (id, _) = producer(request.producer.as_ref())?;
-    match elsewhere(transactions, caller, &id).await? {
-        None => finish_here(transactions, caller, request).await,
+    match remote_coordinator(transactions, caller, &id).await? {
+        None => finish_local(transactions, caller, request).await,
         Some(node) => forward(state, node, async |mut peer| peer.forward_finish(request).await).await,
     }
 }
 
-/// Ends a transaction that is coordinated here.
-pub(super) async fn finish_here(
+/// Ends a transaction that this broker coordinates.
+pub(super) async fn finish_local(
     transactions: &TransactionCoordinators,
     caller: &Caller,
     request: FinishTransactionRequest,
@@ -151,18 +154,18 @@ async fn offsets(
     membership::check_level(state)?;
     let group = GroupId::from(&*request.group_id);
     authorise(caller, Operation::Read, &Resource::Group(group.as_str()))?;
-    for asked in &request.partitions {
-        authorise(caller, Operation::Read, &Resource::Topic(&asked.topic))?;
+    for requested in &request.partitions {
+        authorise(caller, Operation::Read, &Resource::Topic(&requested.topic))?;
     }
     let coordinator = groups::coordinator(state, caller, &group).await?;
     if coordinator == state.node_id {
-        return offsets_here(transactions, caller, request).await;
+        return commit_offsets_local(transactions, caller, request).await;
     }
     forward(state, coordinator, async |mut peer| peer.forward_offsets(request).await).await
 }
 
-/// Takes offsets of a group that is coordinated here.
-pub(super) async fn offsets_here(
+/// Commits offsets, in a transaction, for a group that this broker coordinates.
+pub(super) async fn commit_offsets_local(
     transactions: &TransactionCoordinators,
     caller: &Caller,
     request: SendOffsetsRequest,
@@ -170,9 +173,9 @@ pub(super) async fn offsets_here(
     let state = &transactions.state;
     let (id, producer) = producer(request.producer.as_ref())?;
     let member_epoch = i32::try_from(request.member_epoch)
-        .map_err(|_| Refusal::new(ErrorCode::InvalidRequest, "a member's epoch is below 2^31"))?;
+        .map_err(|_| Refusal::new(ErrorCode::InvalidRequest, "a member epoch must be below 2^31"))?;
     let (member, generation) = match request.member_id {
-        // With an epoch that none has, it is refused while the group has members.
+        // No member has this epoch, so the commit is refused while the group has members.
         none if none.is_empty() => (None, -1),
         id => (Some(id.into()), member_epoch),
     };
@@ -181,39 +184,40 @@ pub(super) async fn offsets_here(
         instance: None,
         generation: Some(generation),
         retention: None,
-        offsets: named(state, caller, request.partitions).await?,
+        offsets: resolve_offsets(state, caller, request.partitions).await?,
     };
-    let (group, by) = (request.group_id.into(), Transaction { id, producer, version: Version::V2 });
-    let taken = group_offsets::commit(transactions, caller, &group, &by, commit).await?;
-    let refused = |code| Refusal::new(code, format!("group '{group}' takes not all of these offsets"));
-    taken.into_iter().collect::<Result<(), _>>().map_err(refused)?;
+    let group = request.group_id.into();
+    let transaction = Transaction { id, producer, version: Version::V2 };
+    let results = group_offsets::commit(transactions, caller, &group, &transaction, commit).await?;
+    let refused = |code| Refusal::new(code, format!("group '{group}' rejected some of these offsets"));
+    results.into_iter().collect::<Result<(), _>>().map_err(refused)?;
     Ok(SendOffsetsResponse {})
 }
 
-/// Finds the partitions of offsets.
-async fn named(
+/// Resolves the partitions of the offsets.
+async fn resolve_offsets(
     state: &BrokerState,
     caller: &Caller,
     partitions: Vec<OffsetCommit>,
 ) -> Result<Vec<CommitOffset>, Refusal> {
     let mut image = state.image();
-    let index = |asked: &OffsetCommit| PartitionIndex::new(asked.partition);
+    let index = |requested: &OffsetCommit| PartitionIndex::new(requested.partition);
     if !partitions
         .iter()
-        .all(|asked| target::is_known(&image, TopicRef::named(&asked.topic), Some(index(asked))))
+        .all(|requested| target::is_known(&image, TopicRef::named(&requested.topic), Some(index(requested))))
     {
-        // The client may know of it from another broker.
+        // The client may know the partition from another broker.
         state.read_index.catch_up().await;
         image = state.image();
     }
-    let offset = |asked: OffsetCommit| {
-        let topic = target::topic(state, &image, caller, Operation::Read, TopicRef::named(&asked.topic))?;
-        let key = OffsetKey { topic: topic.name.clone(), partition: index(&asked) };
+    let offset = |requested: OffsetCommit| {
+        let topic = target::topic(state, &image, caller, Operation::Read, TopicRef::named(&requested.topic))?;
+        let key = OffsetKey { topic: topic.name.clone(), partition: index(&requested) };
         if image.partition(topic.name_partition(key.partition)).is_none() {
             let what = format!("topic '{}' has no partition {}", key.topic, key.partition);
             return Err(state.missing(&image, ErrorCode::UnknownTopicOrPartition, what));
         }
-        let offset = Offset::new(asked.offset);
+        let offset = Offset::new(requested.offset);
         if offset > Offset::MAX {
             return Err(Refusal::new(ErrorCode::InvalidRequest, "there is no such offset"));
         }
@@ -222,7 +226,7 @@ async fn named(
             topic_id: Some(topic.id),
             offset: Some(offset),
             leader_epoch: None,
-            metadata: asked.metadata.into(),
+            metadata: requested.metadata.into(),
         })
     };
     partitions.into_iter().map(offset).collect()
@@ -230,12 +234,15 @@ async fn named(
 
 /// The producer that a message names.
 fn producer(identity: Option<&ProducerIdentity>) -> Result<(TransactionalId, Producer), Refusal> {
-    let invalid = |why: &str| Refusal::new(ErrorCode::InvalidRequest, why);
     let identity = identity
         .ok_or_else(|| invalid("the request names no producer: send what InitTransactions has returned"))?;
     let epoch = markers::epoch(identity.producer_epoch)
-        .ok_or_else(|| invalid("a producer's epoch is below 32,768"))?;
+        .ok_or_else(|| invalid("a producer epoch must be below 32,768"))?;
     Ok(((*identity.transactional_id).into(), Producer { id: ProducerId::new(identity.producer_id), epoch }))
+}
+
+fn invalid(why: &str) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, why)
 }
 
 fn identity(id: &TransactionalId, producer: Producer) -> ProducerIdentity {

@@ -1,6 +1,7 @@
-//! A member's stream, from the first message to its end and the time that a client has to come back.
+//! A member's stream, from the first message to its end, and the time in which the client may reconnect.
 //!
-//! A client that reads its stream slowly is not listened to meanwhile, which slows it down. The member's heartbeats go on.
+//! A client that reads its stream slowly is not read from either, which applies backpressure. The member's
+//! heartbeats continue.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,51 +12,51 @@ use vltava_model::{ErrorClass, ErrorCode, Refusal};
 use vltava_proto::v1::subscribe_request::Action;
 use vltava_proto::v1::{SubscribeRequest, SubscribeResponse};
 
-use super::commits::{TOGETHER, TOGETHER_BYTES, size};
-use super::{Member, RETRY, invalid};
+use super::commits::{COMMIT_BATCH_BYTES, COMMIT_BATCH_MAX, size};
+use super::{Member, RETRY_BACKOFF, invalid};
 use crate::groups::requests as groups;
 use crate::grpc::login;
 use crate::grpc::subscribe::batches::Batch;
-use crate::grpc::subscribe::ended;
-use crate::grpc::subscribe::streams::Speaker;
+use crate::grpc::subscribe::end_status;
+use crate::grpc::subscribe::streams::StreamLease;
 
-/// Messages that may wait for a client; it is not listened to while there are more.
-const WAITING: usize = 16;
+/// The client's messages are not read while this many wait to be sent to it.
+const OUTBOX_MAX: usize = 16;
 
 /// Why a stream ends.
-enum End {
+enum StreamEnd {
     /// The client left the group.
     Left,
-    /// The client has closed its side. It still gets the messages that wait, and may come back.
-    Silent,
-    /// The connection broke, and the client may come back.
-    Gone,
+    /// The client has closed its side. It still gets the pending messages, and may reconnect.
+    InputClosed,
+    /// The connection broke; the client may reconnect.
+    Disconnected,
     /// The client has reconnected on another stream.
     Replaced,
-    /// The login has ended, and the client may come back with another.
+    /// The login has end_status; the client may reconnect with a new one.
     LoggedOut(Status),
-    /// The member can't go on here.
+    /// The member can't continue on this broker.
     Refused(Refusal),
 }
 
-impl From<Refusal> for End {
+impl From<Refusal> for StreamEnd {
     fn from(refusal: Refusal) -> Self {
         Self::Refused(refusal)
     }
 }
 
 impl Member {
-    /// Serves the client for as long as it is there.
+    /// Serves the client until its stream ends.
     pub fn spawn(
         mut self,
-        mut speaker: Speaker,
+        mut lease: StreamLease,
         inbound: Streaming<SubscribeRequest>,
     ) -> mpsc::Receiver<Batch<SubscribeResponse>> {
         let (out, responses) = mpsc::channel(1);
         tokio::spawn(async move {
-            let end = self.serve(&mut speaker, inbound, &out).await;
+            let end = self.serve(&mut lease, inbound, &out).await;
             match end {
-                End::Left => {
+                StreamEnd::Left => {
                     self.leave().await;
                     self.flush(&out).await;
                     drop(out);
@@ -63,43 +64,44 @@ impl Member {
                         return;
                     }
                 }
-                End::Silent => {
+                StreamEnd::InputClosed => {
                     self.flush(&out).await;
                     drop(out);
                 }
-                End::Gone => drop(out),
-                End::Replaced => {
+                StreamEnd::Disconnected => drop(out),
+                StreamEnd::Replaced => {
                     let message = "the member has subscribed by another stream";
-                    let _ = out.send(Err(ended(Refusal::new(ErrorCode::FencedInstanceId, message)))).await;
+                    let _ =
+                        out.send(Err(end_status(Refusal::new(ErrorCode::FencedInstanceId, message)))).await;
                     return;
                 }
-                End::LoggedOut(over) => {
-                    let _ = out.send(Err(over)).await;
+                StreamEnd::LoggedOut(status) => {
+                    let _ = out.send(Err(status)).await;
                     drop(out);
                 }
-                End::Refused(refusal) => {
-                    let is_over = !matches!(refusal.code, ErrorCode::InvalidRequest);
-                    let refusal = self.explained(refusal).await;
-                    // Nobody may be listening any more.
-                    let _ = out.send(Err(ended(refusal))).await;
+                StreamEnd::Refused(refusal) => {
+                    let is_final = !matches!(refusal.code, ErrorCode::InvalidRequest);
+                    let refusal = self.with_new_coordinator(refusal).await;
+                    // The client may have disconnected.
+                    let _ = out.send(Err(end_status(refusal))).await;
                     drop(out);
-                    if is_over {
+                    if is_final {
                         return;
                     }
                 }
             }
-            self.linger(&mut speaker).await;
+            self.linger(&mut lease).await;
         });
         responses
     }
 
     /// Sends the client the remaining messages, if it is still connected.
     async fn flush(&mut self, out: &mpsc::Sender<Batch<SubscribeResponse>>) {
-        let _ = out.send(Ok(std::mem::take(&mut self.told))).await;
+        let _ = out.send(Ok(std::mem::take(&mut self.outbox))).await;
     }
 
     /// Names the new coordinator when the group has moved.
-    async fn explained(&self, refusal: Refusal) -> Refusal {
+    async fn with_new_coordinator(&self, refusal: Refusal) -> Refusal {
         if refusal.code != ErrorCode::NotCoordinator {
             return refusal;
         }
@@ -109,50 +111,50 @@ impl Member {
 
     async fn serve(
         &mut self,
-        speaker: &mut Speaker,
+        lease: &mut StreamLease,
         mut inbound: Streaming<SubscribeRequest>,
         out: &mpsc::Sender<Batch<SubscribeResponse>>,
-    ) -> End {
-        // Read with others, and to be done after them.
+    ) -> StreamEnd {
+        // A message that was read behind a batch of commits, to be handled next.
         let mut next = None;
         let mut changed = self.changed();
         let caller = self.caller.clone();
         let mut logged_out = std::pin::pin!(login::end(&caller));
         loop {
             // Commits that still wait on this stream may be older than those on the new one.
-            if speaker.is_replaced() {
-                return End::Replaced;
+            if lease.is_replaced() {
+                return StreamEnd::Replaced;
             }
-            if let Some(said) = next.take() {
-                match self.act(said, &mut inbound, &mut next).await {
+            if let Some(message) = next.take() {
+                match self.handle_message(message, &mut inbound, &mut next).await {
                     Ok(()) => continue,
                     Err(end) => return end,
                 }
             }
-            let beats = tokio::select! {
-                () = speaker.replaced() => return End::Replaced,
-                over = &mut logged_out => return End::LoggedOut(over),
-                permit = out.reserve(), if !self.told.is_empty() => match permit {
+            let is_heartbeat_due = tokio::select! {
+                () = lease.replaced() => return StreamEnd::Replaced,
+                status = &mut logged_out => return StreamEnd::LoggedOut(status),
+                permit = out.reserve(), if !self.outbox.is_empty() => match permit {
                     Ok(permit) => {
-                        permit.send(Ok(std::mem::take(&mut self.told)));
+                        permit.send(Ok(std::mem::take(&mut self.outbox)));
                         false
                     }
-                    Err(_) => return End::Gone,
+                    Err(_) => return StreamEnd::Disconnected,
                 },
-                said = inbound.message(), if self.told.len() < WAITING => match said {
-                    Ok(Some(said)) => {
-                        next = Some(said);
+                message = inbound.message(), if self.outbox.len() < OUTBOX_MAX => match message {
+                    Ok(Some(message)) => {
+                        next = Some(message);
                         false
                     }
-                    Ok(None) => return End::Silent,
-                    Err(_) => return End::Gone,
+                    Ok(None) => return StreamEnd::InputClosed,
+                    Err(_) => return StreamEnd::Disconnected,
                 },
-                // Whatever it says, the next heartbeat brings it.
+                // The next heartbeat fetches whatever has changed.
                 _ = &mut changed => true,
-                () = tokio::time::sleep_until(self.beat_at) => true,
+                () = tokio::time::sleep_until(self.next_heartbeat) => true,
             };
-            if beats {
-                if let Err(refusal) = self.beat_on().await {
+            if is_heartbeat_due {
+                if let Err(refusal) = self.regular_heartbeat().await {
                     return refusal.into();
                 }
                 changed = self.changed();
@@ -160,33 +162,37 @@ impl Member {
         }
     }
 
-    /// Waits until the coordinator has news for the member.
+    /// Waits until the coordinator has a change for the member.
     fn changed(&self) -> Pin<Box<dyn Future<Output = Result<(), Refusal>> + Send>> {
-        let (groups, caller) = (self.groups.clone(), self.caller.clone());
-        let (group, id) = (self.group.clone(), self.id.clone());
+        let groups = self.groups.clone();
+        let caller = self.caller.clone();
+        let group = self.group.clone();
+        let id = self.id.clone();
         Box::pin(async move {
             let changed = groups::changed(&groups, &caller, &group, &id).await;
             if changed.as_ref().is_err_and(|refusal| refusal.code.class() != ErrorClass::GiveUp) {
-                // It is loading, or about to be another broker's.
-                tokio::time::sleep(RETRY).await;
+                // The coordinator is loading, or about to move to another broker.
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
             changed
         })
     }
 
-    /// Handles a message of the client. Commits that have arrived behind it are stored together with it; `next` is the first other message.
-    async fn act(
+    /// Handles a message of the client. Commits that have arrived behind it are stored together with it;
+    /// `next` is the first other message.
+    async fn handle_message(
         &mut self,
-        said: SubscribeRequest,
+        message: SubscribeRequest,
         inbound: &mut Streaming<SubscribeRequest>,
         next: &mut Option<SubscribeRequest>,
-    ) -> Result<(), End> {
-        match said.action {
+    ) -> Result<(), StreamEnd> {
+        match message.action {
             Some(Action::Commit(first)) => {
-                let (mut commits, mut bytes) = (vec![first], 0);
-                while commits.len() < TOGETHER && bytes < TOGETHER_BYTES {
+                let mut commits = vec![first];
+                let mut bytes = 0;
+                while commits.len() < COMMIT_BATCH_MAX && bytes < COMMIT_BATCH_BYTES {
                     bytes += commits.last().map_or(0, size);
-                    match heard(inbound).await {
+                    match try_receive(inbound).await {
                         Some(SubscribeRequest { action: Some(Action::Commit(more)) }) => commits.push(more),
                         other => {
                             *next = other;
@@ -194,15 +200,15 @@ impl Member {
                         }
                     }
                 }
-                self.commit(commits).await.map_err(End::from)
+                self.commit(commits).await.map_err(StreamEnd::from)
             }
             Some(Action::Release(released)) => {
-                if self.held.release(&released.partitions) {
-                    self.beat_on().await?;
+                if self.partitions.release(&released.partitions) {
+                    self.regular_heartbeat().await?;
                 }
                 Ok(())
             }
-            Some(Action::Leave(_)) => Err(End::Left),
+            Some(Action::Leave(_)) => Err(StreamEnd::Left),
             Some(Action::Join(_)) => Err(invalid("a stream joins once, with its first message").into()),
             None => Err(invalid("the message has no action that this broker knows").into()),
         }
@@ -210,11 +216,11 @@ impl Member {
 }
 
 /// The client's next message, if it has arrived.
-async fn heard(inbound: &mut Streaming<SubscribeRequest>) -> Option<SubscribeRequest> {
+async fn try_receive(inbound: &mut Streaming<SubscribeRequest>) -> Option<SubscribeRequest> {
     tokio::select! {
         biased;
         // The next read finds the end of the stream, too.
-        said = inbound.message() => said.ok().flatten(),
+        message = inbound.message() => message.ok().flatten(),
         () = std::future::ready(()) => None,
     }
 }

@@ -1,4 +1,4 @@
-//! A member whose coordinator is the test: it answers and refuses requests as it likes.
+//! A member whose coordinator is played by the test, which accepts or refuses each request.
 
 use std::collections::VecDeque;
 
@@ -16,9 +16,10 @@ use crate::groups::topic::OFFSETS;
 use crate::state::BrokerState;
 use crate::testing;
 
-/// A cluster with a topic, and one for groups that this broker leads.
+/// A cluster with one topic, and the offsets topic, which this broker leads.
 fn image() -> (Image, TopicPartition) {
-    let (groups, read) = (TopicId::new(1), TopicId::new(2));
+    let groups = TopicId::new(1);
+    let read = TopicId::new(2);
     let first = |topic| TopicPartition::new(topic, PartitionIndex::new(0));
     let alone = testing::alone();
     let mut image = Image::empty();
@@ -38,7 +39,9 @@ fn image() -> (Image, TopicPartition) {
 async fn coordinate(state: Arc<BrokerState>, mut queue: mpsc::Receiver<Job>, mut refused: VecDeque<usize>) {
     let mut groups = Coordinator::new(Arc::default());
     groups.see(Seen::new(&state.image(), &state.options.groups));
-    let (mut number, mut waiting, mut told_at) = (0, Waiting::default(), Time::default());
+    let mut number = 0;
+    let mut waiting = Waiting::default();
+    let mut told_at = Time::default();
     while let Some(job) = queue.recv().await {
         number += 1;
         if refused.pop_front_if(|next| *next == number).is_some() {
@@ -48,8 +51,11 @@ async fn coordinate(state: Arc<BrokerState>, mut queue: mpsc::Receiver<Job>, mut
         let mut random = rand::random;
         let context = Context { now: Time::default(), wall_ms: 0, random: &mut random, members: 0 };
         let mut output = Output::default();
-        let (groups, waiting, told_at) = (&mut groups, &mut waiting, &mut told_at);
-        let (output, markers) = (&mut output, &mut Vec::new());
+        let groups = &mut groups;
+        let waiting = &mut waiting;
+        let told_at = &mut told_at;
+        let output = &mut output;
+        let markers = &mut Vec::new();
         let settle = job.run(&mut Turn { groups, context, output, waiting, markers, told_at });
         settle.into_iter().for_each(|settle| settle(Ok(())));
     }
@@ -62,17 +68,17 @@ async fn a_member_whose_offsets_can_not_be_read_gets_its_partitions_a_little_lat
     state.image.store(Arc::new(image));
     let groups = Arc::new(GroupCoordinators::new(state.clone()));
     let queue = groups.hosts.coordinate(partition);
-    // It is looked for, joins, and wants to know where to begin.
+    // The requests: look up the member, join, fetch the committed offsets.
     tokio::spawn(coordinate(state.clone(), queue, [3].into()));
     let join = JoinGroup { group_id: "g".into(), topics: vec!["t".into()], ..JoinGroup::default() };
     let joined = Member::join(groups, &Arc::default(), Caller::node(), join).await;
-    let (mut member, _speaker) = joined.unwrap_or_else(|refusal| panic!("it has joined: {refusal}"));
-    assert!(matches!(member.told[..], [SubscribeResponse { event: Some(Event::Joined(_)) }]));
-    assert!(member.beat_at <= Instant::now() + RETRY);
+    let (mut member, _lease) = joined.unwrap_or_else(|refusal| panic!("it has joined: {refusal}"));
+    assert!(matches!(member.outbox[..], [SubscribeResponse { event: Some(Event::Joined(_)) }]));
+    assert!(member.next_heartbeat <= Instant::now() + RETRY_BACKOFF);
 
-    member.beat_on().await.unwrap();
-    let Some(SubscribeResponse { event: Some(Event::Assigned(assigned)) }) = member.told.last() else {
-        panic!("{:?}", member.told);
+    member.regular_heartbeat().await.unwrap();
+    let Some(SubscribeResponse { event: Some(Event::Assigned(assigned)) }) = member.outbox.last() else {
+        panic!("{:?}", member.outbox);
     };
     assert_eq!(assigned.partitions.len(), 1);
 }

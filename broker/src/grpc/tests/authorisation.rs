@@ -1,5 +1,6 @@
-//! The table of all gRPC methods with the rights that each needs: it is refused without any entry, without one of its rights, where one is
-//! denied, and to those who may only describe what it is about; and answered with all of them. What is refused has no effect.
+//! A table of all gRPC methods with the permissions that each needs. A method is refused without any ACL,
+//! when one permission is missing or denied, and with Describe in its place; it succeeds with all of them. A
+//! refused call has no effect.
 
 use std::collections::BTreeSet;
 
@@ -17,24 +18,25 @@ use vltava_security::principal::Principal;
 use super::*;
 
 /// Services that only controllers have.
-const ELSEWHERE: [&str; 2] = ["Controller", "Raft"];
+const CONTROLLER_SERVICES: [&str; 2] = ["Controller", "Raft"];
 
 /// A group with a [`Member`].
 const READERS: &str = "readers";
 
-pub(super) type Right = (Operation, ResourceType, &'static str);
+pub(super) type Grant = (Operation, ResourceType, &'static str);
 
-/// A request with the rights that it needs. A method that may be allowed in several ways has a row for each.
+/// A request and the permissions that it needs. A method that may be allowed in several ways has a row for
+/// each.
 struct Row {
     method: &'static str,
-    rights: Vec<Right>,
+    grants: Vec<Grant>,
     request: Bytes,
-    /// What the answer leaves out without the rights, where it is no refusal.
+    /// Text that the response omits without the permissions, for methods that filter instead of refusing.
     shows: Option<&'static str>,
 }
 
-fn row(method: &'static str, rights: impl Into<Vec<Right>>, request: impl Message) -> Row {
-    Row { method, rights: rights.into(), request: request.encode_to_vec().into(), shows: None }
+fn row(method: &'static str, grants: impl Into<Vec<Grant>>, request: impl Message) -> Row {
+    Row { method, grants: grants.into(), request: request.encode_to_vec().into(), shows: None }
 }
 
 impl Row {
@@ -43,19 +45,19 @@ impl Row {
     }
 }
 
-const fn cluster(operation: Operation) -> Right {
+const fn cluster(operation: Operation) -> Grant {
     (operation, ResourceType::Cluster, CLUSTER)
 }
 
-const fn orders(operation: Operation) -> Right {
+const fn orders(operation: Operation) -> Grant {
     (operation, ResourceType::Topic, ORDERS)
 }
 
-const fn workers(operation: Operation) -> Right {
+const fn workers(operation: Operation) -> Grant {
     (operation, ResourceType::Group, WORKERS)
 }
 
-const fn payer(operation: Operation) -> Right {
+const fn payer(operation: Operation) -> Grant {
     (operation, ResourceType::TransactionalId, PAYER)
 }
 
@@ -63,9 +65,9 @@ fn partition() -> NamedPartition {
     NamedPartition { topic: ORDERS.into(), partition: 0 }
 }
 
-fn of_access() -> Vec<Row> {
+fn access_rows() -> Vec<Row> {
     use Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
-    let asked = CheckAccessRequest {
+    let check = CheckAccessRequest {
         principal: "User:alice".into(),
         operation: AclOperation::Read.into(),
         resource: AclResource::Topic.into(),
@@ -76,7 +78,7 @@ fn of_access() -> Vec<Row> {
         row("Access/DescribeAcls", [cluster(Describe)], DescribeAclsRequest::default()),
         row("Access/CreateAcls", [cluster(Alter)], CreateAclsRequest::default()),
         row("Access/DeleteAcls", [cluster(Alter)], DeleteAclsRequest::default()),
-        row("Access/CheckAccess", [cluster(Describe)], asked),
+        row("Access/CheckAccess", [cluster(Describe)], check),
         row("Access/DescribeUsers", [cluster(Describe)], DescribeUsersRequest::default()),
         row("Access/AlterUsers", [cluster(Alter)], AlterUsersRequest::default()),
         row("Access/DescribeQuotas", [cluster(DescribeConfigs)], DescribeQuotasRequest {}),
@@ -84,7 +86,7 @@ fn of_access() -> Vec<Row> {
     ]
 }
 
-fn of_topics() -> Vec<Row> {
+fn topic_rows() -> Vec<Row> {
     use Operation::{Alter, Create, Delete, Describe};
     let topics = vec![NewTopic { name: "new".into(), ..Default::default() }];
     let create = CreateTopicsRequest { topics, ..Default::default() };
@@ -108,7 +110,7 @@ fn of_topics() -> Vec<Row> {
     ]
 }
 
-fn of_cluster() -> Vec<Row> {
+fn cluster_rows() -> Vec<Row> {
     use Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
     let target =
         |resource: ConfigResource, name: &str| ConfigTarget { resource: resource.into(), name: name.into() };
@@ -139,7 +141,7 @@ fn of_cluster() -> Vec<Row> {
     ]
 }
 
-fn of_log(producer: &ProducerIdentity) -> Vec<Row> {
+fn log_rows(producer: &ProducerIdentity) -> Vec<Row> {
     use Operation::{Describe, IdempotentWrite, Read, Write};
     let mut records: PlainRecords = [Record::default()].into_iter().collect();
     let produce = |records: &PlainRecords, transactional_id: &str| ProduceRequest {
@@ -172,15 +174,16 @@ fn of_log(producer: &ProducerIdentity) -> Vec<Row> {
     ]
 }
 
-fn of_groups() -> Vec<Row> {
+fn group_rows() -> Vec<Row> {
     use Operation::{Delete, Describe, Read};
     let group_id = || WORKERS.to_owned();
     let describe = DescribeGroupRequest { group_id: group_id() };
     let partitions = vec![NewGroupOffset { topic: ORDERS.into(), partition: 0, to: None }];
     let alter = AlterGroupOffsetsRequest { group_id: group_id(), partitions, validate_only: true };
-    let forget = DeleteGroupOffsetsRequest { group_id: group_id(), partitions: vec![partition()] };
+    let delete = DeleteGroupOffsetsRequest { group_id: group_id(), partitions: vec![partition()] };
     let join = |group: &str, member: &str| {
-        let (group_id, member_id) = (group.to_owned(), member.to_owned());
+        let group_id = group.to_owned();
+        let member_id = member.to_owned();
         let join = JoinGroup { group_id, member_id, topics: vec![ORDERS.into()], ..Default::default() };
         SubscribeRequest { action: Some(Action::Join(join)) }
     };
@@ -192,12 +195,12 @@ fn of_groups() -> Vec<Row> {
         row("GroupAdmin/AlterGroupOffsets", [workers(Read), orders(Read)], alter),
         row("ConsumerGroup/Subscribe", [workers(Read), orders(Describe)], join(WORKERS, "")),
         row("ConsumerGroup/Subscribe", [readers, orders(Describe)], join(READERS, Member::ID)),
-        row("GroupAdmin/DeleteGroupOffsets", [workers(Delete), orders(Read)], forget),
+        row("GroupAdmin/DeleteGroupOffsets", [workers(Delete), orders(Read)], delete),
         row("GroupAdmin/DeleteGroup", [workers(Delete)], DeleteGroupRequest { group_id: group_id() }),
     ]
 }
 
-fn of_transactions(producer: &ProducerIdentity) -> Vec<Row> {
+fn transaction_rows(producer: &ProducerIdentity) -> Vec<Row> {
     use Operation::{Alter, Describe, Read, Write};
     let transactional_id = || PAYER.to_owned();
     let describe = DescribeTransactionRequest { transactional_id: transactional_id() };
@@ -226,7 +229,7 @@ fn of_transactions(producer: &ProducerIdentity) -> Vec<Row> {
     ]
 }
 
-fn of_nodes() -> Vec<Row> {
+fn peer_rows() -> Vec<Row> {
     let node = || [cluster(Operation::ClusterAction)];
     vec![
         row("Replica/Replicate", node(), FollowerMessage::default()),
@@ -241,8 +244,8 @@ fn of_nodes() -> Vec<Row> {
     ]
 }
 
-/// An entry of the access control lists for those who have not logged in.
-pub(super) fn entry(permission: Permission, (operation, resource, name): Right) -> MetadataRecord {
+/// An ACL for the anonymous principal.
+pub(super) fn entry(permission: Permission, (operation, resource, name): Grant) -> MetadataRecord {
     record::acl(&Acl {
         resource,
         pattern: PatternType::Literal,
@@ -254,10 +257,10 @@ pub(super) fn entry(permission: Permission, (operation, resource, name): Right) 
     })
 }
 
-/// The only member of [`READERS`], whom no refused request may disturb.
+/// The only member of [`READERS`], which no refused request may disturb.
 struct Member {
     requests: tokio::sync::mpsc::Sender<SubscribeRequest>,
-    answers: Streaming<SubscribeResponse>,
+    responses: Streaming<SubscribeResponse>,
 }
 
 impl Member {
@@ -275,17 +278,17 @@ impl Member {
         requests.try_send(SubscribeRequest { action: Some(Action::Join(join)) }).unwrap();
         let mut request = Request::new(tokio_stream::wrappers::ReceiverStream::new(stream));
         request.metadata_mut().insert("authorization", ALICE.parse().unwrap());
-        let answers = ConsumerGroupClient::new(broker.channel.clone()).subscribe(request).await;
-        let mut member = Self { requests, answers: answers.unwrap().into_inner() };
+        let responses = ConsumerGroupClient::new(broker.channel.clone()).subscribe(request).await;
+        let mut member = Self { requests, responses: responses.unwrap().into_inner() };
         while !matches!(member.next().await, Ok(Event::Assigned(_))) {}
         member
     }
 
     async fn next(&mut self) -> Result<Event, Status> {
-        Ok(self.answers.message().await?.and_then(|answer| answer.event).expect("its stream goes on"))
+        Ok(self.responses.message().await?.and_then(|response| response.event).expect("its stream goes on"))
     }
 
-    /// Fails when somebody else has taken over its place in the group.
+    /// Fails if another stream has taken over its membership.
     async fn commit(&mut self) -> Result<(), Status> {
         let partitions = vec![OffsetCommit { topic: ORDERS.into(), ..Default::default() }];
         let commit = Action::Commit(CommitOffsets { partitions, ..Default::default() });
@@ -293,7 +296,7 @@ impl Member {
         let _ = self.requests.send(SubscribeRequest { action: Some(commit) }).await;
         match self.next().await? {
             Event::Committed(OffsetsCommitted { partitions, .. }) if partitions[0].error.is_none() => Ok(()),
-            other => panic!("the member is told {other:?}"),
+            other => panic!("the member received {other:?}"),
         }
     }
 }
@@ -305,13 +308,13 @@ pub(super) async fn start() -> Broker {
     Broker::start(Settings { acls, ..Settings::default() }).await
 }
 
-/// All that a client sees of an answer: its first message or its error.
-async fn answer(broker: &Broker, method: &str, request: Bytes) -> String {
-    let answer = async {
-        let mut answers = broker.call(method, Request::new(request), false).await?;
-        answers.message().await
+/// What a client sees of a call: its first message or its error.
+async fn first_response(broker: &Broker, method: &str, request: Bytes) -> String {
+    let response = async {
+        let mut responses = broker.call(method, Request::new(request), false).await?;
+        responses.message().await
     };
-    match answer.await {
+    match response.await {
         Ok(message) => String::from_utf8_lossy(&message.unwrap_or_default()).into_owned(),
         Err(status) => format!("{:?}: {}", status.code(), status.message()),
     }
@@ -319,75 +322,75 @@ async fn answer(broker: &Broker, method: &str, request: Bytes) -> String {
 
 impl Row {
     fn allowed(&self) -> impl Iterator<Item = MetadataRecord> {
-        self.rights.iter().map(|right| entry(Permission::Allow, *right))
+        self.grants.iter().map(|grant| entry(Permission::Allow, *grant))
     }
 }
 
-/// Whether a method is refused to somebody with these entries, and its answer.
+/// Whether a method is refused with these ACLs, and its response.
 async fn try_with(broker: &Broker, row: &Row, entries: Vec<MetadataRecord>) -> (bool, String) {
     broker.set_access(&entries);
-    let answer = answer(broker, row.method, row.request.clone()).await;
-    let is_left_out = row.shows.is_some_and(|text| !answer.contains(text));
-    (is_left_out || answer.contains("AUTHORIZATION_FAILED"), answer)
+    let response = first_response(broker, row.method, row.request.clone()).await;
+    let is_left_out = row.shows.is_some_and(|text| !response.contains(text));
+    (is_left_out || response.contains("AUTHORIZATION_FAILED"), response)
 }
 
-/// Checks that a method is refused without each of its rights, and does nothing then.
-async fn refuses(broker: &Broker, row: &Row) {
-    let Row { method, rights, .. } = row;
+/// Checks that a method is refused and has no effect without each of its permissions.
+async fn assert_refused(broker: &Broker, row: &Row) {
+    let Row { method, grants, .. } = row;
     let refused = async |entries, why: &str| {
         let before = broker.effects();
-        let (is_refused, answer) = try_with(broker, row, entries).await;
-        assert!(is_refused, "{method} is answered to somebody {why}: {answer}");
-        assert_eq!(broker.effects(), before, "{method} is refused to somebody {why}, and changes something");
+        let (is_refused, response) = try_with(broker, row, entries).await;
+        assert!(is_refused, "{method} is allowed to a caller {why}: {response}");
+        assert_eq!(broker.effects(), before, "{method} is refused to a caller {why}, and changes something");
     };
     refused(Vec::new(), "whom no entry names").await;
-    for (at, right) in rights.iter().enumerate() {
-        let denied = row.allowed().chain([entry(Permission::Deny, *right)]).collect();
-        refused(denied, &format!("who is denied {right:?}")).await;
-        let others = row.allowed().enumerate().filter(|(place, _)| *place != at);
+    for (at, grant) in grants.iter().enumerate() {
+        let denied = row.allowed().chain([entry(Permission::Deny, *grant)]).collect();
+        refused(denied, &format!("who is denied {grant:?}")).await;
+        let others = row.allowed().enumerate().filter(|(index, _)| *index != at);
         let others: Vec<_> = others.map(|(_, entry)| entry).collect();
-        let (operation, resource, name) = *right;
+        let (operation, resource, name) = *grant;
         if operation != Operation::Describe {
             let describes = entry(Permission::Allow, (Operation::Describe, resource, name));
             let others = others.iter().cloned().chain([describes]).collect();
-            refused(others, &format!("who may only describe instead of {right:?}")).await;
+            refused(others, &format!("who may only describe instead of {grant:?}")).await;
         }
-        refused(others, &format!("without {right:?}")).await;
+        refused(others, &format!("without {grant:?}")).await;
     }
 }
 
 #[tokio::test]
-async fn each_method_needs_its_rights_and_no_others() {
-    in_time(async {
+async fn each_method_needs_its_permissions_and_no_others() {
+    with_timeout(async {
         let broker = start().await;
         let rows = [
-            of_access(),
-            of_topics(),
-            of_cluster(),
-            of_log(&broker.payer),
-            of_groups(),
-            of_transactions(&broker.payer),
-            of_nodes(),
+            access_rows(),
+            topic_rows(),
+            cluster_rows(),
+            log_rows(&broker.payer),
+            group_rows(),
+            transaction_rows(&broker.payer),
+            peer_rows(),
         ];
         let rows: Vec<Row> = rows.into_iter().flatten().collect();
         let mut member = Member::join(&broker).await;
-        // First what is refused: what is answered goes on having effects for a while.
+        // Refusals first: accepted requests keep having effects for a while.
         for row in &rows {
-            refuses(&broker, row).await;
+            assert_refused(&broker, row).await;
             let kept = member.commit().await;
             assert!(kept.is_ok(), "{} has thrown a member out of its group: {kept:?}", row.method);
         }
         for row in &rows {
-            let Row { method, rights, .. } = row;
-            let (is_refused, answer) = try_with(&broker, row, row.allowed().collect()).await;
-            assert!(!is_refused, "{method} is refused to somebody with {rights:?}: {answer}");
+            let Row { method, grants, .. } = row;
+            let (is_refused, response) = try_with(&broker, row, row.allowed().collect()).await;
+            assert!(!is_refused, "{method} is refused to a caller with {grants:?}: {response}");
         }
         broker.close().await;
 
         let listed: BTreeSet<String> = rows.iter().map(|row| row.method.to_owned()).collect();
         let all = prost_types::FileDescriptorSet::decode(vltava_proto::DESCRIPTORS).unwrap();
         let services = all.file.iter().flat_map(|file| &file.service);
-        let here = services.filter(|service| !ELSEWHERE.contains(&service.name()));
+        let here = services.filter(|service| !CONTROLLER_SERVICES.contains(&service.name()));
         let methods = here.flat_map(|service| {
             service.method.iter().map(|method| format!("{}/{}", service.name(), method.name()))
         });
@@ -397,17 +400,17 @@ async fn each_method_needs_its_rights_and_no_others() {
 }
 
 #[tokio::test]
-async fn what_somebody_may_not_describe_is_neither_counted_nor_named() {
-    in_time(async {
+async fn what_a_caller_may_not_describe_is_neither_counted_nor_named() {
+    with_timeout(async {
         let broker = start().await;
-        let counted = async |rights: &[Right]| {
-            let entries: Vec<_> = rights.iter().map(|right| entry(Permission::Allow, *right)).collect();
+        let counted = async |grants: &[Grant]| {
+            let entries: Vec<_> = grants.iter().map(|grant| entry(Permission::Allow, *grant)).collect();
             broker.set_access(&entries);
             let request = Request::new(DescribeClusterRequest {}.encode_to_vec().into());
-            let mut answers = broker.call("Admin/DescribeCluster", request, false).await.unwrap();
-            let answer = answers.message().await.unwrap().unwrap();
-            let answer = DescribeClusterResponse::decode(answer).unwrap();
-            (answer.topic_count, answer.partition_count)
+            let mut responses = broker.call("Admin/DescribeCluster", request, false).await.unwrap();
+            let response = responses.message().await.unwrap().unwrap();
+            let response = DescribeClusterResponse::decode(response).unwrap();
+            (response.topic_count, response.partition_count)
         };
         let describe = Operation::Describe;
         assert_eq!(counted(&[cluster(describe)]).await, (0, 0));
@@ -417,9 +420,10 @@ async fn what_somebody_may_not_describe_is_neither_counted_nor_named() {
         let fetch = async |topic: &str, topic_id: Option<u128>| {
             let topic_id = topic_id.map(|id| TopicId::new(id).to_bytes().to_vec().into()).unwrap_or_default();
             let request = FetchRequest { topic: topic.into(), topic_id, ..Default::default() };
-            answer(&broker, "Log/Fetch", request.encode_to_vec().into()).await
+            first_response(&broker, "Log/Fetch", request.encode_to_vec().into()).await
         };
-        let (known, unknown) = (fetch(ORDERS, None).await, fetch("nothing", None).await);
+        let known = fetch(ORDERS, None).await;
+        let unknown = fetch("nothing", None).await;
         assert_eq!(known, unknown.replace("nothing", ORDERS), "it shows whether there is such a topic");
         let by_id = fetch("", Some(3)).await;
         assert!(by_id.contains("TOPIC_AUTHORIZATION_FAILED") && !by_id.contains(ORDERS), "{by_id}");
