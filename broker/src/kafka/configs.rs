@@ -151,7 +151,7 @@ fn effective(context: &Context, requested: &DescribeConfigsResource) -> Result<V
 }
 
 fn describe_config(config: &Effective, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
-    let current = config.current();
+    let current = config.holds();
     DescribeConfigsResourceResult {
         name: config.name.to_owned(),
         value: current.value.clone(),

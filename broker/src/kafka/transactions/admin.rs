@@ -121,8 +121,8 @@ fn listed_transaction(listed: transactional::Listed) -> ListedTransaction {
 }
 
 fn is_state_name(name: &str) -> bool {
-    let is_ours = State::ALL.iter().any(|state| state.to_string() == **name);
-    is_ours || OTHER_STATES.contains(&name.as_str())
+    let is_ours = State::ALL.iter().any(|state| state.to_string() == name);
+    is_ours || OTHER_STATES.contains(&name)
 }
 
 /// Writes end markers to partitions that this broker leads. It needs a permission on the cluster, and none on
