@@ -1,4 +1,5 @@
-//! The life of a coordinator: it loads its state, serves until it may differ from the log, and loads it again.
+//! The life cycle of a coordinator: it loads its state, serves until the state may differ from the log, and
+//! reloads.
 
 use std::future::Future;
 use std::time::Duration;
@@ -7,64 +8,65 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use vltava_model::{ErrorCode, Refusal};
 
-use super::job::{Job, Machine};
+use super::job::{Job, StateMachine};
 use super::log::StateLog;
 
-/// The pause before a failed read or append is repeated.
-pub const RETRY: Duration = Duration::from_millis(200);
+/// The delay before a failed read or append is retried.
+pub const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
-/// The longest pause before a coordinator that has stopped in doubt loads its state again.
-const RELOAD_MAX: Duration = Duration::from_secs(5);
+/// The longest delay before a coordinator reloads after an append with unknown outcome.
+const MAX_RELOAD_BACKOFF: Duration = Duration::from_secs(5);
 
-/// One that has served for so long first had no lasting trouble.
-const CALM: Duration = Duration::from_secs(20);
+/// Serving for this long resets the backoff.
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(20);
 
-/// Runs a coordinator's machine.
+/// Runs a coordinator's state machine.
 pub trait Host: Send + 'static {
-    /// See [`Machine`].
-    type Machine: Machine;
+    type StateMachine: StateMachine;
 
-    /// What it coordinates, for the log: `groups`.
+    /// What it coordinates, for log lines: for example `groups`.
     const WHAT: &'static str;
 
-    /// Its partition.
     fn log(&self) -> &StateLog;
 
-    /// Makes the machine from what the log has.
-    fn load(&self) -> impl Future<Output = Result<Self::Machine, Refusal>> + Send;
+    /// Builds the state machine from the log.
+    fn load(&self) -> impl Future<Output = Result<Self::StateMachine, Refusal>> + Send;
 
-    /// Runs requests until it is no longer certain what the log has, or the queue is closed. Then it refuses all that still wait.
+    /// Serves requests until the log's content is uncertain or the queue is closed. Then it fails all pending
+    /// requests.
     fn serve(
         &mut self,
-        machine: Self::Machine,
-        queue: &mut mpsc::Receiver<Job<Self::Machine>>,
+        machine: Self::StateMachine,
+        queue: &mut mpsc::Receiver<Job<Self::StateMachine>>,
     ) -> impl Future<Output = ()> + Send;
 }
 
 /// Coordinates until the queue is closed.
-pub async fn run<H: Host>(mut host: H, mut queue: mpsc::Receiver<Job<H::Machine>>) {
-    let (mut is_told, mut reloads) = (false, Reloads::default());
-    // Until it is certain what the log has, nobody gets an answer that rests on it.
+pub async fn run<H: Host>(mut host: H, mut queue: mpsc::Receiver<Job<H::StateMachine>>) {
+    let mut is_logged = false;
+    let mut backoff = ReloadBackoff::default();
+    // No request is served until the log's content is certain.
     while let Some(loaded) = refuse_while(host.load(), &mut queue).await {
         match loaded {
             Ok(machine) => {
-                let began = Instant::now();
+                let started_at = Instant::now();
                 host.serve(machine, &mut queue).await;
-                let pause = reloads.pause_after(began.elapsed());
+                let pause = backoff.pause_after(started_at.elapsed());
                 if queue.is_closed() || refuse_while(tokio::time::sleep(pause), &mut queue).await.is_none() {
                     break;
                 }
             }
             Err(refusal) => {
-                let (partition, what) = (host.log().handle.shared().name(), H::WHAT);
-                // Other reasons pass. This one stays until somebody looks into it.
-                if refusal.code == ErrorCode::CoordinatorNotAvailable && !is_told {
-                    is_told = true;
+                let partition = host.log().handle.shared().name();
+                let what = H::WHAT;
+                // Other errors are transient. This one needs an operator.
+                if refusal.code == ErrorCode::CoordinatorNotAvailable && !is_logged {
+                    is_logged = true;
                     tracing::error!(%partition, %refusal, "{what} can't be loaded, and their clients have to wait");
                 } else {
                     tracing::debug!(%partition, %refusal, "{what} can't be loaded now");
                 }
-                if refuse_while(tokio::time::sleep(RETRY), &mut queue).await.is_none() {
+                if refuse_while(tokio::time::sleep(RETRY_BACKOFF), &mut queue).await.is_none() {
                     break;
                 }
             }
@@ -76,32 +78,33 @@ pub async fn run<H: Host>(mut host: H, mut queue: mpsc::Receiver<Job<H::Machine>
     }
 }
 
-/// Loading reads the whole partition, which is no help to a log that can't store anything now. So each pause before it is longer than the
-/// last one.
-struct Reloads {
+/// Exponential backoff between reloads: loading reads the whole partition, which does not help a log that
+/// can't append now.
+struct ReloadBackoff {
     next: Duration,
 }
 
-impl Default for Reloads {
+impl Default for ReloadBackoff {
     fn default() -> Self {
-        Self { next: RETRY }
+        Self { next: RETRY_BACKOFF }
     }
 }
 
-impl Reloads {
-    /// The pause after a coordinator that has served for so long.
+impl ReloadBackoff {
+    /// The delay before the reload of a coordinator that has served this long.
     fn pause_after(&mut self, served: Duration) -> Duration {
-        if served >= CALM {
+        if served >= BACKOFF_RESET_AFTER {
             *self = Self::default();
         }
         let pause = self.next;
-        self.next = (2 * pause).min(RELOAD_MAX);
+        self.next = (2 * pause).min(MAX_RELOAD_BACKOFF);
         pause
     }
 }
 
-/// Waits for something, and meanwhile refuses requests in a way that clients try again. `None` when the queue was closed first.
-async fn refuse_while<T, M: Machine>(
+/// Awaits `until`, and meanwhile rejects requests with a retriable error. `None` if the queue was closed
+/// first.
+async fn refuse_while<T, M: StateMachine>(
     until: impl Future<Output = T>,
     queue: &mut mpsc::Receiver<Job<M>>,
 ) -> Option<T> {
@@ -119,11 +122,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_coordinator_in_lasting_trouble_loads_less_and_less_often() {
-        let mut reloads = Reloads::default();
-        let pauses: Vec<_> = (0..8).map(|_| reloads.pause_after(Duration::from_secs(5))).collect();
-        assert_eq!((pauses[0], pauses[7]), (RETRY, RELOAD_MAX));
+    fn reloads_back_off_while_failures_continue() {
+        let mut backoff = ReloadBackoff::default();
+        let pauses: Vec<_> = (0..8).map(|_| backoff.pause_after(Duration::from_secs(5))).collect();
+        assert_eq!((pauses[0], pauses[7]), (RETRY_BACKOFF, MAX_RELOAD_BACKOFF));
         assert!(pauses.is_sorted() && pauses[1] > pauses[0], "{pauses:?}");
-        assert_eq!(reloads.pause_after(CALM), RETRY, "that was long ago");
+        assert_eq!(backoff.pause_after(BACKOFF_RESET_AFTER), RETRY_BACKOFF, "the backoff is reset");
     }
 }

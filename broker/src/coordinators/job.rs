@@ -1,4 +1,4 @@
-//! A request to a coordinator: it acts when its turn comes, and is answered when what it did is on stable storage.
+//! A request to a coordinator: it runs in its turn, and gets its response once its changes are durable.
 
 use std::collections::BTreeMap;
 
@@ -7,97 +7,93 @@ use tokio::time::Instant;
 use vltava_coordinator::Token;
 use vltava_model::ErrorCode;
 
-/// What a coordinator runs requests on.
-pub trait Machine: Send + 'static {
-    /// The machine with all that a request needs beside it: the time, and where its output goes.
+pub trait StateMachine: Send + 'static {
+    /// The state machine with everything else that a request needs: the time, and the output.
     type Turn<'a>;
 }
 
-/// Where an answer goes.
 pub type ReplyTo<T> = oneshot::Sender<Result<T, ErrorCode>>;
 
-/// Answers that come later than their request's turn.
-pub struct Waiting<R> {
+/// Requests whose response is delayed beyond their turn.
+pub struct PendingReplies<R> {
     next: Token,
     replies: BTreeMap<Token, ReplyTo<R>>,
 }
 
-impl<R> Default for Waiting<R> {
+impl<R> Default for PendingReplies<R> {
     fn default() -> Self {
         Self { next: 0, replies: BTreeMap::new() }
     }
 }
 
-impl<R> Waiting<R> {
-    /// Takes up a request. The machine answers it by the token.
+impl<R> PendingReplies<R> {
+    /// Registers a request. The state machine responds to it by the token.
     pub fn add(&mut self, reply: ReplyTo<R>) -> Token {
         self.next += 1;
         self.replies.insert(self.next, reply);
         self.next
     }
 
-    /// The token that the next request gets.
-    pub fn next(&self) -> Token {
+    pub fn next_token(&self) -> Token {
         self.next + 1
     }
 
-    /// Sends an answer. Whoever asked may be gone.
-    pub fn answer(&mut self, token: Token, reply: Result<R, ErrorCode>) {
-        if let Some(waits) = self.replies.remove(&token) {
-            let _ = waits.send(reply);
+    /// The requester may have gone away.
+    pub fn respond(&mut self, token: Token, reply: Result<R, ErrorCode>) {
+        if let Some(sender) = self.replies.remove(&token) {
+            let _ = sender.send(reply);
         }
     }
 
-    /// Refuses all requests from this token on.
+    /// Fails all requests from this token on.
     pub fn refuse_from(&mut self, first: Token, code: ErrorCode) {
-        for (_, waits) in self.replies.split_off(&first) {
-            let _ = waits.send(Err(code));
+        for (_, sender) in self.replies.split_off(&first) {
+            let _ = sender.send(Err(code));
         }
     }
 }
 
-/// Answers a request once it is known whether all that its answer rests on is durable.
-pub type Settle = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
+/// Sends a request's response once it is known whether the records that it depends on are durable.
+pub type Completion = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
 
-/// A request that was run, and is answered when what it did is on stable storage.
-pub struct Ran {
-    /// Answers it.
-    pub settle: Settle,
-    /// When it may be answered, where that is not enough.
+/// A request that has run, and waits for its changes to become durable.
+pub struct ExecutedJob {
+    pub complete: Completion,
+    /// The earliest time for a successful response.
     pub after: Option<Instant>,
 }
 
-impl Ran {
-    /// Answers it as soon as that may be.
-    pub fn settle(self, stored: Result<(), ErrorCode>) {
-        let Self { settle, after } = self;
+impl ExecutedJob {
+    /// Sends the response as soon as `after` allows.
+    pub fn complete(self, stored: Result<(), ErrorCode>) {
+        let Self { complete, after } = self;
         match after.filter(|_| stored.is_ok()) {
             Some(after) => {
                 tokio::spawn(async move {
                     tokio::time::sleep_until(after).await;
-                    settle(stored);
+                    complete(stored);
                 });
             }
-            None => settle(stored),
+            None => complete(stored),
         }
     }
 }
 
-type Act<M> = dyn FnOnce(Result<&mut <M as Machine>::Turn<'_>, ErrorCode>) -> Option<Settle> + Send;
+type Action<M> =
+    dyn FnOnce(Result<&mut <M as StateMachine>::Turn<'_>, ErrorCode>) -> Option<Completion> + Send;
 
-/// See the module.
-pub struct Job<M: Machine>(Box<Act<M>>);
+pub struct Job<M: StateMachine>(Box<Action<M>>);
 
-impl<M: Machine> Job<M> {
-    /// A request that is answered in its turn.
+impl<M: StateMachine> Job<M> {
+    /// A request whose result is known in its turn.
     pub fn new<T: Send + 'static>(
-        act: impl FnOnce(&mut M::Turn<'_>) -> T + Send + 'static,
+        action: impl FnOnce(&mut M::Turn<'_>) -> T + Send + 'static,
     ) -> (Self, oneshot::Receiver<Result<T, ErrorCode>>) {
-        let (reply, answer) = oneshot::channel();
-        let act = move |turn: Result<&mut M::Turn<'_>, ErrorCode>| -> Option<Settle> {
+        let (reply, response) = oneshot::channel();
+        let action = move |turn: Result<&mut M::Turn<'_>, ErrorCode>| -> Option<Completion> {
             match turn {
                 Ok(turn) => {
-                    let result = act(turn);
+                    let result = action(turn);
                     Some(Box::new(move |stored| _ = reply.send(stored.map(|()| result))))
                 }
                 Err(code) => {
@@ -106,42 +102,41 @@ impl<M: Machine> Job<M> {
                 }
             }
         };
-        (Self(Box::new(act)), answer)
+        (Self(Box::new(action)), response)
     }
 
-    /// A request that changes nothing that is stored, and is answered at once: what others wait for does not hold it up.
-    pub fn light<T: Send + 'static>(
-        act: impl FnOnce(&mut M::Turn<'_>) -> T + Send + 'static,
+    /// A request that changes no stored state, so its response does not wait for any append.
+    pub fn immediate<T: Send + 'static>(
+        action: impl FnOnce(&mut M::Turn<'_>) -> T + Send + 'static,
     ) -> (Self, oneshot::Receiver<Result<T, ErrorCode>>) {
-        let (reply, answer) = oneshot::channel();
-        let act = move |turn: Result<&mut M::Turn<'_>, ErrorCode>| -> Option<Settle> {
-            let _ = reply.send(turn.map(act));
+        let (reply, response) = oneshot::channel();
+        let action = move |turn: Result<&mut M::Turn<'_>, ErrorCode>| -> Option<Completion> {
+            let _ = reply.send(turn.map(action));
             None
         };
-        (Self(Box::new(act)), answer)
+        (Self(Box::new(action)), response)
     }
 
-    /// A request whose answer may come later than its turn: `act` puts it among those that wait.
-    pub fn waiting<T: Send + 'static>(
-        act: impl FnOnce(&mut M::Turn<'_>, ReplyTo<T>) + Send + 'static,
+    /// A request whose response may come after its turn: `action` registers it as pending.
+    pub fn deferred<T: Send + 'static>(
+        action: impl FnOnce(&mut M::Turn<'_>, ReplyTo<T>) + Send + 'static,
     ) -> (Self, oneshot::Receiver<Result<T, ErrorCode>>) {
-        let (reply, answer) = oneshot::channel();
-        let act = move |turn: Result<&mut M::Turn<'_>, ErrorCode>| -> Option<Settle> {
+        let (reply, response) = oneshot::channel();
+        let action = move |turn: Result<&mut M::Turn<'_>, ErrorCode>| -> Option<Completion> {
             match turn {
-                Ok(turn) => act(turn, reply),
+                Ok(turn) => action(turn, reply),
                 Err(code) => _ = reply.send(Err(code)),
             }
             None
         };
-        (Self(Box::new(act)), answer)
+        (Self(Box::new(action)), response)
     }
 
-    /// Does it.
-    pub fn run(self, turn: &mut M::Turn<'_>) -> Option<Settle> {
+    pub fn run(self, turn: &mut M::Turn<'_>) -> Option<Completion> {
         (self.0)(Ok(turn))
     }
 
-    /// Does nothing of it.
+    /// Fails the request without running it.
     pub fn refuse(self, code: ErrorCode) {
         let _ = (self.0)(Err(code));
     }

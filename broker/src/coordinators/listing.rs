@@ -1,5 +1,5 @@
-//! Lists what all coordinators of a kind have. Each answers for its own partitions of their topic, and these may move meanwhile: so a list
-//! is complete when it covers all of them.
+//! Lists the contents of all coordinators of a kind. Each broker responds for its own partitions, which may
+//! move meanwhile, so a list is complete only when it covers all partitions.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,41 +12,41 @@ use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal};
 use super::topic::{InternalTopic, partition_of};
 use crate::state::BrokerState;
 
-/// How long one broker may take.
+/// Timeout for one broker's response.
 pub const ANSWER: Duration = Duration::from_secs(2);
 
-/// How long partitions are waited for that move or are being loaded, and the pause between two questions.
-const PATIENCE: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(100);
+/// How long to wait for partitions that are moving or loading.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// What coordinators list.
+/// An item that coordinators list.
 pub trait Listed: Send + 'static {
-    /// What several of them are called, for messages.
+    /// The plural name, for messages.
     const WHAT: &'static str;
 
-    /// The id, which says in which partition it is.
+    /// The id, which determines its partition.
     fn id(&self) -> &str;
 }
 
-/// What one broker coordinates.
+/// One broker's part of a listing.
 pub struct Part<T> {
     /// In any order.
     pub listed: Vec<T>,
-    /// The partitions of which all is in it.
+    /// The partitions that it covers completely.
     pub covered: Vec<u32>,
 }
 
-/// What all coordinators have that could be asked.
-pub struct Found<T> {
-    /// By id.
+/// The merged responses of all reachable coordinators.
+pub struct Listing<T> {
+    /// Sorted by id.
     pub listed: Vec<T>,
-    /// The partitions of which all is in it.
+    /// The partitions that it covers completely.
     pub covered: BTreeSet<PartitionIndex>,
-    /// Why others are missing, if some are.
+    /// Why the other partitions are missing, if any are.
     pub missing: Option<Refusal>,
 }
 
-/// Lists what is coordinated anywhere. `ask` has a broker answer for what it coordinates, which may be this one.
+/// Lists the whole cluster. `ask` fetches one broker's part; that broker may be this one.
 ///
 /// # Errors
 /// `BROKER_NOT_AVAILABLE` without current metadata.
@@ -54,53 +54,56 @@ pub async fn everywhere<T: Listed, F>(
     state: &BrokerState,
     topic: &InternalTopic,
     ask: impl Fn(NodeId) -> F,
-) -> Result<Found<T>, Refusal>
+) -> Result<Listing<T>, Refusal>
 where
     F: Future<Output = Result<Part<T>, Refusal>> + Send + 'static,
 {
-    let (until, mut found) = (Instant::now() + PATIENCE, Found::new());
+    let deadline = Instant::now() + LISTING_TIMEOUT;
+    let mut listing = Listing::new();
     loop {
         let image = state.image();
         let Some(topic) = topic.find(&image) else {
             state.check_current(&image)?;
-            return Ok(Found::new());
+            return Ok(Listing::new());
         };
-        found.ask_for_missing(topic, &ask).await;
-        if found.missing.is_none() || Instant::now() >= until {
-            found.listed.sort_unstable_by(|a, b| a.id().cmp(b.id()));
-            return Ok(found);
+        listing.fetch_missing(topic, &ask).await;
+        if listing.missing.is_none() || Instant::now() >= deadline {
+            listing.listed.sort_unstable_by(|a, b| a.id().cmp(b.id()));
+            return Ok(listing);
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 
-impl<T: Listed> Found<T> {
+impl<T: Listed> Listing<T> {
     const fn new() -> Self {
         Self { listed: Vec::new(), covered: BTreeSet::new(), missing: None }
     }
 
-    /// Asks the coordinators of partitions that are not covered yet.
-    async fn ask_for_missing<F>(&mut self, topic: &TopicImage, ask: impl Fn(NodeId) -> F)
+    /// Queries the coordinators of the partitions that are not covered yet.
+    async fn fetch_missing<F>(&mut self, topic: &TopicImage, ask: impl Fn(NodeId) -> F)
     where
         F: Future<Output = Result<Part<T>, Refusal>> + Send + 'static,
     {
-        let (mut coordinators, mut reason) = (BTreeSet::new(), "they are being loaded".to_owned());
+        let mut coordinators = BTreeSet::new();
+        let mut reason = "they are being loaded".to_owned();
         for (index, partition) in topic.partitions().filter(|(index, _)| !self.covered.contains(index)) {
             match partition.leader {
                 Some(leader) => _ = coordinators.insert(leader),
                 None => reason = format!("{}-{index} has no leader now", topic.name),
             }
         }
-        let asking: JoinSet<_> = coordinators.into_iter().map(|node| ask(node)).collect();
+        let tasks: JoinSet<_> = coordinators.into_iter().map(ask).collect();
         let all = topic.partitions().count();
-        for answer in asking.join_all().await {
-            match answer {
-                Ok(part) => self.take(part, all),
+        for response in tasks.join_all().await {
+            match response {
+                Ok(part) => self.merge(part, all),
                 Err(refusal) => reason = refusal.message,
             }
         }
         let missing = all.saturating_sub(self.covered.len());
-        let (what, topic) = (T::WHAT, &topic.name);
+        let what = T::WHAT;
+        let topic = &topic.name;
         self.missing = (missing > 0).then(|| {
             let message =
                 format!("the {what} of {missing} of the {all} partitions of {topic} are missing: {reason}");
@@ -108,8 +111,8 @@ impl<T: Listed> Found<T> {
         });
     }
 
-    /// Adds what is new in an answer: what moved meanwhile may be in two answers.
-    fn take(&mut self, part: Part<T>, partitions: usize) {
+    /// Adds the partitions that are not covered yet: one that moved meanwhile may be in two responses.
+    fn merge(&mut self, part: Part<T>, partitions: usize) {
         let covered = part.covered.into_iter().map(PartitionIndex::new);
         let new: BTreeSet<_> = covered.filter(|index| !self.covered.contains(index)).collect();
         let is_new = |listed: &T| {
@@ -119,7 +122,7 @@ impl<T: Listed> Found<T> {
         self.covered.extend(new);
     }
 
-    /// The partitions of which all is in it, for messages.
+    /// The covered partitions, in the form of protocol messages.
     pub fn covered(&self) -> Vec<u32> {
         self.covered.iter().map(|index| index.get()).collect()
     }
@@ -129,10 +132,10 @@ impl<T: Listed> Found<T> {
 mod tests {
     use super::*;
 
-    /// An id, and who has listed it.
-    type One = (&'static str, u32);
+    /// An id, and the broker that listed it.
+    type TestItem = (&'static str, u32);
 
-    impl Listed for One {
+    impl Listed for TestItem {
         const WHAT: &'static str = "ids";
 
         fn id(&self) -> &str {
@@ -141,11 +144,11 @@ mod tests {
     }
 
     #[test]
-    fn what_moves_meanwhile_is_listed_once() {
+    fn an_item_that_moves_is_listed_once() {
         // With two partitions, `a` is in the second one and `b` in the first.
-        let mut found = Found::<One>::new();
-        found.take(Part { listed: vec![("a", 1)], covered: vec![1] }, 2);
-        found.take(Part { listed: vec![("b", 2), ("a", 2)], covered: vec![0, 1] }, 2);
-        assert_eq!((found.listed.as_slice(), found.covered()), (&[("a", 1), ("b", 2)][..], vec![0, 1]));
+        let mut listing = Listing::<TestItem>::new();
+        listing.merge(Part { listed: vec![("a", 1)], covered: vec![1] }, 2);
+        listing.merge(Part { listed: vec![("b", 2), ("a", 2)], covered: vec![0, 1] }, 2);
+        assert_eq!((listing.listed.as_slice(), listing.covered()), (&[("a", 1), ("b", 2)][..], vec![0, 1]));
     }
 }

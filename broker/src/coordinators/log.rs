@@ -17,106 +17,107 @@ use crate::shard::command::Acks;
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 
-/// How long a read may take.
-const READ_TIME: Duration = Duration::from_secs(5);
-/// How much is read at a time, in bytes.
-const READ: usize = 1024 * 1024;
-/// The size at which a batch is closed, in bytes.
-const BATCH: usize = 512 * 1024;
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// The size of one read.
+const READ_BYTES: usize = 1024 * 1024;
+/// The size at which a batch is closed.
+const BATCH_BYTES: usize = 512 * 1024;
 
-/// What became of records.
+/// The result of appending records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stored {
+pub enum AppendOutcome {
     /// Every in-sync replica has them.
-    Yes,
+    Durable,
     /// The log has none of them.
-    No(ErrorCode),
-    /// It may have some of them, or all; or another coordinator may write to it by now.
-    Perhaps(ErrorCode),
+    Rejected(ErrorCode),
+    /// The log may have some or all of them, or another coordinator may be writing to it by now.
+    Unknown(ErrorCode),
 }
 
-/// A partition that this broker leads in an epoch.
+/// A partition that this broker leads in a given epoch.
 #[derive(Clone)]
 pub struct StateLog {
-    /// The broker.
     pub state: Arc<BrokerState>,
-    /// The partition.
     pub handle: PartitionHandle,
-    /// The epoch.
     pub epoch: LeaderEpoch,
 }
 
 impl StateLog {
-    /// Reads the whole log, and returns how many records it has. All that it has when this begins will be committed, since this broker leads.
+    /// Replays the whole log, and returns its record count. Every record present at the start will be
+    /// committed, since this broker leads.
     ///
     /// # Errors
-    /// `COORDINATOR_NOT_AVAILABLE` for records that can't be used; others when the log can't be read now.
+    /// `COORDINATOR_NOT_AVAILABLE` for undecodable records; others when the log can't be read now.
     pub async fn read<E: fmt::Display>(
         &self,
-        mut take: impl FnMut(&Batch, Record) -> Result<(), E>,
+        mut replay: impl FnMut(&Batch, Record) -> Result<(), E>,
     ) -> Result<u64, Refusal> {
         let shared = self.handle.shared();
-        let (mut at, end, mut count) = (shared.log_start(), shared.log_end(), 0);
-        while at < end {
+        let mut next_offset = shared.log_start();
+        let end = shared.log_end();
+        let mut count = 0;
+        while next_offset < end {
             let position = Position {
                 handle: self.handle.clone(),
-                offset: at,
-                max_bytes: READ,
+                offset: next_offset,
+                max_bytes: READ_BYTES,
                 epoch: Some(self.epoch),
                 isolation: Isolation::ReadUncommitted,
             };
-            let limits = Limits { min_bytes: 1, max_bytes: READ, deadline: Instant::now() + READ_TIME };
+            let limits =
+                Limits { min_bytes: 1, max_bytes: READ_BYTES, deadline: Instant::now() + READ_TIMEOUT };
             let slice = read::read_any(&self.state, &[position], limits, |bytes| bytes).await.pop();
             let slice = slice.expect("one position has one result")?;
             for batch in Batch::split(slice.bytes, usize::MAX).map_err(unreadable)? {
                 for record in batch.records().map_err(unreadable)? {
                     let record = record.map_err(unreadable)?;
                     count += 1;
-                    if record.offset >= at {
-                        take(&batch, record).map_err(unreadable)?;
+                    if record.offset >= next_offset {
+                        replay(&batch, record).map_err(unreadable)?;
                     }
                 }
             }
-            at = slice.next.max(at);
-            // Others want this thread, too.
+            next_offset = slice.next.max(next_offset);
+            // Don't starve other tasks on this thread.
             tokio::task::yield_now().await;
         }
         Ok(count)
     }
 
-    /// Appends records, each with a key and perhaps a value, in batches that are closed at `batch_max` bytes. Waits for every in-sync replica,
-    /// `timeout` at the most for each batch.
+    /// Appends key-value records in batches that are closed at `batch_max` bytes. Waits for every in-sync
+    /// replica, at most `timeout` for each batch.
     pub async fn store(
         &self,
         records: impl IntoIterator<Item = (Bytes, Option<Bytes>)>,
         batch_max: usize,
         timeout: Duration,
-    ) -> Stored {
-        let (mut all, mut records) = (None::<Stored>, records.into_iter().peekable());
+    ) -> AppendOutcome {
+        let mut all = None::<AppendOutcome>;
+        let mut records = records.into_iter().peekable();
         while records.peek().is_some() {
             let now_ms = self.state.clock.now_ms();
             let mut batch = BatchBuilder::new(Compression::None);
             let mut added = Ok(());
-            while batch.encoded_len_estimate() < BATCH.min(batch_max)
+            while batch.encoded_len_estimate() < BATCH_BYTES.min(batch_max)
                 && added.is_ok()
                 && let Some((key, value)) = records.next()
             {
                 added = batch.append(now_ms, Some(&key), value.as_deref(), &[]);
             }
             let stored = match added {
-                Ok(()) => self.answer(self.begin(batch, None, timeout).await).await,
+                Ok(()) => self.wait(self.begin(batch, None, timeout).await).await,
                 Err(error) => {
                     tracing::error!(%error, partition = self.handle.shared().name(), "a coordinator's record can't be stored");
-                    Stored::No(ErrorCode::InvalidRequest)
+                    AppendOutcome::Rejected(ErrorCode::InvalidRequest)
                 }
             };
             let stored = all.map_or(stored, |all| all.and(stored));
-            if stored != Stored::Yes {
+            if stored != AppendOutcome::Durable {
                 return stored;
             }
             all = Some(stored);
         }
-        Stored::Yes
+        AppendOutcome::Durable
     }
 
     /// Hands a batch to the partition's shard. Batches are appended in the order of these calls.
@@ -140,42 +141,42 @@ impl StateLog {
     }
 
     /// Waits until every in-sync replica has a batch.
-    pub async fn answer(&self, pending: Pending) -> Stored {
+    pub async fn wait(&self, pending: Pending) -> AppendOutcome {
         let Err(Unappended { refusal, is_in_doubt, .. }) = pending.outcome(&self.state).await else {
-            return Stored::Yes;
+            return AppendOutcome::Durable;
         };
         tracing::debug!(partition = self.handle.shared().name(), %refusal, is_in_doubt, "a coordinator can't store records now");
-        match Stored::from(&refusal) {
-            Stored::No(code) if is_in_doubt => Stored::Perhaps(code),
+        match AppendOutcome::from(&refusal) {
+            AppendOutcome::Rejected(code) if is_in_doubt => AppendOutcome::Unknown(code),
             stored => stored,
         }
     }
 }
 
-impl Stored {
-    /// What became of these records and others.
+impl AppendOutcome {
+    /// Combines the outcomes of two appends.
     #[must_use]
     pub fn and(self, others: Self) -> Self {
         match (self, others) {
-            (Self::Yes, Self::Yes) => Self::Yes,
-            (Self::No(code), Self::No(_)) => Self::No(code),
-            (Self::Perhaps(code), _) | (_, Self::Perhaps(code)) => Self::Perhaps(code),
-            (Self::Yes, Self::No(_)) | (Self::No(_), Self::Yes) => {
-                Self::Perhaps(ErrorCode::CoordinatorNotAvailable)
+            (Self::Durable, Self::Durable) => Self::Durable,
+            (Self::Rejected(code), Self::Rejected(_)) => Self::Rejected(code),
+            (Self::Unknown(code), _) | (_, Self::Unknown(code)) => Self::Unknown(code),
+            (Self::Durable, Self::Rejected(_)) | (Self::Rejected(_), Self::Durable) => {
+                Self::Unknown(ErrorCode::CoordinatorNotAvailable)
             }
         }
     }
 }
 
-/// By why nothing was appended.
-impl From<&Refusal> for Stored {
+/// Classifies the reason why nothing was appended.
+impl From<&Refusal> for AppendOutcome {
     fn from(refusal: &Refusal) -> Self {
         match refusal.code {
-            ErrorCode::MessageTooLarge => Self::No(ErrorCode::InvalidRequest),
+            ErrorCode::MessageTooLarge => Self::Rejected(ErrorCode::InvalidRequest),
             ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch => {
-                Self::Perhaps(ErrorCode::NotCoordinator)
+                Self::Unknown(ErrorCode::NotCoordinator)
             }
-            _ => Self::No(ErrorCode::CoordinatorNotAvailable),
+            _ => Self::Rejected(ErrorCode::CoordinatorNotAvailable),
         }
     }
 }
@@ -194,18 +195,18 @@ mod tests {
     use crate::testing;
 
     #[tokio::test]
-    async fn a_full_disk_leaves_no_doubt_about_what_is_stored() {
+    async fn an_append_to_a_full_disk_is_rejected_not_in_doubt() {
         let storage = MemoryStorage::new();
         let (state, handle) = testing::lead_internal(&storage, "__state").await;
         let log = StateLog { state, handle, epoch: LeaderEpoch::ZERO };
         let record = || [(Bytes::from_static(b"key"), None)];
         let timeout = Duration::from_secs(20);
 
-        assert_eq!(log.store(record(), BATCH, timeout).await, Stored::Yes);
+        assert_eq!(log.store(record(), BATCH_BYTES, timeout).await, AppendOutcome::Durable);
         let error = std::io::ErrorKind::StorageFull;
         storage.inject(Fault { at: FaultPoint::Write, path: ".log".into(), after: 0, times: 1, error });
-        let refused = Stored::No(ErrorCode::CoordinatorNotAvailable);
-        assert_eq!(log.store(record(), BATCH, timeout).await, refused);
+        let refused = AppendOutcome::Rejected(ErrorCode::CoordinatorNotAvailable);
+        assert_eq!(log.store(record(), BATCH_BYTES, timeout).await, refused);
         assert_eq!(log.handle.shared().log_end(), Offset::new(1));
         let (done, closed) = tokio::sync::oneshot::channel();
         log.handle.send_patiently(Command::Close { done }).await;

@@ -1,15 +1,16 @@
-//! Coordinators: this broker runs those whose partition of an internal topic it leads. Each stores its state in that partition alone.
+//! Coordinators: this broker runs one for each partition of an internal topic that it leads. Each stores its
+//! state only in that partition.
 //!
 //! | module | contents |
 //! |---|---|
 //! | [`topic`] | internal topics: creation, replicas, the partition of each id |
-//! | [`hosts`] | starts and ends coordinators as leadership comes and goes |
-//! | [`host`] | the life of one: it loads its state, and serves until it may have lost it |
-//! | [`job`] | a request on its way to a coordinator and back |
-//! | [`listing`] | lists what all coordinators of the cluster have |
+//! | [`hosts`] | starts and stops coordinators as leadership changes |
+//! | [`host`] | the life cycle of one coordinator: load, serve, reload |
+//! | [`job`] | a request to a coordinator, and its response |
+//! | [`listing`] | lists the contents of all coordinators of the cluster |
 //! | [`log`] | reads and appends the records of a coordinator's partition |
 //!
-//! Knows nothing of what is coordinated: [`groups`](crate::groups), [`transactions`](crate::transactions).
+//! Independent of what is coordinated: [`groups`](crate::groups), [`transactions`](crate::transactions).
 
 pub mod host;
 pub mod hosts;

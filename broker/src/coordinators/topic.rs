@@ -1,4 +1,5 @@
-//! Internal topics, in which coordinators store their state: creation, replicas, and the partition of each id.
+//! Internal topics, in which coordinators store their state: creation, replicas, and the partition of each
+//! id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,39 +12,38 @@ use crate::options::BrokerOptions;
 use crate::requests::admin;
 use crate::state::BrokerState;
 
-/// The pause before more replicas are asked for again.
-const AGAIN: Duration = Duration::from_secs(1);
+/// The delay before more replicas are requested again.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// The largest batch of an internal topic, in bytes. One record may have all members of a classic group, each with the partitions of many
-/// thousand topics, or all partitions of a transaction.
+/// The largest batch of an internal topic, in bytes. One record may hold all members of a classic group, each
+/// with the partitions of thousands of topics, or all partitions of a transaction.
 pub const MESSAGE_MAX: usize = 16 << 20;
 
-/// The largest record that internal topics take, also behind others in a batch that is not closed yet, in bytes.
+/// The largest record of an internal topic, in bytes: it must still fit after others in a batch that is not
+/// closed yet.
 pub fn record_max(options: &BrokerOptions) -> usize {
     MESSAGE_MAX.min(options.max_batch_bytes) / 2
 }
 
-/// An internal topic.
 #[derive(Debug)]
 pub struct InternalTopic {
     /// Kafka's name, by which tools find it.
     pub name: &'static str,
-    /// How it is to be made, by a broker's options.
-    pub wanted: fn(&BrokerOptions) -> Wanted,
+    /// Derives its specification from a broker's options.
+    pub spec: fn(&BrokerOptions) -> TopicSpec,
 }
 
-/// How an internal topic is to be made.
+/// How an internal topic is created.
 #[derive(Debug)]
-pub struct Wanted {
-    /// How many partitions it gets.
+pub struct TopicSpec {
     pub partitions: u32,
-    /// How many replicas; fewer where there are fewer brokers.
+    /// The replication factor; lower while there are fewer brokers.
     pub replicas: u32,
     /// Its configs, by Kafka's names.
     pub configs: Vec<(&'static str, String)>,
 }
 
-/// The partition that has an id, as Kafka chooses it: tools that read the topic know it by that.
+/// The partition of an id, as Kafka computes it: tools that read the topic rely on that.
 pub fn partition_of(id: &str, partitions: usize) -> Option<PartitionIndex> {
     let hash =
         id.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
@@ -53,26 +53,25 @@ pub fn partition_of(id: &str, partitions: usize) -> Option<PartitionIndex> {
 }
 
 impl InternalTopic {
-    /// The topic, if it is there. One of the name that a client made under an earlier release is not it.
+    /// The topic, if it exists. One of that name that a client created under an earlier release does not
+    /// count.
     pub fn find<'i>(&self, image: &'i Image) -> Option<&'i Arc<TopicImage>> {
         image.topic_named(self.name).filter(|topic| topic.internal)
     }
 
-    /// The partition that has an id, if the topic is there.
+    /// The partition of an id, if the topic exists.
     pub fn partition(&self, image: &Image, id: &str) -> Option<TopicPartition> {
         let topic = self.find(image)?;
         Some(TopicPartition::new(topic.id, partition_of(id, topic.partitions().count())?))
     }
 
-    /// The broker that coordinates an id, as far as this one knows.
+    /// The broker that coordinates an id, according to this image.
     pub fn coordinator(&self, image: &Image, id: &str) -> Option<NodeId> {
         image.partition(self.partition(image, id)?)?.leader
     }
 
-    /// Has the controller make the topic, unless it is there. It does not wait for more brokers: see [`Self::keep_replicated`].
-    ///
-    /// # Errors
-    /// When it can't be made now.
+    /// Has the controller create the topic if it does not exist. Does not wait for more brokers: see
+    /// [`Self::keep_replicated`].
     pub async fn ensure(&self, state: &BrokerState) -> Result<(), Refusal> {
         let image = state.image();
         if self.find(&image).is_some() {
@@ -82,36 +81,40 @@ impl InternalTopic {
         self.request(state).await
     }
 
-    /// Has the controller add replicas whenever brokers have come that could hold them. So the topic of a cluster that just starts, or that
-    /// began with one node, has as many as it is to have once there are as many brokers. The broker that leads its first partition asks.
+    /// Has the controller add replicas as brokers join. So the topic of a cluster that is just starting, or
+    /// that began with one node, reaches its replication factor once there are enough brokers. The leader of
+    /// its first partition sends the request.
     pub async fn keep_replicated(&self, state: Arc<BrokerState>) {
-        let (mut published, mut is_told) = (state.metadata_published(), false);
-        let (name, wanted) = (self.name, (self.wanted)(&state.options).replicas);
+        let mut published = state.metadata_published();
+        let mut is_logged = false;
+        let name = self.name;
+        let replicas = (self.spec)(&state.options).replicas;
         loop {
             let image = state.image();
-            let leads = |topic: &&Arc<TopicImage>| {
+            let is_leader = |topic: &&Arc<TopicImage>| {
                 let first = topic.partition(PartitionIndex::new(0));
                 first.is_some_and(|first| first.leader == Some(state.node_id))
             };
-            if self.find(&image).filter(leads).is_some_and(|topic| image.lacks_replicas(topic, wanted)) {
+            if self.find(&image).filter(is_leader).is_some_and(|topic| image.lacks_replicas(topic, replicas))
+            {
                 match self.request(&state).await {
-                    Ok(()) => is_told = false,
-                    Err(refusal) if std::mem::replace(&mut is_told, true) => {
+                    Ok(()) => is_logged = false,
+                    Err(refusal) if std::mem::replace(&mut is_logged, true) => {
                         tracing::debug!(%refusal, "{name} still can't be given more replicas");
                     }
                     Err(refusal) => tracing::warn!(%refusal, "{name} can't be given more replicas now"),
                 }
-                // The change may be on its way here.
-                tokio::time::sleep(AGAIN).await;
+                // The metadata change may still be in flight.
+                tokio::time::sleep(RETRY_BACKOFF).await;
             } else if published.changed().await.is_err() {
                 return;
             }
         }
     }
 
-    /// Asks for the topic as this broker's options want it.
+    /// Requests the topic as this broker's options specify it.
     async fn request(&self, state: &BrokerState) -> Result<(), Refusal> {
-        let Wanted { partitions, replicas, configs } = (self.wanted)(&state.options);
+        let TopicSpec { partitions, replicas, configs } = (self.spec)(&state.options);
         let request = CreateInternalTopicRequest {
             broker_id: state.node_id.get(),
             broker_epoch: state.broker_epoch().get(),
@@ -129,8 +132,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_lie_where_kafka_puts_them() {
-        // In Java, `"billing".hashCode()` is -109829509, `"polygenelubricants".hashCode()` the least number of all.
+    fn ids_map_to_the_same_partitions_as_in_kafka() {
+        // In Java, `"billing".hashCode()` is -109829509, and `"polygenelubricants".hashCode()` is
+        // `Integer.MIN_VALUE`.
         let partition = |id: &str| partition_of(id, 50).map(PartitionIndex::get);
         assert_eq!(partition("billing"), Some(39));
         assert_eq!(partition("polygenelubricants"), Some(0));

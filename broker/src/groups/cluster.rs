@@ -1,4 +1,4 @@
-//! The cluster's metadata as coordinators read them: topics, and configs of groups.
+//! The view of the cluster's metadata for group coordinators: topics, and group configs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +11,15 @@ use vltava_model::configs::table::{ASSIGNMENT_INTERVAL_MS, HEARTBEAT_INTERVAL_MS
 use crate::options::GroupOptions;
 use crate::options::groups::config;
 
-/// The metadata as requests see them.
+/// A metadata image as a [`Cluster`].
 #[derive(Debug)]
 pub struct Seen {
     image: Arc<Image>,
-    /// The least and the most that can be set for a group.
+    /// The lower and upper limits of group configs.
     allowed: (GroupConfigs, GroupConfigs),
 }
 
 impl Seen {
-    /// Of an image, with this node's limits for configs of groups.
     pub fn new(image: &Arc<Image>, options: &GroupOptions) -> Arc<Self> {
         Arc::new(Self { image: image.clone(), allowed: options.allowed })
     }
@@ -45,21 +44,21 @@ impl Cluster for Seen {
     }
 
     fn configs(&self, group: &GroupId) -> GroupConfigs {
-        let set = self.image.configs();
-        // Nearly always there are none, and this is asked for each heartbeat.
-        if !set.has_groups() {
+        let configs = self.image.configs();
+        // Fast path: this runs for each heartbeat, and there are nearly never any.
+        if !configs.has_groups() {
             return GroupConfigs::default();
         }
         let target = ConfigTarget::Group(group.as_str().into());
-        let of = |name: &str| {
-            let value = set.value(&target, name)?.parse().ok().map(Duration::from_millis)?;
-            // It may have been set when a broker allowed more.
+        let read = |name: &str| {
+            let value = configs.value(&target, name)?.parse().ok().map(Duration::from_millis)?;
+            // It may have been set under wider limits.
             Some(value.clamp(config(&self.allowed.0, name)?, config(&self.allowed.1, name)?))
         };
         GroupConfigs {
-            session_timeout: of(SESSION_TIMEOUT_MS.cluster_name),
-            heartbeat_interval: of(HEARTBEAT_INTERVAL_MS.cluster_name),
-            assignment_interval: of(ASSIGNMENT_INTERVAL_MS.cluster_name),
+            session_timeout: read(SESSION_TIMEOUT_MS.cluster_name),
+            heartbeat_interval: read(HEARTBEAT_INTERVAL_MS.cluster_name),
+            assignment_interval: read(ASSIGNMENT_INTERVAL_MS.cluster_name),
         }
     }
 }

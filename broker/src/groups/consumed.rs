@@ -1,8 +1,10 @@
-//! `retention.until.consumed`: the lowest offset that the groups named there have committed. A partition's leader requests it from the
-//! groups' coordinators before retention deletes records by time or size. Without an answer of each, retention deletes nothing.
+//! `retention.until.consumed`: the lowest offset that the listed groups have committed. A partition's leader
+//! requests it from the groups' coordinators before retention deletes records by time or size. Unless all of
+//! them respond, retention deletes nothing.
 //!
-//! A group may be reset after its coordinator has answered. So an answer holds for a while only ([`VALIDITY`]), and a commit that takes an
-//! offset back is acknowledged when no earlier answer holds any more.
+//! A group may be reset after its coordinator has responded. So a response is valid only for a while
+//! ([`VALIDITY`]), and a commit that rewinds an offset is acknowledged only once all earlier responses have
+//! expired.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,60 +25,61 @@ use crate::state::BrokerState;
 use crate::state::consumed_offsets::VALIDITY;
 use crate::state::consumed_offsets::{ConsumedOffset, ConsumedOffsets};
 
-/// How long a coordinator may take.
-const ANSWER: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A group's committed offsets.
 type Commits = BTreeMap<TopicPartition, Offset>;
 
-/// A topic that waits for groups, and those of its partitions that are led here.
-struct Waiting {
+/// A topic whose retention waits for groups, with its partitions that are led here.
+struct RetainedTopic {
     config: Arc<TopicConfig>,
     partitions: Vec<TopicPartition>,
 }
 
-/// Asks coordinators, and logs once for each group why retention waits for it.
+/// Fetches committed offsets from the coordinators, and logs once for each group why retention waits for it.
 #[derive(Default)]
 pub struct Asker {
-    told: BTreeSet<(TopicId, GroupId, &'static str)>,
+    warned: BTreeSet<(TopicId, GroupId, &'static str)>,
 }
 
 impl Asker {
-    /// Looks up to where retention may delete next, for partitions that are led here: for all of them when it `is_due`, else for those
-    /// whose disk is full.
+    /// Refreshes the retention limits of partitions that are led here: all of them when `is_due`, else those
+    /// on a full disk.
     pub async fn refresh(&mut self, groups: &Arc<GroupCoordinators>, is_due: bool) {
         let state = &groups.state;
-        // Without a session others may lead and coordinate by now, and a group may have been reset there.
+        // Without a session, other brokers may lead and coordinate by now, and a group may have been reset
+        // there.
         let is_current = state.check_current(&state.image()).is_ok();
-        let waiting = if is_current { waiting(state, is_due) } else { BTreeMap::new() };
+        let waiting = if is_current { retained_topics(state, is_due) } else { BTreeMap::new() };
         let consumed =
-            if waiting.is_empty() { ConsumedOffsets::new() } else { self.ask(groups, &waiting).await };
+            if waiting.is_empty() { ConsumedOffsets::new() } else { self.fetch(groups, &waiting).await };
         state.consumed.store(Arc::new(consumed));
     }
 
-    async fn ask(
+    async fn fetch(
         &mut self,
         coordinators: &Arc<GroupCoordinators>,
-        waiting: &BTreeMap<TopicId, Waiting>,
+        waiting: &BTreeMap<TopicId, RetainedTopic>,
     ) -> ConsumedOffsets {
         let state = &coordinators.state;
         let asked_at = Instant::now();
-        let known = commits(coordinators, waiting).await;
-        let (mut consumed, mut held) = (ConsumedOffsets::new(), BTreeSet::new());
-        for (topic, Waiting { config, partitions }) in waiting {
+        let known = fetch_commits(coordinators, waiting).await;
+        let mut consumed = ConsumedOffsets::new();
+        let mut blocked = BTreeSet::new();
+        for (topic, RetainedTopic { config, partitions }) in waiting {
             for partition in partitions {
                 let read = config.retention_until_consumed.iter().map(|group| {
                     let group = GroupId::from(group.clone());
                     let offset = known.get(&group).map(|commits| commits.get(partition).copied());
-                    let why = match offset {
+                    let reason = match offset {
                         Some(Some(offset)) => return Some(offset),
                         Some(None) => "it has committed no offset of some partitions",
                         None => "its coordinator can't be asked",
                     };
-                    held.insert((*topic, group, why));
+                    blocked.insert((*topic, group, reason));
                     None
                 });
-                // All are looked at, so that each that is waited for is named.
+                // No short circuit, so that every blocking group is logged.
                 let read: Vec<_> = read.collect();
                 if let Some(lowest) =
                     read.into_iter().collect::<Option<Vec<_>>>().and_then(|all| all.into_iter().min())
@@ -86,19 +89,19 @@ impl Asker {
                 }
             }
         }
-        for (topic, group, why) in held.difference(&self.told) {
+        for (topic, group, reason) in blocked.difference(&self.warned) {
             let topic = state.image().topic(*topic).map(|topic| topic.name.to_string()).unwrap_or_default();
-            tracing::warn!(%topic, %group, "retention deletes nothing until the group has read it, and {why}");
+            tracing::warn!(%topic, %group, "retention deletes nothing until the group has read it, and {reason}");
         }
-        // Topics that were not looked at now are waited for as before.
-        self.told.retain(|(topic, ..)| !waiting.contains_key(topic));
-        self.told.extend(held);
+        // Topics that this round skipped keep their warnings.
+        self.warned.retain(|(topic, ..)| !waiting.contains_key(topic));
+        self.warned.extend(blocked);
         consumed
     }
 }
 
-fn waiting(state: &BrokerState, is_due: bool) -> BTreeMap<TopicId, Waiting> {
-    let mut waiting: BTreeMap<TopicId, Waiting> = BTreeMap::new();
+fn retained_topics(state: &BrokerState, is_due: bool) -> BTreeMap<TopicId, RetainedTopic> {
+    let mut waiting: BTreeMap<TopicId, RetainedTopic> = BTreeMap::new();
     for (partition, handle) in state.partitions().iter() {
         if handle.shared().leader_epoch().is_none() || !(is_due || state.directories.lacks_room(*partition)) {
             continue;
@@ -106,17 +109,17 @@ fn waiting(state: &BrokerState, is_due: bool) -> BTreeMap<TopicId, Waiting> {
         let config = state.topic_config(partition.topic);
         // Of a topic that is only compacted, retention deletes nothing in any case.
         if config.cleanup.delete && !config.retention_until_consumed.is_empty() {
-            let of_topic = || Waiting { config, partitions: Vec::new() };
+            let of_topic = || RetainedTopic { config, partitions: Vec::new() };
             waiting.entry(partition.topic).or_insert_with(of_topic).partitions.push(*partition);
         }
     }
     waiting
 }
 
-/// Committed offsets of each group whose coordinator answers.
-async fn commits(
+/// The committed offsets of each group whose coordinator responds.
+async fn fetch_commits(
     coordinators: &Arc<GroupCoordinators>,
-    waiting: &BTreeMap<TopicId, Waiting>,
+    waiting: &BTreeMap<TopicId, RetainedTopic>,
 ) -> BTreeMap<GroupId, Commits> {
     let image = coordinators.state.image();
     let mut by_coordinator: BTreeMap<NodeId, BTreeSet<GroupId>> = BTreeMap::new();
@@ -127,31 +130,32 @@ async fn commits(
         }
     }
     let topics: Vec<TopicId> = waiting.keys().copied().collect();
-    let mut asking = JoinSet::new();
+    let mut tasks = JoinSet::new();
     for (node, groups) in by_coordinator {
-        let (coordinators, topics) = (coordinators.clone(), topics.clone());
-        asking.spawn(async move {
+        let coordinators = coordinators.clone();
+        let topics = topics.clone();
+        tasks.spawn(async move {
             if node != coordinators.state.node_id {
-                return there(&coordinators.state, node, groups, &topics).await;
+                return list_remote(&coordinators.state, node, groups, &topics).await;
             }
-            // The broker's maintenance waits for this, and a coordinator may wait for replicas.
-            let found = tokio::time::timeout(ANSWER, here(&coordinators, groups, &topics)).await;
+            // The broker's maintenance waits for this, and a coordinator may be waiting for replicas.
+            let found = tokio::time::timeout(RESPONSE_TIMEOUT, here(&coordinators, groups, &topics)).await;
             found.map_err(|_| {
                 Refusal::new(ErrorCode::RequestTimedOut, "this broker's coordinators take too long")
             })
         });
     }
     let mut known = BTreeMap::new();
-    for answer in asking.join_all().await {
-        match answer {
-            Ok(answer) => known.extend(answer),
-            Err(refusal) => tracing::debug!(%refusal, "a coordinator does not tell what groups have read"),
+    for response in tasks.join_all().await {
+        match response {
+            Ok(response) => known.extend(response),
+            Err(refusal) => tracing::debug!(%refusal, "can't fetch committed offsets from a coordinator"),
         }
     }
     known
 }
 
-async fn there(
+async fn list_remote(
     state: &BrokerState,
     node: NodeId,
     groups: BTreeSet<GroupId>,
@@ -161,16 +165,16 @@ async fn there(
         group_ids: groups.iter().map(ToString::to_string).collect(),
         topic_ids: topics.iter().map(|topic| topic.to_bytes().to_vec().into()).collect(),
     };
-    let question = async |channel| {
+    let call = async |channel| {
         let mut peer = GroupPeerClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         peer.list_committed(request).await
     };
-    let answer = state.peers.ask(node, ANSWER, question).await?;
-    Ok(answer.groups.into_iter().map(from_proto).collect())
+    let response = state.peers.ask(node, RESPONSE_TIMEOUT, call).await?;
+    Ok(response.groups.into_iter().map(from_proto).collect())
 }
 
-/// Committed offsets of groups that are coordinated here, for those of these topics that wait for them. Groups that can't be asked now are
-/// missing.
+/// The committed offsets of locally coordinated groups, for those of `topics` whose retention waits for them.
+/// Groups that are unavailable now are omitted.
 pub async fn here(
     coordinators: &GroupCoordinators,
     groups: impl IntoIterator<Item = GroupId>,
@@ -179,23 +183,25 @@ pub async fn here(
     let state = &coordinators.state;
     let image = state.image();
     if state.check_current(&image).is_err() {
-        // Another broker may coordinate them by now, and have taken back what is known here.
+        // Another broker may coordinate them by now, and may have rewound these offsets.
         return Vec::new();
     }
     let named = topics.iter().map(|id| image.topic(*id).map(|topic| (topic.name.clone(), *id)));
-    // The broker that asks may know of a topic earlier: without it, the answer would pass for complete.
+    // The requester may know a topic that this broker does not yet: without it, the response would look
+    // complete.
     let Some(ids) = named.collect::<Option<BTreeMap<Arc<str>, TopicId>>>() else { return Vec::new() };
-    let (caller, mut found) = (Caller::node(), Vec::new());
+    let caller = Caller::node();
+    let mut found = Vec::new();
     for group in groups {
-        // Of others it is not known here yet that somebody relies on the answer.
+        // For other topics this broker does not know yet that retention relies on the response.
         let ids = ids.iter().filter(|(_, topic)| waits_for(state, **topic, &group));
         let ids: BTreeMap<Arc<str>, TopicId> = ids.map(|(name, topic)| (name.clone(), *topic)).collect();
         let id = group.clone();
         let commits = requests::ask(coordinators, &caller, Operation::Describe, &group, move |turn| {
             *turn.told_at = turn.context.now;
             let mut commits = Commits::new();
-            for (key, committed) in turn.groups.all_lowest(&id) {
-                // An offset without a topic's id may be of an earlier topic of that name.
+            for (key, committed) in turn.groups.all_lowest_offsets(&id) {
+                // An offset without a topic id may belong to an earlier topic of that name.
                 if let Some(topic) = ids.get(&key.topic)
                     && committed.topic_id == Some(*topic)
                 {
@@ -221,21 +227,24 @@ fn waits_for(state: &BrokerState, topic: TopicId, group: &GroupId) -> bool {
     state.topic_config(topic).retention_until_consumed.iter().any(|named| **named == *group.as_str())
 }
 
-/// As it is sent.
 pub fn to_proto((group, commits): (GroupId, Commits)) -> GroupCommits {
-    let offset = |(partition, offset): (TopicPartition, Offset)| CommittedOffset {
+    GroupCommits { group_id: group.to_string(), offsets: commits.into_iter().map(offset_to_proto).collect() }
+}
+
+fn offset_to_proto((partition, offset): (TopicPartition, Offset)) -> CommittedOffset {
+    CommittedOffset {
         topic_id: partition.topic.to_bytes().to_vec().into(),
         partition: partition.partition.get(),
         offset: offset.get(),
-    };
-    GroupCommits { group_id: group.to_string(), offsets: commits.into_iter().map(offset).collect() }
+    }
 }
 
 fn from_proto(sent: GroupCommits) -> (GroupId, Commits) {
-    let offset = |sent: CommittedOffset| {
-        let topic = TopicId::from_slice(&sent.topic_id)?;
-        let partition = TopicPartition::new(topic, PartitionIndex::new(sent.partition));
-        Some((partition, Offset::new(sent.offset)))
-    };
-    (sent.group_id.into(), sent.offsets.into_iter().filter_map(offset).collect())
+    (sent.group_id.into(), sent.offsets.into_iter().filter_map(offset_from_proto).collect())
+}
+
+fn offset_from_proto(sent: CommittedOffset) -> Option<(TopicPartition, Offset)> {
+    let topic = TopicId::from_slice(&sent.topic_id)?;
+    let partition = TopicPartition::new(topic, PartitionIndex::new(sent.partition));
+    Some((partition, Offset::new(sent.offset)))
 }

@@ -1,4 +1,4 @@
-//! Stored records of groups whose partitions the coordinator assigns, in Kafka's formats: keys 3, 5 to 8 and 16. Only older releases of
+//! Records of consumer groups (KIP-848), in Kafka's formats: keys 3, 5 to 8 and 16. Only older releases of
 //! Kafka write key 4.
 
 use std::sync::Arc;
@@ -31,13 +31,13 @@ use vltava_kafka::{DecodeError, GroupRecordKey, RecordKey, Versioned};
 use vltava_model::{PartitionIndex, TopicId, TopicPartition};
 
 /// The only version of all values.
-const VERSION: i16 = 0;
+const VALUE_VERSION: i16 = 0;
 
-/// Kafka's numbers for how far a member follows the assignment.
+/// Kafka's numbers for a member's reconciliation state.
 const PROGRESS: [(i8, Progress); 3] =
     [(0, Progress::Stable), (1, Progress::Revoking), (2, Progress::Waiting)];
 
-/// A record's key and value; without a value, the key is forgotten.
+/// A record's key and value; a missing value is a tombstone.
 pub fn encode(group: &GroupId, fact: Fact) -> (Bytes, Option<Bytes>) {
     let group_id = group.to_string();
     match fact {
@@ -46,19 +46,19 @@ pub fn encode(group: &GroupId, fact: Fact) -> (Bytes, Option<Bytes>) {
                 epoch: value.epoch,
                 metadata_hash: value.topics_hash.cast_signed(),
             });
-            written(&ConsumerGroupMetadataKey { group_id }, value)
+            encode_pair(&ConsumerGroupMetadataKey { group_id }, value)
         }
         Fact::Member(member, value) => {
             let member_id = member.to_string();
             let value = value.map(|value| member_value(&value));
-            written(&ConsumerGroupMemberMetadataKey { group_id, member_id }, value)
+            encode_pair(&ConsumerGroupMemberMetadataKey { group_id, member_id }, value)
         }
         Fact::Assignment(value) => {
             let value = value.map(|value| ConsumerGroupTargetAssignmentMetadataValue {
                 assignment_epoch: value.epoch,
                 assignment_timestamp: value.at_ms,
             });
-            written(&ConsumerGroupTargetAssignmentMetadataKey { group_id }, value)
+            encode_pair(&ConsumerGroupTargetAssignmentMetadataKey { group_id }, value)
         }
         Fact::Target(member, value) => {
             let member_id = member.to_string();
@@ -66,18 +66,18 @@ pub fn encode(group: &GroupId, fact: Fact) -> (Bytes, Option<Bytes>) {
             let value = value.map(|value| ConsumerGroupTargetAssignmentMemberValue {
                 topic_partitions: by_topic(value).into_iter().map(topic).collect(),
             });
-            written(&ConsumerGroupTargetAssignmentMemberKey { group_id, member_id }, value)
+            encode_pair(&ConsumerGroupTargetAssignmentMemberKey { group_id, member_id }, value)
         }
         Fact::Current(member, value) => {
             let member_id = member.to_string();
             let value = value.map(|value| ConsumerGroupCurrentMemberAssignmentValue {
                 member_epoch: value.epoch,
                 previous_member_epoch: value.previous_epoch,
-                state: state(value.progress),
-                assigned_partitions: held(&value.assigned),
-                partitions_pending_revocation: held(&value.revoking),
+                state: state_number(value.progress),
+                assigned_partitions: with_epochs(&value.assigned),
+                partitions_pending_revocation: with_epochs(&value.revoking),
             });
-            written(&ConsumerGroupCurrentMemberAssignmentKey { group_id, member_id }, value)
+            encode_pair(&ConsumerGroupCurrentMemberAssignmentKey { group_id, member_id }, value)
         }
         Fact::Pattern(text, value) => {
             let value = value.map(|value| ConsumerGroupRegularExpressionValue {
@@ -86,45 +86,52 @@ pub fn encode(group: &GroupId, fact: Fact) -> (Bytes, Option<Bytes>) {
                 timestamp: value.at_ms,
             });
             let regular_expression = text.to_string();
-            written(&ConsumerGroupRegularExpressionKey { group_id, regular_expression }, value)
+            encode_pair(&ConsumerGroupRegularExpressionKey { group_id, regular_expression }, value)
         }
     }
 }
 
-fn written(key: &impl RecordKey, value: Option<impl Versioned>) -> (Bytes, Option<Bytes>) {
-    (key.to_bytes(), value.map(|value| value.to_bytes(VERSION)))
+fn encode_pair(key: &impl RecordKey, value: Option<impl Versioned>) -> (Bytes, Option<Bytes>) {
+    (key.to_bytes(), value.map(|value| value.to_bytes(VALUE_VERSION)))
 }
 
 fn member_value(member: &ConsumerMember) -> ConsumerGroupMemberMetadataValue {
-    let text = |text: &Option<Arc<str>>| text.as_ref().map(ToString::to_string);
-    let protocol =
-        |known: &Protocol| ClassicProtocol { name: known.name.to_string(), metadata: known.metadata.clone() };
     ConsumerGroupMemberMetadataValue {
         instance_id: member.instance.as_ref().map(ToString::to_string),
-        rack_id: text(&member.rack),
+        rack_id: to_string(&member.rack),
         client_id: member.client_id.to_string(),
         client_host: member.client_host.to_string(),
         subscribed_topic_names: member.topics.iter().map(ToString::to_string).collect(),
-        subscribed_topic_regex: text(&member.pattern),
-        rebalance_timeout_ms: millis(member.rebalance_timeout),
-        server_assignor: text(&member.assignor),
+        subscribed_topic_regex: to_string(&member.pattern),
+        rebalance_timeout_ms: to_millis(member.rebalance_timeout),
+        server_assignor: to_string(&member.assignor),
         classic_member_metadata: member.classic.as_ref().map(|classic| ClassicMemberMetadata {
-            session_timeout_ms: millis(classic.session_timeout),
-            supported_protocols: classic.protocols.iter().map(protocol).collect(),
+            session_timeout_ms: to_millis(classic.session_timeout),
+            supported_protocols: classic.protocols.iter().map(protocol_value).collect(),
         }),
     }
 }
 
-fn state(progress: Option<Progress>) -> i8 {
+fn to_string(text: &Option<Arc<str>>) -> Option<String> {
+    text.as_ref().map(ToString::to_string)
+}
+
+fn protocol_value(protocol: &Protocol) -> ClassicProtocol {
+    ClassicProtocol { name: protocol.name.to_string(), metadata: protocol.metadata.clone() }
+}
+
+fn state_number(progress: Option<Progress>) -> i8 {
     let known = PROGRESS.iter().find(|(_, known)| Some(*known) == progress);
     known.map_or(i8::MAX, |(number, _)| *number)
 }
 
-/// Groups partitions by their topics' ids, as Kafka's messages and records have them. Those of one topic stand together.
+/// Groups partitions by topic id, as Kafka's messages and records do. Partitions of one topic must be
+/// adjacent.
 pub fn by_topic(partitions: impl IntoIterator<Item = TopicPartition>) -> Vec<([u8; 16], Vec<i32>)> {
     let mut topics: Vec<([u8; 16], Vec<i32>)> = Vec::new();
     for TopicPartition { topic, partition } in partitions {
-        let (id, index) = (topic.to_bytes(), partition.get() as i32);
+        let id = topic.to_bytes();
+        let index = partition.get() as i32;
         match topics.last_mut().filter(|(last, _)| *last == id) {
             Some((_, indexes)) => indexes.push(index),
             None => topics.push((id, vec![index])),
@@ -133,20 +140,17 @@ pub fn by_topic(partitions: impl IntoIterator<Item = TopicPartition>) -> Vec<([u
     topics
 }
 
-fn held(held: &[(TopicPartition, i32)]) -> Vec<TopicPartitions> {
-    let mut since = held.iter().map(|(_, since)| *since);
-    let topics = by_topic(held.iter().map(|(partition, _)| *partition)).into_iter();
+fn with_epochs(owned: &[(TopicPartition, i32)]) -> Vec<TopicPartitions> {
+    let mut epochs = owned.iter().map(|(_, epoch)| *epoch);
+    let topics = by_topic(owned.iter().map(|(partition, _)| *partition)).into_iter();
     let topic = |(topic_id, partitions): ([u8; 16], Vec<i32>)| {
-        let assignment_epochs = Some(since.by_ref().take(partitions.len()).collect());
+        let assignment_epochs = Some(epochs.by_ref().take(partitions.len()).collect());
         TopicPartitions { topic_id, partitions, assignment_epochs }
     };
     topics.map(topic).collect()
 }
 
-/// Reads a record; `None` for one that is not of such a group.
-///
-/// # Errors
-/// When the bytes are no such record.
+/// Decodes a record; `None` if it does not belong to a consumer group.
 pub fn decode(key: GroupRecordKey, value: Option<Bytes>) -> Result<Option<(GroupId, Fact)>, DecodeError> {
     let (group, fact) = match key {
         GroupRecordKey::ConsumerGroupMetadata(key) => {
@@ -177,7 +181,7 @@ pub fn decode(key: GroupRecordKey, value: Option<Bytes>) -> Result<Option<(Group
         }
         GroupRecordKey::ConsumerGroupCurrentMemberAssignment(key) => {
             let value = value.map(ConsumerGroupCurrentMemberAssignmentValue::from_bytes).transpose()?;
-            (key.group_id, Fact::Current(key.member_id.into(), value.map(read_holding)))
+            (key.group_id, Fact::Current(key.member_id.into(), value.map(read_current_assignment)))
         }
         GroupRecordKey::ConsumerGroupRegularExpression(key) => {
             let value = value.map(ConsumerGroupRegularExpressionValue::from_bytes).transpose()?;
@@ -194,7 +198,6 @@ pub fn decode(key: GroupRecordKey, value: Option<Bytes>) -> Result<Option<(Group
 }
 
 fn read_member(value: ConsumerGroupMemberMetadataValue) -> ConsumerMember {
-    let protocol = |known: ClassicProtocol| Protocol { name: known.name.into(), metadata: known.metadata };
     ConsumerMember {
         instance: value.instance_id.map(Into::into),
         rack: value.rack_id.map(Into::into),
@@ -202,23 +205,27 @@ fn read_member(value: ConsumerGroupMemberMetadataValue) -> ConsumerMember {
         client_host: value.client_host.into(),
         topics: value.subscribed_topic_names.into_iter().map(Into::into).collect(),
         pattern: value.subscribed_topic_regex.filter(|text| !text.is_empty()).map(Into::into),
-        rebalance_timeout: time(value.rebalance_timeout_ms).unwrap_or_default(),
+        rebalance_timeout: from_millis(value.rebalance_timeout_ms).unwrap_or_default(),
         assignor: value.server_assignor.map(Into::into),
         classic: value.classic_member_metadata.map(|classic| ClassicMember {
-            session_timeout: time(classic.session_timeout_ms).unwrap_or_default(),
-            protocols: classic.supported_protocols.into_iter().map(protocol).collect(),
+            session_timeout: from_millis(classic.session_timeout_ms).unwrap_or_default(),
+            protocols: classic.supported_protocols.into_iter().map(read_protocol).collect(),
         }),
     }
 }
 
-fn read_holding(value: ConsumerGroupCurrentMemberAssignmentValue) -> Holding {
+fn read_protocol(protocol: ClassicProtocol) -> Protocol {
+    Protocol { name: protocol.name.into(), metadata: protocol.metadata }
+}
+
+fn read_current_assignment(value: ConsumerGroupCurrentMemberAssignmentValue) -> Holding {
     let epoch = value.member_epoch;
-    let held = |topics: Vec<TopicPartitions>| {
+    let with_epochs = |topics: Vec<TopicPartitions>| {
         let topic = |topic: TopicPartitions| {
             // Older releases of Kafka don't store it.
-            let since =
+            let epochs =
                 topic.assignment_epochs.unwrap_or_default().into_iter().chain(std::iter::repeat(epoch));
-            partitions(topic.topic_id, topic.partitions).zip(since)
+            partitions(topic.topic_id, topic.partitions).zip(epochs)
         };
         topics.into_iter().flat_map(topic).collect()
     };
@@ -226,23 +233,23 @@ fn read_holding(value: ConsumerGroupCurrentMemberAssignmentValue) -> Holding {
         epoch,
         previous_epoch: value.previous_member_epoch,
         progress: PROGRESS.iter().find(|(number, _)| *number == value.state).map(|(_, progress)| *progress),
-        assigned: held(value.assigned_partitions),
-        revoking: held(value.partitions_pending_revocation),
+        assigned: with_epochs(value.assigned_partitions),
+        revoking: with_epochs(value.partitions_pending_revocation),
     }
 }
 
-/// The partitions of a topic by its id; negative indexes are left out.
+/// The partitions of a topic; negative indexes are skipped.
 pub fn partitions(topic: [u8; 16], indexes: Vec<i32>) -> impl Iterator<Item = TopicPartition> {
     let topic = TopicId::from_slice(&topic).unwrap_or_default();
     let index = |index: i32| u32::try_from(index).ok().map(PartitionIndex::new);
     indexes.into_iter().filter_map(index).map(move |index| TopicPartition::new(topic, index))
 }
 
-pub(super) fn millis(time: Duration) -> i32 {
+pub(super) fn to_millis(time: Duration) -> i32 {
     i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
 }
 
-pub(super) fn time(ms: i32) -> Option<Duration> {
+pub(super) fn from_millis(ms: i32) -> Option<Duration> {
     u64::try_from(ms).ok().map(Duration::from_millis)
 }
 
@@ -257,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn records_round_trip() {
         let classic = ClassicMember {
             session_timeout: Duration::from_secs(45),
             protocols: vec![Protocol { name: "range".into(), metadata: Bytes::from_static(b"s") }],
@@ -273,7 +280,7 @@ mod tests {
             assignor: Some("range".into()),
             classic: Some(classic),
         };
-        let holding = Holding {
+        let assignment = Holding {
             epoch: 7,
             previous_epoch: 6,
             progress: Some(Progress::Revoking),
@@ -290,7 +297,7 @@ mod tests {
             (6, Fact::Assignment(Some(AssignmentRecord { epoch: 7, at_ms: 5 }))),
             (7, Fact::Target(id(), Some(vec![partition(1, 0), partition(1, 2), partition(2, 0)]))),
             (7, Fact::Target(id(), None)),
-            (8, Fact::Current(id(), Some(holding))),
+            (8, Fact::Current(id(), Some(assignment))),
             (8, Fact::Current(id(), None)),
             (16, Fact::Pattern("v.*".into(), Some(pattern))),
         ];
@@ -303,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_a_later_release_knows_is_read_as_none() {
+    fn an_unknown_member_state_is_read_as_none() {
         let value = ConsumerGroupCurrentMemberAssignmentValue {
             member_epoch: 4,
             state: 9,
@@ -314,8 +321,8 @@ mod tests {
             }],
             ..ConsumerGroupCurrentMemberAssignmentValue::default()
         };
-        let holding = read_holding(value);
-        assert_eq!(holding.progress, None);
-        assert_eq!(holding.assigned, [(partition(1, 0), 4), (partition(1, 1), 4)]);
+        let assignment = read_current_assignment(value);
+        assert_eq!(assignment.progress, None);
+        assert_eq!(assignment.assigned, [(partition(1, 0), 4), (partition(1, 1), 4)]);
     }
 }

@@ -1,8 +1,8 @@
-//! One partition's groups: loads them, runs requests on them, and answers when what changed is on stable storage.
+//! One partition's groups: loads them, runs requests on them, and responds once the changes are durable.
 //!
-//! Requests that come while the log takes the records of others are run together next, and stored by one append. So there is never more
-//! than one append under way, and when the log refuses it, the groups go back to what they were before. Ends of transactions follow by
-//! themselves: each is taken up once the log has its marker.
+//! Requests that arrive during an append run together in the next turn, and share one append. So at most one
+//! append is in flight, and if it fails, the groups are rolled back. End markers follow separately: each is
+//! applied once the log has it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,44 +20,42 @@ use vltava_model::{ErrorCode, Refusal, Time};
 
 use super::cluster::Seen;
 use super::consumed;
-use super::job::{Job, Marker, Turn, Waiting};
+use super::job::{Job, MarkerRequest, Turn, Waiting};
 use super::{records, store, topic};
-use crate::coordinators::host::{Host, RETRY};
-use crate::coordinators::job::Ran;
-use crate::coordinators::log::{StateLog, Stored};
+use crate::coordinators::host::{Host, RETRY_BACKOFF};
+use crate::coordinators::job::ExecutedJob;
+use crate::coordinators::log::{AppendOutcome, StateLog};
 use crate::requests::markers;
 use crate::state::BrokerState;
 use crate::state::consumed_offsets::VALIDITY;
 
-/// How many requests are run together at the most.
-const TOGETHER: usize = 256;
-/// From so many records on, further requests wait for the next append.
-const RECORDS: usize = 4096;
+const MAX_JOBS_PER_TURN: usize = 256;
+/// Once a turn has produced this many records, further requests wait for the next one.
+const MAX_RECORDS_PER_TURN: usize = 4096;
 
-/// See the module.
 pub struct GroupHost {
     state: Arc<BrokerState>,
     settings: Arc<Settings>,
     log: StateLog,
-    began: Instant,
+    started_at: Instant,
     waiting: Waiting,
-    /// How many members all groups of the broker have, and how many of them are counted for this coordinator.
+    /// The member count of all groups of the broker, and this coordinator's share of it.
     all_members: Arc<AtomicUsize>,
     members: usize,
-    /// When retention was last told what the groups have committed. At first it is when this coordinator began: until then another one may
-    /// have told it.
-    told_at: Time,
+    /// When committed offsets were last reported to retention. Initially this coordinator's start: until then
+    /// another one may have reported them.
+    last_reported_at: Time,
 }
 
-/// What came of several requests.
-struct Turned {
+/// The result of one turn.
+struct TurnResult {
     output: Output,
-    ran: Vec<Ran>,
-    markers: Vec<Marker>,
+    executed: Vec<ExecutedJob>,
+    markers: Vec<MarkerRequest>,
 }
 
-/// Whether a change takes back an offset by which retention may delete.
-fn takes_back(
+/// Whether a change rewinds an offset that retention may rely on.
+fn rewinds_offset(
     before: &Coordinator,
     change: &Record,
     is_waited_for: impl Fn(&GroupId, &OffsetKey) -> bool,
@@ -68,13 +66,13 @@ fn takes_back(
         Record::Group { .. } | Record::Consumer { .. } => return false,
     };
     // Retention does not rely on an offset of an earlier topic of that name.
-    let is_back = |known: &Committed| {
+    let is_rewind = |known: &Committed| {
         value.is_none_or(|new| new.offset < known.offset && new.topic_id == known.topic_id)
     };
-    before.committed(group, key).is_some_and(is_back) && is_waited_for(group, key)
+    before.committed(group, key).is_some_and(is_rewind) && is_waited_for(group, key)
 }
 
-/// Takes up a record of the log.
+/// Replays a record of the log.
 fn replay(groups: &mut Coordinator, batch: &Batch, record: batch::Record) -> Result<(), DecodeError> {
     if batch.header().is_control {
         if let Some(marker) = batch.end_marker() {
@@ -95,7 +93,7 @@ fn replay(groups: &mut Coordinator, batch: &Batch, record: batch::Record) -> Res
 }
 
 impl Host for GroupHost {
-    type Machine = Coordinator;
+    type StateMachine = Coordinator;
 
     const WHAT: &'static str = "groups";
 
@@ -120,23 +118,33 @@ impl Host for GroupHost {
     async fn serve(&mut self, groups: Coordinator, queue: &mut mpsc::Receiver<Job>) {
         let code = self.run(groups, queue).await;
         self.waiting.refuse_from(0, code);
-        self.count(0);
+        self.set_member_count(0);
     }
 }
 
 impl GroupHost {
-    /// Coordinates the groups that the log has.
     pub fn new(log: StateLog, settings: Arc<Settings>, all_members: Arc<AtomicUsize>) -> Self {
-        let (began, waiting, told_at) = (Instant::now(), Waiting::default(), Time::default());
-        Self { state: log.state.clone(), settings, log, began, waiting, all_members, members: 0, told_at }
+        let started_at = Instant::now();
+        let waiting = Waiting::default();
+        let last_reported_at = Time::default();
+        Self {
+            state: log.state.clone(),
+            settings,
+            log,
+            started_at,
+            waiting,
+            all_members,
+            members: 0,
+            last_reported_at,
+        }
     }
 
     fn now(&self) -> Time {
-        Time::new(self.began.elapsed())
+        Time::new(self.started_at.elapsed())
     }
 
     /// Updates the broker's count of members, which all its coordinators share.
-    fn count(&mut self, members: usize) {
+    fn set_member_count(&mut self, members: usize) {
         let all = &self.all_members;
         let before = std::mem::replace(&mut self.members, members);
         if members > before {
@@ -146,17 +154,18 @@ impl GroupHost {
         }
     }
 
-    /// Runs requests until it is no longer certain what the log has. Returns what to tell those who wait.
+    /// Serves requests until the log's content is uncertain. Returns the error for the pending requests.
     async fn run(&mut self, mut groups: Coordinator, queue: &mut mpsc::Receiver<Job>) -> ErrorCode {
         let expiry_interval = self.state.options.groups.retention_check_interval;
         let mut expire = Instant::now() + expiry_interval;
         let mut jobs: VecDeque<Job> = VecDeque::new();
-        // The groups were loaded with an image that may be older than this one; they notice differences by themselves.
-        let (mut published, mut seen) = (self.state.metadata_published(), self.state.image());
-        groups.see(Seen::new(&seen, &self.state.options.groups));
+        // The groups may have been loaded with an older image; they detect differences on their own.
+        let mut published = self.state.metadata_published();
+        let mut applied_image = self.state.image();
+        groups.see(Seen::new(&applied_image, &self.state.options.groups));
         loop {
             if jobs.is_empty() {
-                let due = groups.next_tick().map(|due| self.began + due.since_start());
+                let due = groups.next_tick().map(|due| self.started_at + due.since_start());
                 let wake = due.map_or(expire, |due| due.min(expire));
                 tokio::select! {
                     biased;
@@ -169,50 +178,53 @@ impl GroupHost {
                     _ = published.changed() => {}
                 }
             }
-            while jobs.len() < TOGETHER
+            while jobs.len() < MAX_JOBS_PER_TURN
                 && let Ok(job) = queue.try_recv()
             {
                 jobs.push_back(job);
             }
-            let expires = expire <= Instant::now();
-            if expires {
+            let is_expiry_due = expire <= Instant::now();
+            if is_expiry_due {
                 expire = Instant::now() + expiry_interval;
             }
-            let (before, first) = (groups.clone(), self.waiting.next());
+            let before = groups.clone();
+            let first_token = self.waiting.next_token();
             let image = self.state.image();
-            let mut resized = image.topics_resized_since(&seen);
-            resized.extend(image.topics_reauthorised_since(&seen));
-            let Turned { output, mut ran, markers } =
-                self.turn(&mut groups, &mut jobs, expires, (&image, &resized));
+            let mut resized = image.topics_resized_since(&applied_image);
+            resized.extend(image.topics_reauthorised_since(&applied_image));
+            let TurnResult { output, mut executed, markers } =
+                self.turn(&mut groups, &mut jobs, is_expiry_due, (&image, &resized));
             if seeded(SeededBug::AnswersCommitsEarly) {
-                ran.drain(..).for_each(|ran| ran.settle(Ok(())));
+                executed.drain(..).for_each(|executed| executed.complete(Ok(())));
             }
             match self.store(output.records).await {
-                Stored::Yes => {
-                    seen = image;
-                    self.count(groups.member_count());
-                    ran.into_iter().for_each(|ran| ran.settle(Ok(())));
+                AppendOutcome::Durable => {
+                    applied_image = image;
+                    self.set_member_count(groups.member_count());
+                    executed.into_iter().for_each(|executed| executed.complete(Ok(())));
                     for (token, reply) in output.replies {
-                        self.waiting.answer(token, Ok(reply));
+                        self.waiting.respond(token, Ok(reply));
                     }
                     self.end_transactions(&mut groups, markers).await;
                 }
-                Stored::No(code) => {
-                    // Those who waited before go on waiting: nothing has happened to them.
+                AppendOutcome::Rejected(code) => {
+                    // Requests that were pending before this turn stay pending: the rollback does not affect
+                    // them.
                     groups = before;
-                    ran.into_iter().for_each(|ran| ran.settle(Err(code)));
+                    executed.into_iter().for_each(|executed| executed.complete(Err(code)));
                     markers.into_iter().for_each(|marker| _ = marker.reply.send(Err(code)));
-                    self.waiting.refuse_from(first, code);
+                    self.waiting.refuse_from(first_token, code);
                     if !resized.is_empty() {
                         published.mark_changed();
                     }
                     if !resized.is_empty() || groups.next_tick().is_some_and(|due| due <= self.now()) {
-                        // The same timers are still due, and the log would refuse their records again at once.
-                        tokio::time::sleep(RETRY).await;
+                        // The same timers are still due, and the log would reject their records again at
+                        // once.
+                        tokio::time::sleep(RETRY_BACKOFF).await;
                     }
                 }
-                Stored::Perhaps(code) => {
-                    ran.into_iter().for_each(|ran| ran.settle(Err(code)));
+                AppendOutcome::Unknown(code) => {
+                    executed.into_iter().for_each(|executed| executed.complete(Err(code)));
                     markers.into_iter().for_each(|marker| _ = marker.reply.send(Err(code)));
                     return code;
                 }
@@ -220,84 +232,99 @@ impl GroupHost {
         }
     }
 
-    /// Runs requests one after the other, and then what is due.
+    /// Runs the queued requests in order, and then the timers.
     fn turn(
         &mut self,
         groups: &mut Coordinator,
         jobs: &mut VecDeque<Job>,
-        expires: bool,
+        is_expiry_due: bool,
         (image, resized): (&Arc<Image>, &[Arc<str>]),
-    ) -> Turned {
-        let (mut output, mut all_ran, mut markers) = (Output::default(), Vec::new(), Vec::new());
+    ) -> TurnResult {
+        let mut output = Output::default();
+        let mut all_executed = Vec::new();
+        let mut markers = Vec::new();
         let mut random = rand::random;
         let members = self.all_members.load(Ordering::Relaxed);
-        let (now, wall_ms) = (self.now(), self.state.clock.now_ms());
+        let now = self.now();
+        let wall_ms = self.state.clock.now_ms();
         let mut context = Context { now, wall_ms, random: &mut random, members };
         groups.see(Seen::new(image, &self.state.options.groups));
         if !resized.is_empty() {
             groups.topics_changed(&mut context, resized, &mut output);
         }
-        let (state, record_max) = (&self.state, self.settings.record_max);
+        let state = &self.state;
+        let record_max = self.settings.record_max;
         let is_waited_for = |group: &GroupId, key: &OffsetKey| consumed::is_waited_for(state, group, key);
-        let (waiting, told_at) = (&mut self.waiting, &mut self.told_at);
-        let mut turn = Turn { groups, context, output: &mut output, waiting, markers: &mut markers, told_at };
-        while turn.output.records.len() < RECORDS
+        let waiting = &mut self.waiting;
+        let last_reported_at = &mut self.last_reported_at;
+        let mut turn = Turn {
+            groups,
+            context,
+            output: &mut output,
+            waiting,
+            markers: &mut markers,
+            told_at: last_reported_at,
+        };
+        while turn.output.records.len() < MAX_RECORDS_PER_TURN
             && let Some(job) = jobs.pop_front()
         {
             let before = turn.groups.clone();
-            let (records, replies) = (turn.output.records.len(), turn.output.replies.len());
-            let first = turn.waiting.next();
-            let settle = job.run(&mut turn);
+            let records = turn.output.records.len();
+            let replies = turn.output.replies.len();
+            let first_token = turn.waiting.next_token();
+            let complete = job.run(&mut turn);
             let changes = &turn.output.records[records..];
             if changes.iter().all(|record| record.size() <= record_max) {
-                let goes_back = changes.iter().any(|change| takes_back(&before, change, is_waited_for));
-                let after = goes_back.then(|| self.began + turn.told_at.since_start() + VALIDITY);
-                all_ran.extend(settle.map(|settle| Ran { settle, after }));
+                let is_rewind = changes.iter().any(|change| rewinds_offset(&before, change, is_waited_for));
+                let after = is_rewind.then(|| self.started_at + turn.told_at.since_start() + VALIDITY);
+                all_executed.extend(complete.map(|complete| ExecutedJob { complete, after }));
                 continue;
             }
-            // The log would refuse it, with all that is stored beside it.
+            // The log would reject the record, and all others in the same append.
             *turn.groups = before;
             turn.output.records.truncate(records);
             turn.output.replies.truncate(replies);
-            settle.into_iter().for_each(|settle| settle(Err(ErrorCode::InvalidRequest)));
-            turn.waiting.refuse_from(first, ErrorCode::InvalidRequest);
+            complete.into_iter().for_each(|complete| complete(Err(ErrorCode::InvalidRequest)));
+            turn.waiting.refuse_from(first_token, ErrorCode::InvalidRequest);
         }
         let Turn { groups, mut context, output: out, .. } = turn;
         if jobs.is_empty() {
-            // Not before the requests that have come: a heartbeat among them may be a member's last chance.
+            // Only after the queued requests: a heartbeat among them may keep a member's session alive.
             groups.tick(&mut context, out);
         }
-        if expires {
+        if is_expiry_due {
             groups.expire(context.wall_ms, is_waited_for, out);
             let image = self.state.image();
             if self.state.check_current(&image).is_ok() {
-                groups.forget(|key, committed| topic::is_gone(&image, key, committed), out);
+                groups.delete_obsolete_offsets(|key, committed| topic::is_gone(&image, key, committed), out);
             }
         }
-        for group in &output.overfull {
+        for group in &output.oversized_groups {
             tracing::warn!(%group, "the group has too few members: some partitions are assigned to none, since the record of a member can't name more");
         }
-        Turned { output, ran: all_ran, markers }
+        TurnResult { output, executed: all_executed, markers }
     }
 
-    async fn store(&self, records: Vec<Record>) -> Stored {
+    async fn store(&self, records: Vec<Record>) -> AppendOutcome {
         let timeout = self.state.options.groups.commit_timeout;
         store::store(&self.log, records, self.settings.record_max, timeout).await
     }
 
-    /// Has the log take end markers, and then the groups. Only then are the transaction coordinators answered: offsets that hold are to be
-    /// found. After an error they send the marker again, whether the log has it or not.
-    async fn end_transactions(&self, groups: &mut Coordinator, markers: Vec<Marker>) {
-        let (partition, epoch) = (self.log.handle.partition(), Some(self.log.epoch));
+    /// Appends end markers, and then applies them to the groups. Only then do the transaction coordinators
+    /// get their responses, so that the committed offsets are visible by then. After an error they resend the
+    /// marker, whether or not the log has it.
+    async fn end_transactions(&self, groups: &mut Coordinator, markers: Vec<MarkerRequest>) {
+        let partition = self.log.handle.partition();
+        let epoch = Some(self.log.epoch);
         let timeout = self.state.options.groups.commit_timeout;
         let mut writing = Vec::with_capacity(markers.len());
-        for Marker { marker, rule, reply } in markers {
+        for MarkerRequest { marker, rule, reply } in markers {
             let ending = markers::begin(&self.state, partition, (marker, rule), epoch, timeout);
             writing.push((marker, reply, ending.await));
         }
         for (marker, reply, ending) in writing {
             let ended = match ending {
-                Ok(ending) => ending.answer(&self.state).await,
+                Ok(ending) => ending.wait(&self.state).await,
                 Err(refusal) => Err(refusal),
             };
             if ended.is_ok() {
@@ -315,7 +342,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_retention_may_rely_on_is_taken_back() {
+    fn only_offsets_that_retention_relies_on_count_as_rewinds() {
         let change = |offset: Option<u64>| {
             let value = offset.map(|offset| Committed {
                 offset: Offset::new(offset),
@@ -329,13 +356,13 @@ mod tests {
             Record::Offset { group: "g".into(), key, value }
         };
         let mut groups = Coordinator::new(Arc::default());
-        assert!(!takes_back(&groups, &change(Some(5)), |_, _| true), "nothing was committed");
+        assert!(!rewinds_offset(&groups, &change(Some(5)), |_, _| true), "nothing was committed");
         groups.replay(change(Some(10)));
         assert_eq!(
-            [Some(9), None, Some(10)].map(|to| takes_back(&groups, &change(to), |_, _| true)),
+            [Some(9), None, Some(10)].map(|to| rewinds_offset(&groups, &change(to), |_, _| true)),
             [true, true, false]
         );
-        assert!(!takes_back(&groups, &change(None), |_, _| false), "no retention waits for it");
+        assert!(!rewinds_offset(&groups, &change(None), |_, _| false), "no retention waits for it");
         let producer = Producer { id: ProducerId::new(1), epoch: ProducerEpoch::ZERO };
         let pending = |offset| match change(Some(offset)) {
             Record::Offset { group, key, value: Some(value) } => {
@@ -344,7 +371,7 @@ mod tests {
             other => other,
         };
         assert_eq!(
-            [9, 10].map(|to| takes_back(&groups, &pending(to), |_, _| true)),
+            [9, 10].map(|to| rewinds_offset(&groups, &pending(to), |_, _| true)),
             [true, false],
             "its transaction may be committed"
         );

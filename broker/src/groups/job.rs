@@ -1,44 +1,40 @@
-//! What a request to the groups of a partition works with.
+//! The types of requests to the groups of a partition.
 
 use vltava_commitlog::log::EpochRule;
 use vltava_coordinator::{Context, Coordinator, Output, Reply};
 use vltava_model::Time;
 use vltava_model::batch::EndMarker;
 
-use crate::coordinators::job::{self, Machine, ReplyTo};
+use crate::coordinators::job::{self, ReplyTo, StateMachine};
 
-/// A request to groups.
 pub type Job = job::Job<Coordinator>;
 
-/// Answers that wait for other members.
-pub type Waiting = job::Waiting<Reply>;
+/// Responses that wait for other members.
+pub type Waiting = job::PendingReplies<Reply>;
 
-impl Machine for Coordinator {
+impl StateMachine for Coordinator {
     type Turn<'a> = Turn<'a>;
 }
 
-/// An end marker that a transaction coordinator wants written.
-pub struct Marker {
-    /// The marker.
+/// A transaction coordinator's request to write an end marker.
+pub struct MarkerRequest {
     pub marker: EndMarker,
-    /// How the producer's epoch goes on.
+    /// Whether the marker bumps the producer's epoch.
     pub rule: EpochRule,
-    /// Where to say that it is written.
+    /// Completed once the marker is written and applied.
     pub reply: ReplyTo<()>,
 }
 
-/// See the module.
+/// What a request can access during its turn.
 pub struct Turn<'a> {
-    /// The groups.
     pub groups: &'a mut Coordinator,
-    /// The time.
     pub context: Context<'a>,
-    /// What the groups answer, and what is to be stored.
+    /// Responses, and records to store.
     pub output: &'a mut Output,
-    /// Answers that come later.
+    /// Requests whose response is delayed.
     pub waiting: &'a mut Waiting,
-    /// Ends of transactions, which the groups take up when the log has them.
-    pub markers: &'a mut Vec<Marker>,
-    /// When retention was last told what these groups have committed.
+    /// End markers to append; the groups apply them once the log has them.
+    pub markers: &'a mut Vec<MarkerRequest>,
+    /// When committed offsets were last reported to retention.
     pub told_at: &'a mut Time,
 }

@@ -1,5 +1,5 @@
-//! Lag of consumer groups for `/metrics`, and its reasons: committed offsets come from the coordinators on this broker, log ends from the
-//! partitions' leaders.
+//! Lag of consumer groups for `/metrics`, and its reasons: committed offsets come from the coordinators on
+//! this broker, log ends from the partitions' leaders.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,31 +17,32 @@ use super::{GroupCoordinators, requests, topic};
 use crate::requests::backlog::{self, Backlog, Query};
 
 /// The shortest time between two measurements.
-const ROUND: Duration = Duration::from_secs(10);
+const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The pause after a measurement, as a multiple of its duration: it takes a tenth of the time at most.
-const REST: u32 = 9;
+/// The pause after a measurement, as a multiple of its duration: measuring takes at most a tenth of the time.
+const IDLE_FACTOR: u32 = 9;
 
-/// The most series of each metric that a broker shows: monitors choke on more.
-pub const PARTITIONS: usize = 10_000;
+/// Limit on the series of each metric for one broker: more overload monitoring systems.
+pub const MAX_SERIES: usize = 10_000;
 
-/// A group without members falls behind when its oldest unread record is so old: one that only restarts does not.
-const ABANDONED_MS: u64 = 600_000;
+/// A group without members counts as abandoned once its oldest unread record is this old, so that a restart
+/// does not.
+const ABANDONED_AFTER_MS: u64 = 600_000;
 
-/// How many of these are named.
-const ABANDONED_MAX: usize = 100;
+/// How many abandoned groups are reported.
+const MAX_ABANDONED: usize = 100;
 
 const LABELS: &[&str] = &["group", "topic", "partition"];
 const REASON_LABELS: &[&str] = &["group", "topic", "partition", "reason"];
 const CLIENT_LABELS: &[&str] = &["user", "client_id"];
 
-/// The lags that were found last.
+/// The result of the last measurement.
 #[derive(Default)]
 pub struct Lags {
     all: Vec<Lag>,
-    /// Partitions of groups without a series.
+    /// How many partitions of groups exceed the limit on series.
     left_out: usize,
-    /// Clients that had to wait because of their quotas.
+    /// Clients that were throttled by their quotas.
     throttled: Vec<ThrottledClient>,
 }
 
@@ -54,37 +55,39 @@ struct Lag {
     backlog: Backlog,
 }
 
-/// Looks again and again, for as long as the broker runs.
+/// Measures periodically, for as long as the broker runs.
 pub async fn run(groups: Arc<GroupCoordinators>) {
-    let mut is_told = false;
+    let mut is_logged = false;
     loop {
-        let began = Instant::now();
-        let lags = look(&groups, &groups.lags.load()).await;
-        if lags.left_out > 0 && !is_told {
+        let started_at = Instant::now();
+        let lags = measure(&groups, &groups.lags.load()).await;
+        if lags.left_out > 0 && !is_logged {
             tracing::warn!(
                 shown = lags.all.len(),
                 left_out = lags.left_out,
                 "groups have committed offsets of more partitions than /metrics shows the lag of: `vltava groups describe` shows all"
             );
         }
-        is_told = lags.left_out > 0;
+        is_logged = lags.left_out > 0;
         groups.lags.store(Arc::new(lags));
-        tokio::time::sleep(ROUND.max(began.elapsed() * REST)).await;
+        tokio::time::sleep(MIN_INTERVAL.max(started_at.elapsed() * IDLE_FACTOR)).await;
     }
 }
 
-/// Committed offsets in the order of the metrics' series, with who reads on from them.
+/// Committed offsets in the order of the metrics' series, each with the partition's reader.
 type Commits = BTreeMap<(GroupId, OffsetKey), (Committed, Reader)>;
 
-/// The first ones, and how many there are.
+/// The first [`MAX_SERIES`] committed offsets, and the total count.
 fn commits(groups: &Coordinator) -> (Commits, usize) {
-    let (mut commits, mut count) = (Commits::new(), 0);
+    let mut commits = Commits::new();
+    let mut count = 0;
     for group in groups.list() {
-        let is_shown = count < PARTITIONS;
-        let readers = groups.describe(&group.id).filter(|_| is_shown).map(|seen| Readers::of(&seen));
+        let is_shown = count < MAX_SERIES;
+        let readers =
+            groups.describe(&group.id).filter(|_| is_shown).map(|description| Readers::of(&description));
         for (key, committed) in groups.all_committed(&group.id) {
             count += 1;
-            if let Some(readers) = readers.as_ref().filter(|_| count <= PARTITIONS) {
+            if let Some(readers) = readers.as_ref().filter(|_| count <= MAX_SERIES) {
                 commits
                     .insert((group.id.clone(), key.clone()), (committed.clone(), readers.of_partition(key)));
             }
@@ -93,16 +96,17 @@ fn commits(groups: &Coordinator) -> (Commits, usize) {
     (commits, count)
 }
 
-async fn look(groups: &GroupCoordinators, last: &Lags) -> Lags {
+async fn measure(groups: &GroupCoordinators, last: &Lags) -> Lags {
     let state = &groups.state;
-    let (mut all, mut count) = (Commits::new(), 0);
+    let mut all = Commits::new();
+    let mut count = 0;
     for (_, found) in requests::ask_each(groups, |turn| commits(turn.groups)).await {
-        // Groups that are being loaded are there the next time.
-        let Ok((commits, many)) = found else { continue };
+        // Groups that are still loading appear in the next round.
+        let Ok((commits, total)) = found else { continue };
         all.extend(commits);
-        count += many;
-        // No more than are shown are kept.
-        while all.len() > PARTITIONS {
+        count += total;
+        // Keep no more than can be shown.
+        while all.len() > MAX_SERIES {
             all.pop_last();
         }
     }
@@ -111,12 +115,11 @@ async fn look(groups: &GroupCoordinators, last: &Lags) -> Lags {
     all.retain(|(_, key), (committed, _)| !topic::is_gone(&image, key, committed));
     let known: BTreeMap<_, _> =
         last.all.iter().map(|lag| ((lag.partition, lag.offset), lag.backlog)).collect();
-    let (mut lags, mut queries) = (Vec::with_capacity(all.len()), Vec::with_capacity(all.len()));
+    let mut lags = Vec::with_capacity(all.len());
+    let mut queries = Vec::with_capacity(all.len());
     for ((group, key), (Committed { offset, .. }, reader)) in all {
         let Some(topic) = image.topic_named(&key.topic) else { continue };
         let partition = topic.name_partition(key.partition);
-        // A record keeps its timestamp: it is looked up once. One of a transaction that was open may have been aborted since.
-        let is_final = |before: &&Backlog| before.timestamp_ms.is_some() && before.last_stable.is_none();
         let before = known.get(&(partition, offset)).filter(is_final).copied();
         let from = if before.is_some() { None } else { Some(offset) };
         queries.push(Query { partition, from, client_id: reader.client_id() });
@@ -126,7 +129,7 @@ async fn look(groups: &GroupCoordinators, last: &Lags) -> Lags {
     let lags = lags.into_iter().zip(found);
     let lags = lags.filter_map(|((group, key, partition, offset, reader, before), found)| {
         let mut backlog = found?;
-        // Unless it was deleted meanwhile.
+        // Reuse the cached lookup, unless the record was deleted meanwhile.
         let before =
             before.filter(|before| before.log_start == backlog.log_start || backlog.log_start <= offset);
         if let Some(before) = before {
@@ -135,6 +138,12 @@ async fn look(groups: &GroupCoordinators, last: &Lags) -> Lags {
         Some(Lag { group, key, partition, offset, reader, backlog })
     });
     Lags { all: lags.collect(), left_out, throttled: state.access().throttled_clients() }
+}
+
+/// A record's timestamp never changes, so it is looked up once, unless its transaction was open and
+/// may have been aborted since.
+fn is_final(before: &&Backlog) -> bool {
+    before.timestamp_ms.is_some() && before.last_stable.is_none()
 }
 
 impl Lag {
@@ -148,24 +157,16 @@ impl Lag {
 }
 
 impl Lags {
-    /// As `/metrics` shows them.
+    /// The samples for `/metrics`.
     pub fn samples(&self, now_ms: i64) -> Vec<Sample> {
-        let records = |lag: &Lag| (lag.labels(), lag.records() as f64);
         let seconds =
             |lag: &Lag| Some((lag.labels(), lag.backlog.age_ms(lag.offset, now_ms)? as f64 / 1000.0));
-        let reason = |lag: &Lag| {
-            let reason = label(lag.reader.lag_reason(lag.offset, &lag.backlog))?;
-            Some(([lag.labels(), vec![reason.to_owned()]].concat(), lag.records() as f64))
-        };
-        let wait = |client: &ThrottledClient| {
-            (vec![client.user.clone(), client.client_id.clone()], client.wait.as_secs_f64())
-        };
         let gauges = |labels, values| Value::Gauges { labels, values };
         vec![
             Sample {
                 name: "vltava_group_lag_records",
                 help: "Records that a group has not committed.",
-                value: gauges(LABELS, self.all.iter().map(records).collect()),
+                value: gauges(LABELS, self.all.iter().map(records_series).collect()),
             },
             Sample {
                 name: "vltava_group_lag_seconds",
@@ -180,34 +181,49 @@ impl Lags {
             Sample {
                 name: "vltava_group_lag_reason_records",
                 help: "The same records where it is known what keeps the group from reading them.",
-                value: gauges(REASON_LABELS, self.all.iter().filter_map(reason).collect()),
+                value: gauges(REASON_LABELS, self.all.iter().filter_map(reason_series).collect()),
             },
             Sample {
                 name: "vltava_throttled_client_seconds",
                 help: "How long a client last had to wait because of its quotas, if that was within a minute.",
-                value: gauges(CLIENT_LABELS, self.throttled.iter().map(wait).collect()),
+                value: gauges(CLIENT_LABELS, self.throttled.iter().map(throttle_series).collect()),
             },
         ]
     }
 
-    /// The groups that nobody reads in any more, though there are old records for them: the one with the oldest record first.
+    /// Groups without members that have old unread records, the one with the oldest record first.
     pub fn abandoned(&self, now_ms: i64) -> Vec<AbandonedGroup> {
         let mut groups: BTreeMap<&GroupId, AbandonedGroup> = BTreeMap::new();
         for lag in self.all.iter().filter(|lag| lag.reader == Reader::Nobody) {
-            let of = groups.entry(&lag.group).or_default();
-            of.lag += lag.records();
-            of.lag_ms = of.lag_ms.max(lag.backlog.age_ms(lag.offset, now_ms).unwrap_or(0));
+            let group_lag = groups.entry(&lag.group).or_default();
+            group_lag.lag += lag.records();
+            group_lag.lag_ms = group_lag.lag_ms.max(lag.backlog.age_ms(lag.offset, now_ms).unwrap_or(0));
         }
-        let named = groups.into_iter().map(|(id, of)| AbandonedGroup { group_id: id.to_string(), ..of });
-        let mut abandoned: Vec<_> = named.filter(|of| of.lag_ms >= ABANDONED_MS).collect();
-        abandoned.sort_by_key(|of| std::cmp::Reverse(of.lag_ms));
-        abandoned.truncate(ABANDONED_MAX);
+        let named = groups
+            .into_iter()
+            .map(|(id, group_lag)| AbandonedGroup { group_id: id.to_string(), ..group_lag });
+        let mut abandoned: Vec<_> =
+            named.filter(|group_lag| group_lag.lag_ms >= ABANDONED_AFTER_MS).collect();
+        abandoned.sort_by_key(|group_lag| std::cmp::Reverse(group_lag.lag_ms));
+        abandoned.truncate(MAX_ABANDONED);
         abandoned
     }
 }
 
-/// A reason as a label.
-fn label(reason: LagReason) -> Option<&'static str> {
+fn throttle_series(client: &ThrottledClient) -> (Vec<String>, f64) {
+    (vec![client.user.clone(), client.client_id.clone()], client.wait.as_secs_f64())
+}
+
+fn reason_series(lag: &Lag) -> Option<(Vec<String>, f64)> {
+    let reason = reason_label(lag.reader.lag_reason(lag.offset, &lag.backlog))?;
+    Some(([lag.labels(), vec![reason.to_owned()]].concat(), lag.records() as f64))
+}
+
+fn records_series(lag: &Lag) -> (Vec<String>, f64) {
+    (lag.labels(), lag.records() as f64)
+}
+
+fn reason_label(reason: LagReason) -> Option<&'static str> {
     match reason {
         LagReason::None => None,
         LagReason::NoMembers => Some("no-members"),
@@ -228,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn lags_are_shown_by_partition_with_the_age_of_now() {
+    fn lag_is_reported_by_partition_with_its_current_age() {
         let lag = |partition, offset, timestamp_ms| Lag {
             group: "g\"".into(),
             key: key(partition),
@@ -260,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_never_more_than_can_be_shown() {
+    fn series_are_limited() {
         let mut groups = Coordinator::new(Arc::new(Settings::default()));
         let value = Committed {
             offset: Offset::ZERO,
@@ -270,8 +286,8 @@ mod tests {
             expires_ms: None,
             topic_id: None,
         };
-        let many = PARTITIONS as u32 + 5;
-        for partition in 0..many {
+        let total = MAX_SERIES as u32 + 5;
+        for partition in 0..total {
             groups.replay(Record::Offset {
                 group: "g".into(),
                 key: key(partition),
@@ -279,6 +295,6 @@ mod tests {
             });
         }
         let (found, count) = commits(&groups);
-        assert_eq!((found.len(), count), (PARTITIONS, many as usize));
+        assert_eq!((found.len(), count), (MAX_SERIES, total as usize));
     }
 }

@@ -4,18 +4,18 @@
 //! |---|---|
 //! | [`consumed`] | `retention.until.consumed`: committed offsets that retention waits for |
 //! | [`host`] | one partition's groups: loads them, runs requests on them, stores what changes |
-//! | [`job`] | what a request to them works with |
+//! | [`job`] | the types of requests to them |
 //! | [`requests`] | requests to groups that are coordinated here |
 //! | [`offset_changes`] | offsets that are set or deleted from outside of a group |
 //! | [`lag`] | lag of groups, for monitors |
-//! | [`reader`] | who reads a partition in a group, and what keeps it from that |
+//! | [`reader`] | the member that reads a partition, and the reason for its lag |
 //! | [`records`] | stored records, in Kafka's own formats, since tools read the topic themselves |
-//! | [`store`] | stores what they have changed |
-//! | [`facts`] | those of groups whose partitions the coordinator assigns |
-//! | [`cluster`] | the metadata as coordinators read them |
+//! | [`store`] | appends the groups' changes |
+//! | [`facts`] | the records of consumer groups (KIP-848) |
+//! | [`cluster`] | the coordinators' view of the metadata |
 //! | [`topic`] | `__consumer_offsets`: its name and configs |
 //!
-//! What all kinds of coordinators have in common is in [`coordinators`](crate::coordinators).
+//! The code shared by all kinds of coordinators is in [`coordinators`](crate::coordinators).
 
 pub mod cluster;
 pub mod consumed;
@@ -51,7 +51,7 @@ pub struct GroupCoordinators {
     pub hosts: Hosts<Coordinator>,
     /// As of the last measurement.
     pub lags: ArcSwap<Lags>,
-    /// The members of all groups.
+    /// The member count of all groups.
     members: Arc<AtomicUsize>,
 }
 
@@ -60,7 +60,7 @@ impl GroupCoordinators {
         Self { state, hosts: Hosts::default(), lags: ArcSwap::default(), members: Arc::default() }
     }
 
-    /// Starts and ends coordinators as leadership comes and goes.
+    /// Starts and stops coordinators as leadership changes.
     pub async fn run(self: Arc<Self>) {
         let options = &self.state.options;
         let settings = Settings { record_max: record_max(options), ..options.groups.settings.clone() };

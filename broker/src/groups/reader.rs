@@ -1,4 +1,4 @@
-//! Who reads a partition in a group, and what keeps it from that. Pure.
+//! The member that reads a partition in a group, and the reason for its lag. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,8 +10,9 @@ use vltava_proto::v1::LagReason;
 
 use crate::requests::backlog::Backlog;
 
-/// A member that has records to read asks for them again and again. One that has not done so for that long does not read.
-const FETCHES_WITHIN: Duration = Duration::from_secs(30);
+/// A member with records to read fetches continually. One that has not fetched for this long is not
+/// consuming.
+const FETCH_IDLE_LIMIT: Duration = Duration::from_secs(30);
 
 /// The protocol type whose assignments have a known format.
 const CONSUMER: &str = "consumer";
@@ -19,9 +20,9 @@ const CONSUMER: &str = "consumer";
 /// The reader of a partition in a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reader {
-    /// There is none, as the group has no members.
+    /// The group has no members.
     Nobody,
-    /// It is not known: the group rebalances, or its members are no consumers.
+    /// The group is rebalancing, or its members are not consumers.
     Unknown,
     /// The member with this `client.id`.
     Client(Arc<str>),
@@ -34,7 +35,6 @@ pub struct Readers {
 }
 
 impl Readers {
-    /// Those of this group.
     pub fn of(group: &SeenGroup) -> Self {
         let mut clients = BTreeMap::new();
         if *group.protocol_type == *CONSUMER {
@@ -45,7 +45,6 @@ impl Readers {
         Self { has_members: !group.members.is_empty(), clients }
     }
 
-    /// The one of a partition.
     pub fn of_partition(&self, key: &OffsetKey) -> Reader {
         match self.clients.get(key) {
             Some(client) => Reader::Client(client.clone()),
@@ -56,7 +55,6 @@ impl Readers {
 }
 
 impl Reader {
-    /// Its `client.id`.
     pub fn client_id(&self) -> Option<Arc<str>> {
         match self {
             Self::Client(id) => Some(id.clone()),
@@ -64,7 +62,7 @@ impl Reader {
         }
     }
 
-    /// What keeps it from reading on from a committed offset.
+    /// What keeps it from consuming beyond a committed offset.
     pub fn lag_reason(&self, committed: Offset, backlog: &Backlog) -> LagReason {
         let next = backlog.first_record.unwrap_or(committed);
         if backlog.records(committed) == 0 {
@@ -75,7 +73,7 @@ impl Reader {
             LagReason::OpenTransaction
         } else if backlog.is_throttled {
             LagReason::Throttled
-        } else if backlog.not_fetched >= FETCHES_WITHIN {
+        } else if backlog.not_fetched >= FETCH_IDLE_LIMIT {
             LagReason::NotFetched
         } else {
             LagReason::None
@@ -87,7 +85,7 @@ impl Reader {
 pub(super) mod tests {
     use super::*;
 
-    /// So many records, of which nothing special is known.
+    /// A plain backlog of `end` records.
     pub fn backlog(end: u64) -> Backlog {
         Backlog {
             log_start: Offset::ZERO,
@@ -102,7 +100,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_reason_of_a_lag_is_what_the_reader_can_not_change_first() {
+    fn lag_reasons_outside_the_readers_control_come_first() {
         let member = Reader::Client("app".into());
         let reason = |reader: &Reader, at: u64, backlog| reader.lag_reason(Offset::new(at), &backlog);
         assert_eq!(reason(&member, 4, backlog(10)), LagReason::None, "it is only slow");
@@ -113,7 +111,7 @@ pub(super) mod tests {
         assert_eq!(reason(&member, 5, open), LagReason::Throttled, "there is a record before it");
         let marker = Backlog { first_record: Some(Offset::new(6)), invisible: 1, ..open };
         assert_eq!(reason(&member, 5, marker), LagReason::OpenTransaction, "it waits behind the marker");
-        let paused = Backlog { not_fetched: FETCHES_WITHIN, ..backlog(10) };
+        let paused = Backlog { not_fetched: FETCH_IDLE_LIMIT, ..backlog(10) };
         assert_eq!(reason(&member, 4, paused), LagReason::NotFetched);
         assert_eq!(
             reason(&member, 9, Backlog { invisible: 1, ..paused }),

@@ -1,4 +1,5 @@
-//! What is stored of groups, in the formats that Kafka 4.4 writes: monitors read `__consumer_offsets` themselves, and know no others.
+//! Records of groups, in the formats that Kafka 4.4 writes: monitoring tools read `__consumer_offsets`
+//! directly, and know no other format.
 
 use bytes::Bytes;
 use vltava_coordinator::{Committed, GroupId, GroupRecord, MemberRecord, OffsetKey, Record};
@@ -9,16 +10,14 @@ use vltava_kafka::messages::offset_commit_value::OffsetCommitValue;
 use vltava_kafka::{DecodeError, GroupRecordKey, RecordKey, Versioned};
 use vltava_model::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
-use super::facts::{self, millis, time};
+use super::facts::{self, from_millis, to_millis};
 
-/// The version of a committed offset.
-const OFFSET: i16 = 4;
-/// The last version that has a time of expiry.
-const OFFSET_THAT_EXPIRES: i16 = 1;
-/// The version of a group's members.
-const GROUP: i16 = 3;
+const OFFSET_VERSION: i16 = 4;
+/// The last version that has an expiry time.
+const EXPIRING_OFFSET_VERSION: i16 = 1;
+const GROUP_VERSION: i16 = 3;
 
-/// A record's key and value; without a value, the key is forgotten.
+/// A record's key and value; a missing value is a tombstone.
 pub fn encode(record: Record) -> (Bytes, Option<Bytes>) {
     match record {
         Record::Offset { group, key, value } => (offset_key(&group, &key), value.map(offset_value)),
@@ -26,7 +25,7 @@ pub fn encode(record: Record) -> (Bytes, Option<Bytes>) {
             (offset_key(&group, &key), Some(offset_value(value)))
         }
         Record::Group { group, value } => {
-            let value = value.map(|group| group_value(group).to_bytes(GROUP));
+            let value = value.map(|group| group_value(group).to_bytes(GROUP_VERSION));
             (GroupMetadataKey { group: group.to_string() }.to_bytes(), value)
         }
         Record::Consumer { group, fact } => facts::encode(&group, fact),
@@ -43,7 +42,7 @@ fn offset_key(group: &GroupId, key: &OffsetKey) -> Bytes {
 }
 
 fn offset_value(committed: Committed) -> Bytes {
-    let version = if committed.expires_ms.is_some() { OFFSET_THAT_EXPIRES } else { OFFSET };
+    let version = if committed.expires_ms.is_some() { EXPIRING_OFFSET_VERSION } else { OFFSET_VERSION };
     let value = OffsetCommitValue {
         offset: committed.offset.get() as i64,
         leader_epoch: committed.leader_epoch.map_or(-1, |epoch| epoch.get() as i32),
@@ -55,31 +54,31 @@ fn offset_value(committed: Committed) -> Bytes {
     value.to_bytes(version)
 }
 
-fn group_value(group: GroupRecord) -> GroupMetadataValue {
-    let member = |member: MemberRecord| MemberMetadata {
+fn member_value(member: MemberRecord) -> MemberMetadata {
+    MemberMetadata {
         member_id: member.member.to_string(),
         group_instance_id: member.instance.map(|instance| instance.to_string()),
         client_id: member.client_id.to_string(),
         client_host: member.client_host.to_string(),
-        rebalance_timeout: millis(member.rebalance_timeout),
-        session_timeout: millis(member.session_timeout),
+        rebalance_timeout: to_millis(member.rebalance_timeout),
+        session_timeout: to_millis(member.session_timeout),
         subscription: member.subscription,
         assignment: member.assignment,
-    };
+    }
+}
+
+fn group_value(group: GroupRecord) -> GroupMetadataValue {
     GroupMetadataValue {
         protocol_type: group.protocol_type.to_string(),
         generation: group.generation,
         protocol: group.protocol.map(|name| name.to_string()),
         leader: group.leader.map(|leader| leader.to_string()),
         current_state_timestamp: group.since_ms.unwrap_or(-1),
-        members: group.members.into_iter().map(member).collect(),
+        members: group.members.into_iter().map(member_value).collect(),
     }
 }
 
-/// Reads a record; `None` for one of a kind that this release does not use.
-///
-/// # Errors
-/// When the bytes are no such record.
+/// Decodes a record; `None` for a kind that this release does not use.
 pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Record>, DecodeError> {
     let record = match GroupRecordKey::from_bytes(key) {
         Ok(GroupRecordKey::OffsetCommit(key)) => Record::Offset {
@@ -115,29 +114,30 @@ fn read_offset(value: Bytes) -> Result<Committed, DecodeError> {
     })
 }
 
+fn read_member(member: MemberMetadata) -> MemberRecord {
+    let session = from_millis(member.session_timeout).unwrap_or_default();
+    MemberRecord {
+        member: member.member_id.into(),
+        instance: member.group_instance_id.map(Into::into),
+        client_id: member.client_id.into(),
+        client_host: member.client_host.into(),
+        // Version 0 has none.
+        rebalance_timeout: from_millis(member.rebalance_timeout).unwrap_or(session),
+        session_timeout: session,
+        subscription: member.subscription,
+        assignment: member.assignment,
+    }
+}
+
 fn read_group(value: Bytes) -> Result<GroupRecord, DecodeError> {
     let value = GroupMetadataValue::from_bytes(value)?;
-    let member = |member: MemberMetadata| {
-        let session = time(member.session_timeout).unwrap_or_default();
-        MemberRecord {
-            member: member.member_id.into(),
-            instance: member.group_instance_id.map(Into::into),
-            client_id: member.client_id.into(),
-            client_host: member.client_host.into(),
-            // The first version has none.
-            rebalance_timeout: time(member.rebalance_timeout).unwrap_or(session),
-            session_timeout: session,
-            subscription: member.subscription,
-            assignment: member.assignment,
-        }
-    };
     Ok(GroupRecord {
         protocol_type: value.protocol_type.into(),
         generation: value.generation,
         protocol: value.protocol.map(Into::into),
         leader: value.leader.map(Into::into),
         since_ms: (value.current_state_timestamp >= 0).then_some(value.current_state_timestamp),
-        members: value.members.into_iter().map(member).collect(),
+        members: value.members.into_iter().map(read_member).collect(),
     })
 }
 
@@ -180,10 +180,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_in_the_versions_that_monitors_know() {
+    fn records_round_trip_in_the_versions_that_monitors_know() {
         let key = OffsetKey { topic: "t".into(), partition: PartitionIndex::new(4) };
         let offset = |value| Record::Offset { group: "g".into(), key: key.clone(), value };
-        let (id, stamp) = (None, Some(100));
+        let id = None;
+        let stamp = Some(100);
         let expiring = Committed { leader_epoch: None, expires_ms: stamp, topic_id: id, ..committed() };
         let stored = [
             (offset(Some(committed())), Some(4)),
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_other_kinds_are_passed_over_and_rubbish_is_not() {
+    fn unknown_records_are_skipped_and_malformed_ones_rejected() {
         assert_eq!(decode(Bytes::from_static(b"\0\x0b\0\x01g"), None), Ok(None));
         assert_eq!(decode(Bytes::from_static(b"\0\x63"), None), Ok(None));
         assert!(decode(Bytes::from_static(b"\0"), None).is_err());

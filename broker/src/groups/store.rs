@@ -1,4 +1,4 @@
-//! Stores what groups have changed. Offsets of transactions have batches of their own, which name the producer.
+//! Appends the groups' changes. Transactional offsets get batches of their own, which name the producer.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,22 +9,28 @@ use vltava_model::Sequence;
 use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp};
 
 use super::records;
-use crate::coordinators::log::{StateLog, Stored};
+use crate::coordinators::log::{AppendOutcome, StateLog};
 use crate::requests::membership::{self, Membership};
 
-/// Appends records, in batches that are closed at `batch_max` bytes. Waits for every in-sync replica, `timeout` at the most for each batch.
-pub async fn store(log: &StateLog, records: Vec<Record>, batch_max: usize, timeout: Duration) -> Stored {
+/// Appends records in batches that are closed at `batch_max` bytes. Waits for every in-sync replica, at most
+/// `timeout` for each batch.
+pub async fn store(
+    log: &StateLog,
+    records: Vec<Record>,
+    batch_max: usize,
+    timeout: Duration,
+) -> AppendOutcome {
     let (plain, pending) = split(records);
     let has_plain = !plain.is_empty();
     let stored = log.store(plain.into_iter().map(records::encode), batch_max, timeout).await;
-    if stored != Stored::Yes || pending.is_empty() {
+    if stored != AppendOutcome::Durable || pending.is_empty() {
         return stored;
     }
-    // The groups have seen all markers, and have made sure that these transactions are open.
+    // The groups have seen all markers, and have verified that these transactions are open.
     let log_end = match membership::log_end(&log.state, &log.handle, Some(log.epoch)) {
         Ok(log_end) => log_end,
-        Err(refusal) if has_plain => return Stored::Yes.and(Stored::from(&refusal)),
-        Err(refusal) => return Stored::from(&refusal),
+        Err(refusal) if has_plain => return AppendOutcome::Durable.and(AppendOutcome::from(&refusal)),
+        Err(refusal) => return AppendOutcome::from(&refusal),
     };
     let mut appends = Vec::new();
     for batch in batches(pending, batch_max, log.state.clock.now_ms()) {
@@ -32,19 +38,21 @@ pub async fn store(log: &StateLog, records: Vec<Record>, batch_max: usize, timeo
     }
     let mut all = has_plain.then_some(stored);
     for append in appends {
-        let stored = log.answer(append).await;
+        let stored = log.wait(append).await;
         all = Some(all.map_or(stored, |all| all.and(stored)));
     }
-    all.unwrap_or(Stored::Yes)
+    all.unwrap_or(AppendOutcome::Durable)
 }
 
-/// Puts offsets of transactions behind all else, so that they are few batches. One that a later record of its key replaces is left out: it
-/// would be the last one in the log.
+/// Moves transactional offsets after all other records, so that they need few batches. One that a later
+/// record of its key replaces is dropped, since it would end up last in the log.
 fn split(records: Vec<Record>) -> (Vec<Record>, Vec<Record>) {
     if !records.iter().any(|record| matches!(record, Record::PendingOffset { .. })) {
         return (records, Vec::new());
     }
-    let (mut plain, mut pending, mut replaced) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut plain = Vec::new();
+    let mut pending = Vec::new();
+    let mut replaced = BTreeSet::new();
     for record in records.into_iter().rev() {
         match &record {
             Record::PendingOffset { group, key, .. } => {
@@ -69,8 +77,8 @@ fn batches(pending: Vec<Record>, batch_max: usize, now_ms: i64) -> Vec<BatchBuil
     let mut batches: Vec<(Producer, BatchBuilder)> = Vec::new();
     for record in pending {
         let Record::PendingOffset { producer, .. } = record else { continue };
-        let is_open = |(by, batch): &(Producer, BatchBuilder)| {
-            *by == producer && batch.encoded_len_estimate() < batch_max
+        let is_open = |(owner, batch): &(Producer, BatchBuilder)| {
+            *owner == producer && batch.encoded_len_estimate() < batch_max
         };
         if !batches.last().is_some_and(is_open) {
             let Producer { id, epoch } = producer;
@@ -80,7 +88,7 @@ fn batches(pending: Vec<Record>, batch_max: usize, now_ms: i64) -> Vec<BatchBuil
         let (key, value) = records::encode(record);
         if let Some((_, batch)) = batches.last_mut() {
             let added = batch.append(now_ms, Some(&key), value.as_deref(), &[]);
-            added.expect("a record that is smaller than a batch may be fits into one");
+            added.expect("a record below the size limit fits into a batch");
         }
     }
     batches.into_iter().map(|(_, batch)| batch).collect()

@@ -1,18 +1,18 @@
-//! `__consumer_offsets`: its name and configs, and what is stored there of topics that are gone.
+//! `__consumer_offsets`: its name and configs, and offsets of deleted topics.
 
 use vltava_coordinator::{Committed, OffsetKey};
 use vltava_metadata::Image;
 use vltava_model::TopicPartition;
 
-use crate::coordinators::topic::{InternalTopic, MESSAGE_MAX, Wanted};
+use crate::coordinators::topic::{InternalTopic, MESSAGE_MAX, TopicSpec};
 use crate::options::BrokerOptions;
 
 /// Where groups are stored.
-pub static OFFSETS: InternalTopic = InternalTopic { name: "__consumer_offsets", wanted };
+pub static OFFSETS: InternalTopic = InternalTopic { name: "__consumer_offsets", spec };
 
-fn wanted(options: &BrokerOptions) -> Wanted {
+fn spec(options: &BrokerOptions) -> TopicSpec {
     let options = &options.groups;
-    Wanted {
+    TopicSpec {
         partitions: options.topic_partitions,
         replicas: options.topic_replicas,
         configs: vec![
@@ -23,7 +23,7 @@ fn wanted(options: &BrokerOptions) -> Wanted {
     }
 }
 
-/// Whether an offset was committed of a topic or partition that is gone, though another topic may have its name.
+/// Whether an offset belongs to a deleted topic or partition, even if another topic has the name now.
 pub fn is_gone(image: &Image, key: &OffsetKey, committed: &Committed) -> bool {
     image.topic_named(&key.topic).is_none_or(|topic| {
         committed.topic_id.is_some_and(|id| id != topic.id)

@@ -1,5 +1,5 @@
-//! Access control lists, users and quotas in types of the model. Descriptions come from this broker's metadata; changes go by way of
-//! [`admin`] to the active controller.
+//! Access control lists, users and quotas in types of the model. Descriptions come from this broker's
+//! metadata; changes go through [`admin`] to the active controller.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,12 +16,12 @@ use vltava_security::principal::Principal;
 use super::{Caller, Operation, Resource, admin, authorise};
 use crate::state::BrokerState;
 
-/// How old the metadata may be from which something is described.
+/// How stale the metadata for a description may be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Freshness {
-    /// What was set meanwhile must not be shown as not set. Without a controller nothing is described: clients by gRPC wait for one.
+    /// A recent change must not be missing. Fails without a controller: gRPC clients wait for one.
     Current,
-    /// What this broker has, as in Kafka, whose clients give up otherwise.
+    /// Whatever this broker has, as in Kafka, whose clients would give up otherwise.
     Known,
 }
 
@@ -34,10 +34,11 @@ fn metadata(state: &BrokerState, freshness: Freshness) -> Result<Arc<Image>, Ref
     Ok(image)
 }
 
-/// The entries that a filter finds, in order.
+/// The entries that match a filter, in order.
 ///
 /// # Errors
-/// When the caller may not see them, or they are not known now; `SECURITY_DISABLED` without an authorizer.
+/// When the caller is not authorised, or the metadata is unavailable; `SECURITY_DISABLED` without an
+/// authorizer.
 pub fn describe_acls(
     state: &BrokerState,
     caller: &Caller,
@@ -52,7 +53,7 @@ pub fn describe_acls(
 /// Adds entries: one result for each, in order.
 ///
 /// # Errors
-/// When none was added, or it is not known; `SECURITY_DISABLED` without an authorizer.
+/// When none was added, or the outcome is unknown; `SECURITY_DISABLED` without an authorizer.
 pub async fn create_acls(
     state: &BrokerState,
     caller: &Caller,
@@ -63,10 +64,11 @@ pub async fn create_acls(
     Ok(created.results.into_iter().map(|result| outcome(result.error)).collect())
 }
 
-/// Deletes what each filter finds: one result for each, in order, with the deleted entries.
+/// Deletes the entries that match each filter: one result for each filter, in order, with the deleted
+/// entries.
 ///
 /// # Errors
-/// When none was deleted, or it is not known; `SECURITY_DISABLED` without an authorizer.
+/// When none was deleted, or the outcome is unknown; `SECURITY_DISABLED` without an authorizer.
 pub async fn delete_acls(
     state: &BrokerState,
     caller: &Caller,
@@ -75,18 +77,17 @@ pub async fn delete_acls(
     let filters = filters.iter().map(filter_to).collect();
     let request = v1::DeleteAclsRequest { filters, validate_only: false };
     let deleted = admin::delete_acls(state, caller, request).await?;
-    let result = |result: v1::AclResult| {
-        outcome(result.error)?;
-        let acls = result.deleted.iter().map(acl_of).collect::<Result<_, _>>();
-        acls.map_err(|fault| Refusal::new(ErrorCode::UnknownServerError, fault.to_string()))
-    };
-    Ok(deleted.results.into_iter().map(result).collect())
+    Ok(deleted.results.into_iter().map(deleted_acls).collect())
 }
 
-/// Whether somebody may do something, and what decides it.
-///
-/// # Errors
-/// When the caller may not know.
+fn deleted_acls(result: v1::AclResult) -> Result<Vec<Acl>, Refusal> {
+    outcome(result.error)?;
+    let acls = result.deleted.iter().map(acl_of).collect::<Result<_, _>>();
+    acls.map_err(|fault| Refusal::new(ErrorCode::UnknownServerError, fault.to_string()))
+}
+
+/// Whether a principal may perform an operation, and which rule decides it. The caller needs `Describe` on
+/// the cluster.
 pub fn explain(
     state: &BrokerState,
     caller: &Caller,
@@ -98,11 +99,11 @@ pub fn explain(
     Ok(state.access().explain(principal, host, operation, resource))
 }
 
-/// Users that log in with a password, by name: for which mechanisms, and how often it was hashed. `None` asks for all. Those that do not
-/// exist are missing.
+/// SCRAM users by name, with their mechanisms and iteration counts. `None` requests all; unknown names are
+/// omitted.
 ///
 /// # Errors
-/// When the caller may not see them, or they are not known now.
+/// When the caller is not authorised, or the metadata is unavailable.
 pub fn describe_users(
     state: &BrokerState,
     caller: &Caller,
@@ -128,32 +129,32 @@ pub fn describe_users(
     Ok(users)
 }
 
-/// Sets and deletes passwords: one result for each change, in order, with the user's name; those to delete after those to set.
+/// Sets and deletes passwords: one result for each change, with the user's name, in order and deletions last.
 ///
 /// # Errors
-/// When nothing was changed, or it is not known.
+/// When nothing was changed, or the outcome is unknown.
 pub async fn alter_users(
     state: &BrokerState,
     caller: &Caller,
     set: Vec<(String, ScramCredential)>,
     delete: Vec<(String, ScramMechanism)>,
 ) -> Result<Vec<(String, Result<(), Refusal>)>, Refusal> {
-    let removed = |(name, mechanism): (String, ScramMechanism)| v1::ScramRemovedRecord {
-        name,
-        mechanism: mechanism.number().into(),
-    };
     let request = v1::AlterUsersRequest {
         set: set.iter().map(|(name, credential)| credential_to(name, credential)).collect(),
-        delete: delete.into_iter().map(removed).collect(),
+        delete: delete.into_iter().map(removed_credential).collect(),
     };
     let altered = admin::alter_users(state, caller, request).await?;
     Ok(altered.results.into_iter().map(|result| (result.name, outcome(result.error))).collect())
 }
 
+fn removed_credential((name, mechanism): (String, ScramMechanism)) -> v1::ScramRemovedRecord {
+    v1::ScramRemovedRecord { name, mechanism: mechanism.number().into() }
+}
+
 /// All quotas, in order.
 ///
 /// # Errors
-/// When the caller may not see them, or they are not known now.
+/// When the caller is not authorised, or the metadata is unavailable.
 pub fn describe_quotas(
     state: &BrokerState,
     caller: &Caller,
@@ -167,7 +168,7 @@ pub fn describe_quotas(
 /// Sets quotas, and removes those without a value; all or nothing.
 ///
 /// # Errors
-/// When nothing was changed, or it is not known.
+/// When nothing was changed, or the outcome is unknown.
 pub async fn alter_quotas(
     state: &BrokerState,
     caller: &Caller,
@@ -190,15 +191,16 @@ mod tests {
     use crate::testing;
 
     #[tokio::test]
-    async fn kafkas_clients_see_what_is_known_while_there_is_no_controller() {
-        let (state, node) = (testing::state(&MemoryStorage::new()), Caller::node());
+    async fn known_metadata_is_described_without_a_controller() {
+        let state = testing::state(&MemoryStorage::new());
+        let node = Caller::node();
         let users = |freshness| {
             let users = describe_users(&state, &node, None, freshness);
             users.map(|users| users.len()).map_err(|refusal| refusal.code)
         };
-        let unsure = Err(ErrorCode::BrokerNotAvailable);
-        assert_eq!(users(Freshness::Known), unsure, "nothing is known yet");
+        let unavailable = Err(ErrorCode::BrokerNotAvailable);
+        assert_eq!(users(Freshness::Known), unavailable, "nothing is known yet");
         state.image.store(Arc::new(testing::registered(None)));
-        assert_eq!([users(Freshness::Known), users(Freshness::Current)], [Ok(0), unsure]);
+        assert_eq!([users(Freshness::Known), users(Freshness::Current)], [Ok(0), unavailable]);
     }
 }

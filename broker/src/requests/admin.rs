@@ -1,5 +1,5 @@
-//! Forwards requests to the active controller, and answers when this broker's metadata includes the change, so that clients read their
-//! own writes.
+//! Forwards requests to the active controller, and responds once this broker's metadata includes the change,
+//! so that clients read their own writes.
 
 use std::time::Duration;
 
@@ -16,17 +16,17 @@ use crate::controller_client::controller_channel;
 use crate::quorum::survey;
 use crate::state::BrokerState;
 
-/// How long an answer waits for this broker's metadata.
-const CATCH_UP: Duration = Duration::from_secs(10);
+/// How long a response waits for this broker's metadata.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// For how long topics are created again while the outcome is unknown, as after a change of the active controller; how long it pauses
-/// between.
-const AGAIN: Duration = Duration::from_secs(20);
-const PAUSE: Duration = Duration::from_millis(100);
+/// How long topic creation is retried while its outcome is unknown, as after a change of the active
+/// controller.
+const CREATE_RETRY_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-async fn caught_up(state: &BrokerState, caller: &Caller, offset: u64) {
+async fn wait_for_catch_up(state: &BrokerState, caller: &Caller, offset: u64) {
     let reached = state.wait_for_metadata(MetadataOffset::new(offset));
-    if tokio::time::timeout(CATCH_UP, reached).await.is_err()
+    if tokio::time::timeout(CATCH_UP_TIMEOUT, reached).await.is_err()
         && let Some(left_out) = client_log::admit(caller.host)
     {
         tracing::warn!(
@@ -36,10 +36,7 @@ async fn caught_up(state: &BrokerState, caller: &Caller, offset: u64) {
     }
 }
 
-/// Checks that there is an authorizer, for which access control lists are.
-///
-/// # Errors
-/// `SECURITY_DISABLED`.
+/// Fails with `SECURITY_DISABLED` if there is no authorizer to use access control lists.
 pub fn check_enabled(state: &BrokerState) -> Result<(), Refusal> {
     if state.access().is_enabled() {
         return Ok(());
@@ -48,8 +45,9 @@ pub fn check_enabled(state: &BrokerState) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::SecurityDisabled, message))
 }
 
-/// Passes a request on to the active controller, which does not check the caller's rights again: authorise it first.
-macro_rules! pass_on {
+/// Forwards a request to the active controller, which does not check the caller's permissions again:
+/// authorise it first.
+macro_rules! forward {
     ($state:ident, $caller:ident, $request:ident, $service:ident::$method:ident) => {
         $state
             .controller
@@ -60,18 +58,18 @@ macro_rules! pass_on {
     };
 }
 
-/// Passes a request on, then waits until this broker has applied what was done.
-macro_rules! pass_on_and_wait {
+/// Forwards a request, then waits until this broker has applied the change.
+macro_rules! forward_and_wait {
     ($state:ident, $caller:ident, $request:ident, $service:ident::$method:ident) => {{
-        let passed = pass_on!($state, $caller, $request, $service::$method);
-        if let Ok(response) = &passed {
-            caught_up($state, $caller, response.metadata_offset).await;
+        let result = forward!($state, $caller, $request, $service::$method);
+        if let Ok(response) = &result {
+            wait_for_catch_up($state, $caller, response.metadata_offset).await;
         }
-        passed
+        result
     }};
 }
 
-/// Creates topics; each succeeds or fails by itself.
+/// Creates topics; each succeeds or fails independently.
 ///
 /// # Errors
 /// When none was created.
@@ -81,7 +79,7 @@ pub async fn create_topics(
     mut request: v1::CreateTopicsRequest,
 ) -> Result<v1::CreateTopicsResponse, Refusal> {
     let refused = set_aside(&mut request.topics, |topic| {
-        let refusal = may_create(caller, &topic.name).err()?;
+        let refusal = authorise_create(caller, &topic.name).err()?;
         let name = topic.name.clone();
         Some(v1::CreatedTopic { name, error: Some(refusal.into()), ..v1::CreatedTopic::default() })
     });
@@ -89,16 +87,18 @@ pub async fn create_topics(
         let metadata_offset = state.image().offset().get();
         return Ok(v1::CreateTopicsResponse { topics: in_order(refused, Vec::new()), metadata_offset });
     }
-    let fresh = |_: &v1::NewTopic| TopicId::new(rand::random()).to_bytes().to_vec().into();
-    request.topic_ids = request.topics.iter().map(fresh).collect();
-    let began = Instant::now();
+    request.topic_ids = request.topics.iter().map(random_topic_id).collect();
+    let started_at = Instant::now();
     loop {
-        let created: Result<_, Refusal> = pass_on_and_wait!(state, caller, request, admin::create_topics);
+        let created: Result<_, Refusal> = forward_and_wait!(state, caller, request, admin::create_topics);
         match created {
-            // By the topics' ids the controller knows whether it was this request that created them.
-            Err(refusal) if refusal.code == ErrorCode::RequestTimedOut && began.elapsed() < AGAIN => {
+            // The topic ids tell the controller whether this same request created them.
+            Err(refusal)
+                if refusal.code == ErrorCode::RequestTimedOut
+                    && started_at.elapsed() < CREATE_RETRY_TIMEOUT =>
+            {
                 tracing::info!(%refusal, "creating topics again");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
             Err(refusal) => return Err(refusal),
             Ok(v1::CreateTopicsResponse { topics, metadata_offset }) => {
@@ -108,27 +108,28 @@ pub async fn create_topics(
     }
 }
 
-/// Checks that the caller may create a topic of that name. Who may create anything in the cluster needs no right for the name.
-fn may_create(caller: &Caller, name: &str) -> Result<(), Refusal> {
+fn random_topic_id(_: &v1::NewTopic) -> bytes::Bytes {
+    TopicId::new(rand::random()).to_bytes().to_vec().into()
+}
+
+/// `Create` on the cluster allows any topic name.
+fn authorise_create(caller: &Caller, name: &str) -> Result<(), Refusal> {
     let all = may(caller, Operation::Create, &Resource::Cluster);
     authorise(caller, Operation::Create, &if all { Resource::Cluster } else { Resource::Topic(name) })
 }
 
-/// Has a topic made that the cluster itself needs, unless it is there.
-///
-/// # Errors
-/// When it can't be made now.
+/// Creates an internal topic if it does not exist.
 pub async fn create_internal_topic(
     state: &BrokerState,
     request: v1::CreateInternalTopicRequest,
 ) -> Result<(), Refusal> {
-    let made = async { state.controller.controller().await?.create_internal_topic(request).await };
-    let made = made.await.map_err(|status| status::refusal_of(&status))?.into_inner();
-    caught_up(state, &Caller::node(), made.metadata_offset).await;
+    let created = async { state.controller.controller().await?.create_internal_topic(request).await };
+    let created = created.await.map_err(|status| status::refusal_of(&status))?.into_inner();
+    wait_for_catch_up(state, &Caller::node(), created.metadata_offset).await;
     Ok(())
 }
 
-/// Deletes topics; each succeeds or fails by itself.
+/// Deletes topics; each succeeds or fails independently.
 ///
 /// # Errors
 /// When none was deleted.
@@ -137,16 +138,14 @@ pub async fn delete_topics(
     caller: &Caller,
     mut request: v1::DeleteTopicsRequest,
 ) -> Result<v1::DeleteTopicsResponse, Refusal> {
-    let failed =
-        |name: &str, refusal: Refusal| v1::TopicResult { name: name.to_owned(), error: Some(refusal.into()) };
     let mut refused = set_aside(&mut request.names, |name| {
         let refusal = authorise(caller, Operation::Delete, &Resource::Topic(name)).err()?;
-        Some(failed(name, refusal))
+        Some(failed_topic(name, refusal))
     });
     let mut image = state.image();
     let mut ids = request.topic_ids.iter().filter_map(|id| TopicId::from_slice(id));
     if ids.any(|id| image.topic(id).is_none()) {
-        // Only a topic that is known can be checked, and the client may know of it from another broker.
+        // Only a known topic can be authorised, and the client may have learned of it from another broker.
         state.read_index.catch_up().await;
         image = state.image();
     }
@@ -154,15 +153,19 @@ pub async fn delete_topics(
         let id = TopicId::from_slice(id).map(TopicRef::with_id);
         let id = id.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id has 16 bytes"));
         let found = id.and_then(|id| target::topic(state, &image, caller, Operation::Delete, id));
-        Some(failed("", found.err()?))
+        Some(failed_topic("", found.err()?))
     }));
     if request.names.is_empty() && request.topic_ids.is_empty() && !refused.is_empty() {
         let metadata_offset = image.offset().get();
         return Ok(v1::DeleteTopicsResponse { topics: in_order(refused, Vec::new()), metadata_offset });
     }
-    let deleted: Result<_, Refusal> = pass_on_and_wait!(state, caller, request, admin::delete_topics);
+    let deleted: Result<_, Refusal> = forward_and_wait!(state, caller, request, admin::delete_topics);
     let v1::DeleteTopicsResponse { topics, metadata_offset } = deleted?;
     Ok(v1::DeleteTopicsResponse { topics: in_order(refused, topics), metadata_offset })
+}
+
+fn failed_topic(name: &str, refusal: Refusal) -> v1::TopicResult {
+    v1::TopicResult { name: name.to_owned(), error: Some(refusal.into()) }
 }
 
 /// Raises a topic's number of partitions.
@@ -175,7 +178,7 @@ pub async fn create_partitions(
     request: v1::CreatePartitionsRequest,
 ) -> Result<v1::CreatePartitionsResponse, Refusal> {
     authorise(caller, Operation::Alter, &Resource::Topic(&request.topic))?;
-    pass_on_and_wait!(state, caller, request, admin::create_partitions)
+    forward_and_wait!(state, caller, request, admin::create_partitions)
 }
 
 /// Moves leaderships.
@@ -188,10 +191,11 @@ pub async fn elect_leaders(
     request: v1::ElectLeadersRequest,
 ) -> Result<v1::ElectLeadersResponse, Refusal> {
     authorise(caller, Operation::Alter, &Resource::Cluster)?;
-    pass_on_and_wait!(state, caller, request, admin::elect_leaders)
+    forward_and_wait!(state, caller, request, admin::elect_leaders)
 }
 
-/// Gives partitions other replicas, or cancels that; each succeeds or fails by itself. It has only begun when this answers.
+/// Starts or cancels reassignments; each succeeds or fails independently. They have only begun when this
+/// returns.
 ///
 /// # Errors
 /// When nothing was changed.
@@ -201,20 +205,20 @@ pub async fn reassign_partitions(
     request: v1::ReassignPartitionsRequest,
 ) -> Result<v1::ReassignPartitionsResponse, Refusal> {
     authorise(caller, Operation::Alter, &Resource::Cluster)?;
-    pass_on_and_wait!(state, caller, request, admin::reassign_partitions)
+    forward_and_wait!(state, caller, request, admin::reassign_partitions)
 }
 
 /// Shows which partitions are being reassigned, and what they wait for.
 ///
 /// # Errors
-/// When no controller answers.
+/// When no controller responds.
 pub async fn list_reassignments(
     state: &BrokerState,
     caller: &Caller,
     request: v1::ListReassignmentsRequest,
 ) -> Result<v1::ListReassignmentsResponse, Refusal> {
     authorise(caller, Operation::Describe, &Resource::Cluster)?;
-    pass_on!(state, caller, request, admin::list_reassignments)
+    forward!(state, caller, request, admin::list_reassignments)
 }
 
 /// Sets and clears configs of one resource; all or nothing.
@@ -237,10 +241,10 @@ pub async fn alter_configs(
         Resource::Group(_) => check_allowed(&state.options, &request.set)?,
         Resource::Topic(_) | Resource::TransactionalId(_) | Resource::User(_) => {}
     }
-    pass_on_and_wait!(state, caller, request, admin::alter_configs)
+    forward_and_wait!(state, caller, request, admin::alter_configs)
 }
 
-/// Forgets a broker that left for good.
+/// Unregisters a broker that has left permanently.
 ///
 /// # Errors
 /// When nothing was changed.
@@ -250,13 +254,13 @@ pub async fn unregister_broker(
     request: v1::UnregisterBrokerRequest,
 ) -> Result<v1::UnregisterBrokerResponse, Refusal> {
     authorise(caller, Operation::Alter, &Resource::Cluster)?;
-    pass_on_and_wait!(state, caller, request, admin::unregister_broker)
+    forward_and_wait!(state, caller, request, admin::unregister_broker)
 }
 
 /// Shows the controller quorum, also while it has no leader.
 ///
 /// # Errors
-/// When no controller answers.
+/// When no controller responds.
 pub async fn describe_quorum(
     state: &BrokerState,
     caller: &Caller,
@@ -269,46 +273,46 @@ pub async fn describe_quorum(
 /// Makes a running controller a voter.
 ///
 /// # Errors
-/// When nothing was changed, or it is not known.
+/// When nothing was changed, or the outcome is unknown.
 pub async fn add_voter(
     state: &BrokerState,
     caller: &Caller,
     request: v1::AddVoterRequest,
 ) -> Result<v1::AddVoterResponse, Refusal> {
     authorise(caller, Operation::Alter, &Resource::Cluster)?;
-    pass_on!(state, caller, request, admin::add_voter)
+    forward!(state, caller, request, admin::add_voter)
 }
 
-/// Raises the cluster's feature level, or looks who could follow.
+/// Raises the cluster's feature level, or checks which nodes support it.
 ///
 /// # Errors
-/// When nothing was changed, or it is not known.
+/// When nothing was changed, or the outcome is unknown.
 pub async fn finalize_upgrade(
     state: &BrokerState,
     caller: &Caller,
     request: v1::FinalizeUpgradeRequest,
 ) -> Result<v1::FinalizeUpgradeResponse, Refusal> {
     authorise(caller, Operation::Alter, &Resource::Cluster)?;
-    pass_on_and_wait!(state, caller, request, admin::finalize_upgrade)
+    forward_and_wait!(state, caller, request, admin::finalize_upgrade)
 }
 
-/// Takes the vote from a controller.
+/// Demotes a voter.
 ///
 /// # Errors
-/// When nothing was changed, or it is not known.
+/// When nothing was changed, or the outcome is unknown.
 pub async fn remove_voter(
     state: &BrokerState,
     caller: &Caller,
     request: v1::RemoveVoterRequest,
 ) -> Result<v1::RemoveVoterResponse, Refusal> {
     authorise(caller, Operation::Alter, &Resource::Cluster)?;
-    pass_on!(state, caller, request, admin::remove_voter)
+    forward!(state, caller, request, admin::remove_voter)
 }
 
-/// Adds entries to access control lists; each succeeds or fails by itself.
+/// Adds entries to access control lists; each succeeds or fails independently.
 ///
 /// # Errors
-/// When none was added, or it is not known; `SECURITY_DISABLED` without an authorizer.
+/// When none was added, or the outcome is unknown; `SECURITY_DISABLED` without an authorizer.
 pub async fn create_acls(
     state: &BrokerState,
     caller: &Caller,
@@ -316,13 +320,13 @@ pub async fn create_acls(
 ) -> Result<v1::CreateAclsResponse, Refusal> {
     authorise(caller, Operation::Alter, &Resource::Cluster)?;
     check_enabled(state)?;
-    pass_on_and_wait!(state, caller, request, access::create_acls)
+    forward_and_wait!(state, caller, request, access::create_acls)
 }
 
-/// Deletes the entries that filters find.
+/// Deletes the entries that match the filters.
 ///
 /// # Errors
-/// When none was deleted, or it is not known; `SECURITY_DISABLED` without an authorizer.
+/// When none was deleted, or the outcome is unknown; `SECURITY_DISABLED` without an authorizer.
 pub async fn delete_acls(
     state: &BrokerState,
     caller: &Caller,
@@ -330,31 +334,31 @@ pub async fn delete_acls(
 ) -> Result<v1::DeleteAclsResponse, Refusal> {
     authorise(caller, Operation::Alter, &Resource::Cluster)?;
     check_enabled(state)?;
-    pass_on_and_wait!(state, caller, request, access::delete_acls)
+    forward_and_wait!(state, caller, request, access::delete_acls)
 }
 
-/// Sets and deletes passwords; each change succeeds or fails by itself.
+/// Sets and deletes passwords; each change succeeds or fails independently.
 ///
 /// # Errors
-/// When nothing was changed, or it is not known.
+/// When nothing was changed, or the outcome is unknown.
 pub async fn alter_users(
     state: &BrokerState,
     caller: &Caller,
     request: v1::AlterUsersRequest,
 ) -> Result<v1::AlterUsersResponse, Refusal> {
     authorise(caller, Operation::Alter, &Resource::Cluster)?;
-    pass_on_and_wait!(state, caller, request, access::alter_users)
+    forward_and_wait!(state, caller, request, access::alter_users)
 }
 
 /// Sets and removes quotas; all or nothing.
 ///
 /// # Errors
-/// When nothing was changed, or it is not known.
+/// When nothing was changed, or the outcome is unknown.
 pub async fn alter_quotas(
     state: &BrokerState,
     caller: &Caller,
     request: v1::AlterQuotasRequest,
 ) -> Result<v1::AlterQuotasResponse, Refusal> {
     authorise(caller, Operation::AlterConfigs, &Resource::Cluster)?;
-    pass_on_and_wait!(state, caller, request, access::alter_quotas)
+    forward_and_wait!(state, caller, request, access::alter_quotas)
 }

@@ -9,7 +9,7 @@ use vltava_model::batch::{Batch, MAX_BATCH_BYTES};
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
 
 use super::membership::{self, Membership};
-use super::validation::{self, Invalid, RecordError};
+use super::validation::{self, InvalidBatch, RecordError};
 use super::{Caller, Operation, Resource, TopicRef, authorise, authorise_any_topic, may, target};
 use crate::shard::command::{Acks, Command, Origin, Produce, Produced, Unacknowledged};
 use crate::shard::handle::PartitionHandle;
@@ -32,98 +32,91 @@ pub fn authorise_producer(caller: &Caller) -> Result<(), Refusal> {
 /// Where and how a batch is appended.
 #[derive(Clone, Copy, Debug)]
 pub struct Append<'a> {
-    /// The topic.
     pub topic: TopicRef<'a>,
-    /// The partition.
     pub partition: PartitionIndex,
-    /// When to answer.
+    /// When to acknowledge.
     pub acks: Acks,
     /// How long to wait for replication; zero means the default.
     pub timeout: Duration,
-    /// The leader epoch that the client believes in.
+    /// The client's current leader epoch.
     pub expected_epoch: Option<LeaderEpoch>,
-    /// What is known of the batch's transaction; `None` where there can't be one.
+    /// The verification state of the batch's transaction; `None` where no transaction is allowed.
     pub transaction: Option<Membership>,
 }
 
-/// A batch that was taken.
+/// An accepted batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// The offset of the first record; `None` where nobody waited until it was known.
+    /// The offset of the first record; `None` with `acks=0`.
     pub base_offset: Option<Offset>,
     /// The first offset that can be read.
     pub log_start: Offset,
-    /// When the broker stamps records: its time.
+    /// Set with `LogAppendTime`.
     pub append_time_ms: Option<i64>,
 }
 
 /// A batch that was not acknowledged.
 #[derive(Debug)]
 pub struct Unappended {
-    /// Why.
     pub refusal: Refusal,
-    /// The records that are the reason, where it is not the batch as a whole.
+    /// The offending records, unless the batch as a whole is at fault.
     pub records: Vec<RecordError>,
-    /// Whether it may be in the log all the same.
+    /// Whether it may be in the log anyway.
     pub is_in_doubt: bool,
 }
 
-impl From<Invalid> for Unappended {
-    fn from(Invalid { refusal, records }: Invalid) -> Self {
+impl From<InvalidBatch> for Unappended {
+    fn from(InvalidBatch { refusal, records }: InvalidBatch) -> Self {
         Self { refusal, records, is_in_doubt: false }
     }
 }
 
-/// An append under way; await it for the answer. Answers must be awaited in the order of the requests.
-pub struct Pending(Result<Submitted, Box<Invalid>>);
+/// An append in flight. Results must be awaited in request order.
+pub struct Pending(Result<QueuedAppend, Box<InvalidBatch>>);
 
-/// A request whose shard will answer.
-struct Submitted {
+/// A request that is queued at its shard.
+struct QueuedAppend {
     handle: PartitionHandle,
     reply: oneshot::Receiver<Result<Produced, Unacknowledged>>,
     append_time_ms: Option<i64>,
-    /// Nobody waits until it is written, so its offset says nothing.
-    is_blind: bool,
-    arrived: Instant,
+    /// With `acks=0` the write is not awaited, so the offset is meaningless.
+    is_fire_and_forget: bool,
+    arrived_at: Instant,
 }
 
 impl Pending {
-    /// The answer.
-    ///
-    /// # Errors
-    /// Why it was not appended, or that it may have been.
+    /// Waits for the result. After an error the batch may or may not be in the log.
     pub async fn answer(self, state: &BrokerState) -> Result<Appended, Refusal> {
         self.outcome(state).await.map_err(|unappended| unappended.refusal)
     }
 
-    /// The same for those who have to know what the log may have, or which records are wrong.
-    ///
-    /// # Errors
-    /// As for [`Self::answer`].
+    /// Like [`Self::answer`], but the error says whether the log may have the batch, and which records are
+    /// invalid.
     pub async fn outcome(self, state: &BrokerState) -> Result<Appended, Unappended> {
-        let Submitted { handle, reply, append_time_ms, is_blind, arrived } =
+        let QueuedAppend { handle, reply, append_time_ms, is_fire_and_forget, arrived_at } =
             self.0.map_err(|invalid| Unappended::from(*invalid))?;
-        // A shard that drops it has closed the partition.
+        // A shard that drops the sender has closed the partition.
         let closed = Unacknowledged::InDoubt(ErrorCode::NotLeaderOrFollower);
         let produced = reply.await.unwrap_or(Err(closed)).map_err(|unacknowledged| {
             let code = unacknowledged.code();
             let refusal = target::explain(state, handle.partition(), code);
-            // By it, Kafka's producers tell a log that lost them to retention from one that knows nothing of them yet: they begin anew.
+            // This lets Kafka's producers tell a log that lost their state to retention from one that has not
+            // seen them yet: they reset.
             let log_start = (code == ErrorCode::UnknownProducerId).then(|| handle.shared().log_start());
             let is_in_doubt = matches!(unacknowledged, Unacknowledged::InDoubt(_));
             Unappended { refusal: Refusal { log_start, ..refusal }, records: Vec::new(), is_in_doubt }
         })?;
-        state.metrics.produce_time.observe(arrived.elapsed());
+        state.metrics.produce_time.observe(arrived_at.elapsed());
         Ok(Appended {
-            base_offset: (!is_blind).then_some(produced.base_offset),
+            base_offset: (!is_fire_and_forget).then_some(produced.base_offset),
             log_start: produced.log_start,
             append_time_ms,
         })
     }
 }
 
-/// Checks a request and hands it to its shard; refuses it when the shard has too much to do. Calls in the order of the requests keep
-/// their order. `encoded` gives the batch once it is known that the partition is here.
+/// Validates a request and queues it at its shard; rejects it if the queue is full. Appends keep the order of
+/// the calls. `encoded` builds the batch once the partition is known to be here.
 pub fn begin(
     state: &Arc<BrokerState>,
     caller: &Caller,
@@ -131,18 +124,18 @@ pub fn begin(
     encoded: impl FnOnce(i64) -> Result<Bytes, Refusal>,
     now: Instant,
 ) -> Pending {
-    let submitted = prepare(state, caller, append, encoded, now).and_then(|(submitted, command)| {
-        submitted.handle.send(command).map_err(|full| {
+    let queued = prepare(state, caller, append, encoded, now).and_then(|(queued, command)| {
+        queued.handle.send(command).map_err(|full| {
             state.metrics.refused_full_queue.add(1);
             let message = format!("{full}: nothing was written, send it again later");
             Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)
         })?;
-        Ok(submitted)
+        Ok(queued)
     });
-    Pending(submitted.map_err(Box::new))
+    Pending(queued.map_err(Box::new))
 }
 
-/// As [`begin`], but waits as long as the shard has too much to do: for a stream, whose sender waits with it.
+/// Like [`begin`], but waits while the shard's queue is full, which applies backpressure to a stream.
 pub async fn begin_patiently(
     state: &Arc<BrokerState>,
     caller: &Caller,
@@ -151,27 +144,28 @@ pub async fn begin_patiently(
     now: Instant,
 ) -> Pending {
     match prepare(state, caller, append, encoded, now) {
-        Ok((submitted, command)) => {
-            submitted.handle.send_patiently(command).await;
-            Pending(Ok(submitted))
+        Ok((queued, command)) => {
+            queued.handle.send_patiently(command).await;
+            Pending(Ok(queued))
         }
         Err(invalid) => Pending(Err(Box::new(invalid))),
     }
 }
 
-/// A request that was refused before it named a partition, in its place among the others.
+/// A request that was rejected before its partition was resolved, so that it keeps its place among the
+/// others.
 pub fn refused(refusal: Refusal) -> Pending {
     Pending(Err(Box::new(refusal.into())))
 }
 
-/// Checks a request, and makes the command for its shard.
+/// Validates a request, and builds the command for its shard.
 fn prepare(
     state: &Arc<BrokerState>,
     caller: &Caller,
     append: &Append<'_>,
     encoded: impl FnOnce(i64) -> Result<Bytes, Refusal>,
     now: Instant,
-) -> Result<(Submitted, Command), Invalid> {
+) -> Result<(QueuedAppend, Command), InvalidBatch> {
     let handle = target::partition(state, caller, Operation::Write, append.topic, append.partition)?;
     let config = state.topic_config(handle.partition().topic);
     let max =
@@ -179,7 +173,8 @@ fn prepare(
     let wall_ms = state.clock.now_ms();
     let encoded = encoded(wall_ms)?;
     if encoded.len() > max {
-        let (bytes, config) = (encoded.len(), config.max_message_bytes);
+        let bytes = encoded.len();
+        let config = config.max_message_bytes;
         let message = match max as u64 == config {
             true => format!("the batch has {bytes} bytes, max.message.bytes is {max}"),
             false => format!(
@@ -193,7 +188,8 @@ fn prepare(
         append.transaction.ok_or_else(no_transactional_id)?;
         membership::check_level(state)?;
     }
-    let validation::Validated { batch, append_time_ms } = validation::validate(batch, &config, wall_ms, max)?;
+    let validation::ValidatedBatch { batch, append_time_ms } =
+        validation::validate(batch, &config, wall_ms, max)?;
     let timeout = if append.timeout.is_zero() { DEFAULT_TIMEOUT } else { append.timeout.min(MAX_TIMEOUT) };
     let (expected_epoch, origin) = match append.transaction {
         Some(Membership::Confirmed(end)) => (Some(end.epoch), Origin::Client { joined_at: Some(end.offset) }),
@@ -210,8 +206,8 @@ fn prepare(
         origin,
         reply: sender,
     }));
-    let is_blind = append.acks == Acks::None;
-    Ok((Submitted { handle, reply, append_time_ms, is_blind, arrived: now }, command))
+    let is_fire_and_forget = append.acks == Acks::None;
+    Ok((QueuedAppend { handle, reply, append_time_ms, is_fire_and_forget, arrived_at: now }, command))
 }
 
 fn no_transactional_id() -> Refusal {

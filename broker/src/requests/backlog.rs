@@ -1,5 +1,5 @@
-//! Backlogs: the number and age of the records from an offset on. Each partition's leader measures its own, and other brokers request
-//! all that they need of a leader at once.
+//! Backlogs: the number and age of the records from an offset on. Each partition's leader measures its own,
+//! and other brokers batch their queries to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,59 +16,56 @@ use crate::channel::MAX_MESSAGE_BYTES;
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 
-/// The time limit for a leader's lookups of timestamps; partitions that remain are answered without one.
-const LOOK_UP: Duration = Duration::from_secs(1);
+/// The time limit for a leader's timestamp lookups; the remaining partitions get no timestamp.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The time limit for a leader's answer.
-const ANSWER: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How many partitions a leader is asked for at once.
-const TOGETHER: usize = 10_000;
+const PARTITIONS_PER_REQUEST: usize = 10_000;
 
 /// A partition whose backlog is measured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
-    /// Which one.
     pub partition: TopicPartition,
-    /// The first record from here on is looked up for its timestamp.
+    /// The first record from this offset on is looked up for its timestamp.
     pub from: Option<Offset>,
     /// `client.id` of the member that reads it.
     pub client_id: Option<Arc<str>>,
 }
 
-/// A partition's records that can be read.
+/// The readable records of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backlog {
     /// The first offset that can be read.
     pub log_start: Offset,
     /// The high watermark.
     pub end: Offset,
-    /// The first record from the offset on that was looked up.
+    /// The first record at or after the queried offset.
     pub first_record: Option<Offset>,
     /// Its timestamp, in milliseconds since 1970; `None` where there is none, or none was found in time.
     pub timestamp_ms: Option<i64>,
-    /// How many offsets close behind the one that was looked up are no records: see [`Unread`].
+    /// How many offsets shortly after the queried one hold no visible record: see [`Unread`].
     pub invisible: u64,
-    /// Where readers of committed records wait for a transaction; `None` where none is open.
+    /// The last stable offset while a transaction is open.
     pub last_stable: Option<Offset>,
-    /// Whether the client of the query has to wait because of its quotas.
+    /// Whether the query's client is throttled by its quotas.
     pub is_throttled: bool,
-    /// For how long no client has asked for its records.
+    /// The time since the last fetch by any client.
     pub not_fetched: Duration,
 }
 
 impl Backlog {
-    /// How many records there are from an offset on: the one that was looked up.
+    /// The number of records from `from` on, which must be the queried offset.
     pub fn records(&self, from: Offset) -> u64 {
         self.offsets(from).saturating_sub(self.invisible)
     }
 
-    /// Adds what was looked up in the log.
+    /// Adds the result of a log lookup.
     pub fn add(&mut self, Unread { first_record, timestamp_ms, invisible }: Unread) {
         (self.first_record, self.timestamp_ms, self.invisible) = (first_record, timestamp_ms, invisible);
     }
 
-    /// What was looked up in the log.
+    /// The result of the log lookup.
     pub fn unread(&self) -> Unread {
         Unread { first_record: self.first_record, timestamp_ms: self.timestamp_ms, invisible: self.invisible }
     }
@@ -77,7 +74,7 @@ impl Backlog {
         self.end.get().saturating_sub(from.max(self.log_start).get())
     }
 
-    /// How old the first of them is, if that is known.
+    /// The age of the first record, if known.
     pub fn age_ms(&self, from: Offset, now_ms: i64) -> Option<u64> {
         if self.records(from) == 0 {
             return Some(0);
@@ -87,101 +84,106 @@ impl Backlog {
     }
 }
 
-/// Asks the leaders: one answer for each query, in order; `None` where no leader answers.
+/// Queries the leaders: one result for each query, in order; `None` where no leader responds.
 pub async fn measure(state: &Arc<BrokerState>, queries: &[Query]) -> Vec<Option<Backlog>> {
     let image = state.image();
     let mut by_leader: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-    for (place, query) in queries.iter().enumerate() {
+    for (index, query) in queries.iter().enumerate() {
         if let Some(leader) = image.partition(query.partition).and_then(|partition| partition.leader) {
-            by_leader.entry(leader).or_default().push(place);
+            by_leader.entry(leader).or_default().push(index);
         }
     }
-    let mut asking = JoinSet::new();
-    for (leader, places) in by_leader {
-        let (state, queries) =
-            (state.clone(), places.iter().map(|place| queries[*place].clone()).collect::<Vec<_>>());
-        asking.spawn(async move { (places, ask(&state, leader, &queries).await) });
+    let mut tasks = JoinSet::new();
+    for (leader, indexes) in by_leader {
+        let state = state.clone();
+        let queries = indexes.iter().map(|index| queries[*index].clone()).collect::<Vec<_>>();
+        tasks.spawn(async move { (indexes, measure_on(&state, leader, &queries).await) });
     }
     let mut found = vec![None; queries.len()];
-    for (places, answers) in asking.join_all().await {
-        for (place, answer) in places.into_iter().zip(answers) {
-            found[place] = answer;
+    for (indexes, responses) in tasks.join_all().await {
+        for (index, response) in indexes.into_iter().zip(responses) {
+            found[index] = response;
         }
     }
     found
 }
 
-async fn ask(state: &Arc<BrokerState>, leader: NodeId, queries: &[Query]) -> Vec<Option<Backlog>> {
-    let mut answers = Vec::with_capacity(queries.len());
-    for queries in queries.chunks(TOGETHER) {
+async fn measure_on(state: &Arc<BrokerState>, leader: NodeId, queries: &[Query]) -> Vec<Option<Backlog>> {
+    let mut responses = Vec::with_capacity(queries.len());
+    for queries in queries.chunks(PARTITIONS_PER_REQUEST) {
         let more = match leader == state.node_id {
             true => here(state, queries.to_vec()).await,
-            false => there(state, leader, queries).await,
+            false => measure_remote(state, leader, queries).await,
         };
         if more.len() != queries.len() {
-            // It would not answer for the others either.
+            // The remaining requests would fail, too.
             break;
         }
-        answers.extend(more);
+        responses.extend(more);
     }
-    answers
+    responses
 }
 
-async fn there(state: &BrokerState, leader: NodeId, queries: &[Query]) -> Vec<Option<Backlog>> {
+async fn measure_remote(state: &BrokerState, leader: NodeId, queries: &[Query]) -> Vec<Option<Backlog>> {
     let partitions = queries.iter().map(Query::to_proto).collect();
-    let question = async |channel| {
+    let call = async |channel| {
         let mut peer = GroupPeerClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         peer.measure_backlogs(MeasureBacklogsRequest { partitions }).await
     };
-    match state.peers.ask(leader, ANSWER, question).await {
-        Ok(answer) => answer.partitions.iter().map(Backlog::from_proto).collect(),
+    match state.peers.ask(leader, RESPONSE_TIMEOUT, call).await {
+        Ok(response) => response.partitions.iter().map(Backlog::from_proto).collect(),
         Err(refusal) => {
-            tracing::debug!(%leader, %refusal, "a leader does not tell how much there is to read");
+            tracing::debug!(%leader, %refusal, "can't fetch backlogs from a leader");
             Vec::new()
         }
     }
 }
 
-/// Answers for partitions that are led here: one for each query, in order.
+/// Measures partitions that are led here: one result for each query, in order.
 pub async fn here(state: &Arc<BrokerState>, queries: Vec<Query>) -> Vec<Option<Backlog>> {
-    let mut answers = Vec::with_capacity(queries.len());
-    let mut wanted = Vec::new();
+    let mut responses = Vec::with_capacity(queries.len());
+    let mut lookups = Vec::new();
     let throttled: BTreeSet<String> =
         state.access().throttled_clients().into_iter().map(|client| client.client_id).collect();
     for (at, query) in queries.into_iter().enumerate() {
-        let led = state.partition(query.partition).and_then(|handle| led(&handle).map(|led| (handle, led)));
+        let led = state
+            .partition(query.partition)
+            .and_then(|handle| leader_backlog(&handle).map(|led| (handle, led)));
         let is_throttled = query.client_id.is_some_and(|id| throttled.contains(&*id));
-        answers.push(led.as_ref().map(|(_, (backlog, _))| Backlog { is_throttled, ..*backlog }));
+        responses.push(led.as_ref().map(|(_, (backlog, _))| Backlog { is_throttled, ..*backlog }));
         if let (Some((handle, (backlog, reader))), Some(from)) = (led, query.from)
             && backlog.offsets(from) > 0
         {
-            wanted.push((at, handle, reader, from.max(backlog.log_start), backlog.end));
+            lookups.push((at, handle, reader, from.max(backlog.log_start), backlog.end));
         }
     }
-    if wanted.is_empty() {
-        return answers;
+    if lookups.is_empty() {
+        return responses;
     }
-    let until = Instant::now() + LOOK_UP;
-    let looking = vltava_threads::offload(move || {
-        let in_time = wanted.into_iter().take_while(|_| Instant::now() < until);
-        let found = in_time.map(|(at, handle, reader, from, end)| (at, unread(&handle, &reader, from, end)));
+    let deadline = Instant::now() + LOOKUP_TIMEOUT;
+    let lookup = vltava_threads::offload(move || {
+        let in_time = lookups.into_iter().take_while(|_| Instant::now() < deadline);
+        let found =
+            in_time.map(|(at, handle, reader, from, end)| (at, scan_unread(&handle, &reader, from, end)));
         found.collect::<Vec<_>>()
     });
-    let found = looking.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+    let found = lookup.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
     for (at, unread) in found {
-        if let Some(answer) = &mut answers[at] {
-            answer.add(unread);
+        if let Some(response) = &mut responses[at] {
+            response.add(unread);
         }
     }
-    answers
+    responses
 }
 
-/// A leader's offsets, without a lookup in the log; `None` until its high watermark has reached its own epoch.
-fn led(handle: &PartitionHandle) -> Option<(Backlog, LogReader)> {
+/// A leader's offsets, without a lookup in the log; `None` until its high watermark has reached its own
+/// epoch.
+fn leader_backlog(handle: &PartitionHandle) -> Option<(Backlog, LogReader)> {
     let shared = handle.shared();
     let (_, epoch_start, reader) = shared.lead(None).ok()?;
-    let (log_start, end) = (shared.log_start(), shared.high_watermark());
-    // After the watermark: so it is below that only where a transaction is open.
+    let log_start = shared.log_start();
+    let end = shared.high_watermark();
+    // Read after the high watermark, so that it is lower only if a transaction is open.
     let last_stable = Some(shared.last_stable()).filter(|stable| *stable < end);
     let backlog = Backlog {
         log_start,
@@ -196,8 +198,8 @@ fn led(handle: &PartitionHandle) -> Option<(Backlog, LogReader)> {
     (end >= epoch_start).then_some((backlog, reader))
 }
 
-fn unread(handle: &PartitionHandle, reader: &LogReader, from: Offset, end: Offset) -> Unread {
-    match Unread::look(reader, from, end) {
+fn scan_unread(handle: &PartitionHandle, reader: &LogReader, from: Offset, end: Offset) -> Unread {
+    match Unread::scan(reader, from, end) {
         Ok(unread) => unread,
         // Records were deleted meanwhile.
         Err(ReadError::OutOfRange { .. }) => Unread::default(),
@@ -218,7 +220,7 @@ impl Query {
         }
     }
 
-    /// `None` when it names no topic.
+    /// `None` without a valid topic id.
     pub fn from_proto(query: &v1::BacklogQuery) -> Option<Self> {
         let topic = TopicId::from_slice(&query.topic_id)?;
         let partition = TopicPartition::new(topic, PartitionIndex::new(query.partition));
@@ -228,7 +230,7 @@ impl Query {
 }
 
 impl Backlog {
-    /// As it is sent; `None` where this broker does not lead.
+    /// `known` is `None` where this broker does not lead.
     pub fn to_proto(known: Option<Self>) -> v1::Backlog {
         known.map_or_else(v1::Backlog::default, |backlog| v1::Backlog {
             is_led: true,
@@ -262,7 +264,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_deleted_can_not_be_read_any_more() {
+    fn deleted_records_are_not_counted() {
         let at = Offset::new;
         let backlog = Backlog {
             log_start: at(10),
@@ -276,7 +278,7 @@ mod tests {
         };
         assert_eq!([0, 10, 12, 30, 31].map(|from| backlog.records(at(from))), [20, 20, 18, 0, 0]);
         assert_eq!(backlog.age_ms(at(12), 1_500), Some(500));
-        assert_eq!(backlog.age_ms(at(12), 900), Some(0), "a record of the future is not old");
+        assert_eq!(backlog.age_ms(at(12), 900), Some(0), "a future timestamp has age 0");
         assert_eq!(backlog.age_ms(at(30), 1_500), Some(0));
         let unknown = Backlog { timestamp_ms: None, ..backlog };
         assert_eq!((unknown.age_ms(at(12), 1_500), unknown.age_ms(at(30), 1_500)), (None, Some(0)));

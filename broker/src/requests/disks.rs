@@ -1,4 +1,4 @@
-//! How much room replicas take on this broker's disks, and how much is left.
+//! Disk usage of this broker's replicas, and free space.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,47 +10,43 @@ use vltava_model::{DirectoryId, PartitionIndex, Time};
 
 use crate::state::BrokerState;
 
-/// How often it is looked how fast disks fill up.
-const LOOK: Duration = Duration::from_secs(10);
+/// How often free space is sampled to estimate the fill rate.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A log directory.
 #[derive(Clone, Debug)]
 pub struct Directory {
-    /// Its id.
     pub id: DirectoryId,
-    /// Where it is.
     pub path: String,
-    /// Whether it is used no more.
+    /// Whether it is out of service.
     pub has_failed: bool,
-    /// The size of the disk that it is on, in bytes.
+    /// The size of its disk, in bytes.
     pub total: u64,
-    /// What is free of it, in bytes.
+    /// The free space on that disk, in bytes.
     pub free: u64,
-    /// Its replicas, by topic and partition.
+    /// Sorted by topic and partition.
     pub replicas: Vec<Replica>,
 }
 
 /// A replica in a log directory.
 #[derive(Clone, Debug)]
 pub struct Replica {
-    /// Of which topic.
     pub topic: Arc<str>,
-    /// Which partition.
     pub partition: PartitionIndex,
-    /// What its segments take; `None` when they can't be looked at.
+    /// The size of its segments; `None` if it can't be read.
     pub bytes: Option<u64>,
     /// How many committed records it lacks.
     pub lag: u64,
-    /// Bytes a second that clients wrote and read lately, where this broker leads.
+    /// Recent client throughput, writes and reads together, where this broker leads.
     pub client_bytes_per_second: u64,
 }
 
-/// Looks at the disks of this broker, and at the replicas that are wanted.
+/// Describes this broker's log directories, with the replicas that `is_wanted` selects.
 pub async fn look(
     state: Arc<BrokerState>,
     is_wanted: impl Fn(&str, PartitionIndex) -> bool + Send + 'static,
 ) -> Vec<Directory> {
-    let looking = vltava_threads::offload(move || {
+    let task = vltava_threads::offload(move || {
         let mut replicas: BTreeMap<DirectoryId, Vec<Replica>> = BTreeMap::new();
         for (partition, handle) in state.partitions().iter() {
             let shared = handle.shared();
@@ -82,34 +78,35 @@ pub async fn look(
         });
         directories.collect()
     });
-    match looking.await {
+    match task.await {
         Ok(directories) => directories,
         Err(error) => std::panic::resume_unwind(error.into_panic()),
     }
 }
 
-/// Looks again and again how fast the disks fill up, for as long as the broker runs.
+/// Samples free space periodically, for as long as the broker runs.
 pub async fn watch(state: Arc<BrokerState>) {
-    let began = Instant::now();
+    let started_at = Instant::now();
     loop {
-        let looked = state.clone();
-        let looking = vltava_threads::offload(move || {
-            let (usage, now) = (looked.directories.usage(), Time::new(began.elapsed()));
-            let mut known = looked.metrics.free_space.lock().unwrap_or_else(PoisonError::into_inner);
+        let task_state = state.clone();
+        let task = vltava_threads::offload(move || {
+            let usage = task_state.directories.usage();
+            let now = Time::new(started_at.elapsed());
+            let mut known = task_state.metrics.free_space.lock().unwrap_or_else(PoisonError::into_inner);
             for (_, usage) in usage {
-                let room = usage.free.saturating_sub(looked.options.min_free_bytes);
+                let room = usage.free.saturating_sub(task_state.options.min_free_bytes);
                 known.entry(usage.path).or_default().measure(room, now);
             }
         });
-        // An error means that the runtime ends.
-        if looking.await.is_err() {
+        // An error means that the runtime is shutting down.
+        if task.await.is_err() {
             return;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
     }
 }
 
-/// The log directories that will be full one day if nothing changes, and when.
+/// The log directories that are filling up, each with the time until it is full at the current rate.
 pub fn filling(state: &BrokerState) -> Vec<(PathBuf, Duration)> {
     let known = state.metrics.free_space.lock().unwrap_or_else(PoisonError::into_inner);
     known.iter().filter_map(|(path, free)| Some((path.clone(), free.full_in()?))).collect()
@@ -124,16 +121,16 @@ mod tests {
     use crate::testing;
 
     #[tokio::test]
-    async fn a_leader_knows_how_much_clients_write_of_late() {
+    async fn a_leader_reports_recent_client_throughput() {
         let (state, handle) = testing::lead_internal(&MemoryStorage::new(), "orders").await;
         let load = async || look(state.clone(), |_, _| true).await[0].replicas[0].client_bytes_per_second;
         handle.send_patiently(Command::Maintain { retention: false }).await;
         testing::produce(&handle, &[&[b'x'; 500_000]]).await;
         assert_eq!(load().await, 0);
         handle.send_patiently(Command::Maintain { retention: false }).await;
-        // The shard has measured once it answers this.
+        // The shard has measured by the time it acknowledges this.
         testing::produce(&handle, &[b"x"]).await;
-        // Over ten seconds at least.
+        // Averaged over at least ten seconds.
         assert!((49_000..51_000).contains(&load().await), "{}", load().await);
     }
 }

@@ -1,4 +1,4 @@
-//! Questions about a log that only its shard can answer.
+//! Queries about a log that must run on its shard.
 
 use tokio::sync::oneshot;
 use vltava_commitlog::log::Log;
@@ -10,29 +10,27 @@ use crate::shard::command::Command;
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 
-/// Lets the shard of a partition look at its log. It must be quick: the shard does nothing else meanwhile.
+/// Runs `look` on a partition's log, on its shard. It must be quick: the shard does nothing else meanwhile.
 ///
 /// # Errors
-/// When the partition is not open here, or its shard has too much to do.
+/// When the partition is not open here, or the shard's queue is full.
 pub async fn log<T: Send + 'static>(
     state: &BrokerState,
     handle: &PartitionHandle,
     look: impl FnOnce(&Log) -> T + Send + 'static,
 ) -> Result<T, Refusal> {
     let explain = |code| explain(state, handle.partition(), code);
-    let (reply, answered) = oneshot::channel();
-    // Whoever asked may have gone.
+    let (reply, receiver) = oneshot::channel();
+    // The requester may have gone away.
     let look = Box::new(move |log: &Log| _ = reply.send(look(log)));
     let command = Command::Inspect { partition: handle.partition(), look };
     handle.send(command).map_err(|_| explain(ErrorCode::ThrottlingQuotaExceeded))?;
-    answered.await.map_err(|_| explain(ErrorCode::NotLeaderOrFollower))
+    receiver.await.map_err(|_| explain(ErrorCode::NotLeaderOrFollower))
 }
 
-/// Where an epoch ends of which a client has read, in a log that is led here in the epoch that the client believes in; `None` for one
-/// that the log does not have yet. See [`LeaderEpochs::end_for_reader`](vltava_model::epochs::LeaderEpochs::end_for_reader).
-///
-/// # Errors
-/// When this broker can't answer for it.
+/// The end of an epoch that a client has read from, in a log that this broker leads in the `expected` epoch;
+/// `None` if the log does not have that epoch yet. See
+/// [`LeaderEpochs::end_for_reader`](vltava_model::epochs::LeaderEpochs::end_for_reader).
 pub async fn epoch_end(
     state: &BrokerState,
     handle: &PartitionHandle,

@@ -12,11 +12,11 @@ use super::{Caller, Operation, TopicRef, target};
 use crate::shard::command::{Acks, Command, Origin, Produce, Produced, Unacknowledged};
 use crate::state::BrokerState;
 
-/// A marker on its way to the log.
+/// A marker append in flight.
 pub struct PendingMarker {
     partition: TopicPartition,
     producer: ProducerId,
-    answered: oneshot::Receiver<Result<Produced, Unacknowledged>>,
+    receiver: oneshot::Receiver<Result<Produced, Unacknowledged>>,
 }
 
 impl PendingMarker {
@@ -24,11 +24,11 @@ impl PendingMarker {
     ///
     /// # Errors
     /// See [`transactions::markers`](crate::transactions::markers).
-    pub async fn answer(self, state: &BrokerState) -> Result<(), Refusal> {
-        // A shard that drops it has closed the partition.
+    pub async fn wait(self, state: &BrokerState) -> Result<(), Refusal> {
+        // A shard that drops the sender has closed the partition.
         let closed = Unacknowledged::InDoubt(ErrorCode::NotLeaderOrFollower);
-        let written = self.answered.await.unwrap_or(Err(closed));
-        // Before the coordinator hears of it, and lets the next transaction begin.
+        let written = self.receiver.await.unwrap_or(Err(closed));
+        // Before the coordinator gets the response and lets the next transaction begin.
         state.verified_partitions.forget(self.partition, self.producer);
         written.map(drop).map_err(|why| target::explain(state, self.partition, why.code()))
     }
@@ -37,7 +37,7 @@ impl PendingMarker {
 /// Hands a marker to the partition's shard. Markers are appended in the order of these calls.
 ///
 /// # Errors
-/// When the partition is not held here.
+/// When this broker has no replica of the partition.
 pub async fn begin(
     state: &Arc<BrokerState>,
     partition: TopicPartition,
@@ -47,7 +47,7 @@ pub async fn begin(
 ) -> Result<PendingMarker, Refusal> {
     let topic = TopicRef::with_id(partition.topic);
     let handle = target::partition(state, &Caller::node(), Operation::Write, topic, partition.partition)?;
-    let (reply, answered) = oneshot::channel();
+    let (reply, receiver) = oneshot::channel();
     let produce = Produce {
         partition,
         batch: marker.to_batch(state.clock.now_ms()),
@@ -58,5 +58,5 @@ pub async fn begin(
         reply,
     };
     handle.send_patiently(Command::Produce(Box::new(produce))).await;
-    Ok(PendingMarker { partition, producer: marker.producer, answered })
+    Ok(PendingMarker { partition, producer: marker.producer, receiver })
 }

@@ -1,10 +1,13 @@
-//! Whether a partition that is led here is part of a producer's transaction, as far as an append has to know.
+//! Verification that a locally led partition is part of a producer's transaction, as an append needs it.
 //!
-//! A partition takes the first batch of a transaction only after the transaction coordinator has confirmed that the partition is part of
-//! it. Otherwise a late batch could begin a transaction that nobody ends, and hold up all who read committed records (KIP-890):
+//! A partition accepts the first batch of a transaction only after the transaction coordinator has confirmed
+//! that the partition is part of it. Otherwise a late batch could begin a transaction that nobody ends, and
+//! block all readers of committed records (KIP-890):
 //!
-//! 1. [`transactions::admission`](crate::transactions::admission) notes where the log ends, and asks the coordinator.
-//! 2. [`append`](super::append) with [`Membership::Confirmed`]. The log refuses the batch if it has a later marker of the producer.
+//! 1. [`transactions::admission`](crate::transactions::admission) notes the log end, and queries the
+//!    coordinator.
+//! 2. [`append`](super::append) with [`Membership::Confirmed`]. The log rejects the batch if it has a later
+//!    marker of the producer.
 
 use vltava_model::{ErrorCode, LeaderEpoch, Level, Refusal};
 
@@ -13,18 +16,18 @@ use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 use crate::state::verified_partitions::LogEnd;
 
-/// The answer of the transaction coordinator.
+/// The result of the verification with the transaction coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {
-    /// It was not asked: a batch is taken if the transaction is open here.
+    /// Not verified: a batch is accepted only if the transaction is already open here.
     Unasked,
-    /// It was asked when the log ended there, and has confirmed it.
+    /// Confirmed by a request that was sent at this log end.
     Confirmed(LogEnd),
-    /// The same, for offsets that the coordinator of groups writes: they have no sequence numbers of their own.
+    /// The same, for offsets that the group coordinator writes: they have no sequence numbers of their own.
     Offsets(LogEnd),
 }
 
-/// Where the log ends now, in the leader epoch that the client believes in.
+/// The current log end, in the leader epoch that the client expects.
 ///
 /// # Errors
 /// When the partition is not led here, or in another epoch.
@@ -42,7 +45,8 @@ pub fn log_end(
 /// Checks that every node of the cluster can read transactions.
 ///
 /// # Errors
-/// When some may not; `COORDINATOR_LOAD_IN_PROGRESS` before this broker knows: other brokers ask it as soon as it runs.
+/// When the feature level is too low; `COORDINATOR_LOAD_IN_PROGRESS` until this broker has metadata, since
+/// other brokers send requests as soon as it runs.
 pub fn check_level(state: &BrokerState) -> Result<(), Refusal> {
     let image = state.image();
     state
@@ -70,16 +74,16 @@ mod tests {
     use crate::testing;
 
     #[tokio::test]
-    async fn nobody_is_told_to_upgrade_before_the_level_is_known() {
+    async fn no_upgrade_is_suggested_before_the_level_is_known() {
         let state = testing::state(&MemoryStorage::new());
         let refused = || check_level(&state).map_err(|refusal| refusal.code);
         assert_eq!(refused(), Err(ErrorCode::CoordinatorLoadInProgress));
         for (level, expected) in
             [(Level::FIRST, Err(ErrorCode::UnsupportedForMessageFormat)), (Level::TRANSACTIONS, Ok(()))]
         {
-            let (empty, records) =
-                (Image::empty(), [record::cluster(ClusterId::new(5)), record::level(level)]);
-            let image = empty.replayed(empty.offset(), &records).expect("they are sound");
+            let empty = Image::empty();
+            let records = [record::cluster(ClusterId::new(5)), record::level(level)];
+            let image = empty.replayed(empty.offset(), &records).expect("valid records");
             state.image.store(Arc::new(image));
             assert_eq!(refused(), expected, "{level}");
         }

@@ -1,5 +1,5 @@
-//! Requests of clients, independent of the protocol: types of `model` in and out, one error type, one authorisation check: that of
-//! `vltava_access`. [`crate::grpc`] and [`crate::kafka`] translate.
+//! Requests of clients, independent of the protocol: types of `model` in and out, one error type, one
+//! authorisation check: that of `vltava_access`. [`crate::grpc`] and [`crate::kafka`] translate.
 //!
 //! | module | contents |
 //! |---|---|
@@ -8,15 +8,15 @@
 //! | [`validation`] | a client's batch against the rules of its topic |
 //! | [`membership`] | whether a partition is part of a producer's transaction |
 //! | [`markers`] | the markers that end transactions |
-//! | [`inspect`] | details of a log, from the shard that owns it |
-//! | [`backlog`] | how much there is to read from an offset on |
+//! | [`inspect`] | queries about a log that run on its shard |
+//! | [`backlog`] | the number and age of the records from an offset on |
 //! | [`disks`] | sizes of logs, free space |
 //! | [`admin`] | requests to the active controller |
 //! | [`access`] | access control lists, users and quotas |
-//! | [`several`] | requests that name several things, of which the caller may not have all |
+//! | [`several`] | requests with several items, of which the caller may be authorised for only some |
 //!
-//! A request hands its work to the owner of the partition and waits: it changes nothing itself, since it may be dropped at any
-//! await.
+//! A request hands its work to the owner of the partition and waits: it changes nothing itself, since it may
+//! be cancelled at any await.
 
 pub mod access;
 pub mod admin;

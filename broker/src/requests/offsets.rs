@@ -1,4 +1,4 @@
-//! Finds offsets (earliest, latest, by timestamp), and deletes the records below one.
+//! Looks up offsets (earliest, latest, by timestamp), and deletes the records below one.
 
 use tokio::sync::oneshot;
 use vltava_commitlog::log::{LogReader, ReadError};
@@ -12,7 +12,7 @@ use crate::shard::handle::PartitionHandle;
 use crate::shard::shared::PartitionShared;
 use crate::state::BrokerState;
 
-/// By what an offset is found.
+/// Which offset to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum At {
     /// The first offset that can be read.
@@ -25,21 +25,18 @@ pub enum At {
     MaxTimestamp,
 }
 
-/// An offset that was asked for.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// The offset; `None` when no record is that late.
+    /// `None` when no record is that late.
     pub offset: Option<Offset>,
-    /// The timestamp of the record found by its timestamp.
+    /// Set for a lookup by timestamp.
     pub timestamp_ms: Option<i64>,
     /// The leader epoch of the record, or the current one.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
-/// Finds an offset of a partition that is led here, in the leader epoch that the client believes in.
-///
-/// # Errors
-/// When this broker can't answer for it.
+/// Looks up an offset of a partition that this broker leads in the epoch that the client expects.
 pub async fn find(
     state: &BrokerState,
     handle: &PartitionHandle,
@@ -51,7 +48,7 @@ pub async fn find(
     let explain = |code| explain(state, handle.partition(), code);
     let (epoch, epoch_start, reader) = shared.lead(expected_epoch).map_err(explain)?;
     let found = |offset| Found { offset: Some(offset), timestamp_ms: None, leader_epoch: Some(epoch) };
-    // Before the watermark is read: it may reach the epoch meanwhile.
+    // Before the high watermark is read: it may reach the epoch meanwhile.
     let is_behind = is_behind(shared, epoch_start);
     match at {
         At::Earliest => Ok(found(shared.log_start())),
@@ -71,7 +68,7 @@ pub async fn find(
                     timestamp_ms: Some(hit.timestamp_ms),
                     leader_epoch: hit.leader_epoch,
                 }),
-                // What is above the watermark may be as late, and acknowledged.
+                // An acknowledged record above the high watermark may match.
                 Ok(Ok(None)) if is_behind => Err(explain(ErrorCode::OffsetNotAvailable)),
                 Ok(Ok(None)) => Ok(Found::default()),
                 Ok(Err(error)) => Err(unreadable(handle, &searched, &error)),
@@ -81,8 +78,8 @@ pub async fn find(
     }
 }
 
-/// Whether the high watermark has yet to reach the leader's epoch. Until then it may lie below one that clients saw from the leader before,
-/// and says nothing of where the acknowledged records end.
+/// Whether the high watermark has yet to reach the leader's epoch. Until then it may be below one that
+/// clients saw from the previous leader, and does not mark the end of the acknowledged records.
 fn is_behind(shared: &PartitionShared, epoch_start: Offset) -> bool {
     shared.high_watermark() < epoch_start
 }
@@ -92,10 +89,11 @@ fn unreadable(handle: &PartitionHandle, reader: &LogReader, error: &ReadError) -
     Refusal::new(ErrorCode::KafkaStorageError, error.to_string())
 }
 
-/// Deletes the records below an offset (`None`: below the high watermark), on the leader. Returns the first that is left.
+/// Deletes the records below an offset (`None`: below the high watermark), on the leader. Returns the new log
+/// start offset.
 ///
 /// # Errors
-/// When nothing was deleted, or it is not known.
+/// When nothing was deleted, or the outcome is unknown.
 pub async fn delete_records(
     state: &BrokerState,
     caller: &Caller,
@@ -114,13 +112,14 @@ pub async fn delete_records(
     if is_behind(handle.shared(), epoch_start) && !before.is_some_and(is_known) {
         return Err(explain(ErrorCode::OffsetNotAvailable));
     }
-    let (reply, answered) = oneshot::channel();
+    let (reply, receiver) = oneshot::channel();
     let command = Command::DeleteRecords { partition: handle.partition(), before, reply };
     handle.send(command).map_err(|_| explain(ErrorCode::ThrottlingQuotaExceeded))?;
     let deleted =
-        answered.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower)).map_err(|code| match before {
+        receiver.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower)).map_err(|code| match before {
             Some(before) if code == ErrorCode::OffsetOutOfRange => {
-                let (start, committed) = (handle.shared().log_start(), handle.shared().high_watermark());
+                let start = handle.shared().log_start();
+                let committed = handle.shared().high_watermark();
                 let message = format!(
                     "the partition holds offsets {start} to {committed}, and {before} is beyond them"
                 );
@@ -132,7 +131,7 @@ pub async fn delete_records(
             }
             _ => explain(code),
         })?;
-    // Kafka Streams does so all the time with what it has read.
+    // Kafka Streams does this constantly with the records that it has processed.
     let topic = Resource::Topic(handle.shared().topic_name()).to_string();
     let change = format!("records of partition {partition} below {deleted} deleted");
     caller.log_change_of_series("delete_records", &topic, &change);

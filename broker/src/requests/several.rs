@@ -1,7 +1,8 @@
-//! Requests that name several things, each of which succeeds or fails by itself: what the caller may not do is refused here, and the
-//! rest passed on.
+//! Requests with several items that succeed or fail independently: unauthorised items are rejected here, and
+//! the rest is forwarded.
 
-/// Takes out of a request what `refuse` has an answer for. Returns that answer for each item, in order; `None` for those that are left.
+/// Removes the items for which `refuse` returns a result. Returns that result for each item, in order; `None`
+/// for those that remain.
 pub fn set_aside<T, R>(items: &mut Vec<T>, refuse: impl Fn(&T) -> Option<R>) -> Vec<Option<R>> {
     let mut refused = Vec::with_capacity(items.len());
     items.retain(|item| {
@@ -11,7 +12,7 @@ pub fn set_aside<T, R>(items: &mut Vec<T>, refuse: impl Fn(&T) -> Option<R>) -> 
     refused
 }
 
-/// The answers in the order of the request: those from [`set_aside`], and between them those for the rest.
+/// Merges the results of [`set_aside`] with those of the remaining items, in request order.
 pub fn in_order<R>(refused: Vec<Option<R>>, rest: Vec<R>) -> Vec<R> {
     let mut rest = rest.into_iter();
     refused.into_iter().filter_map(|refused| refused.or_else(|| rest.next())).collect()
@@ -22,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_item_gets_its_own_answer() {
+    fn each_item_gets_its_own_result() {
         let mut items = vec![1, -2, 3, -4, -5];
         let refused = set_aside(&mut items, |item| (*item < 0).then(|| format!("no {item}")));
         assert_eq!(items, [1, 3]);

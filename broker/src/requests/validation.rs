@@ -1,52 +1,53 @@
-//! Holds a client's batch against the rules of its topic, and compresses it where the topic or other clients need that.
+//! Validates a client's batch against the rules of its topic, and recompresses it where the topic or other
+//! clients need that.
 
 use vltava_model::batch::{Batch, Record, RecordsSummary, TimestampType};
 use vltava_model::configs::TopicConfig;
 use vltava_model::{ErrorCode, Refusal};
 
-/// How many records of a batch are named when it is refused. Where it is more, none is: the reason holds for the batch as a whole.
+/// Limit on the record errors of a rejected batch. Above it none is listed, and the error applies to the
+/// whole batch.
 const RECORD_ERRORS_MAX: usize = 10_000;
 
 /// A batch as it is to be stored.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Validated {
-    /// The batch.
+pub struct ValidatedBatch {
     pub batch: Batch,
-    /// When the broker stamps records: its time.
+    /// Set with `LogAppendTime`.
     pub append_time_ms: Option<i64>,
 }
 
-/// A batch that is refused.
+/// Why a batch is rejected.
 #[derive(Debug)]
-pub struct Invalid {
-    /// Why.
+pub struct InvalidBatch {
     pub refusal: Refusal,
-    /// The records that are the reason, where it is not the batch as a whole.
+    /// The offending records, unless the batch as a whole is at fault.
     pub records: Vec<RecordError>,
 }
 
 /// Why one record can't be stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
-    /// The record's place in its batch, from 0 on.
+    /// The record's index in its batch, from 0.
     pub index: u32,
-    /// What is wrong with it.
     pub message: String,
 }
 
-impl<E: Into<Refusal>> From<E> for Invalid {
+impl<E: Into<Refusal>> From<E> for InvalidBatch {
     fn from(error: E) -> Self {
         Self { refusal: error.into(), records: Vec::new() }
     }
 }
 
 /// Validates a batch of at most `max` bytes.
-///
-/// # Errors
-/// When the topic does not take it.
-pub fn validate(batch: Batch, config: &TopicConfig, now_ms: i64, max: usize) -> Result<Validated, Invalid> {
+pub fn validate(
+    batch: Batch,
+    config: &TopicConfig,
+    now_ms: i64,
+    max: usize,
+) -> Result<ValidatedBatch, InvalidBatch> {
     let summary = batch.validate_records()?;
-    // Whatever the client wrote into the header.
+    // Overrides whatever the client wrote into the header.
     let batch = batch.with_create_time(summary.newest_timestamp);
     let is_stamped = config.timestamp_type == TimestampType::LogAppendTime;
     let are_in_time = is_stamped
@@ -58,12 +59,14 @@ pub fn validate(batch: Batch, config: &TopicConfig, now_ms: i64, max: usize) -> 
     }
     let batch = if is_stamped { batch.with_append_time(now_ms) } else { batch };
     let batch = compress(batch, &summary, config, max)?;
-    Ok(Validated { batch, append_time_ms: is_stamped.then_some(now_ms) })
+    Ok(ValidatedBatch { batch, append_time_ms: is_stamped.then_some(now_ms) })
 }
 
-/// Says which records a topic does not take.
-fn invalid_records(batch: &Batch, config: &TopicConfig, now_ms: i64) -> Invalid {
-    let (mut code, mut count, mut errors) = (ErrorCode::InvalidRecord, 0, Vec::new());
+/// Lists the records that the topic rejects.
+fn invalid_records(batch: &Batch, config: &TopicConfig, now_ms: i64) -> InvalidBatch {
+    let mut code = ErrorCode::InvalidRecord;
+    let mut count = 0;
+    let mut errors = Vec::new();
     let records = match batch.records() {
         Ok(records) => records,
         Err(error) => return error.into(),
@@ -73,9 +76,9 @@ fn invalid_records(batch: &Batch, config: &TopicConfig, now_ms: i64) -> Invalid 
             Ok(record) => record_error(&record, config, now_ms),
             Err(error) => return error.into(),
         };
-        let Some((of_record, message)) = error else { continue };
-        if of_record == ErrorCode::InvalidTimestamp {
-            code = of_record;
+        let Some((record_code, message)) = error else { continue };
+        if record_code == ErrorCode::InvalidTimestamp {
+            code = record_code;
         }
         count += 1;
         if count <= RECORD_ERRORS_MAX {
@@ -89,7 +92,7 @@ fn invalid_records(batch: &Batch, config: &TopicConfig, now_ms: i64) -> Invalid 
     if count > RECORD_ERRORS_MAX {
         errors.clear();
     }
-    Invalid { refusal: Refusal::new(code, message), records: errors }
+    InvalidBatch { refusal: Refusal::new(code, message), records: errors }
 }
 
 fn record_error(record: &Record, config: &TopicConfig, now_ms: i64) -> Option<(ErrorCode, String)> {
@@ -108,8 +111,8 @@ fn record_error(record: &Record, config: &TopicConfig, now_ms: i64) -> Option<(E
     Some((ErrorCode::InvalidTimestamp, message))
 }
 
-/// Compresses a batch as its topic says, or anew when not every client could read it. Here, since its shard has more to do than this one
-/// batch.
+/// Recompresses a batch with the topic's codec, or when not every client could read it. Done here to keep the
+/// work off the shard.
 fn compress(
     batch: Batch,
     summary: &RecordsSummary,
@@ -118,10 +121,10 @@ fn compress(
 ) -> Result<Batch, Refusal> {
     let before = batch.bytes().len();
     let sent = batch.header().compression;
-    let (batch, reason) = match config.compression.filter(|wanted| *wanted != sent) {
-        Some(wanted) => {
-            let reason = format!("as compression.type of the topic says ({wanted})");
-            (batch.with_compression(wanted)?, reason)
+    let (batch, reason) = match config.compression.filter(|codec| *codec != sent) {
+        Some(codec) => {
+            let reason = format!("as compression.type of the topic says ({codec})");
+            (batch.with_compression(codec)?, reason)
         }
         None if summary.is_portable => return Ok(batch),
         None => {
@@ -153,14 +156,14 @@ mod tests {
         builder.build_batch()
     }
 
-    /// The code, and the place of each record that is refused.
+    /// The error code, and the index of each rejected record.
     fn refused(batch: Batch, config: &TopicConfig) -> Option<(ErrorCode, Vec<u32>)> {
         let invalid = validate(batch, config, 100, MAX).err()?;
         Some((invalid.refusal.code, invalid.records.iter().map(|record| record.index).collect()))
     }
 
     #[test]
-    fn a_record_without_a_timestamp_frees_no_other() {
+    fn a_record_without_a_timestamp_does_not_exempt_the_others() {
         let config = TopicConfig { timestamp_before_max_ms: 10, ..TopicConfig::default() };
         assert_eq!(refused(batch(&[NO_TIMESTAMP, 95, NO_TIMESTAMP]), &config), None);
         let expected = Some((ErrorCode::InvalidTimestamp, vec![2, 3]));
@@ -185,7 +188,7 @@ mod tests {
         ] {
             let config = TopicConfig { cleanup, ..TopicConfig::default() };
             let expected = is_compacted.then(|| (ErrorCode::InvalidRecord, vec![1, 3]));
-            assert_eq!(refused(batch.clone(), &config), expected, "an empty key is one");
+            assert_eq!(refused(batch.clone(), &config), expected, "an empty key is a key");
         }
         let config =
             TopicConfig { cleanup: CleanupPolicy { delete: false, compact: true }, ..TopicConfig::default() };
@@ -194,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn where_too_many_records_are_wrong_none_is_named() {
+    fn too_many_record_errors_are_not_listed() {
         let config = TopicConfig { timestamp_before_max_ms: 10, ..TopicConfig::default() };
         let all = refused(batch(&vec![1; RECORD_ERRORS_MAX]), &config).unwrap();
         assert_eq!(all.1.len(), RECORD_ERRORS_MAX);
@@ -203,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_broker_says_whose_clock_it_was_and_which_timestamp_is_the_newest() {
+    fn the_broker_sets_the_timestamp_type_and_max_timestamp() {
         let good = batch(&[95, 97]);
         let validated = |batch, config: &TopicConfig| {
             let validated = validate(batch, config, 100, MAX).unwrap();
@@ -218,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topics_own_compression_holds_for_every_batch() {
+    fn the_topics_compression_applies_to_every_batch() {
         let mut builder = BatchBuilder::new(Compression::Gzip);
         builder.append(1, None, Some(&[7; 10_000]), &[]).unwrap();
         let sent = builder.build_batch();
@@ -236,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_some_clients_read_is_compressed_anew() {
+    fn non_portable_batches_are_recompressed() {
         let linked = include_bytes!("../../../crates/model/src/batch/fixtures/linked-lz4.batch");
         let sent = Batch::parse(bytes::Bytes::from_static(linked)).unwrap();
         let stored = validate(sent.clone(), &TopicConfig::default(), 1, MAX).unwrap().batch;

@@ -1,5 +1,5 @@
-//! Asks the transaction coordinator whether partitions are part of a producer's transaction, before its first batches are appended: see
-//! [`requests::membership`](crate::requests::membership).
+//! Verifies with the transaction coordinator that partitions are part of a producer's transaction, before its
+//! first batches are appended: see [`requests::membership`](crate::requests::membership).
 
 use vltava_coordinator::transactions::Producer;
 use vltava_coordinator::{OffsetKey, TransactionalId};
@@ -12,14 +12,14 @@ use crate::requests::{Caller, Operation, Resource, authorise};
 use crate::shard::handle::PartitionHandle;
 use crate::state::verified_partitions::LogEnd;
 
-/// How often the coordinator is asked about one request, while markers come in between.
+/// How often one request is verified while markers keep arriving in between.
 const ATTEMPTS: usize = 3;
 
-/// Makes sure that partitions that are led here are part of a producer's transaction, before its batches are appended. Returns the membership
-/// of each, in order. `adds` makes them part of it, as [`Join::adds`].
+/// Verifies that locally led partitions are part of a producer's transaction, before its batches are
+/// appended. Returns the membership of each, in order. `adds` adds them to it, as [`Join::adds`].
 ///
 /// # Errors
-/// When they are not part of it, or the coordinator can't be asked now.
+/// When they are not part of it, or the coordinator is unavailable.
 pub async fn admit(
     coordinators: &TransactionCoordinators,
     caller: &Caller,
@@ -32,35 +32,40 @@ pub async fn admit(
     let state = &coordinators.state;
     check_level(state)?;
     let verified = &state.verified_partitions;
-    let key = |handle: &PartitionHandle| OffsetKey {
-        topic: handle.shared().topic_name().clone(),
-        partition: handle.partition().partition,
-    };
-    let mut members = vec![Membership::Unasked; partitions.len()];
-    let mut left: Vec<usize> = (0..partitions.len()).collect();
-    // A producer goes on at once when its last transaction is decided, and the coordinator lets it as soon as the markers are written. If a
-    // marker was written since the question, the log would reject the batch as late: ask again.
+    let mut memberships = vec![Membership::Unasked; partitions.len()];
+    let mut remaining: Vec<usize> = (0..partitions.len()).collect();
+    // A producer continues as soon as its last transaction is decided, and the coordinator lets it once the
+    // markers are written. If a marker was written since the verification began, the log would reject the
+    // batch as late: verify again.
     for _ in 0..ATTEMPTS {
-        let mut asked = Vec::new();
-        for place in left {
-            let partition = partitions[place].partition();
-            // Where another broker leads, the append says so.
-            let Ok(now) = log_end(state, &partitions[place], None) else { continue };
-            let known = verified.confirmed(partition, producer, now.epoch);
+        let mut unverified = Vec::new();
+        for index in remaining {
+            let partition = partitions[index].partition();
+            // If another broker leads, the append reports it.
+            let Ok(end) = log_end(state, &partitions[index], None) else { continue };
+            let known = verified.confirmed(partition, producer, end.epoch);
             if known.is_none() {
-                verified.ask(partition, producer, now);
-                asked.push((place, now));
+                verified.ask(partition, producer, end);
+                unverified.push((index, end));
             }
-            members[place] = Membership::Confirmed(known.unwrap_or(now));
+            memberships[index] = Membership::Confirmed(known.unwrap_or(end));
         }
-        if asked.is_empty() {
+        if unverified.is_empty() {
             break;
         }
-        let keys = asked.iter().map(|(place, _)| key(&partitions[*place])).collect();
+        let keys = unverified.iter().map(|(index, _)| partition_key(&partitions[*index])).collect();
         requests::join(coordinators, id, Join { producer, partitions: keys, adds }).await?;
         let is_open =
-            |(place, now): &(usize, LogEnd)| verified.confirm(partitions[*place].partition(), producer, *now);
-        left = asked.into_iter().filter(|asked| !is_open(asked)).map(|(place, _)| place).collect();
+            |(index, end): &(usize, LogEnd)| verified.confirm(partitions[*index].partition(), producer, *end);
+        remaining = unverified
+            .into_iter()
+            .filter(|unverified| !is_open(unverified))
+            .map(|(index, _)| index)
+            .collect();
     }
-    Ok(members)
+    Ok(memberships)
+}
+
+fn partition_key(handle: &PartitionHandle) -> OffsetKey {
+    OffsetKey { topic: handle.shared().topic_name().clone(), partition: handle.partition().partition }
 }

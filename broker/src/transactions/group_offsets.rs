@@ -1,22 +1,24 @@
 //! Offsets that a consumer group commits in a producer's transaction, and the markers that end it.
 //!
-//! Both go to the group's coordinator: it is the only one to write to its partition of `__consumer_offsets`, and has taken up a marker when
-//! the transaction coordinator hears that it is written. So whoever reads the offsets after the transaction has ended finds them.
+//! Both go to the group's coordinator: it is the only writer of its partition of `__consumer_offsets`, and
+//! has applied a marker by the time the transaction coordinator gets the response. So the offsets are visible
+//! once the transaction has ended.
 //!
-//! The first offsets of a transaction are taken after the transaction coordinator has said that the partition is part of it, as with
-//! records: see [`membership`](crate::requests::membership). Instead of a moment in the log, the group's coordinator gives a guard, since it sees every marker.
+//! As with records, the first offsets of a transaction are accepted only after the transaction coordinator
+//! has confirmed that the partition is part of it: see [`membership`](crate::requests::membership). Instead
+//! of a log position, the group's coordinator issues a guard, since it sees every marker.
 
 use std::time::Duration;
 
 use vltava_commitlog::log::EpochRule;
 use vltava_coordinator::transactions::{Producer, Version};
-use vltava_coordinator::{Commit, GroupId, Guard, OffsetKey, TransactionalId};
+use vltava_coordinator::{Commit, GroupId, OffsetKey, TransactionalId, VerificationGuard};
 use vltava_model::batch::EndMarker;
 use vltava_model::{ErrorClass, ErrorCode, Refusal, TopicPartition};
 
 use super::TransactionCoordinators;
 use super::requests::{self, Join};
-use crate::groups::job::{Job, Marker};
+use crate::groups::job::{Job, MarkerRequest};
 use crate::groups::requests as groups;
 use crate::groups::topic::OFFSETS;
 use crate::requests::{Caller, Operation, Resource, authorise, membership, target};
@@ -24,68 +26,92 @@ use crate::requests::{Caller, Operation, Resource, authorise, membership, target
 /// The transaction that offsets are part of.
 #[derive(Clone, Debug)]
 pub struct Transaction {
-    /// The producer's transactional id.
     pub id: TransactionalId,
-    /// The producer.
     pub producer: Producer,
-    /// With the second version, the first offsets make the partition a part of the transaction; before, the producer has had it added.
+    /// With V2 the first offsets add the partition to the transaction; with V1 the producer has added it
+    /// before.
     pub version: Version,
 }
 
-/// What a group's coordinator says to offsets.
-enum Answer {
+/// The group coordinator's response to transactional offsets.
+enum CommitAttempt {
     /// One result for each.
-    Taken(Vec<Result<(), ErrorCode>>),
-    /// The transaction coordinator has to be asked first.
-    Unasked(Guard),
+    Accepted(Vec<Result<(), ErrorCode>>),
+    /// The transaction has to be verified first.
+    NeedsVerification(VerificationGuard),
 }
 
-/// Takes offsets that hold when a producer's transaction is committed: one result for each, in their order.
+/// Commits offsets that take effect when the producer's transaction commits: one result for each, in order.
 ///
 /// # Errors
-/// When the group is coordinated elsewhere, or this member may not commit; when this is no open transaction, or nobody can tell now.
+/// When the group is coordinated elsewhere, or this member may not commit; when the transaction is not open,
+/// or can't be verified now.
 pub async fn commit(
     coordinators: &TransactionCoordinators,
     caller: &Caller,
     group: &GroupId,
-    by: &Transaction,
+    transaction: &Transaction,
     commit: Commit,
 ) -> Result<Vec<Result<(), ErrorCode>>, Refusal> {
     let state = &coordinators.state;
-    authorise(caller, Operation::Write, &Resource::TransactionalId(by.id.as_str()))?;
+    authorise(caller, Operation::Write, &Resource::TransactionalId(transaction.id.as_str()))?;
     membership::check_level(state)?;
     let queue = groups::queue(&coordinators.groups, caller, Operation::Read, group)?;
     if commit.offsets.is_empty() {
         // The caller may read none of the topics: its transaction stays as it is.
         return Ok(Vec::new());
     }
-    // A later coordinator of this broker can't know what ended before. And this one must be able to end meanwhile.
-    let same = queue.downgrade();
-    let guard = match groups::send(&coordinators.groups, queue, group, take(group, by, None, commit.clone()))
-        .await?
+    // The guard is valid only with this coordinator, since a later one can't know what ended before. Weak, so
+    // that it can stop meanwhile.
+    let weak_queue = queue.downgrade();
+    let guard = match groups::send(
+        &coordinators.groups,
+        queue,
+        group,
+        commit_job(group, transaction, None, commit.clone()),
+    )
+    .await?
     {
-        Ok(Answer::Taken(each)) => return Ok(each),
-        Ok(Answer::Unasked(guard)) => guard,
+        Ok(CommitAttempt::Accepted(results)) => return Ok(results),
+        Ok(CommitAttempt::NeedsVerification(guard)) => guard,
         Err(code) => return Err(refused(group, code)),
     };
-    join(coordinators, group, by).await?;
-    let queue = same.upgrade().ok_or_else(|| groups::not_here(state, group))?;
-    match groups::send(&coordinators.groups, queue, group, take(group, by, Some(guard), commit)).await? {
-        Ok(Answer::Taken(each)) => Ok(each),
-        Ok(Answer::Unasked(_)) => Err(refused(group, ErrorCode::CoordinatorLoadInProgress)),
+    join(coordinators, group, transaction).await?;
+    let queue = weak_queue.upgrade().ok_or_else(|| groups::not_coordinator(state, group))?;
+    match groups::send(
+        &coordinators.groups,
+        queue,
+        group,
+        commit_job(group, transaction, Some(guard), commit),
+    )
+    .await?
+    {
+        Ok(CommitAttempt::Accepted(results)) => Ok(results),
+        Ok(CommitAttempt::NeedsVerification(_)) => Err(refused(group, ErrorCode::CoordinatorLoadInProgress)),
         Err(code) => Err(refused(group, code)),
     }
 }
 
-type Asked = groups::Asked<Result<Answer, ErrorCode>>;
+type CommitJob = groups::JobWithReceiver<Result<CommitAttempt, ErrorCode>>;
 
-fn take(group: &GroupId, by: &Transaction, joined: Option<Guard>, commit: Commit) -> Asked {
-    let (group, producer) = (group.clone(), by.producer);
+fn commit_job(
+    group: &GroupId,
+    transaction: &Transaction,
+    verified: Option<VerificationGuard>,
+    commit: Commit,
+) -> CommitJob {
+    let group = group.clone();
+    let producer = transaction.producer;
     Job::new(move |turn| {
-        let by = (producer, joined);
-        match turn.groups.commit_in_transaction(&mut turn.context, &group, by, commit, turn.output) {
-            Err(ErrorCode::InvalidTxnState) => Ok(Answer::Unasked(turn.groups.guard())),
-            taken => taken.map(Answer::Taken),
+        match turn.groups.commit_in_transaction(
+            &mut turn.context,
+            &group,
+            (producer, verified),
+            commit,
+            turn.output,
+        ) {
+            Err(ErrorCode::InvalidTxnState) => Ok(CommitAttempt::NeedsVerification(turn.groups.guard())),
+            result => result.map(CommitAttempt::Accepted),
         }
     })
 }
@@ -94,30 +120,28 @@ fn refused(group: &GroupId, code: ErrorCode) -> Refusal {
     Refusal::new(code, format!("group '{group}' takes no offsets of this member or transaction now"))
 }
 
-/// Has the transaction coordinator say that the group's partition of `__consumer_offsets` is part of a transaction, or make it one.
+/// Verifies that the group's partition of `__consumer_offsets` is part of the transaction, or adds it.
 async fn join(
     coordinators: &TransactionCoordinators,
     group: &GroupId,
-    by: &Transaction,
+    transaction: &Transaction,
 ) -> Result<(), Refusal> {
     let state = &coordinators.state;
     let partition = OFFSETS.partition(&state.image(), group.as_str());
-    let partition = partition.ok_or_else(|| groups::not_here(state, group))?.partition;
+    let partition = partition.ok_or_else(|| groups::not_coordinator(state, group))?.partition;
     let partitions = vec![OffsetKey { topic: OFFSETS.name.into(), partition }];
-    let join = Join { producer: by.producer, partitions, adds: by.version == Version::V2 };
-    requests::join(coordinators, &by.id, join).await.map_err(|refusal| match refusal.code.class() {
+    let join = Join { producer: transaction.producer, partitions, adds: transaction.version == Version::V2 };
+    requests::join(coordinators, &transaction.id, join).await.map_err(|refusal| match refusal.code.class() {
         ErrorClass::GiveUp => refusal,
-        // The client has found the group's coordinator, and would look for that again.
+        // The client has the right group coordinator; the original code would make it search for that again.
         ErrorClass::Retry | ErrorClass::Refresh => {
             Refusal { code: ErrorCode::CoordinatorLoadInProgress, ..refusal }
         }
     })
 }
 
-/// Ends a producer's transaction in a partition of `__consumer_offsets`: see [`markers::end`](super::markers::end).
-///
-/// # Errors
-/// As there.
+/// Ends a producer's transaction in a partition of `__consumer_offsets`. For errors see
+/// [`markers::end`](super::markers::end).
 pub async fn end(
     coordinators: &TransactionCoordinators,
     partition: TopicPartition,
@@ -128,12 +152,13 @@ pub async fn end(
     let explain = |code| target::explain(state, partition, code);
     let queue = coordinators.groups.hosts.of(partition.partition);
     let queue = queue.ok_or_else(|| explain(ErrorCode::NotLeaderOrFollower))?;
-    let (job, answer) = Job::waiting(move |turn, reply| turn.markers.push(Marker { marker, rule, reply }));
+    let (job, response) =
+        Job::deferred(move |turn, reply| turn.markers.push(MarkerRequest { marker, rule, reply }));
     let ended = async move {
-        let is_taken = queue.send(job).await.is_ok();
-        // See `groups`: a coordinator ends when its queue is closed.
+        let is_queued = queue.send(job).await.is_ok();
+        // A coordinator stops when its queue is closed, so don't keep it open while waiting.
         drop(queue);
-        if is_taken { answer.await.ok() } else { None }
+        if is_queued { response.await.ok() } else { None }
     };
     match tokio::time::timeout(timeout, ended).await {
         Ok(Some(Ok(()))) => Ok(()),

@@ -1,6 +1,8 @@
-//! Aborts hanging transactions: those that are open in a partition, and that no coordinator knows of. Nobody else ever ends them.
+//! Aborts hanging transactions: those that are open in a partition, and that no coordinator knows of. Nothing
+//! else ever ends them.
 //!
-//! An abort marker in one partition of a transaction that is still to be committed would tear it apart. So all coordinators are asked first.
+//! An abort marker in one partition of a transaction that is yet to be committed would break its atomicity,
+//! so all coordinators are queried first.
 
 use std::sync::Arc;
 
@@ -15,11 +17,11 @@ use super::markers::{self, End};
 use super::{TransactionCoordinators, check_topic, partitions};
 use crate::requests::{Caller, Operation, Resource, authorise};
 
-/// Aborts what a producer has left open in a partition. Returns it.
+/// Aborts a producer's open transaction in a partition, and returns it.
 ///
 /// # Errors
-/// `RESOURCE_NOT_FOUND` when the producer has nothing open there; `INVALID_TXN_STATE` when a coordinator knows of it; when not all
-/// coordinators or not the partition's leader can be asked.
+/// `RESOURCE_NOT_FOUND` when the producer has nothing open there; `INVALID_TXN_STATE` when a coordinator
+/// knows of it; others when a coordinator or the partition's leader is unavailable.
 pub async fn abort(
     coordinators: &Arc<TransactionCoordinators>,
     caller: &Caller,
@@ -29,33 +31,33 @@ pub async fn abort(
     authorise(caller, Operation::Alter, &Resource::Cluster)?;
     let partition = request
         .partition
-        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a hanging transaction is in a partition"))?;
+        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "the request names no partition"))?;
     let producer_id = Some(request.producer_id);
-    let asked = ListOpenTransactionsRequest { partitions: vec![partition.clone()], here: false, producer_id };
-    let found = partitions::list(coordinators, caller, asked).await.pop().unwrap_or_default();
+    let query = ListOpenTransactionsRequest { partitions: vec![partition.clone()], here: false, producer_id };
+    let found = partitions::list(coordinators, caller, query).await.pop().unwrap_or_default();
     if let Some(error) = found.error {
         return Err(error.into());
     }
     let open = found.transactions.into_iter().next();
-    let open = check(&partition, request.producer_id, open)?;
+    let open = check_hanging(&partition, request.producer_id, open)?;
 
-    let (leader, place) = partitions::leader(state, caller, &partition)?;
+    let (leader, target) = partitions::leader(state, caller, &partition)?;
     let image = state.image();
-    image.topic(place.topic).map_or(Ok(()), |topic| check_topic(topic))?;
+    image.topic(target.topic).map_or(Ok(()), |topic| check_topic(topic))?;
     let epoch = markers::epoch(open.producer_epoch)
         .ok_or_else(|| Refusal::new(ErrorCode::UnknownServerError, "the leader has returned no epoch"))?;
     let marker = EndMarker {
         producer: ProducerId::new(open.producer_id),
         epoch,
         result: TransactionResult::Abort,
-        // That of the last marker: a higher one would fence the coordinators.
+        // The epoch of the last marker: a higher one would fence the coordinators.
         coordinator_epoch: LeaderEpoch::new(open.coordinator_epoch.unwrap_or(0)),
     };
-    // A producer that has gone on has a later epoch there, and the partition refuses this one.
+    // A producer that has moved on has a later epoch there, and the partition rejects this marker.
     let end = End { marker, rule: EpochRule::Kept };
     let written = match leader == state.node_id {
-        true => markers::here(coordinators, end, vec![place]).await,
-        false => markers::there(state, leader, end, &[place]).await,
+        true => markers::here(coordinators, end, vec![target]).await,
+        false => markers::end_remote(state, leader, end, &[target]).await,
     };
     match written.into_iter().next().unwrap_or(Err(ErrorCode::RequestTimedOut)) {
         Ok(()) => {
@@ -72,8 +74,8 @@ pub async fn abort(
     }
 }
 
-/// Checks that a transaction is open, and that nobody will end it.
-fn check(
+/// Checks that a transaction is open, and that no coordinator will end it.
+fn check_hanging(
     partition: &NamedPartition,
     producer_id: u64,
     open: Option<OpenTransaction>,
@@ -117,18 +119,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_coordinator_knows_of_is_never_aborted_in_one_partition() {
+    fn a_transaction_that_a_coordinator_knows_is_not_aborted() {
         let partition = NamedPartition { topic: "orders".into(), partition: 2 };
-        let judged = |owner: Option<ListedTransaction>, is_hanging| {
+        let verdict = |owner: Option<ListedTransaction>, is_hanging| {
             let open = OpenTransaction { producer_id: 7, owner, is_hanging, ..OpenTransaction::default() };
-            check(&partition, 7, Some(open)).map(|open| open.producer_id).map_err(|refusal| refusal.code)
+            check_hanging(&partition, 7, Some(open))
+                .map(|open| open.producer_id)
+                .map_err(|refusal| refusal.code)
         };
         let owner = |open_for_ms| Some(ListedTransaction { open_for_ms, ..ListedTransaction::default() });
-        assert_eq!(judged(None, true), Ok(7));
-        assert_eq!(judged(owner(Some(5)), false), Err(ErrorCode::InvalidTxnState));
-        assert_eq!(judged(owner(None), false), Err(ErrorCode::InvalidTxnState));
-        assert_eq!(judged(None, false), Err(ErrorCode::CoordinatorNotAvailable));
-        let none = check(&partition, 7, None).expect_err("there is none");
+        assert_eq!(verdict(None, true), Ok(7));
+        assert_eq!(verdict(owner(Some(5)), false), Err(ErrorCode::InvalidTxnState));
+        assert_eq!(verdict(owner(None), false), Err(ErrorCode::InvalidTxnState));
+        assert_eq!(verdict(None, false), Err(ErrorCode::CoordinatorNotAvailable));
+        let none = check_hanging(&partition, 7, None).expect_err("there is none");
         assert_eq!(none.code, ErrorCode::ResourceNotFound);
         assert!(none.message.contains("orders-2"), "{none:?}");
     }

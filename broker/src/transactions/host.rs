@@ -1,6 +1,7 @@
-//! One partition's transactional ids: loads them, runs requests on them, stores what changes, and then answers and has markers written.
+//! One partition's transactional ids: loads them, runs requests on them, stores the changes, and then
+//! responds and writes markers.
 //!
-//! As with groups, there is never more than one append under way: when the log refuses it, the transactions go back to what they were.
+//! As with groups, at most one append is in flight, and if it fails, the transactions are rolled back.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,50 +13,50 @@ use vltava_coordinator::transactions::{Context, Output, Producer, Settings, Tran
 use vltava_model::{ErrorCode, Refusal, Time};
 
 use super::job::{Job, Turn};
-use super::markers::{self, Written};
+use super::markers::{self, MarkerOutcomes};
 use super::{TransactionCoordinators, records};
-use crate::coordinators::host::{Host, RETRY};
-use crate::coordinators::job::{Ran, Waiting};
-use crate::coordinators::log::{StateLog, Stored};
+use crate::coordinators::host::{Host, RETRY_BACKOFF};
+use crate::coordinators::job::{ExecutedJob, PendingReplies};
+use crate::coordinators::log::{AppendOutcome, StateLog};
 use crate::coordinators::topic::record_max;
 
-/// How many requests are run together at the most, and how many outcomes of markers.
-const TOGETHER: usize = 256;
-/// How many outcomes of markers may wait; those who write markers wait with further ones.
-const OUTCOMES: usize = 1024;
-/// How long an append may take.
-const APPEND: Duration = Duration::from_secs(5);
-/// How often transactional ids are looked for whose time is over.
-const EXPIRY: Duration = Duration::from_secs(60 * 60);
+/// Also limits the marker outcomes of one turn.
+const MAX_JOBS_PER_TURN: usize = 256;
+/// How many marker outcomes may be queued; further ones block their senders.
+const OUTCOME_QUEUE_CAPACITY: usize = 1024;
+const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often idle transactional ids are expired.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// See the module.
 pub struct TransactionHost {
     coordinators: Arc<TransactionCoordinators>,
     log: StateLog,
     settings: Arc<Settings>,
-    began: Instant,
-    waiting: Waiting<Producer>,
+    started_at: Instant,
+    waiting: PendingReplies<Producer>,
 }
 
 impl TransactionHost {
     /// The coordinator of a partition that this broker leads.
     pub fn new(coordinators: Arc<TransactionCoordinators>, log: StateLog, settings: Arc<Settings>) -> Self {
-        Self { coordinators, log, settings, began: Instant::now(), waiting: Waiting::default() }
+        Self { coordinators, log, settings, started_at: Instant::now(), waiting: PendingReplies::default() }
     }
 
     fn now(&self) -> Time {
-        Time::new(self.began.elapsed())
+        Time::new(self.started_at.elapsed())
     }
 
-    /// Takes outcomes of markers, runs requests one after the other, and then what is due.
+    /// Applies marker outcomes, runs the queued requests in order, and then the timers.
     fn turn(
         &mut self,
         transactions: &mut Transactions,
         jobs: &mut VecDeque<Job>,
-        written: &[Written],
-        expires: bool,
-    ) -> (Output, Vec<Ran>) {
-        let (mut output, mut all_ran, mut lacks_ids) = (Output::default(), Vec::new(), false);
+        written: &[MarkerOutcomes],
+        is_expiry_due: bool,
+    ) -> (Output, Vec<ExecutedJob>) {
+        let mut output = Output::default();
+        let mut all_executed = Vec::new();
+        let mut lacks_ids = false;
         let state = self.log.state.clone();
         let mut fresh = || {
             let id = state.producer_ids.take();
@@ -65,34 +66,35 @@ impl TransactionHost {
         let context = Context { now: self.now(), wall_ms: state.clock.now_ms(), fresh: &mut fresh };
         let waiting = &mut self.waiting;
         let mut turn = Turn { transactions, context, output: &mut output, waiting };
-        for Written { id, number, outcomes } in written {
+        for MarkerOutcomes { id, number, outcomes } in written {
             turn.transactions.written(&mut turn.context, id, *number, outcomes.clone(), turn.output);
         }
         for job in jobs.drain(..) {
-            let settle = job.run(&mut turn);
-            all_ran.extend(settle.map(|settle| Ran { settle, after: None }));
+            let complete = job.run(&mut turn);
+            all_executed.extend(complete.map(|complete| ExecutedJob { complete, after: None }));
         }
         turn.transactions.tick(&mut turn.context, turn.output);
-        if expires {
+        if is_expiry_due {
             turn.transactions.expire(turn.context.wall_ms, turn.output);
         }
         if lacks_ids {
-            // Those who need one ask again.
+            // Clients that needed one will retry.
             let state = state.clone();
             tokio::spawn(async move { state.producer_ids.refill().await });
         }
-        (output, all_ran)
+        (output, all_executed)
     }
 
-    /// Runs requests until it is no longer certain what the log has. Returns what to tell those who wait.
+    /// Serves requests until the log's content is uncertain. Returns the error for the pending requests.
     async fn run(&mut self, mut transactions: Transactions, queue: &mut mpsc::Receiver<Job>) -> ErrorCode {
-        // Outcomes are for this machine alone: a later one gives other numbers to its markers.
-        let (reports, mut outcomes) = mpsc::channel(OUTCOMES);
-        let (mut written, mut jobs) = (Vec::new(), VecDeque::new());
-        let mut expire = Instant::now() + EXPIRY;
+        // Outcomes are valid only for this state machine: a later one numbers its markers differently.
+        let (reports, mut outcomes) = mpsc::channel(OUTCOME_QUEUE_CAPACITY);
+        let mut written = Vec::new();
+        let mut jobs = VecDeque::new();
+        let mut expire = Instant::now() + EXPIRY_INTERVAL;
         loop {
             if written.is_empty() {
-                let due = transactions.next_tick().map(|due| self.began + due.since_start());
+                let due = transactions.next_tick().map(|due| self.started_at + due.since_start());
                 tokio::select! {
                     biased;
                     job = queue.recv() => match job {
@@ -103,50 +105,53 @@ impl TransactionHost {
                     () = tokio::time::sleep_until(due.map_or(expire, |due| due.min(expire))) => {}
                 }
             }
-            while jobs.len() < TOGETHER
+            while jobs.len() < MAX_JOBS_PER_TURN
                 && let Ok(job) = queue.try_recv()
             {
                 jobs.push_back(job);
             }
-            while written.len() < TOGETHER
+            while written.len() < MAX_JOBS_PER_TURN
                 && let Ok(outcome) = outcomes.try_recv()
             {
                 written.push(outcome);
             }
-            let expires = expire <= Instant::now();
-            if expires {
-                expire = Instant::now() + EXPIRY;
+            let is_expiry_due = expire <= Instant::now();
+            if is_expiry_due {
+                expire = Instant::now() + EXPIRY_INTERVAL;
             }
-            let (before, first) = (transactions.clone(), self.waiting.next());
-            let (output, ran) = self.turn(&mut transactions, &mut jobs, &written, expires);
+            let before = transactions.clone();
+            let first_token = self.waiting.next_token();
+            let (output, executed) = self.turn(&mut transactions, &mut jobs, &written, is_expiry_due);
             let records = output.records.iter().map(|(id, record)| records::encode(id, record.as_ref()));
             let records: Vec<_> = records.collect();
             let batch_max = record_max(&self.log.state.options);
-            match self.log.store(records, batch_max, APPEND).await {
-                Stored::Yes => {
+            match self.log.store(records, batch_max, APPEND_TIMEOUT).await {
+                AppendOutcome::Durable => {
                     written.clear();
-                    ran.into_iter().for_each(|ran| ran.settle(Ok(())));
+                    executed.into_iter().for_each(|executed| executed.complete(Ok(())));
                     for (token, reply) in output.replies {
-                        self.waiting.answer(token, reply);
+                        self.waiting.respond(token, reply);
                     }
-                    let (coordinators, epoch) = (&self.coordinators, self.log.epoch);
+                    let coordinators = &self.coordinators;
+                    let epoch = self.log.epoch;
                     let markers = output.markers.into_iter();
                     written.extend(
                         markers.filter_map(|marker| markers::write(coordinators, epoch, marker, &reports)),
                     );
                 }
-                Stored::No(code) => {
-                    // Those who waited before go on waiting, and outcomes are taken again: nothing has happened to them.
+                AppendOutcome::Rejected(code) => {
+                    // Requests that were pending before this turn stay pending, and the outcomes are applied
+                    // again.
                     transactions = before;
-                    ran.into_iter().for_each(|ran| ran.settle(Err(code)));
-                    self.waiting.refuse_from(first, code);
+                    executed.into_iter().for_each(|executed| executed.complete(Err(code)));
+                    self.waiting.refuse_from(first_token, code);
                     if !written.is_empty() || transactions.next_tick().is_some_and(|due| due <= self.now()) {
-                        // The log would refuse their records again at once.
-                        tokio::time::sleep(RETRY).await;
+                        // The log would reject their records again at once.
+                        tokio::time::sleep(RETRY_BACKOFF).await;
                     }
                 }
-                Stored::Perhaps(code) => {
-                    ran.into_iter().for_each(|ran| ran.settle(Err(code)));
+                AppendOutcome::Unknown(code) => {
+                    executed.into_iter().for_each(|executed| executed.complete(Err(code)));
                     return code;
                 }
             }
@@ -155,7 +160,7 @@ impl TransactionHost {
 }
 
 impl Host for TransactionHost {
-    type Machine = Transactions;
+    type StateMachine = Transactions;
 
     const WHAT: &'static str = "transactions";
 
@@ -172,11 +177,12 @@ impl Host for TransactionHost {
             {
                 transactions.replay(id, record);
             }
-            Ok::<_, records::Unreadable>(())
+            Ok::<_, records::RecordError>(())
         });
         let count = count.await?;
         transactions.begin(self.now(), self.log.state.clock.now_ms());
-        let (partition, took_ms) = (self.log.handle.partition(), started.elapsed().as_millis());
+        let partition = self.log.handle.partition();
+        let took_ms = started.elapsed().as_millis();
         tracing::debug!(%partition, records = count, took_ms, "coordinating transactions");
         Ok(transactions)
     }

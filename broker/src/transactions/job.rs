@@ -1,24 +1,22 @@
-//! A request to transactional ids, and what it works with.
+//! The types of requests to the transactional ids of a partition.
 
 use vltava_coordinator::transactions::{Context, Output, Producer, Transactions};
 
-use crate::coordinators::job::{self, Machine, Waiting};
+use crate::coordinators::job::{self, PendingReplies, StateMachine};
 
-impl Machine for Transactions {
+impl StateMachine for Transactions {
     type Turn<'a> = Turn<'a>;
 }
 
-/// A request to transactional ids.
 pub type Job = job::Job<Transactions>;
 
-/// What a request works with.
+/// What a request can access during its turn.
 pub struct Turn<'a> {
-    /// The transactional ids.
     pub transactions: &'a mut Transactions,
-    /// The time, and ids for producers.
+    /// The time, and the source of producer ids.
     pub context: Context<'a>,
-    /// What they answer, and what is to be stored.
+    /// Responses, and records to store.
     pub output: &'a mut Output,
-    /// Answers that come later.
-    pub waiting: &'a mut Waiting<Producer>,
+    /// Requests whose response is delayed.
+    pub waiting: &'a mut PendingReplies<Producer>,
 }

@@ -25,7 +25,7 @@ impl Listed for ListedTransaction {
 /// Lists the transactional ids that the caller may see.
 ///
 /// # Errors
-/// `INVALID_REQUEST` for a state that there is not; `BROKER_NOT_AVAILABLE` without current metadata.
+/// `INVALID_REQUEST` for an unknown state; `BROKER_NOT_AVAILABLE` without current metadata.
 pub async fn list(
     coordinators: &Arc<TransactionCoordinators>,
     caller: &Caller,
@@ -33,9 +33,9 @@ pub async fn list(
 ) -> Result<ListTransactionsResponse, Refusal> {
     check_states(&request.states)?;
     let mut response = if request.here {
-        here(coordinators, &request).await
+        list_local(coordinators, &request).await
     } else {
-        everywhere(coordinators, &request).await?
+        list_cluster(coordinators, &request).await?
     };
     response.transactions.retain(|listed| {
         may(caller, Operation::Describe, &Resource::TransactionalId(&listed.transactional_id))
@@ -54,7 +54,7 @@ fn check_states(names: &[String]) -> Result<(), Refusal> {
     }
 }
 
-async fn everywhere(
+async fn list_cluster(
     coordinators: &Arc<TransactionCoordinators>,
     request: &ListTransactionsRequest,
 ) -> Result<ListTransactionsResponse, Refusal> {
@@ -62,11 +62,11 @@ async fn everywhere(
         let coordinators = coordinators.clone();
         let request = ListTransactionsRequest { here: true, ..request.clone() };
         async move {
-            let answer = match node == coordinators.state.node_id {
-                true => here(&coordinators, &request).await,
-                false => there(&coordinators.state, node, request).await?,
+            let response = match node == coordinators.state.node_id {
+                true => list_local(&coordinators, &request).await,
+                false => list_remote(&coordinators.state, node, request).await?,
             };
-            Ok::<_, Refusal>(Part { listed: answer.transactions, covered: answer.covered })
+            Ok::<_, Refusal>(Part { listed: response.transactions, covered: response.covered })
         }
     };
     let found = listing::everywhere(&coordinators.state, &TOPIC, ask).await?;
@@ -74,31 +74,33 @@ async fn everywhere(
     Ok(ListTransactionsResponse { transactions: found.listed, covered, error: found.missing.map(Into::into) })
 }
 
-async fn there(
+async fn list_remote(
     state: &BrokerState,
     node: NodeId,
     request: ListTransactionsRequest,
 ) -> Result<ListTransactionsResponse, Refusal> {
-    let question = async |channel| {
+    let call = async |channel| {
         let mut admin = TransactionAdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         admin.list_transactions(request).await
     };
-    state.peers.ask(node, ANSWER, question).await
+    state.peers.ask(node, ANSWER, call).await
 }
 
-async fn here(
+async fn list_local(
     coordinators: &TransactionCoordinators,
     request: &ListTransactionsRequest,
 ) -> ListTransactionsResponse {
     let state = &coordinators.state;
-    let (node, now_ms, request) = (state.node_id, state.clock.now_ms(), request.clone());
-    let look = move |transactions: &Transactions| {
+    let node = state.node_id;
+    let now_ms = state.clock.now_ms();
+    let request = request.clone();
+    let collect = move |transactions: &Transactions| {
         let all = transactions.list().map(|(id, record)| listed(id, record, node, now_ms));
-        all.filter(|listed| is_wanted(&request, listed)).collect::<Vec<_>>()
+        all.filter(|listed| matches_filters(&request, listed)).collect::<Vec<_>>()
     };
     let mut response = ListTransactionsResponse::default();
-    for (partition, found) in requests::ask_each(coordinators, look).await {
-        // Those that are being loaded are missing.
+    for (partition, found) in requests::ask_each(coordinators, collect).await {
+        // Partitions that are still loading stay uncovered.
         let Ok(found) = found else { continue };
         response.covered.push(partition.get());
         response.transactions.extend(found);
@@ -106,13 +108,13 @@ async fn here(
     response
 }
 
-fn is_wanted(request: &ListTransactionsRequest, listed: &ListedTransaction) -> bool {
-    let is_long = |least| listed.open_for_ms.is_some_and(|open_for| open_for >= least);
+fn matches_filters(request: &ListTransactionsRequest, listed: &ListedTransaction) -> bool {
+    let is_old_enough = |min_ms| listed.open_for_ms.is_some_and(|open_for| open_for >= min_ms);
     (request.states.is_empty() || request.states.contains(&listed.state))
-        && request.open_for_ms.is_none_or(is_long)
+        && request.open_for_ms.is_none_or(is_old_enough)
 }
 
-/// A transactional id in short, as its coordinator has it.
+/// The summary of a transactional id, from its coordinator's record.
 pub fn listed(
     id: &TransactionalId,
     record: &TransactionRecord,
@@ -147,14 +149,14 @@ mod tests {
         let wanted = |states: &[&str], open_for_ms| {
             let states = states.iter().map(|state| (*state).to_owned()).collect();
             let request = ListTransactionsRequest { states, open_for_ms, here: true };
-            [&open, &idle].map(|listed| is_wanted(&request, listed))
+            [&open, &idle].map(|listed| matches_filters(&request, listed))
         };
         assert_eq!(wanted(&[], None), [true, true]);
         assert_eq!(wanted(&[], Some(0)), [true, false]);
         assert_eq!(wanted(&[], Some(5_001)), [false, false]);
         assert_eq!(wanted(&["Empty", "Ongoing"], Some(5_000)), [true, false]);
         assert_eq!(wanted(&["Empty"], None), [false, true]);
-        let unknown = check_states(&["ongoing".to_owned()]).expect_err("Kafka's names are meant");
+        let unknown = check_states(&["ongoing".to_owned()]).expect_err("state names are case-sensitive");
         assert!(unknown.message.contains("Ongoing, PrepareCommit"), "{unknown:?}");
     }
 }

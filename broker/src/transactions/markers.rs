@@ -1,7 +1,7 @@
 //! Writes end markers to the leaders of their partitions: for each transaction, one request to each broker.
 //!
-//! So no partition or broker that is slow holds up other transactions. A broker may have [`CALLS_MAX`] requests under way. What is beyond
-//! counts as failed, and the coordinator asks for it again after a pause.
+//! So a slow partition or broker delays no other transactions. At most [`MAX_IN_FLIGHT`] requests to a broker
+//! are in flight. Further ones count as failed, and the coordinator retries them after a backoff.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,79 +24,73 @@ use crate::requests::markers;
 use crate::requests::membership::check_level;
 use crate::state::BrokerState;
 
-/// How many requests to one broker may be under way.
-const CALLS_MAX: usize = 256;
+const MAX_IN_FLIGHT: usize = 256;
 
-/// How long a partition's replicas have for a marker.
-const REPLICATION: Duration = Duration::from_secs(8);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// How long a broker has for its answer. The coordinator gives up on it later.
-const ANSWER: Duration = Duration::from_secs(10);
+/// Timeout for a broker's response; shorter than the coordinator's timeout for an outcome.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What became of a marker, for the coordinator that asked for it.
+/// The outcomes of a marker, for the coordinator that requested it.
 #[derive(Debug)]
-pub struct Written {
-    /// The transactional id.
+pub struct MarkerOutcomes {
     pub id: TransactionalId,
-    /// The number of its marker.
     pub number: u64,
-    /// For each partition.
     pub outcomes: Vec<(OffsetKey, Outcome)>,
 }
 
 /// How a transaction ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct End {
-    /// What is appended.
     pub marker: EndMarker,
-    /// How the producer's epoch goes on.
+    /// Whether the marker bumps the producer's epoch.
     pub rule: EpochRule,
 }
 
-/// Requests under way, by broker.
+/// Limits the requests in flight to each broker.
 #[derive(Default)]
-pub struct Calls(Mutex<BTreeMap<NodeId, Arc<Semaphore>>>);
+pub struct InFlightRequests(Mutex<BTreeMap<NodeId, Arc<Semaphore>>>);
 
-impl Calls {
-    /// A place for a request to a broker; `None` when it has too many.
-    fn begin(&self, node: NodeId) -> Option<OwnedSemaphorePermit> {
+impl InFlightRequests {
+    /// A permit for a request to a broker; `None` at the limit.
+    fn try_acquire(&self, node: NodeId) -> Option<OwnedSemaphorePermit> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let places = all.entry(node).or_insert_with(|| Arc::new(Semaphore::new(CALLS_MAX)));
-        places.clone().try_acquire_owned().ok()
+        let semaphore = all.entry(node).or_insert_with(|| Arc::new(Semaphore::new(MAX_IN_FLIGHT)));
+        semaphore.clone().try_acquire_owned().ok()
     }
 }
 
 /// Where a marker goes.
 #[derive(Debug, PartialEq, Eq)]
-enum Place {
-    /// To this broker.
-    Led(NodeId, TopicPartition),
-    /// Nobody leads the partition now, or that is not known.
+enum Destination {
+    Leader(NodeId, TopicPartition),
+    /// The partition has no leader now, or the metadata is stale.
     Unknown,
     /// The partition was deleted.
-    Gone,
+    Deleted,
 }
 
-fn place(image: &Image, is_current: bool, key: &OffsetKey) -> Place {
+fn destination(image: &Image, is_current: bool, key: &OffsetKey) -> Destination {
     let found = image.topic_named(&key.topic).and_then(|topic| {
         let partition = topic.name_partition(key.partition);
         Some((partition, image.partition(partition)?.leader))
     });
     match found {
-        Some((partition, Some(leader))) => Place::Led(leader, partition),
+        Some((partition, Some(leader))) => Destination::Leader(leader, partition),
         // This coordinator, or an earlier one, knew the partition when it became part of the transaction.
-        None if is_current => Place::Gone,
-        Some((_, None)) | None => Place::Unknown,
+        None if is_current => Destination::Deleted,
+        Some((_, None)) | None => Destination::Unknown,
     }
 }
 
-/// Begins to write a marker for the coordinator that leads its partition in `epoch`. Outcomes go to `written`. Returns what is known already.
+/// Starts writing a marker for the coordinator that leads its partition in `epoch`. Outcomes go to `written`;
+/// those known at once are returned.
 pub fn write(
     coordinators: &Arc<TransactionCoordinators>,
     epoch: LeaderEpoch,
     marker: Marker,
-    written: &mpsc::Sender<Written>,
-) -> Option<Written> {
+    written: &mpsc::Sender<MarkerOutcomes>,
+) -> Option<MarkerOutcomes> {
     let Marker { id, number, producer, commits, version, partitions } = marker;
     let end = End {
         marker: EndMarker {
@@ -116,50 +110,54 @@ pub fn write(
     let mut known = Vec::new();
     let mut by_leader: BTreeMap<NodeId, (Vec<OffsetKey>, Vec<TopicPartition>)> = BTreeMap::new();
     for key in partitions {
-        match place(&image, is_current, &key) {
-            Place::Led(leader, partition) => {
+        match destination(&image, is_current, &key) {
+            Destination::Leader(leader, partition) => {
                 let (keys, partitions) = by_leader.entry(leader).or_default();
                 keys.push(key);
                 partitions.push(partition);
             }
-            Place::Unknown => known.push((key, Outcome::Failed)),
-            Place::Gone => known.push((key, Outcome::Written)),
+            Destination::Unknown => known.push((key, Outcome::Failed)),
+            Destination::Deleted => known.push((key, Outcome::Written)),
         }
     }
     for (leader, (keys, partitions)) in by_leader {
-        let Some(call) = coordinators.calls.begin(leader) else {
+        let Some(permit) = coordinators.in_flight.try_acquire(leader) else {
             known.extend(keys.into_iter().map(|key| (key, Outcome::Failed)));
             continue;
         };
-        let (coordinators, written, id) = (coordinators.clone(), written.clone(), id.clone());
+        let coordinators = coordinators.clone();
+        let written = written.clone();
+        let id = id.clone();
         tokio::spawn(async move {
             let results = match leader == coordinators.state.node_id {
                 true => here(&coordinators, end, partitions).await,
-                false => there(&coordinators.state, leader, end, &partitions).await,
+                false => end_remote(&coordinators.state, leader, end, &partitions).await,
             };
             let outcomes = keys.into_iter().zip(results.into_iter().map(outcome)).collect();
-            // The coordinator may have ended.
-            let _ = written.send(Written { id, number, outcomes }).await;
-            drop(call);
+            // The coordinator may have stopped.
+            let _ = written.send(MarkerOutcomes { id, number, outcomes }).await;
+            drop(permit);
         });
     }
-    (!known.is_empty()).then_some(Written { id, number, outcomes: known })
+    (!known.is_empty()).then_some(MarkerOutcomes { id, number, outcomes: known })
 }
 
 fn outcome(result: Result<(), ErrorCode>) -> Outcome {
     match result {
-        // The producer goes on with a later epoch only after its transaction has ended everywhere.
+        // A producer gets a later epoch only after its transaction has ended everywhere.
         Ok(()) | Err(ErrorCode::InvalidProducerEpoch) => Outcome::Written,
         Err(_) => Outcome::Failed,
     }
 }
 
-/// Ends a producer's transaction in a partition that is led here, for its coordinator: appends the marker, and returns once every in-sync
-/// replica has it, and consumer groups have taken it up if it is about their offsets. May be repeated, also where nothing is open.
+/// Ends a producer's transaction in a locally led partition: appends the marker, and returns once every
+/// in-sync replica has it and, for `__consumer_offsets`, the groups have applied it. Idempotent, also where
+/// nothing is open.
 ///
 /// # Errors
-/// `INVALID_PRODUCER_EPOCH` when the producer has gone on, which it does only after the transaction has ended here;
-/// `TRANSACTION_COORDINATOR_FENCED` when a newer coordinator has written one. After any other error the marker may or may not be there.
+/// `INVALID_PRODUCER_EPOCH` when the producer has moved on, which it does only after the transaction has
+/// ended here; `TRANSACTION_COORDINATOR_FENCED` when a newer coordinator has written a marker. After any
+/// other error the marker may or may not be in the log.
 pub async fn end(
     coordinators: &TransactionCoordinators,
     partition: TopicPartition,
@@ -172,7 +170,7 @@ pub async fn end(
     if OFFSETS.find(&state.image()).is_some_and(|topic| topic.id == partition.topic) {
         return group_offsets::end(coordinators, partition, (marker, rule), timeout).await;
     }
-    markers::begin(state, partition, (marker, rule), None, timeout).await?.answer(state).await
+    markers::begin(state, partition, (marker, rule), None, timeout).await?.wait(state).await
 }
 
 /// Ends a transaction in partitions that are led here: one result for each, in order.
@@ -183,32 +181,32 @@ pub async fn here(
 ) -> Vec<Result<(), ErrorCode>> {
     let mut results = vec![Err(ErrorCode::RequestTimedOut); partitions.len()];
     let mut ending = JoinSet::new();
-    for (place, partition) in partitions.into_iter().enumerate() {
+    for (index, partition) in partitions.into_iter().enumerate() {
         let coordinators = coordinators.clone();
         ending.spawn(async move {
-            let ended = self::end(&coordinators, partition, end.marker, end.rule, REPLICATION).await;
+            let ended = self::end(&coordinators, partition, end.marker, end.rule, REPLICATION_TIMEOUT).await;
             if let Err(refusal) = &ended {
                 tracing::debug!(%partition, %refusal, "a transaction can't be ended in a partition now");
             }
-            (place, ended.map_err(|refusal| refusal.code))
+            (index, ended.map_err(|refusal| refusal.code))
         });
     }
-    for (place, result) in ending.join_all().await {
-        results[place] = result;
+    for (index, result) in ending.join_all().await {
+        results[index] = result;
     }
     results
 }
 
-/// The same in partitions that another broker leads.
-pub async fn there(
+/// Ends a transaction in partitions that another broker leads.
+pub async fn end_remote(
     state: &BrokerState,
     leader: NodeId,
     end: End,
     partitions: &[TopicPartition],
 ) -> Vec<Result<(), ErrorCode>> {
     let request = end.to_proto(partitions);
-    let question = async |channel| TransactionPeerClient::new(channel).end_transaction(request).await;
-    match state.peers.ask(leader, ANSWER, question).await {
+    let call = async |channel| TransactionPeerClient::new(channel).end_transaction(request).await;
+    match state.peers.ask(leader, RESPONSE_TIMEOUT, call).await {
         Ok(EndTransactionResponse { error_codes }) if error_codes.len() == partitions.len() => {
             error_codes.into_iter().map(read_code).collect()
         }
@@ -236,26 +234,18 @@ fn read_code(number: i32) -> Result<(), ErrorCode> {
 impl End {
     fn to_proto(self, partitions: &[TopicPartition]) -> EndTransactionRequest {
         let EndMarker { producer, epoch, result, coordinator_epoch } = self.marker;
-        let partition = |partition: &TopicPartition| TransactionPartition {
-            topic_id: partition.topic.to_bytes().to_vec().into(),
-            partition: partition.partition.get(),
-        };
         EndTransactionRequest {
             producer_id: producer.get(),
             producer_epoch: epoch.get().into(),
             commits: result == TransactionResult::Commit,
             epoch_has_risen: self.rule == EpochRule::Raised,
             coordinator_epoch: coordinator_epoch.get(),
-            partitions: partitions.iter().map(partition).collect(),
+            partitions: partitions.iter().map(partition_to_proto).collect(),
         }
     }
 
-    /// Reads a request of another broker; `None` when it is none.
+    /// Decodes another broker's request; `None` if it is malformed.
     pub fn from_proto(request: &EndTransactionRequest) -> Option<(Self, Vec<TopicPartition>)> {
-        let partition = |partition: &TransactionPartition| {
-            let topic = TopicId::from_slice(&partition.topic_id)?;
-            Some(TopicPartition::new(topic, PartitionIndex::new(partition.partition)))
-        };
         let marker = EndMarker {
             producer: vltava_model::ProducerId::new(request.producer_id),
             epoch: epoch(request.producer_epoch)?,
@@ -263,7 +253,22 @@ impl End {
             coordinator_epoch: LeaderEpoch::new(request.coordinator_epoch),
         };
         let rule = if request.epoch_has_risen { EpochRule::Raised } else { EpochRule::Kept };
-        Some((Self { marker, rule }, request.partitions.iter().map(partition).collect::<Option<_>>()?))
+        Some((
+            Self { marker, rule },
+            request.partitions.iter().map(partition_from_proto).collect::<Option<_>>()?,
+        ))
+    }
+}
+
+fn partition_from_proto(partition: &TransactionPartition) -> Option<TopicPartition> {
+    let topic = TopicId::from_slice(&partition.topic_id)?;
+    Some(TopicPartition::new(topic, PartitionIndex::new(partition.partition)))
+}
+
+fn partition_to_proto(partition: &TopicPartition) -> TransactionPartition {
+    TransactionPartition {
+        topic_id: partition.topic.to_bytes().to_vec().into(),
+        partition: partition.partition.get(),
     }
 }
 
@@ -280,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brokers_understand_each_other() {
+    fn peer_requests_and_error_codes_round_trip() {
         let marker = EndMarker {
             producer: ProducerId::new(1 << 40),
             epoch: ProducerEpoch::new(3),
@@ -301,27 +306,31 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_that_has_gone_on_needs_no_marker() {
+    fn a_producer_with_a_later_epoch_needs_no_marker() {
         let outcomes =
             [Ok(()), Err(ErrorCode::InvalidProducerEpoch), Err(ErrorCode::TransactionCoordinatorFenced)];
         assert_eq!(outcomes.map(outcome), [Outcome::Written, Outcome::Written, Outcome::Failed]);
     }
 
     #[test]
-    fn only_what_is_known_to_be_deleted_needs_no_marker() {
+    fn only_a_partition_known_to_be_deleted_needs_no_marker() {
         let key = OffsetKey { topic: "gone".into(), partition: PartitionIndex::new(0) };
         let image = Image::empty();
-        assert_eq!([true, false].map(|it| place(&image, it, &key)), [Place::Gone, Place::Unknown]);
+        assert_eq!(
+            [true, false].map(|is_current| destination(&image, is_current, &key)),
+            [Destination::Deleted, Destination::Unknown]
+        );
     }
 
     #[test]
-    fn a_broker_that_does_not_answer_takes_so_many_requests_and_no_more() {
-        let calls = Calls::default();
-        let (slow, other) = (NodeId::new(1), NodeId::new(2));
-        let mut begun: Vec<_> = std::iter::from_fn(|| calls.begin(slow)).collect();
-        assert_eq!(begun.len(), CALLS_MAX);
-        assert!(calls.begin(other).is_some(), "others have their own");
+    fn requests_in_flight_are_limited_for_each_broker() {
+        let in_flight = InFlightRequests::default();
+        let slow = NodeId::new(1);
+        let other = NodeId::new(2);
+        let mut begun: Vec<_> = std::iter::from_fn(|| in_flight.try_acquire(slow)).collect();
+        assert_eq!(begun.len(), MAX_IN_FLIGHT);
+        assert!(in_flight.try_acquire(other).is_some(), "others have their own");
         begun.pop();
-        assert!(calls.begin(slow).is_some());
+        assert!(in_flight.try_acquire(slow).is_some());
     }
 }

@@ -6,9 +6,9 @@
 //! | [`markers`] | ends transactions in their partitions, on all brokers |
 //! | [`job`] | a request to transactional ids |
 //! | [`listing`] | all transactional ids of the cluster, for administrators |
-//! | [`partitions`] | what is open in partitions, and whose it is |
+//! | [`partitions`] | the open transactions of partitions, and their owners |
 //! | [`hanging`] | ends a transaction that no coordinator knows of |
-//! | [`admission`] | asks whether partitions are part of a transaction before its first batches |
+//! | [`admission`] | verifies that partitions are part of a transaction before its first batches |
 //! | [`requests`] | requests to transactional ids that are coordinated here |
 //! | [`group_offsets`] | offsets that a consumer group commits in a transaction |
 //! | [`open`] | open transactions, for monitors and the log |
@@ -34,24 +34,25 @@ use vltava_metadata::TopicImage;
 use vltava_model::Refusal;
 
 use self::host::TransactionHost;
-use self::markers::Calls;
-use self::open::Open;
+use self::markers::InFlightRequests;
+use self::open::OpenTransactionStats;
 use crate::coordinators::hosts::{self, Hosts};
-use crate::coordinators::topic::{InternalTopic, MESSAGE_MAX, Wanted, record_max};
+use crate::coordinators::topic::{InternalTopic, MESSAGE_MAX, TopicSpec, record_max};
 use crate::groups::GroupCoordinators;
 use crate::groups::topic::OFFSETS;
 use crate::options::BrokerOptions;
 use crate::state::BrokerState;
 
-/// What a partition takes in a record at the most, in bytes: its topic's name, when it is the only one of that, and numbers.
+/// Upper bound on a partition's size in a record, in bytes: numbers, and the topic's name if it is that
+/// topic's only partition.
 const PARTITION_BYTES: usize = 260;
 
 /// `__transaction_state`.
-pub static TOPIC: InternalTopic = InternalTopic { name: "__transaction_state", wanted };
+pub static TOPIC: InternalTopic = InternalTopic { name: "__transaction_state", spec };
 
-fn wanted(options: &BrokerOptions) -> Wanted {
+fn spec(options: &BrokerOptions) -> TopicSpec {
     let options = &options.transactions;
-    Wanted {
+    TopicSpec {
         partitions: options.topic_partitions,
         replicas: options.topic_replicas,
         configs: vec![
@@ -63,10 +64,8 @@ fn wanted(options: &BrokerOptions) -> Wanted {
     }
 }
 
-/// Checks that transactions may have records in a topic: among the cluster's own, only that of groups' offsets.
-///
-/// # Errors
-/// When they may not: a marker there would be read as a coordinator's record.
+/// Checks that transactions may write to a topic. Of the internal topics only `__consumer_offsets` qualifies:
+/// in the others a marker would be read as a coordinator's record.
 pub fn check_topic(topic: &TopicImage) -> Result<(), Refusal> {
     match !topic.internal || *topic.name == *OFFSETS.name {
         true => Ok(()),
@@ -77,22 +76,28 @@ pub fn check_topic(topic: &TopicImage) -> Result<(), Refusal> {
 /// The transactions that this broker coordinates.
 pub struct TransactionCoordinators {
     pub state: Arc<BrokerState>,
-    /// Take the offsets that groups commit in transactions.
+    /// They receive the offsets that groups commit in transactions.
     pub groups: Arc<GroupCoordinators>,
     pub hosts: Hosts<Transactions>,
-    /// Requests to end transactions that are under way.
-    calls: Calls,
-    /// The open transactions, as of the last look.
-    pub open: ArcSwap<Open>,
+    /// Marker requests to other brokers and to this one.
+    in_flight: InFlightRequests,
+    /// As of the last scan.
+    pub open: ArcSwap<OpenTransactionStats>,
 }
 
 impl TransactionCoordinators {
     pub fn new(groups: Arc<GroupCoordinators>) -> Self {
-        let (hosts, calls, open) = Default::default();
-        Self { state: groups.state.clone(), groups, hosts, calls, open }
+        let state = groups.state.clone();
+        Self {
+            state,
+            groups,
+            hosts: Hosts::default(),
+            in_flight: InFlightRequests::default(),
+            open: ArcSwap::default(),
+        }
     }
 
-    /// Starts and ends coordinators as leadership comes and goes.
+    /// Starts and stops coordinators as leadership changes.
     pub async fn run(self: Arc<Self>) {
         let settings = &self.state.options.transactions.settings;
         let partitions_max = settings.partitions_max.min(record_max(&self.state.options) / PARTITION_BYTES);

@@ -1,4 +1,5 @@
-//! Open transactions that are coordinated here: how many there are and how old, for monitors, and a line in the log for one that does not end.
+//! Locally coordinated open transactions: their number and age for monitoring, and a warning about any that
+//! is stuck.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,32 +13,33 @@ use vltava_proto::v1::OverdueTransaction;
 
 use super::{TransactionCoordinators, requests};
 
-/// The shortest time between two looks.
-const ROUND: Duration = Duration::from_secs(10);
-/// The pause after a look, as a multiple of its duration: it takes a tenth of the time at most.
-const REST: u32 = 9;
-/// How long a transaction may be ending before the log names it.
-const SLOW_MS: i64 = 30_000;
-/// How many the log names of each coordinator, and how many partitions of each transaction.
-const NAMED: usize = 10;
-/// How much later than its timeout a transaction may end: it is looked for that from time to time, and its markers take a while.
+/// The shortest time between two scans.
+const MIN_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause after a scan, as a multiple of its duration: scanning takes at most a tenth of the time.
+const IDLE_FACTOR: u32 = 9;
+/// How long a transaction may be ending before it is logged.
+const STUCK_AFTER_MS: i64 = 30_000;
+/// Limit on the logged transactions of each coordinator, and on the logged partitions of each transaction.
+const MAX_LOGGED: usize = 10;
+/// How long after its timeout a transaction may still be open: timeouts are checked periodically, and markers
+/// take a while.
 const GRACE_MS: i64 = 15_000;
-/// How many overdue ones operators are told of.
-const OVERDUE_MAX: usize = 100;
+/// How many overdue transactions are reported.
+const MAX_OVERDUE: usize = 100;
 
-/// What was found last.
+/// The result of the last scan.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Open {
+pub struct OpenTransactionStats {
     count: usize,
     /// When the oldest one began, in milliseconds since 1970.
     oldest_ms: Option<i64>,
     /// Some of those that are open for longer than their timeout.
-    overdue: Vec<Overdue>,
+    overdue: Vec<OverdueEntry>,
 }
 
 /// A transaction that ought to have been aborted by now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Overdue {
+struct OverdueEntry {
     id: TransactionalId,
     started_ms: i64,
     timeout: Duration,
@@ -45,7 +47,7 @@ struct Overdue {
 
 /// A transaction that was decided long ago, and has not ended everywhere.
 #[derive(Debug, PartialEq, Eq)]
-struct Slow {
+struct StuckTransaction {
     id: TransactionalId,
     producer: Producer,
     since_ms: i64,
@@ -54,8 +56,9 @@ struct Slow {
     missing: Vec<String>,
 }
 
-fn look(transactions: &Transactions, now_ms: i64) -> (Open, Vec<Slow>) {
-    let (mut open, mut slow) = (Open::default(), Vec::new());
+fn scan(transactions: &Transactions, now_ms: i64) -> (OpenTransactionStats, Vec<StuckTransaction>) {
+    let mut open = OpenTransactionStats::default();
+    let mut stuck = Vec::new();
     for (id, record) in transactions.list() {
         let is_ending = record.state.is_ending();
         if !is_ending && record.state != TransactionState::Ongoing {
@@ -64,15 +67,17 @@ fn look(transactions: &Transactions, now_ms: i64) -> (Open, Vec<Slow>) {
         open.count += 1;
         open.oldest_ms = open.oldest_ms.into_iter().chain(record.started_ms).min();
         let timeout_ms = i64::try_from(record.timeout.as_millis()).unwrap_or(i64::MAX);
-        let is_overdue = |began: &i64| now_ms.saturating_sub(*began).saturating_sub(GRACE_MS) > timeout_ms;
+        let is_overdue =
+            |started_at: &i64| now_ms.saturating_sub(*started_at).saturating_sub(GRACE_MS) > timeout_ms;
         if let Some(started_ms) =
-            record.started_ms.filter(is_overdue).filter(|_| open.overdue.len() < OVERDUE_MAX)
+            record.started_ms.filter(is_overdue).filter(|_| open.overdue.len() < MAX_OVERDUE)
         {
-            open.overdue.push(Overdue { id: id.clone(), started_ms, timeout: record.timeout });
+            open.overdue.push(OverdueEntry { id: id.clone(), started_ms, timeout: record.timeout });
         }
-        if is_ending && now_ms.saturating_sub(record.updated_ms) >= SLOW_MS && slow.len() < NAMED {
-            let missing = transactions.missing(id).take(NAMED);
-            slow.push(Slow {
+        if is_ending && now_ms.saturating_sub(record.updated_ms) >= STUCK_AFTER_MS && stuck.len() < MAX_LOGGED
+        {
+            let missing = transactions.missing(id).take(MAX_LOGGED);
+            stuck.push(StuckTransaction {
                 id: id.clone(),
                 producer: record.producer,
                 since_ms: record.updated_ms,
@@ -81,24 +86,26 @@ fn look(transactions: &Transactions, now_ms: i64) -> (Open, Vec<Slow>) {
             });
         }
     }
-    (open, slow)
+    (open, stuck)
 }
 
-/// Looks again and again, for as long as the broker runs.
+/// Scans periodically, for as long as the broker runs.
 pub async fn run(coordinators: Arc<TransactionCoordinators>) {
-    let mut told: BTreeSet<(TransactionalId, i64)> = BTreeSet::new();
+    let mut warned: BTreeSet<(TransactionalId, i64)> = BTreeSet::new();
     loop {
-        let (began, now_ms) = (Instant::now(), coordinators.state.clock.now_ms());
-        let (mut all, mut still) = (Open::default(), BTreeSet::new());
-        let found = requests::ask_each(&coordinators, move |transactions| look(transactions, now_ms));
-        // Those that are being loaded are there the next time.
-        for (open, slow) in found.await.into_iter().filter_map(|(_, found)| found.ok()) {
+        let started_at = Instant::now();
+        let now_ms = coordinators.state.clock.now_ms();
+        let mut all = OpenTransactionStats::default();
+        let mut still_stuck = BTreeSet::new();
+        let found = requests::ask_each(&coordinators, move |transactions| scan(transactions, now_ms));
+        // Coordinators that are still loading appear in the next round.
+        for (open, stuck) in found.await.into_iter().filter_map(|(_, found)| found.ok()) {
             all.count += open.count;
             all.oldest_ms = all.oldest_ms.into_iter().chain(open.oldest_ms).min();
             all.overdue.extend(open.overdue);
-            for Slow { id, producer, since_ms, state, missing } in slow {
+            for StuckTransaction { id, producer, since_ms, state, missing } in stuck {
                 let key = (id, since_ms);
-                if !told.contains(&key) {
+                if !warned.contains(&key) {
                     tracing::warn!(
                         transactional_id = %key.0,
                         producer_id = producer.id.get(),
@@ -109,31 +116,30 @@ pub async fn run(coordinators: Arc<TransactionCoordinators>) {
                         "a transaction does not end, and holds up readers of committed records: its end can't be written to all partitions"
                     );
                 }
-                still.insert(key);
+                still_stuck.insert(key);
             }
         }
-        told = still;
+        warned = still_stuck;
         coordinators.open.store(Arc::new(all));
-        tokio::time::sleep(ROUND.max(began.elapsed() * REST)).await;
+        tokio::time::sleep(MIN_INTERVAL.max(started_at.elapsed() * IDLE_FACTOR)).await;
     }
 }
 
-impl Open {
+impl OpenTransactionStats {
     /// The transactions that are open for longer than their timeout: the oldest first, at most 100.
     pub fn overdue(&self, now_ms: i64) -> Vec<OverdueTransaction> {
-        let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let shown = |it: &Overdue| OverdueTransaction {
-            transactional_id: it.id.to_string(),
-            open_ms: u64::try_from(now_ms.saturating_sub(it.started_ms)).unwrap_or(0),
-            timeout_ms: milliseconds(it.timeout),
+        let shown = |entry: &OverdueEntry| OverdueTransaction {
+            transactional_id: entry.id.to_string(),
+            open_ms: u64::try_from(now_ms.saturating_sub(entry.started_ms)).unwrap_or(0),
+            timeout_ms: to_millis(entry.timeout),
         };
         let mut overdue: Vec<_> = self.overdue.iter().map(shown).collect();
-        overdue.sort_by_key(|it| std::cmp::Reverse(it.open_ms));
-        overdue.truncate(OVERDUE_MAX);
+        overdue.sort_by_key(|entry| std::cmp::Reverse(entry.open_ms));
+        overdue.truncate(MAX_OVERDUE);
         overdue
     }
 
-    /// As `/metrics` shows them.
+    /// The samples for `/metrics`.
     pub fn samples(&self, now_ms: i64) -> [Sample; 2] {
         let age_ms = self.oldest_ms.map_or(0, |oldest| now_ms.saturating_sub(oldest).max(0));
         [
@@ -151,6 +157,10 @@ impl Open {
     }
 }
 
+fn to_millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use vltava_coordinator::OffsetKey;
@@ -160,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn transactions_that_do_not_end_are_named_with_what_they_wait_for() {
+    fn stuck_transactions_are_reported_with_their_missing_markers() {
         let producer = Producer { id: ProducerId::new(7), epoch: ProducerEpoch::new(1) };
         let record = |state, started_ms, updated_ms| TransactionRecord {
             producer,
@@ -185,22 +195,22 @@ mod tests {
             transactions.replay(id.into(), Some(record(state, started_ms, updated_ms)));
         }
         transactions.begin(Time::default(), 100_000);
-        let (open, slow) = look(&transactions, 100_000);
-        // 80 s, of which it may take 60 and some more.
+        let (open, stuck) = scan(&transactions, 100_000);
+        // Open for 80 s, more than the timeout of 60 s plus the grace period.
         let overdue =
-            vec![Overdue { id: "writes".into(), started_ms: 20_000, timeout: Duration::from_secs(60) }];
-        assert_eq!(open, Open { count: 3, oldest_ms: Some(20_000), overdue });
+            vec![OverdueEntry { id: "writes".into(), started_ms: 20_000, timeout: Duration::from_secs(60) }];
+        assert_eq!(open, OpenTransactionStats { count: 3, oldest_ms: Some(20_000), overdue });
         let shown =
             OverdueTransaction { transactional_id: "writes".into(), open_ms: 80_000, timeout_ms: 60_000 };
         assert_eq!(open.overdue(100_000), [shown]);
-        let expected = Slow {
+        let expected = StuckTransaction {
             id: "waits".into(),
             producer,
             since_ms: 50_000,
             state: TransactionState::PrepareCommit,
             missing: vec!["t-3".to_owned()],
         };
-        assert_eq!(slow, [expected]);
+        assert_eq!(stuck, [expected]);
         assert_eq!(open.samples(100_000).map(|sample| sample.value), [Value::Gauge(3.0), Value::Gauge(80.0)]);
     }
 }

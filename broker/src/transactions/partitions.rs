@@ -1,4 +1,5 @@
-//! Transactions that are open in partitions, as the partitions' leaders have them, and whose they are, as the coordinators have it.
+//! The open transactions of partitions according to their leaders, and their owners according to the
+//! coordinators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,12 +20,12 @@ use crate::requests::{Caller, Operation, Resource, TopicRef, inspect, may, targe
 use crate::state::BrokerState;
 
 /// How many open transactions of a partition are returned.
-const LISTED: usize = 100;
+const MAX_LISTED: usize = 100;
 
-/// How long a leader may take.
-const ANSWER: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Shows the open transactions of partitions: one answer for each, in order. As in Kafka, that is for those who may read them.
+/// Lists the open transactions of partitions: one result for each, in order. As in Kafka, this requires
+/// `Read` on the topic.
 pub async fn list(
     coordinators: &Arc<TransactionCoordinators>,
     caller: &Caller,
@@ -33,13 +34,14 @@ pub async fn list(
     let state = &coordinators.state;
     let ListOpenTransactionsRequest { partitions, here: is_here, producer_id } = request;
     if is_here {
-        return here(state, caller, &partitions, producer_id).await;
+        return list_local(state, caller, &partitions, producer_id).await;
     }
-    let mut found = ask_leaders(state, caller, &partitions, producer_id).await;
+    let mut found = query_leaders(state, caller, &partitions, producer_id).await;
     if found.iter().all(|partition| partition.transactions.is_empty()) {
         return found;
     }
-    // Coordinators may have moved unnoticed. An earlier one does not know what has begun since, and such a transaction would seem to hang.
+    // Coordinators may have moved unnoticed. A former one does not know transactions that began since, which
+    // would seem to hang.
     state.read_index.catch_up().await;
     let is_current = state.check_current(&state.image()).is_ok();
     let request = ListTransactionsRequest::default();
@@ -55,25 +57,26 @@ pub async fn list(
     for open in found.iter_mut().flat_map(|partition| &mut partition.transactions) {
         open.owner = owner(open).filter(may_see).cloned();
     }
-    let is_doubtful =
-        |place: &usize| found[*place].transactions.iter().any(|open: &OpenTransaction| owner(open).is_none());
-    let doubtful: Vec<_> = (0..found.len()).filter(is_doubtful).collect();
-    if !is_current || known.error.is_some() || doubtful.is_empty() {
+    let has_unowned =
+        |index: &usize| found[*index].transactions.iter().any(|open: &OpenTransaction| owner(open).is_none());
+    let unowned: Vec<_> = (0..found.len()).filter(has_unowned).collect();
+    if !is_current || known.error.is_some() || unowned.is_empty() {
         return found;
     }
-    // One that ended before the coordinators were asked is not open any more. What is open before and after hangs.
-    let again: Vec<_> = doubtful.iter().map(|place| partitions[*place].clone()).collect();
-    let again = ask_leaders(state, caller, &again, producer_id).await;
-    for (place, again) in doubtful.into_iter().zip(again) {
-        for open in found[place].transactions.iter_mut().filter(|open| owner(open).is_none()) {
+    // A transaction may have ended before the coordinators were queried. Only one that is open both before
+    // and after hangs.
+    let again: Vec<_> = unowned.iter().map(|index| partitions[*index].clone()).collect();
+    let again = query_leaders(state, caller, &again, producer_id).await;
+    for (index, again) in unowned.into_iter().zip(again) {
+        for open in found[index].transactions.iter_mut().filter(|open| owner(open).is_none()) {
             open.is_hanging = again.transactions.iter().any(|still| is_same(still, open));
         }
     }
     found
 }
 
-/// Whether a transactional id may still end what its producer has open in a partition. One whose epoch has risen since does not, unless
-/// its markers are being written.
+/// Whether a transactional id may still end its producer's open transaction in a partition. After an epoch
+/// bump it won't, unless its markers are being written.
 fn owns(listed: &ListedTransaction, open: &OpenTransaction) -> bool {
     let is_ending = matches!(&*listed.state, "PrepareCommit" | "PrepareAbort");
     listed.producer_id == open.producer_id && (is_ending || listed.producer_epoch <= open.producer_epoch)
@@ -90,24 +93,24 @@ fn failed(refusal: Refusal) -> PartitionTransactions {
 /// Finds a partition and its leader.
 ///
 /// # Errors
-/// When there is no such partition, or nobody leads it now.
+/// When the partition does not exist, or has no leader now.
 pub fn leader(
     state: &BrokerState,
     caller: &Caller,
-    asked: &NamedPartition,
+    requested: &NamedPartition,
 ) -> Result<(NodeId, TopicPartition), Refusal> {
     let image = state.image();
-    let topic = target::topic(state, &image, caller, Operation::Read, TopicRef::named(&asked.topic))?;
-    let partition = TopicPartition::new(topic.id, PartitionIndex::new(asked.partition));
+    let topic = target::topic(state, &image, caller, Operation::Read, TopicRef::named(&requested.topic))?;
+    let partition = TopicPartition::new(topic.id, PartitionIndex::new(requested.partition));
     let found = image.partition(partition).ok_or_else(|| {
-        let message = format!("topic '{}' has no partition {}", asked.topic, asked.partition);
+        let message = format!("topic '{}' has no partition {}", requested.topic, requested.partition);
         state.missing(&image, ErrorCode::UnknownTopicOrPartition, message)
     })?;
     let led = found.leader.map(|leader| (leader, partition));
     led.ok_or_else(|| target::explain(state, partition, ErrorCode::NotLeaderOrFollower))
 }
 
-async fn ask_leaders(
+async fn query_leaders(
     state: &Arc<BrokerState>,
     caller: &Caller,
     partitions: &[NamedPartition],
@@ -115,33 +118,34 @@ async fn ask_leaders(
 ) -> Vec<PartitionTransactions> {
     let mut found = vec![PartitionTransactions::default(); partitions.len()];
     let mut by_leader: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-    for (place, asked) in partitions.iter().enumerate() {
-        match leader(state, caller, asked) {
-            Ok((leader, _)) => by_leader.entry(leader).or_default().push(place),
-            Err(refusal) => found[place] = failed(refusal),
+    for (index, requested) in partitions.iter().enumerate() {
+        match leader(state, caller, requested) {
+            Ok((leader, _)) => by_leader.entry(leader).or_default().push(index),
+            Err(refusal) => found[index] = failed(refusal),
         }
     }
-    let mut asking = JoinSet::new();
-    for (leader, places) in by_leader {
-        let (state, caller) = (state.clone(), caller.clone());
-        let partitions: Vec<_> = places.iter().map(|place| partitions[*place].clone()).collect();
-        asking.spawn(async move {
-            let answers = match leader == state.node_id {
-                true => here(&state, &caller, &partitions, producer_id).await,
-                false => there(&state, leader, partitions, producer_id).await,
+    let mut tasks = JoinSet::new();
+    for (leader, indexes) in by_leader {
+        let state = state.clone();
+        let caller = caller.clone();
+        let partitions: Vec<_> = indexes.iter().map(|index| partitions[*index].clone()).collect();
+        tasks.spawn(async move {
+            let responses = match leader == state.node_id {
+                true => list_local(&state, &caller, &partitions, producer_id).await,
+                false => list_remote(&state, leader, partitions, producer_id).await,
             };
-            (places, answers)
+            (indexes, responses)
         });
     }
-    for (places, answers) in asking.join_all().await {
-        for (place, answer) in places.into_iter().zip(answers) {
-            found[place] = answer;
+    for (indexes, responses) in tasks.join_all().await {
+        for (index, response) in indexes.into_iter().zip(responses) {
+            found[index] = response;
         }
     }
     found
 }
 
-async fn there(
+async fn list_remote(
     state: &BrokerState,
     leader: NodeId,
     partitions: Vec<NamedPartition>,
@@ -149,56 +153,58 @@ async fn there(
 ) -> Vec<PartitionTransactions> {
     let count = partitions.len();
     let request = ListOpenTransactionsRequest { partitions, here: true, producer_id };
-    let question = async |channel| {
+    let call = async |channel| {
         let mut admin = TransactionAdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         admin.list_open_transactions(request).await
     };
-    match state.peers.ask(leader, ANSWER, question).await {
-        Ok(answer) if answer.partitions.len() == count => answer.partitions,
+    match state.peers.ask(leader, RESPONSE_TIMEOUT, call).await {
+        Ok(response) if response.partitions.len() == count => response.partitions,
         Ok(_) => {
-            let message = format!("broker {leader} has answered for other partitions");
+            let message = format!("broker {leader} responded for other partitions");
             vec![failed(Refusal::new(ErrorCode::UnknownServerError, message)); count]
         }
         Err(refusal) => vec![failed(refusal); count],
     }
 }
 
-async fn here(
+async fn list_local(
     state: &BrokerState,
     caller: &Caller,
     partitions: &[NamedPartition],
     producer_id: Option<u64>,
 ) -> Vec<PartitionTransactions> {
     let mut found = Vec::with_capacity(partitions.len());
-    for asked in partitions {
-        found.push(look(state, caller, asked, producer_id).await.unwrap_or_else(failed));
+    for requested in partitions {
+        found.push(describe_partition(state, caller, requested, producer_id).await.unwrap_or_else(failed));
     }
     found
 }
 
-async fn look(
+async fn describe_partition(
     state: &BrokerState,
     caller: &Caller,
-    asked: &NamedPartition,
+    requested: &NamedPartition,
     producer_id: Option<u64>,
 ) -> Result<PartitionTransactions, Refusal> {
-    let (topic, index) = (TopicRef::named(&asked.topic), PartitionIndex::new(asked.partition));
+    let topic = TopicRef::named(&requested.topic);
+    let index = PartitionIndex::new(requested.partition);
     let handle = target::partition(state, caller, Operation::Read, topic, index)?;
     let led = handle.shared().lead(None);
     led.map_err(|code| target::explain(state, handle.partition(), code))?;
     let now_ms = state.clock.now_ms();
-    let transactions = inspect::log(state, &handle, move |log| open(log, producer_id, now_ms)).await?;
+    let transactions =
+        inspect::log(state, &handle, move |log| open_transactions(log, producer_id, now_ms)).await?;
     let shared = handle.shared();
-    // In this order, so that it is never above the watermark.
+    // In this order, so that the last stable offset is never above the high watermark.
     let last_stable_offset = shared.last_stable().get();
     let high_watermark = shared.high_watermark().get();
     Ok(PartitionTransactions { error: None, last_stable_offset, high_watermark, transactions })
 }
 
 /// The open transactions of a log, by their first offset.
-fn open(log: &Log, wanted: Option<u64>, now_ms: i64) -> Vec<OpenTransaction> {
+fn open_transactions(log: &Log, producer_id: Option<u64>, now_ms: i64) -> Vec<OpenTransaction> {
     let producers = log.producers().iter();
-    let producers = producers.filter(|(id, _)| wanted.is_none_or(|wanted| wanted == id.get()));
+    let producers = producers.filter(|(id, _)| producer_id.is_none_or(|producer_id| producer_id == id.get()));
     let mut all: Vec<_> = producers
         .filter_map(|(id, state)| {
             Some(OpenTransaction {
@@ -213,7 +219,7 @@ fn open(log: &Log, wanted: Option<u64>, now_ms: i64) -> Vec<OpenTransaction> {
         })
         .collect();
     all.sort_unstable_by_key(|open| open.first_offset);
-    all.truncate(LISTED);
+    all.truncate(MAX_LISTED);
     all
 }
 
@@ -227,7 +233,7 @@ mod tests {
     use vltava_storage::MemoryStorage;
 
     use super::*;
-    use crate::coordinators::log::{StateLog, Stored};
+    use crate::coordinators::log::{AppendOutcome, StateLog};
     use crate::groups::GroupCoordinators;
     use crate::requests::membership::{Membership, log_end};
     use crate::shard::command::Command;
@@ -235,8 +241,8 @@ mod tests {
     use crate::transactions::TOPIC;
 
     #[tokio::test]
-    async fn without_current_metadata_nothing_is_said_to_hang() {
-        // It has no controller, and coordinates all transactional ids that it knows of: none.
+    async fn no_transaction_counts_as_hanging_without_current_metadata() {
+        // A broker without a controller, whose coordinator knows no transactional ids.
         let state = testing::state(&MemoryStorage::new());
         let [ids, orders] = [1, 2].map(|id| TopicPartition::new(TopicId::new(id), PartitionIndex::new(0)));
         let mut image = Image::empty();
@@ -266,7 +272,7 @@ mod tests {
         let joined = Membership::Confirmed(log_end(&state, &orders, None).unwrap());
         let log = StateLog { state: state.clone(), handle: orders.clone(), epoch: LeaderEpoch::ZERO };
         let pending = log.begin(batch, Some(joined), Duration::from_secs(20)).await;
-        assert_eq!(log.answer(pending).await, Stored::Yes);
+        assert_eq!(log.wait(pending).await, AppendOutcome::Durable);
 
         let partitions = vec![NamedPartition { topic: "orders".into(), partition: 0 }];
         let request = ListOpenTransactionsRequest { partitions, here: false, producer_id: None };
@@ -281,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_that_was_fenced_ends_nothing_any_more() {
+    fn a_fenced_producer_no_longer_owns_its_transaction() {
         let open = OpenTransaction { producer_id: 7, producer_epoch: 3, ..OpenTransaction::default() };
         let owns = |state: &str, producer_id, producer_epoch| {
             let state = state.to_owned();

@@ -1,4 +1,4 @@
-//! What is stored of transactions, in the format that Kafka 4.4 writes to `__transaction_state`.
+//! Records of transactions, in the format that Kafka 4.4 writes to `__transaction_state`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,34 +13,32 @@ use vltava_kafka::messages::transaction_log_value::{PartitionsSchema, Transactio
 use vltava_kafka::{DecodeError, RecordKey, TransactionRecordKey, Versioned};
 use vltava_model::{PartitionIndex, ProducerEpoch, ProducerId};
 
-/// The version of a value, the first one with the ids before and after.
-const VALUE: i16 = 1;
+/// The first version with the previous and next producer id.
+const VALUE_VERSION: i16 = 1;
 /// How Kafka numbers the versions of the protocol.
 const V1: i16 = 0;
 const V2: i16 = 2;
 
-/// Why a record can't be used.
+/// Why a record can't be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unreadable {
-    /// It is none.
+pub enum RecordError {
     #[error(transparent)]
     Malformed(#[from] DecodeError),
     /// A state that only a later release knows.
     #[error("transactions have no state {0}")]
     State(i8),
-    /// A producer or partition below 0.
+    /// A negative producer id, epoch or partition.
     #[error("{0} is no id, epoch or partition")]
     Negative(i64),
 }
 
-/// A record's key and value; without a value, the transactional id is forgotten.
+/// A record's key and value; a missing value is a tombstone.
 pub fn encode(id: &TransactionalId, record: Option<&TransactionRecord>) -> (Bytes, Option<Bytes>) {
     let key = TransactionLogKey { transactional_id: id.to_string() };
-    (key.to_bytes(), record.map(|record| value(record).to_bytes(VALUE)))
+    (key.to_bytes(), record.map(|record| value(record).to_bytes(VALUE_VERSION)))
 }
 
 fn value(record: &TransactionRecord) -> TransactionLogValue {
-    let id = |id: Option<ProducerId>| id.map_or(-1, |id| id.get() as i64);
     let mut topics: BTreeMap<&Arc<str>, Vec<i32>> = BTreeMap::new();
     for OffsetKey { topic, partition } in &record.partitions {
         topics.entry(topic).or_default().push(partition.get() as i32);
@@ -50,9 +48,9 @@ fn value(record: &TransactionRecord) -> TransactionLogValue {
         .map(|(topic, partition_ids)| PartitionsSchema { topic: topic.to_string(), partition_ids });
     let has_none = record.state == TransactionState::Empty && record.partitions.is_empty();
     TransactionLogValue {
-        producer_id: id(Some(record.producer.id)),
-        previous_producer_id: id(record.previous_id),
-        next_producer_id: id(record.next_id),
+        producer_id: encode_id(Some(record.producer.id)),
+        previous_producer_id: encode_id(record.previous_id),
+        next_producer_id: encode_id(record.next_id),
         producer_epoch: record.producer.epoch.get() as i16,
         transaction_timeout_ms: i32::try_from(record.timeout.as_millis()).unwrap_or(i32::MAX),
         transaction_status: record.state.number(),
@@ -67,14 +65,15 @@ fn value(record: &TransactionRecord) -> TransactionLogValue {
     }
 }
 
-/// Reads a record; `None` for one of a kind that this release does not use.
-///
-/// # Errors
-/// When the bytes are no such record.
+fn encode_id(id: Option<ProducerId>) -> i64 {
+    id.map_or(-1, |id| id.get() as i64)
+}
+
+/// Decodes a record; `None` for a kind that this release does not use.
 pub fn decode(
     key: Bytes,
     value: Option<Bytes>,
-) -> Result<Option<(TransactionalId, Option<TransactionRecord>)>, Unreadable> {
+) -> Result<Option<(TransactionalId, Option<TransactionRecord>)>, RecordError> {
     let id = match TransactionRecordKey::from_bytes(key) {
         Ok(TransactionRecordKey::TransactionLog(key)) => key.transactional_id.into(),
         Err(DecodeError::UnknownRecord(_)) => return Ok(None),
@@ -83,34 +82,37 @@ pub fn decode(
     Ok(Some((id, value.map(read).transpose()?)))
 }
 
-fn read(value: Bytes) -> Result<TransactionRecord, Unreadable> {
+fn read(value: Bytes) -> Result<TransactionRecord, RecordError> {
     let value = TransactionLogValue::from_bytes(value)?;
-    let negative = |number: i64| Unreadable::Negative(number);
-    let id = |id: i64| u64::try_from(id).ok().map(ProducerId::new);
-    let epoch = u16::try_from(value.producer_epoch).map_err(|_| negative(value.producer_epoch.into()))?;
+    let epoch = u16::try_from(value.producer_epoch)
+        .map_err(|_| RecordError::Negative(value.producer_epoch.into()))?;
     let mut partitions = OrdSet::new();
     for PartitionsSchema { topic, partition_ids } in value.transaction_partitions.into_iter().flatten() {
         let topic: Arc<str> = topic.into();
         for index in partition_ids {
-            let partition = u32::try_from(index).map_err(|_| negative(index.into()))?;
+            let partition = u32::try_from(index).map_err(|_| RecordError::Negative(index.into()))?;
             partitions.insert(OffsetKey { topic: topic.clone(), partition: PartitionIndex::new(partition) });
         }
     }
     Ok(TransactionRecord {
         producer: Producer {
-            id: id(value.producer_id).ok_or(negative(value.producer_id))?,
+            id: decode_id(value.producer_id).ok_or(RecordError::Negative(value.producer_id))?,
             epoch: ProducerEpoch::new(epoch),
         },
-        previous_id: id(value.previous_producer_id),
-        next_id: id(value.next_producer_id),
+        previous_id: decode_id(value.previous_producer_id),
+        next_id: decode_id(value.next_producer_id),
         version: if value.client_transaction_version < V2 { Version::V1 } else { Version::V2 },
         timeout: Duration::from_millis(u64::try_from(value.transaction_timeout_ms).unwrap_or_default()),
         state: TransactionState::from_number(value.transaction_status)
-            .ok_or(Unreadable::State(value.transaction_status))?,
+            .ok_or(RecordError::State(value.transaction_status))?,
         partitions,
         updated_ms: value.transaction_last_update_timestamp_ms,
         started_ms: Some(value.transaction_start_timestamp_ms).filter(|at| *at >= 0),
     })
+}
+
+fn decode_id(id: i64) -> Option<ProducerId> {
+    u64::try_from(id).ok().map(ProducerId::new)
 }
 
 #[cfg(test)]
@@ -150,7 +152,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_record_is_read_as_it_was_written(id in "[ -~]{1,40}", record in records()) {
+        fn arbitrary_records_round_trip(id in "[ -~]{1,40}", record in records()) {
             let id = TransactionalId::from(id);
             let (key, value) = encode(&id, Some(&record));
             prop_assert_eq!(decode(key, value), Ok(Some((id, Some(record)))));
@@ -176,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn records_round_trip() {
         let empty = TransactionRecord {
             state: TransactionState::Empty,
             partitions: OrdSet::new(),
@@ -197,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn records_have_kafkas_bytes() {
+    fn records_match_kafkas_bytes() {
         let record =
             TransactionRecord { version: Version::V2, next_id: Some(ProducerId::new(9)), ..ongoing() };
         let (key, value) = encode(&"b".into(), Some(&record));
@@ -227,10 +229,10 @@ mod tests {
         let changed = |change: fn(&mut TransactionLogValue)| {
             let mut value = value(&ongoing());
             change(&mut value);
-            decode(key.clone(), Some(value.to_bytes(VALUE)))
+            decode(key.clone(), Some(value.to_bytes(VALUE_VERSION)))
         };
-        assert_eq!(changed(|value| value.transaction_status = 9), Err(Unreadable::State(9)));
-        assert_eq!(changed(|value| value.producer_epoch = -1), Err(Unreadable::Negative(-1)));
+        assert_eq!(changed(|value| value.transaction_status = 9), Err(RecordError::State(9)));
+        assert_eq!(changed(|value| value.producer_epoch = -1), Err(RecordError::Negative(-1)));
         assert!(decode(key.clone(), Some(Bytes::from_static(b"\0\x09"))).is_err());
     }
 }

@@ -1,8 +1,9 @@
-//! Transactional ids: who coordinates one, and requests to those that are coordinated here.
+//! Transactional ids: finding the coordinator, and requests to locally coordinated ids.
 //!
-//! # A producer that lives in a stream of this broker
-//! 1. [`coordinator`] names the broker to speak to.
-//! 2. [`Request::Init`] gives it its id and epoch, and ends what an earlier producer with the transactional id left open.
+//! # A producer that runs in a stream of this broker
+//! 1. [`coordinator`] returns the broker to talk to.
+//! 2. [`Request::Init`] gives it its id and epoch, and ends what an earlier producer with the transactional
+//!    id left open.
 //! 3. Before the first batch to a partition, [`join`] makes the partition part of the transaction.
 //! 4. [`Request::End`] commits or aborts, and returns the id and epoch for the next transaction.
 
@@ -26,13 +27,13 @@ use crate::requests::membership::check_level;
 use crate::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use crate::state::BrokerState;
 
-/// How long another broker has to answer as a coordinator.
-const ANSWER: Duration = Duration::from_secs(8);
+/// Timeout for a request to a coordinator on another broker.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The broker that coordinates a transactional id. The first one who asks has the topic made for their state.
+/// The broker that coordinates a transactional id. The first call creates `__transaction_state`.
 ///
 /// # Errors
-/// When none does now, or the caller may not know.
+/// When there is no coordinator now, or the caller is not authorised.
 pub async fn coordinator(
     state: &BrokerState,
     caller: &Caller,
@@ -44,24 +45,24 @@ pub async fn coordinator(
         if let Some(left_out) = client_log::admit(caller.host) {
             tracing::warn!(%refusal, "no transactions can be coordinated now{left_out}");
         }
-        // Clients look for the coordinator again on this code alone.
+        // Clients retry the coordinator lookup only on this code.
         Refusal { code: ErrorCode::CoordinatorNotAvailable, ..refusal }
     })?;
     known_coordinator(state, id)
 }
 
-/// The same, as far as this broker knows.
+/// The coordinator according to this broker's metadata.
 fn known_coordinator(state: &BrokerState, id: &TransactionalId) -> Result<NodeId, Refusal> {
     TOPIC.coordinator(&state.image(), id.as_str()).ok_or_else(|| {
-        let what = format!("no broker coordinates the transactions of '{id}' now");
-        Refusal::new(ErrorCode::CoordinatorNotAvailable, what)
+        let message = format!("no broker coordinates the transactions of '{id}' now");
+        Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
     })
 }
 
-fn not_here(state: &BrokerState, id: &TransactionalId) -> Refusal {
+fn not_coordinator(state: &BrokerState, id: &TransactionalId) -> Refusal {
     let coordinator = known_coordinator(state, id).ok();
     if coordinator == Some(state.node_id) {
-        // It has just been elected, or is about to hear that it is not any more.
+        // It has just been elected, or is about to learn that it has lost leadership.
         let message = format!("node {} is about to load the transactions of '{id}'", state.node_id);
         return Refusal::new(ErrorCode::CoordinatorLoadInProgress, message);
     }
@@ -69,37 +70,37 @@ fn not_here(state: &BrokerState, id: &TransactionalId) -> Refusal {
     Refusal::new(ErrorCode::NotCoordinator, message).with_leader(coordinator)
 }
 
-/// Sends a request to the coordinator of a transactional id, if that is here.
+/// Sends a request to the local coordinator of a transactional id.
 async fn send<T>(
     coordinators: &TransactionCoordinators,
     id: &TransactionalId,
-    (job, answer): (Job, oneshot::Receiver<Result<T, ErrorCode>>),
+    (job, response): (Job, oneshot::Receiver<Result<T, ErrorCode>>),
 ) -> Result<T, Refusal> {
     let state = &coordinators.state;
     check_level(state)?;
     let partition = TOPIC.partition(&state.image(), id.as_str());
     let queue: Option<mpsc::Sender<_>> =
         partition.and_then(|partition| coordinators.hosts.of(partition.partition));
-    let Some(queue) = queue else { return Err(not_here(state, id)) };
-    let is_taken = queue.send(job).await.is_ok();
-    // A coordinator ends when its queue is closed: the wait for the answer must not keep it open.
+    let Some(queue) = queue else { return Err(not_coordinator(state, id)) };
+    let is_queued = queue.send(job).await.is_ok();
+    // A coordinator stops when its queue is closed, so don't keep it open while waiting.
     drop(queue);
-    if !is_taken {
-        return Err(not_here(state, id));
+    if !is_queued {
+        return Err(not_coordinator(state, id));
     }
-    // A coordinator that ends refuses all that waits; one that was dropped with the broker answers nothing.
-    answer.await.unwrap_or(Err(ErrorCode::NotCoordinator)).map_err(|code| explain(state, id, code))
+    // A coordinator that stops fails all pending requests; one that is dropped with the broker sends nothing.
+    response.await.unwrap_or(Err(ErrorCode::NotCoordinator)).map_err(|code| explain(state, id, code))
 }
 
-/// A coordinator's error in words.
+/// Adds a message to a coordinator's error code.
 fn explain(state: &BrokerState, id: &TransactionalId, code: ErrorCode) -> Refusal {
     let settings = &state.options.transactions.settings;
     let message = match code {
         ErrorCode::NotCoordinator => {
-            format!("node {} coordinates the transactions of '{id}' no more", state.node_id)
+            format!("node {} no longer coordinates the transactions of '{id}'", state.node_id)
         }
         ErrorCode::InvalidTransactionTimeout => format!(
-            "the transaction timeout is above 0 and at most {} ms: see transaction.max.timeout.ms",
+            "the transaction timeout must be above 0 and at most {} ms: see transaction.max.timeout.ms",
             settings.timeout_max.as_millis()
         ),
         ErrorCode::InvalidProducerIdMapping => {
@@ -107,22 +108,22 @@ fn explain(state: &BrokerState, id: &TransactionalId, code: ErrorCode) -> Refusa
         }
         ErrorCode::ProducerFenced => format!("a newer producer has the transactional id '{id}'"),
         ErrorCode::ConcurrentTransactions => format!("the last transaction of '{id}' is still being ended"),
-        ErrorCode::InvalidTxnState => format!("'{id}' has no open transaction that this could be done to"),
+        ErrorCode::InvalidTxnState => format!("'{id}' has no open transaction that allows this request"),
         ErrorCode::PolicyViolation => {
             format!(
                 "there are too many transactional ids, or too many partitions in the transaction of '{id}'"
             )
         }
-        ErrorCode::InvalidRequest => "a transactional id has 1 to 32,767 bytes".to_owned(),
+        ErrorCode::InvalidRequest => "a transactional id must have 1 to 32,767 bytes".to_owned(),
         _ => format!("the coordinator of '{id}' can't answer now"),
     };
     Refusal::new(code, message)
 }
 
-/// Sends a producer's request to its coordinator, if that is here. Returns the producer's id and epoch from then on.
+/// Sends a producer's request to its local coordinator. Returns the producer's id and epoch from then on.
 ///
 /// # Errors
-/// When it is refused, or coordinated elsewhere.
+/// When the request is rejected, or the id is coordinated elsewhere.
 pub async fn ask(
     coordinators: &TransactionCoordinators,
     caller: &Caller,
@@ -132,15 +133,16 @@ pub async fn ask(
     let state = &coordinators.state;
     authorise(caller, Operation::Write, &Resource::TransactionalId(id.as_str()))?;
     match &request {
-        // It may need one, and the machine can't wait. One that has none answers that the client is to come again.
+        // The state machine may need a producer id, and can't wait for one. Without one it returns a
+        // retriable error.
         Request::Init(_) | Request::Abort(_) => _ = state.producer_ids.refill().await,
         Request::Add(add) => check_partitions(state, caller, &add.partitions).await?,
         Request::End(_) => {}
     }
-    let own = id.clone();
-    let job = Job::waiting(move |turn, reply| {
+    let job_id = id.clone();
+    let job = Job::deferred(move |turn, reply| {
         let token = turn.waiting.add(reply);
-        turn.transactions.ask(&mut turn.context, token, &own, request, turn.output);
+        turn.transactions.handle(&mut turn.context, token, &job_id, request, turn.output);
     });
     send(coordinators, id, job).await
 }
@@ -151,25 +153,26 @@ async fn check_partitions(
     caller: &Caller,
     partitions: &[OffsetKey],
 ) -> Result<(), Refusal> {
-    let is_known = |image: &Image, key: &OffsetKey| {
-        target::is_known(image, TopicRef::named(&key.topic), Some(key.partition))
-    };
     let mut image = state.image();
     if !partitions.iter().all(|key| is_known(&image, key)) {
-        // The producer may know of it from another broker.
+        // The producer may have learned of it from another broker.
         state.read_index.catch_up().await;
         image = state.image();
     }
     for key in partitions {
         let OffsetKey { topic, partition } = key;
         if !is_known(&image, key) && may(caller, Operation::Write, &Resource::Topic(topic)) {
-            let what = format!("there is no partition {partition} of topic '{topic}'");
-            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, what));
+            let message = format!("there is no partition {partition} of topic '{topic}'");
+            return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
         }
         let found = target::topic(state, &image, caller, Operation::Write, TopicRef::named(topic))?;
         check_topic(found)?;
     }
     Ok(())
+}
+
+fn is_known(image: &Image, key: &OffsetKey) -> bool {
+    target::is_known(image, TopicRef::named(&key.topic), Some(key.partition))
 }
 
 /// Makes the offsets of a consumer group part of a producer's transaction.
@@ -191,18 +194,18 @@ pub async fn add_offsets(
         .await
         .map_err(|refusal| Refusal { code: ErrorCode::CoordinatorNotAvailable, ..refusal })?;
     let partition = OFFSETS.partition(&state.image(), group.as_str()).ok_or_else(|| {
-        let what = format!("no broker coordinates group '{group}' now");
-        Refusal::new(ErrorCode::CoordinatorNotAvailable, what)
+        let message = format!("no broker coordinates group '{group}' now");
+        Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
     })?;
     let partitions = vec![OffsetKey { topic: OFFSETS.name.into(), partition: partition.partition }];
-    // No client may write to that topic by itself.
+    // No client may write to that topic directly.
     ask(coordinators, &Caller::node(), id, Request::Add(Add { producer, partitions })).await
 }
 
-/// Whether each partition is part of the producer's open transaction, if that is coordinated here.
+/// Whether each partition is part of the producer's open transaction, which must be coordinated here.
 ///
 /// # Errors
-/// When it is coordinated elsewhere, or this is no present producer.
+/// When it is coordinated elsewhere, or this is not the current producer.
 pub async fn verify(
     coordinators: &TransactionCoordinators,
     caller: &Caller,
@@ -212,26 +215,24 @@ pub async fn verify(
 ) -> Result<Vec<bool>, Refusal> {
     let state = &coordinators.state;
     authorise(caller, Operation::Describe, &Resource::TransactionalId(id.as_str()))?;
-    let own = id.clone();
-    let job = Job::new(move |turn| turn.transactions.verify(&own, producer, &partitions));
+    let job_id = id.clone();
+    let job = Job::new(move |turn| turn.transactions.verify(&job_id, producer, &partitions));
     send(coordinators, id, job).await?.map_err(|code| explain(state, id, code))
 }
 
-/// What a producer is about to write to.
+/// The partitions that a producer is about to write to.
 #[derive(Clone, Debug)]
 pub struct Join {
-    /// The producer.
     pub producer: Producer,
-    /// The partitions.
     pub partitions: Vec<OffsetKey>,
-    /// Whether they become part of the transaction by that (KIP-890); otherwise they must be part of it already.
+    /// Whether to add them to the transaction (KIP-890); otherwise they must already be part of it.
     pub adds: bool,
 }
 
-/// Makes sure that partitions are part of a producer's transaction, wherever that is coordinated.
+/// Adds partitions to a producer's transaction or verifies them, on whichever broker coordinates it.
 ///
 /// # Errors
-/// When they are not, or the coordinator can't be asked now.
+/// When they are not part of it, or the coordinator is unavailable.
 pub async fn join(
     coordinators: &TransactionCoordinators,
     id: &TransactionalId,
@@ -243,23 +244,22 @@ pub async fn join(
         return join_here(coordinators, id, join).await;
     }
     let Join { producer, partitions, adds } = join;
-    let partition =
-        |key: OffsetKey| NamedPartition { topic: key.topic.to_string(), partition: key.partition.get() };
     let request = JoinTransactionRequest {
         transactional_id: id.to_string(),
         producer_id: producer.id.get(),
         producer_epoch: producer.epoch.get().into(),
         verify_only: !adds,
-        partitions: partitions.into_iter().map(partition).collect(),
+        partitions: partitions.into_iter().map(named_partition).collect(),
     };
-    let question = async |channel| TransactionPeerClient::new(channel).join_transaction(request).await;
-    state.peers.ask(coordinator, ANSWER, question).await.map(drop)
+    let call = async |channel| TransactionPeerClient::new(channel).join_transaction(request).await;
+    state.peers.ask(coordinator, RESPONSE_TIMEOUT, call).await.map(drop)
 }
 
-/// The same for a transactional id that is coordinated here, on behalf of a broker that has authorised the producer.
-///
-/// # Errors
-/// As for [`join`].
+fn named_partition(key: OffsetKey) -> NamedPartition {
+    NamedPartition { topic: key.topic.to_string(), partition: key.partition.get() }
+}
+
+/// Like [`join`], for a locally coordinated id, on behalf of a broker that has authorised the producer.
 pub async fn join_here(
     coordinators: &TransactionCoordinators,
     id: &TransactionalId,
@@ -278,35 +278,35 @@ pub async fn join_here(
     }
 }
 
-/// The state of a transactional id that is coordinated here, and the partitions that may still lack its end marker.
+/// The state of a transactional id that is coordinated here, and the partitions that may still lack its end
+/// marker.
 ///
 /// # Errors
-/// `TRANSACTIONAL_ID_NOT_FOUND`; when it is coordinated elsewhere, or can't be asked now.
+/// `TRANSACTIONAL_ID_NOT_FOUND`; others when it is coordinated elsewhere or unavailable.
 pub async fn describe(
     coordinators: &TransactionCoordinators,
     caller: &Caller,
     id: &TransactionalId,
 ) -> Result<(TransactionRecord, Vec<OffsetKey>), Refusal> {
     authorise(caller, Operation::Describe, &Resource::TransactionalId(id.as_str()))?;
-    let own = id.clone();
+    let job_id = id.clone();
     let job = Job::new(move |turn| {
-        let record = turn.transactions.describe(&own)?.clone();
-        Some((record, turn.transactions.missing(&own).cloned().collect()))
+        let record = turn.transactions.describe(&job_id)?.clone();
+        Some((record, turn.transactions.missing(&job_id).cloned().collect()))
     });
     send(coordinators, id, job).await?.ok_or_else(|| unknown(id))
 }
 
-/// The error for a transactional id that there is not.
 pub fn unknown(id: &TransactionalId) -> Refusal {
     Refusal::new(ErrorCode::TransactionalIdNotFound, format!("there is no transactional id '{id}'"))
 }
 
-/// Aborts the open transaction of a producer, and fences it: as a newer producer with its transactional id does. May be repeated. A later
-/// transaction stays as it is.
+/// Aborts a producer's open transaction and fences the producer, as a newer producer with its transactional
+/// id would. Idempotent; a later transaction is not affected.
 ///
 /// # Errors
-/// `INVALID_TXN_STATE` when it is not open any more; `CONCURRENT_TRANSACTIONS` while partitions lack the end marker; when another broker
-/// coordinates it.
+/// `INVALID_TXN_STATE` when it is not open any more; `CONCURRENT_TRANSACTIONS` while partitions lack the end
+/// marker; when another broker coordinates it.
 pub async fn abort(
     coordinators: &TransactionCoordinators,
     caller: &Caller,
@@ -330,33 +330,22 @@ pub async fn abort(
     })
 }
 
-/// A transactional id in short.
+/// The summary of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// The id.
     pub id: TransactionalId,
-    /// Its producer.
     pub producer: Producer,
-    /// How far its transaction is.
     pub state: TransactionState,
-    /// When the present or last transaction began, in milliseconds since 1970.
+    /// When the current or last transaction began, in milliseconds since 1970.
     pub started_ms: Option<i64>,
 }
 
 /// All transactional ids that are coordinated here and that the caller may see.
 ///
 /// # Errors
-/// When some are still being loaded: a list that lacks them would pass for whole.
+/// When some are still loading: a list without them would look complete.
 pub async fn list(coordinators: &TransactionCoordinators, caller: &Caller) -> Result<Vec<Listed>, Refusal> {
-    let found = ask_each(coordinators, |transactions| {
-        let listed = |(id, record): (&TransactionalId, &TransactionRecord)| Listed {
-            id: id.clone(),
-            producer: record.producer,
-            state: record.state,
-            started_ms: record.started_ms,
-        };
-        transactions.list().map(listed).collect::<Vec<_>>()
-    });
+    let found = ask_each(coordinators, |transactions| transactions.list().map(summary).collect::<Vec<_>>());
     let mut all = Vec::new();
     for (_, found) in found.await {
         all.extend(found.map_err(|code| Refusal::new(code, "transactional ids are still being loaded"))?);
@@ -365,10 +354,15 @@ pub async fn list(coordinators: &TransactionCoordinators, caller: &Caller) -> Re
     Ok(all)
 }
 
-/// Asks all coordinators that run here, at the same time. Returns each answer with the partition of `__transaction_state`.
+fn summary((id, record): (&TransactionalId, &TransactionRecord)) -> Listed {
+    Listed { id: id.clone(), producer: record.producer, state: record.state, started_ms: record.started_ms }
+}
+
+/// Runs `action` on all local coordinators concurrently. Returns each result with its partition of
+/// `__transaction_state`.
 pub async fn ask_each<T: Send + 'static>(
     coordinators: &TransactionCoordinators,
-    act: impl Fn(&Transactions) -> T + Send + Clone + 'static,
+    action: impl Fn(&Transactions) -> T + Send + Clone + 'static,
 ) -> Vec<(PartitionIndex, Result<T, ErrorCode>)> {
-    coordinators.hosts.ask_each(move |turn| act(turn.transactions)).await
+    coordinators.hosts.ask_each(move |turn| action(turn.transactions)).await
 }

@@ -124,8 +124,7 @@ impl Partitions {
         if !damaged.is_empty() {
             let what =
                 format!("partitions have damaged replicas: {}", Cause::of(&damaged, unavailable).names);
-            let remedy =
-                "they are copied anew by themselves where another replica is whole: see docs/troubleshooting.md";
+            let remedy = "they are copied anew by themselves where another replica is whole: see docs/troubleshooting.md";
             problems.push(Problem::new("damaged", what, remedy));
         }
         problems

@@ -1,4 +1,4 @@
-//! The cluster's metadata, as groups need them.
+//! The view of the cluster's metadata that groups need.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,28 +10,23 @@ use crate::ids::GroupId;
 
 /// An immutable snapshot of the metadata.
 pub trait Cluster: fmt::Debug + Send + Sync {
-    /// The topic that has this name.
     fn topic(&self, name: &str) -> Option<Topic>;
-    /// The name of the topic with this id.
     fn name(&self, topic: TopicId) -> Option<Arc<str>>;
-    /// The names of all topics.
     fn names(&self) -> Box<dyn Iterator<Item = Arc<str>> + '_>;
-    /// How many changes led to these metadata.
+    /// Increases with each change of the metadata.
     fn version(&self) -> u64;
-    /// The group's own configs.
+    /// The group's config overrides.
     fn configs(&self, group: &GroupId) -> GroupConfigs;
 }
 
-/// A topic, as groups need it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Topic {
-    /// Its id.
     pub id: TopicId,
-    /// How many partitions it has.
+    /// The partition count.
     pub partitions: u32,
 }
 
-/// A group's own configs; the broker's settings hold for the others.
+/// A group's config overrides; `None` falls back to the broker's settings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GroupConfigs {
     /// `consumer.session.timeout.ms`.
@@ -42,11 +37,11 @@ pub struct GroupConfigs {
     pub assignment_interval: Option<Duration>,
 }
 
-/// A cluster without topics, until the real one is known.
+/// The placeholder until the first metadata is set.
 #[derive(Debug)]
-pub(crate) struct Unknown;
+pub(crate) struct EmptyCluster;
 
-impl Cluster for Unknown {
+impl Cluster for EmptyCluster {
     fn topic(&self, _: &str) -> Option<Topic> {
         None
     }

@@ -4,17 +4,17 @@ use vltava_model::{ErrorCode, ProducerId, TopicPartition};
 
 use crate::coordinator::Coordinator;
 use crate::group::Group;
+use crate::group_step::GroupStep;
 use crate::ids::{GroupId, MemberId};
 use crate::offsets::{Committed, OffsetKey};
-use crate::open::Guard;
+use crate::open_transactions::VerificationGuard;
 use crate::output::Output;
 use crate::record::Record;
 use crate::request::{Commit, Context};
-use crate::step::Step;
 use crate::transactions::Producer;
 
 impl Coordinator {
-    /// Takes offsets that members have reached: one result for each, in their order. A group that does not exist begins with it.
+    /// Handles `OffsetCommit`: one result for each offset, in order. Creates the group if it does not exist.
     ///
     /// # Errors
     /// When this member may not commit.
@@ -28,36 +28,36 @@ impl Coordinator {
         self.commit_as(context, id, None, commit, output)
     }
 
-    /// Returns what [`Self::commit_in_transaction`] may want. It is answered like any request: when the records before it are stored.
-    pub fn guard(&self) -> Guard {
+    /// Returns a guard for [`Self::commit_in_transaction`]. Like any response, it is sent once all earlier
+    /// records are durable.
+    pub fn guard(&self) -> VerificationGuard {
         self.transactions.guard()
     }
 
-    /// Takes offsets that hold when a producer's transaction is committed: `TxnOffsetCommit`. The first ones of a transaction need `joined`:
-    /// after this guard was taken, the transaction coordinator has said that the transaction is open, and has this partition.
+    /// Handles `TxnOffsetCommit`: the offsets take effect when the producer's transaction commits. The first
+    /// offsets of a transaction need `verified`: a guard taken before the transaction coordinator confirmed
+    /// that the transaction is open and includes this partition.
     ///
     /// # Errors
-    /// `INVALID_TXN_STATE` when it has yet to be asked. When this member may not commit, or the transaction may have ended meanwhile.
+    /// `INVALID_TXN_STATE` when the transaction has yet to be verified. Others when this member may not
+    /// commit, or the transaction may have ended meanwhile.
     pub fn commit_in_transaction(
         &mut self,
         context: &mut Context<'_>,
         id: &GroupId,
-        (producer, joined): (Producer, Option<Guard>),
+        (producer, verified): (Producer, Option<VerificationGuard>),
         commit: Commit,
         output: &mut Output,
     ) -> Result<Vec<Result<(), ErrorCode>>, ErrorCode> {
         if !self.transactions.is_open(producer) {
-            let joined = joined.ok_or(ErrorCode::InvalidTxnState)?;
-            if !self.transactions.is_same_since(producer.id, joined) {
-                // Asked again, the transaction coordinator knows more.
+            let verified = verified.ok_or(ErrorCode::InvalidTxnState)?;
+            if !self.transactions.has_not_ended_since(producer.id, verified) {
+                // The client retries, and the transaction is verified again.
                 return Err(ErrorCode::CoordinatorLoadInProgress);
             }
         }
-        // In transactions, clients handle only the code of classic groups.
-        let known =
-            |code| if code == ErrorCode::StaleMemberEpoch { ErrorCode::IllegalGeneration } else { code };
-        let results = self.commit_as(context, id, Some(producer), commit, output).map_err(known)?;
-        Ok(results.into_iter().map(|result| result.map_err(known)).collect())
+        let results = self.commit_as(context, id, Some(producer), commit, output).map_err(to_classic_code)?;
+        Ok(results.into_iter().map(|result| result.map_err(to_classic_code)).collect())
     }
 
     fn commit_as(
@@ -74,16 +74,19 @@ impl Coordinator {
             }
             self.groups.insert(id.clone(), Group::new());
         }
-        let (settings, cluster, wall_ms) = (self.settings.clone(), self.cluster.clone(), context.wall_ms);
+        let settings = self.settings.clone();
+        let cluster = self.cluster.clone();
+        let wall_ms = context.wall_ms;
         let group = self.groups.get_mut(id).ok_or(ErrorCode::UnknownServerError)?;
         let committer = match &group.consumer {
-            // Older clients can't name their member in a transaction. Their producers fence each other.
+            // Older clients can't send their member id in a transaction. Their producers fence each other
+            // instead.
             _ if producer.is_some() && commit.member.is_none() && commit.generation.is_none() => None,
             Some(consumer) => Some(consumer.committer(commit.member.as_ref(), commit.generation)?),
             None => {
-                let step = Step { group: id, settings: &settings, cluster: &*cluster, context, output };
+                let step = GroupStep { group: id, settings: &settings, cluster: &*cluster, context, output };
                 match group.classic.check_commit(&step, &commit) {
-                    // Who is given its partitions waits for the end of the transaction.
+                    // The next owner of its partitions waits for the transaction to end.
                     Err(ErrorCode::RebalanceInProgress) if producer.is_some() => {}
                     checked => checked?,
                 }
@@ -113,7 +116,8 @@ impl Coordinator {
                 expires_ms: expires,
                 topic_id: new.topic_id,
             });
-            let (group_id, key) = (id.clone(), new.key.clone());
+            let group_id = id.clone();
+            let key = new.key.clone();
             output.records.push(match (producer, value) {
                 (Some(producer), Some(value)) => {
                     self.transactions.add(producer, id);
@@ -121,7 +125,7 @@ impl Coordinator {
                     Record::PendingOffset { group: group_id, key, producer, value }
                 }
                 (Some(_), None) => {
-                    // What is pending has an offset.
+                    // A pending offset can't be a deletion.
                     results.push(Err(ErrorCode::InvalidRequest));
                     continue;
                 }
@@ -132,24 +136,25 @@ impl Coordinator {
             });
             results.push(Ok(()));
         }
-        self.drop_nothing(id);
+        self.remove_if_vacant(id);
         Ok(results)
     }
 
-    /// Takes up an end marker of the log: the offsets of the producer's transaction hold from now on, or are dropped.
+    /// Applies an end marker: the pending offsets of the producer's transaction are committed or dropped.
     pub fn end_transaction(&mut self, producer: ProducerId, commits: bool) {
         for id in self.transactions.end(producer) {
             if let Some(group) = self.groups.get_mut(&id) {
                 group.offsets.end(producer, commits);
             }
-            self.drop_nothing(&id);
+            self.remove_if_vacant(&id);
         }
     }
 
-    /// Whether a member may read committed offsets for its own use. Others may always: they name no member, or a negative epoch.
+    /// Validates a member's `OffsetFetch`. Requests without a member, or with a negative epoch, are always
+    /// allowed.
     ///
     /// # Errors
-    /// When it is no member, or has yet to hear of its epoch.
+    /// When the member is unknown, or its epoch is stale.
     pub fn check_fetch(&self, id: &GroupId, member: &MemberId, epoch: i32) -> Result<(), ErrorCode> {
         match self.groups.get(id).map(|group| &group.consumer) {
             Some(Some(consumer)) if epoch >= 0 => consumer.check_fetch(member, epoch),
@@ -157,30 +162,30 @@ impl Coordinator {
         }
     }
 
-    /// How far a group has read; `None` for a partition that it has committed nothing of.
+    /// `None` if the group has committed no offset for the partition.
     pub fn committed(&self, id: &GroupId, key: &OffsetKey) -> Option<&Committed> {
         self.groups.get(id)?.offsets.committed().get(key)
     }
 
-    /// Whether a transaction that has not ended may change it: `UNSTABLE_OFFSET_COMMIT` for a client that wants to know.
+    /// Whether an open transaction may change the offset: `UNSTABLE_OFFSET_COMMIT` for clients that require
+    /// stable offsets.
     pub fn is_pending(&self, id: &GroupId, key: &OffsetKey) -> bool {
         self.groups.get(id).is_some_and(|group| group.offsets.is_pending(key))
     }
 
-    /// Everything that a group has committed.
     pub fn all_committed(&self, id: &GroupId) -> impl Iterator<Item = (&OffsetKey, &Committed)> {
         self.groups.get(id).into_iter().flat_map(|group| group.offsets.committed())
     }
 
-    /// Everything that a group has committed, and of each partition the lowest offset that holds now or may hold when a transaction ends.
-    pub fn all_lowest(&self, id: &GroupId) -> impl Iterator<Item = (&OffsetKey, &Committed)> {
+    /// Like [`Self::all_committed`], but a lower pending offset takes the place of the committed one.
+    pub fn all_lowest_offsets(&self, id: &GroupId) -> impl Iterator<Item = (&OffsetKey, &Committed)> {
         self.groups.get(id).into_iter().flat_map(|group| group.offsets.lowest())
     }
 
-    /// Forgets offsets of a group, but for topics that its members read: one result for each, in their order.
+    /// Deletes offsets of a group, except for subscribed topics: one result for each, in order.
     ///
     /// # Errors
-    /// When the group does not exist, or its members' topics can't be known.
+    /// When the group does not exist, or its subscriptions can't be determined.
     pub fn delete_offsets(
         &mut self,
         id: &GroupId,
@@ -204,89 +209,99 @@ impl Coordinator {
             }
             results.push(Ok(()));
         }
-        self.forget_if_unused(id, output);
+        self.delete_if_unused(id, output);
         Ok(results)
     }
 
-    /// Forgets a group without members.
-    ///
-    /// # Errors
-    /// When it has members, or does not exist.
+    /// Deletes a group without members.
     pub fn delete_group(&mut self, id: &GroupId, output: &mut Output) -> Result<(), ErrorCode> {
         let group = self.groups.get_mut(id).ok_or(ErrorCode::GroupIdNotFound)?;
         if !group.is_empty() {
             return Err(ErrorCode::NonEmptyGroup);
         }
-        let forgotten = std::mem::take(&mut group.offsets);
-        let forget = |key: &OffsetKey| Record::Offset { group: id.clone(), key: key.clone(), value: None };
-        output.records.extend(forgotten.keys().map(forget));
-        self.forget_if_unused(id, output);
+        let deleted = std::mem::take(&mut group.offsets);
+        let tombstone = |key: &OffsetKey| Record::Offset { group: id.clone(), key: key.clone(), value: None };
+        output.records.extend(deleted.keys().map(tombstone));
+        self.delete_if_unused(id, output);
         Ok(())
     }
 
-    /// Forgets a group that has neither members nor offsets.
-    fn forget_if_unused(&mut self, id: &GroupId, output: &mut Output) {
+    /// Deletes a group that has neither members nor offsets.
+    fn delete_if_unused(&mut self, id: &GroupId, output: &mut Output) {
         let Some(group) = self.groups.get_mut(id) else { return };
         if !group.is_empty() || !group.offsets.is_empty() {
             return;
         }
-        group.forget_members(id, &mut output.records);
-        self.drop_nothing(id);
+        group.delete_membership(id, &mut output.records);
+        self.remove_if_vacant(id);
     }
 
-    /// Forgets offsets whose time is over, unless they are kept or an open transaction may replace them, and groups that have nothing left.
+    /// Deletes expired offsets, unless they are kept or an open transaction may replace them, and groups that
+    /// have nothing left.
     pub fn expire(
         &mut self,
         wall_ms: i64,
         is_kept: impl Fn(&GroupId, &OffsetKey) -> bool,
         output: &mut Output,
     ) {
-        self.transactions.forget_old();
-        let (retention, is_kept) = (millis(self.settings.offsets_retention), &is_kept);
-        self.forget_offsets(output, |id, group| {
-            let (id, expiry) = (id.clone(), group.expiry());
+        self.transactions.prune_ended();
+        let retention = millis(self.settings.offsets_retention);
+        let is_kept = &is_kept;
+        self.delete_offsets_where(output, |id, group| {
+            let id = id.clone();
+            let expiry = group.expiry();
             move |key: &OffsetKey, committed: &Committed| {
-                expiry.covers(key, committed, wall_ms, retention) && !is_kept(&id, key)
+                expiry.is_expired(key, committed, wall_ms, retention) && !is_kept(&id, key)
             }
         });
     }
 
-    /// Forgets what was committed of partitions that are gone.
-    pub fn forget(&mut self, is_gone: impl Fn(&OffsetKey, &Committed) -> bool, output: &mut Output) {
+    /// Deletes the offsets of partitions that no longer exist.
+    pub fn delete_obsolete_offsets(
+        &mut self,
+        is_gone: impl Fn(&OffsetKey, &Committed) -> bool,
+        output: &mut Output,
+    ) {
         let is_gone = &is_gone;
-        self.forget_offsets(output, |_, _| {
+        self.delete_offsets_where(output, |_, _| {
             move |key: &OffsetKey, committed: &Committed| is_gone(key, committed)
         });
     }
 
-    fn forget_offsets<F: Fn(&OffsetKey, &Committed) -> bool>(
+    fn delete_offsets_where<F: Fn(&OffsetKey, &Committed) -> bool>(
         &mut self,
         output: &mut Output,
         rule: impl Fn(&GroupId, &Group) -> F,
     ) {
         let mut changed = Vec::new();
         for (id, group) in &self.groups {
-            let goes = rule(id, group);
+            let is_obsolete = rule(id, group);
             let committed = group.offsets.committed().iter();
-            let gone = committed.filter(|(key, at)| goes(key, at) && !group.offsets.is_pending(key));
-            let gone: Vec<_> = gone.map(|(key, _)| key.clone()).collect();
-            if !gone.is_empty() || (group.offsets.is_empty() && group.is_empty()) {
-                changed.push((id.clone(), gone));
+            let obsolete = committed
+                .filter(|(key, committed)| is_obsolete(key, committed) && !group.offsets.is_pending(key));
+            let obsolete: Vec<_> = obsolete.map(|(key, _)| key.clone()).collect();
+            if !obsolete.is_empty() || (group.offsets.is_empty() && group.is_empty()) {
+                changed.push((id.clone(), obsolete));
             }
         }
-        for (id, gone) in changed {
+        for (id, obsolete) in changed {
             if let Some(group) = self.groups.get_mut(&id) {
-                for key in gone {
+                for key in obsolete {
                     group.offsets.put(key.clone(), None);
                     output.records.push(Record::Offset { group: id.clone(), key, value: None });
                 }
             }
-            self.forget_if_unused(&id, output);
+            self.delete_if_unused(&id, output);
         }
     }
 }
 
-/// Whether a text has more characters than that, counted as Java does: in UTF-16.
+/// In transactions, clients handle only the error code of classic groups.
+fn to_classic_code(code: ErrorCode) -> ErrorCode {
+    if code == ErrorCode::StaleMemberEpoch { ErrorCode::IllegalGeneration } else { code }
+}
+
+/// Counts characters as Java does: in UTF-16 code units.
 fn is_longer(text: &str, max: usize) -> bool {
     text.len() > max && text.encode_utf16().count() > max
 }

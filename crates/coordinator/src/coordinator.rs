@@ -1,4 +1,5 @@
-//! All groups of one partition of `__consumer_offsets`: finds a request's group, runs timers, replays records.
+//! All groups of one partition of `__consumer_offsets`: finds a request's group, runs timers, replays
+//! records.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -7,39 +8,39 @@ use imbl::{OrdMap, OrdSet};
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, Refusal, Time};
 
-use crate::classic::Classic;
-use crate::cluster::{Cluster, Unknown};
-use crate::consumer::Sees;
-use crate::describe::{KeptMember, ListedGroup, SeenGroup};
+use crate::classic::ClassicGroup;
+use crate::cluster::{Cluster, EmptyCluster};
+use crate::consumer::TopicFilter;
+use crate::describe::{GroupSummary, MemberResumeState, SeenGroup};
 use crate::group::Group;
+use crate::group_step::GroupStep;
 use crate::ids::{GroupId, MemberId};
 use crate::offsets::{Committed, OffsetKey};
-use crate::open::OpenTransactions;
-use crate::output::{ConsumerAnswer, Output, Reply, Token};
+use crate::open_transactions::OpenTransactions;
+use crate::output::{ConsumerHeartbeatResult, Output, Reply, Token};
 use crate::record::Record;
 use crate::request::{ConsumerHeartbeat, Context, Heartbeat, Join, Leave, Standing, Sync};
 use crate::settings::Settings;
-use crate::step::Step;
 use crate::transactions::Producer;
 
-/// The groups of one partition. A clone costs next to nothing and shares what does not change.
+/// The groups of one partition. Cloning is cheap: unchanged data is shared.
 #[derive(Clone, Debug)]
 pub struct Coordinator {
     pub(crate) settings: Arc<Settings>,
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) groups: OrdMap<GroupId, Group>,
-    /// Transactions with offsets of its groups.
+    /// Open transactions with pending offsets.
     pub(crate) transactions: OpenTransactions,
-    /// How many members they have in all.
+    /// The total over all groups.
     members: usize,
-    /// Which groups have something due, in order of time.
+    /// Each group's next deadline, earliest first.
     timers: OrdSet<(Time, GroupId)>,
 }
 
 impl Coordinator {
-    /// Without groups: replay the log's records next.
+    /// Starts without groups: replay the log's records next.
     pub fn new(settings: Arc<Settings>) -> Self {
-        let cluster = Arc::new(Unknown);
+        let cluster = Arc::new(EmptyCluster);
         Self {
             settings,
             cluster,
@@ -55,9 +56,11 @@ impl Coordinator {
         self.cluster = cluster;
     }
 
-    /// Handles topics that were created, deleted or given partitions between the last metadata and these, or that others may see now.
+    /// Handles topics that were created, deleted, given partitions or changed in visibility since the
+    /// previous metadata.
     pub fn topics_changed(&mut self, context: &mut Context<'_>, names: &[Arc<str>], output: &mut Output) {
-        let reads = |group: &Group| group.consumer.as_ref().is_some_and(|consumer| consumer.reads_any(names));
+        let reads =
+            |group: &Group| group.consumer.as_ref().is_some_and(|consumer| consumer.subscribes_to_any(names));
         let groups = self.groups.iter().filter(|(_, group)| reads(group));
         let groups: Vec<_> = groups.map(|(id, _)| id.clone()).collect();
         for id in groups {
@@ -65,12 +68,12 @@ impl Coordinator {
         }
     }
 
-    /// How many members its groups have in all.
+    /// The total over all groups.
     pub fn member_count(&self) -> usize {
         self.members
     }
 
-    /// Takes up a record of the log; an end marker is taken up by [`Self::end_transaction`].
+    /// Replays a record of the log. End markers go to [`Self::end_transaction`].
     pub fn replay(&mut self, record: Record) {
         match record {
             Record::Offset { group, key, value } => {
@@ -79,29 +82,30 @@ impl Coordinator {
                 if !(seeded(SeededBug::RestoresOldCommits) && is_known && value.is_some()) {
                     offsets.put(key, value);
                 }
-                self.drop_nothing(&group);
+                self.remove_if_vacant(&group);
             }
             Record::PendingOffset { group, key, producer, value } => {
                 self.transactions.add(producer, &group);
                 self.groups.entry(group).or_insert_with(Group::new).offsets.put_pending(key, producer, value);
             }
             Record::Group { group, value: Some(value) } => {
-                self.groups.entry(group).or_insert_with(Group::new).classic = Classic::from_record(value);
+                self.groups.entry(group).or_insert_with(Group::new).classic =
+                    ClassicGroup::from_record(value);
             }
             Record::Group { group, value: None } => {
                 if let Some(found) = self.groups.get_mut(&group) {
-                    found.classic = Classic::new();
+                    found.classic = ClassicGroup::new();
                 }
-                self.drop_nothing(&group);
+                self.remove_if_vacant(&group);
             }
             Record::Consumer { group, fact } => {
                 self.groups.entry(group.clone()).or_insert_with(Group::new).replay(fact);
-                self.drop_nothing(&group);
+                self.remove_if_vacant(&group);
             }
         }
     }
 
-    /// Begins to serve what was replayed: all sessions start now.
+    /// Starts serving the replayed state: all sessions start now.
     pub fn begin(&mut self, now: Time) {
         self.transactions.begin(now);
         let groups: Vec<_> = self.groups.keys().cloned().collect();
@@ -115,13 +119,13 @@ impl Coordinator {
         }
     }
 
-    /// All that is stored of the groups behind `after`, in the order of their ids: whole groups, until there are `enough` records. Also
-    /// returns the last of them, to go on from; `None` when there are no more.
-    pub fn stored(&self, after: Option<&GroupId>, enough: usize) -> (Vec<Record>, Option<GroupId>) {
+    /// The records of the groups after `after`, in id order: whole groups, until there are at least
+    /// `min_records`. Also returns the last group as a cursor; `None` at the end.
+    pub fn stored(&self, after: Option<&GroupId>, min_records: usize) -> (Vec<Record>, Option<GroupId>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut records = Vec::new();
         for (id, group) in self.groups.range::<_, GroupId>((from, Bound::Unbounded)) {
-            records.extend(group.stored(id));
+            records.extend(group.membership_records(id));
             let offset = |(key, value): (&OffsetKey, &Committed)| Record::Offset {
                 group: id.clone(),
                 key: key.clone(),
@@ -136,24 +140,24 @@ impl Coordinator {
                     value: value.clone(),
                 };
             records.extend(group.offsets.pending().map(pending));
-            if records.len() >= enough {
+            if records.len() >= min_records {
                 return (records, Some(id.clone()));
             }
         }
         (records, None)
     }
 
-    /// Forgets a group that has neither a generation nor offsets.
-    pub(crate) fn drop_nothing(&mut self, id: &GroupId) {
+    /// Removes a group that has neither a generation nor offsets.
+    pub(crate) fn remove_if_vacant(&mut self, id: &GroupId) {
         let Some(group) = self.groups.get(id) else { return };
-        if group.is_nothing() {
+        if group.is_vacant() {
             let due = group.due;
             self.groups.remove(id);
             self.timers.remove(&(due.unwrap_or_default(), id.clone()));
         }
     }
 
-    /// Notes when a group is to be looked at again: at `latest`, or when something of it is due.
+    /// Schedules a group's next tick: at its next deadline, and no later than `latest`.
     fn schedule(&mut self, id: &GroupId, latest: Option<Time>) {
         let Some(group) = self.groups.get_mut(id) else { return };
         let due = match latest {
@@ -170,27 +174,29 @@ impl Coordinator {
         }
     }
 
-    /// Lets a group take a step, if it exists.
+    /// Runs a step on a group, if it exists.
     fn step<T>(
         &mut self,
         id: &GroupId,
         context: &mut Context<'_>,
         output: &mut Output,
-        act: impl FnOnce(&mut Group, &mut Step) -> T,
+        action: impl FnOnce(&mut Group, &mut GroupStep) -> T,
     ) -> Option<T> {
         let group = self.groups.get_mut(id)?;
-        // No member's session ends before that, so its timers need not be looked through now.
+        // No session expires before this, so the members need not be scanned now.
         let latest = context.now.after(self.settings.session_min);
-        let mut step = Step { group: id, settings: &self.settings, cluster: &*self.cluster, context, output };
+        let mut step =
+            GroupStep { group: id, settings: &self.settings, cluster: &*self.cluster, context, output };
         let before = group.len();
-        let result = act(group, &mut step);
+        let result = action(group, &mut step);
         self.members = self.members + group.len() - before;
         self.schedule(id, Some(latest));
-        self.drop_nothing(id);
+        self.remove_if_vacant(id);
         Some(result)
     }
 
-    /// Takes a request to join a group; a group that does not exist begins with it. The answer may have to wait for other members.
+    /// Handles `JoinGroup`, and creates the group if it does not exist. The response may wait for other
+    /// members.
     pub fn join(
         &mut self,
         context: &mut Context<'_>,
@@ -209,7 +215,7 @@ impl Coordinator {
         }
     }
 
-    /// Takes a request for an assignment. The answer may have to wait for the leader.
+    /// Handles `SyncGroup`. The response may wait for the leader.
     pub fn sync(
         &mut self,
         context: &mut Context<'_>,
@@ -223,10 +229,7 @@ impl Coordinator {
         }
     }
 
-    /// Takes a sign of life.
-    ///
-    /// # Errors
-    /// What the member is to do: join again, or as a new one.
+    /// Handles `Heartbeat`. An error tells the member to rejoin, with its id or as a new member.
     pub fn heartbeat(
         &mut self,
         context: &mut Context<'_>,
@@ -234,35 +237,37 @@ impl Coordinator {
         heartbeat: &Heartbeat,
         output: &mut Output,
     ) -> Result<(), ErrorCode> {
-        let act = |group: &mut Group, step: &mut Step| group.heartbeat(step, heartbeat);
-        self.step(id, context, output, act).unwrap_or(Err(ErrorCode::UnknownMemberId))
+        let action = |group: &mut Group, step: &mut GroupStep| group.heartbeat(step, heartbeat);
+        self.step(id, context, output, action).unwrap_or(Err(ErrorCode::UnknownMemberId))
     }
 
-    /// Takes a heartbeat of the newer protocol; a group that does not exist begins with its first one. `sees` returns whether the member is
-    /// authorised to describe a topic.
+    /// Handles `ConsumerGroupHeartbeat`; the first one creates the group. `is_visible` returns whether the
+    /// member is authorised to describe a topic.
     ///
     /// # Errors
-    /// When the member has to join again, or the request can't be met as it is: the message has the reason.
+    /// When the member has to rejoin, or the request is invalid: the message has the reason.
     pub fn consumer_heartbeat(
         &mut self,
         context: &mut Context<'_>,
         id: &GroupId,
-        beat: ConsumerHeartbeat,
-        sees: Sees,
+        heartbeat: ConsumerHeartbeat,
+        is_visible: TopicFilter,
         output: &mut Output,
-    ) -> Result<ConsumerAnswer, Refusal> {
-        if beat.standing == Standing::Joining && !self.groups.contains_key(id) {
+    ) -> Result<ConsumerHeartbeatResult, Refusal> {
+        if heartbeat.standing == Standing::Joining && !self.groups.contains_key(id) {
             self.groups.insert(id.clone(), Group::new());
         }
-        let member = beat.member.clone();
-        let answer = self.step(id, context, output, |group, step| group.consumer_heartbeat(step, beat, sees));
-        answer.unwrap_or_else(|| {
-            let what = format!("there is no group {id}, and so no member {member}");
-            Err(Refusal::new(ErrorCode::UnknownMemberId, what))
+        let member = heartbeat.member.clone();
+        let result = self
+            .step(id, context, output, |group, step| group.consumer_heartbeat(step, heartbeat, is_visible));
+        result.unwrap_or_else(|| {
+            let message = format!("there is no group {id}, and so no member {member}");
+            Err(Refusal::new(ErrorCode::UnknownMemberId, message))
         })
     }
 
-    /// Answers as soon as the next heartbeat of such a member would revoke or assign partitions, or when it is removed.
+    /// Replies as soon as the next heartbeat of a consumer group's member would revoke or assign partitions,
+    /// or when the member is removed.
     pub fn watch(
         &mut self,
         context: &mut Context<'_>,
@@ -276,10 +281,7 @@ impl Coordinator {
         }
     }
 
-    /// Takes a member out.
-    ///
-    /// # Errors
-    /// When it is none.
+    /// Handles `LeaveGroup` for one member.
     pub fn leave(
         &mut self,
         context: &mut Context<'_>,
@@ -291,12 +293,12 @@ impl Coordinator {
             .unwrap_or(Err(ErrorCode::UnknownMemberId))
     }
 
-    /// When [`Self::tick`] is wanted.
+    /// When [`Self::tick`] is due.
     pub fn next_tick(&self) -> Option<Time> {
         self.timers.get_min().map(|(due, _)| *due)
     }
 
-    /// Ends sessions and joins whose time is over.
+    /// Expires sessions and pending joins.
     pub fn tick(&mut self, context: &mut Context<'_>, output: &mut Output) {
         while let Some((due, id)) = self.timers.get_min().cloned() {
             if due > context.now {
@@ -306,28 +308,26 @@ impl Coordinator {
             let Some(group) = self.groups.get_mut(&id) else { continue };
             group.due = None;
             let mut step =
-                Step { group: &id, settings: &self.settings, cluster: &*self.cluster, context, output };
+                GroupStep { group: &id, settings: &self.settings, cluster: &*self.cluster, context, output };
             let before = group.len();
             group.tick(&mut step);
             self.members = self.members + group.len() - before;
             self.schedule(&id, None);
-            self.drop_nothing(&id);
+            self.remove_if_vacant(&id);
         }
     }
 
     /// The state in which a member of a consumer group can resume.
-    pub fn consumer_member(&self, id: &GroupId, member: &MemberId) -> Option<KeptMember> {
+    pub fn consumer_member(&self, id: &GroupId, member: &MemberId) -> Option<MemberResumeState> {
         let member = self.groups.get(id)?.consumer.as_ref()?.members().get(member)?;
-        let partitions = member.holds().map(|(partition, _)| *partition).collect();
-        Some(KeptMember { epoch: member.epoch, partitions })
+        let partitions = member.owned_partitions().map(|(partition, _)| *partition).collect();
+        Some(MemberResumeState { epoch: member.epoch, partitions })
     }
 
-    /// Every group, in short.
-    pub fn list(&self) -> impl Iterator<Item = ListedGroup> {
-        self.groups.iter().map(|(id, group)| ListedGroup::of(id, group))
+    pub fn list(&self) -> impl Iterator<Item = GroupSummary> {
+        self.groups.iter().map(|(id, group)| GroupSummary::of(id, group))
     }
 
-    /// A group with its members.
     pub fn describe(&self, id: &GroupId) -> Option<SeenGroup> {
         Some(SeenGroup::of(self.groups.get(id)?, &*self.cluster, &self.settings))
     }

@@ -7,39 +7,39 @@ use bytes::Bytes;
 use vltava_model::{PartitionIndex, TopicPartition};
 
 use crate::assignors::Assignor;
-use crate::classic::{Classic, Member, Phase};
+use crate::classic::{ClassicGroup, ClassicPhase, Member};
 use crate::cluster::Cluster;
 use crate::consumer::{self, ConsumerGroup};
-use crate::embedded::{self, CONSUMER, Subscription};
+use crate::consumer_protocol::{self, CONSUMER, Subscription};
 use crate::group::Group;
 use crate::ids::{GroupId, InstanceId, MemberId};
 use crate::offsets::OffsetKey;
 use crate::settings::Settings;
 
-/// Where a group is, by Kafka's names.
+/// A group's state, by Kafka's names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GroupState {
     /// It has no members.
     Empty,
-    /// Members join.
+    /// Waiting for the members to join.
     PreparingRebalance,
     /// The leader assigns partitions.
     CompletingRebalance,
     /// Every member has its partitions.
     Stable,
-    /// There is no assignment for its present epoch yet.
+    /// There is no target assignment for the current group epoch yet.
     Assigning,
     /// Members revoke partitions, or wait for others to do so.
     Reconciling,
 }
 
 impl GroupState {
-    pub(crate) fn of(phase: Phase) -> Self {
+    pub(crate) fn of(phase: ClassicPhase) -> Self {
         match phase {
-            Phase::Empty => Self::Empty,
-            Phase::Preparing { .. } => Self::PreparingRebalance,
-            Phase::Completing => Self::CompletingRebalance,
-            Phase::Stable => Self::Stable,
+            ClassicPhase::Empty => Self::Empty,
+            ClassicPhase::Preparing { .. } => Self::PreparingRebalance,
+            ClassicPhase::Completing => Self::CompletingRebalance,
+            ClassicPhase::Stable => Self::Stable,
         }
     }
 }
@@ -50,22 +50,20 @@ impl fmt::Display for GroupState {
     }
 }
 
-/// A group in a list.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ListedGroup {
-    /// Its id.
+pub struct GroupSummary {
     pub id: GroupId,
-    /// As in `consumer`; empty when it only has offsets.
+    /// For example `consumer`; empty for a group that only has offsets.
     pub protocol_type: Arc<str>,
-    /// Where it is.
     pub state: GroupState,
     /// Whether it is a consumer group, not a classic one.
     pub is_consumer: bool,
 }
 
-impl ListedGroup {
+impl GroupSummary {
     pub(crate) fn of(id: &GroupId, group: &Group) -> Self {
-        let (id, is_consumer) = (id.clone(), group.consumer.is_some());
+        let id = id.clone();
+        let is_consumer = group.consumer.is_some();
         match &group.consumer {
             Some(consumer) => {
                 Self { id, protocol_type: CONSUMER.into(), state: consumer.state(), is_consumer }
@@ -80,42 +78,36 @@ impl ListedGroup {
     }
 }
 
-/// A group with its members.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SeenGroup {
-    /// Where it is.
     pub state: GroupState,
-    /// As in `consumer`; empty when it only has offsets.
+    /// For example `consumer`; empty for a group that only has offsets.
     pub protocol_type: Arc<str>,
-    /// How partitions are assigned; empty until that is settled.
+    /// The protocol or assignor; empty until one is chosen.
     pub protocol: Arc<str>,
-    /// Everybody in it.
     pub members: Vec<SeenMember>,
     /// Set for a consumer group.
-    pub epochs: Option<SeenEpochs>,
+    pub epochs: Option<GroupEpochs>,
 }
 
 /// The epochs of a consumer group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SeenEpochs {
+pub struct GroupEpochs {
     /// Rises when members or topics change.
     pub group: i32,
-    /// That of the last assignment.
+    /// The epoch of the target assignment.
     pub assignment: i32,
 }
 
-/// A member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SeenMember {
-    /// Its id.
     pub member: MemberId,
-    /// Of a static member.
+    /// Set for a static member.
     pub instance: Option<InstanceId>,
     /// `client.id`.
     pub client_id: Arc<str>,
-    /// Its address.
     pub client_host: Arc<str>,
-    /// What it said to the leader; empty unless the group is stable.
+    /// Its protocol metadata; empty unless the group is stable.
     pub metadata: Bytes,
     /// Its partitions, in the format of classic consumers; empty in a classic group that is not stable.
     pub assignment: Bytes,
@@ -126,27 +118,26 @@ pub struct SeenMember {
 impl SeenMember {
     /// Its partitions, if it is a consumer; empty unless the group is stable.
     pub fn partitions(&self) -> Vec<OffsetKey> {
-        let named = embedded::read_assignment(&self.assignment).unwrap_or_default().into_iter();
-        let keys = |(topic, partitions): (Arc<str>, Vec<u32>)| {
-            partitions.into_iter().map(move |partition| OffsetKey {
-                topic: topic.clone(),
-                partition: PartitionIndex::new(partition),
-            })
-        };
-        named.flat_map(keys).collect()
+        let named = consumer_protocol::read_assignment(&self.assignment).unwrap_or_default().into_iter();
+        named.flat_map(offset_keys).collect()
     }
 }
 
-/// The rest of the description of a consumer group's member.
+fn offset_keys((topic, partitions): (Arc<str>, Vec<u32>)) -> impl Iterator<Item = OffsetKey> {
+    partitions
+        .into_iter()
+        .map(move |partition| OffsetKey { topic: topic.clone(), partition: PartitionIndex::new(partition) })
+}
+
+/// The part of a description that only members of consumer groups have.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SeenConsumer {
     /// The epoch of the assignment that it follows.
     pub epoch: i32,
-    /// Its rack.
     pub rack: Option<Arc<str>>,
     /// The topics that it subscribes to by name.
     pub topics: Vec<Arc<str>>,
-    /// The regular expression by which it subscribes to others.
+    /// The regular expression that it also subscribes by.
     pub pattern: Option<Arc<str>>,
     /// The partitions that it owns.
     pub assigned: Vec<TopicPartition>,
@@ -158,8 +149,8 @@ pub struct SeenConsumer {
 
 /// The state in which a member can resume.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct KeptMember {
-    /// Its epoch; below 0 for a static member that is away.
+pub struct MemberResumeState {
+    /// Negative for a static member that has left temporarily.
     pub epoch: i32,
     /// The partitions that it owns or has yet to revoke.
     pub partitions: Vec<TopicPartition>,
@@ -173,8 +164,8 @@ impl SeenGroup {
         }
     }
 
-    fn of_classic(group: &Classic) -> Self {
-        let is_stable = group.phase() == Phase::Stable;
+    fn of_classic(group: &ClassicGroup) -> Self {
+        let is_stable = group.phase() == ClassicPhase::Stable;
         let protocol = group.protocol().filter(|_| is_stable).cloned().unwrap_or_default();
         let member = |(id, member): (&MemberId, &Member)| SeenMember {
             member: id.clone(),
@@ -197,19 +188,22 @@ impl SeenGroup {
     fn of_consumer(group: &ConsumerGroup, cluster: &dyn Cluster, settings: &Settings) -> Self {
         let member = |(id, member): (&MemberId, &consumer::Member)| SeenMember {
             member: id.clone(),
-            instance: member.about.instance.clone(),
-            client_id: member.about.client_id.clone(),
-            client_host: member.about.client_host.clone(),
-            metadata: Subscription::write(&group.topics_of(&member.about)),
-            assignment: embedded::write_assignment(&embedded::named(cluster, member.assigned.keys())),
+            instance: member.metadata.instance.clone(),
+            client_id: member.metadata.client_id.clone(),
+            client_host: member.metadata.client_host.clone(),
+            metadata: Subscription::write(&group.topics_of(&member.metadata)),
+            assignment: consumer_protocol::write_assignment(&consumer_protocol::by_topic_name(
+                cluster,
+                member.assigned.keys(),
+            )),
             consumer: Some(SeenConsumer {
                 epoch: member.epoch,
-                rack: member.about.rack.clone(),
-                topics: member.about.topics.clone(),
-                pattern: member.about.pattern.clone(),
+                rack: member.metadata.rack.clone(),
+                topics: member.metadata.topics.clone(),
+                pattern: member.metadata.pattern.clone(),
                 assigned: member.assigned.keys().copied().collect(),
                 target: member.target.iter().copied().collect(),
-                is_classic: member.about.classic.is_some(),
+                is_classic: member.metadata.classic.is_some(),
             }),
         };
         let (epoch, assignment) = group.epochs();
@@ -219,7 +213,7 @@ impl SeenGroup {
             protocol_type: CONSUMER.into(),
             protocol: assignor.to_string().into(),
             members: group.members().iter().map(member).collect(),
-            epochs: Some(SeenEpochs { group: epoch, assignment }),
+            epochs: Some(GroupEpochs { group: epoch, assignment }),
         }
     }
 }

@@ -1,37 +1,37 @@
-//! Regular expressions of clients in RE2's dialect, held against whole names.
+//! Clients' regular expressions in RE2's dialect, matched against whole names.
 
 mod re2;
 
 use regex::bytes::{Regex, RegexBuilder};
 use vltava_model::{ErrorCode, Refusal};
 
-/// The memory that one may take, in bytes.
-const MEMORY: usize = 1 << 20;
-/// The longest one, in bytes: no longer text can be stored in Kafka's formats.
-const LENGTH: usize = i16::MAX as usize;
+/// Memory limit of one compiled expression, in bytes.
+const MAX_MEMORY: usize = 1 << 20;
+/// Length limit in bytes: Kafka's formats can't store longer strings.
+const MAX_LENGTH: usize = i16::MAX as usize;
 
-/// See the module.
 #[derive(Clone, Debug)]
 pub struct Expression(Regex);
 
 impl Expression {
-    /// Reads an expression. Matching takes time in proportion to a name's length, whatever the expression.
+    /// Compiles an expression. Matching takes time linear in the name's length, for any expression.
     ///
     /// # Errors
     /// `INVALID_REGULAR_EXPRESSION`
     pub fn new(text: &str) -> Result<Self, Refusal> {
         let invalid = |why: String| Refusal::new(ErrorCode::InvalidRegularExpression, why);
-        if text.len() > LENGTH {
+        if text.len() > MAX_LENGTH {
             return Err(invalid(format!(
-                "a regular expression of {} bytes, at most {LENGTH} are read",
+                "a regular expression of {} bytes, at most {MAX_LENGTH} are read",
                 text.len()
             )));
         }
         let build = |text: &str| {
-            RegexBuilder::new(text).unicode(false).size_limit(MEMORY).dfa_size_limit(MEMORY).build()
+            RegexBuilder::new(text).unicode(false).size_limit(MAX_MEMORY).dfa_size_limit(MAX_MEMORY).build()
         };
         let text = &re2::translate(text).map_err(|error| invalid(error.to_string()))?;
-        // By itself first: what is written around it must not make a legal one of it. The line's end closes a comment in it.
+        // Compile it alone first: the added anchors must not turn an invalid expression into a valid one. The
+        // newline ends a trailing comment.
         let whole = build(text)
             .and_then(|_| build(&format!("^(?:{text})$")).or_else(|_| build(&format!("^(?:{text}\n)$"))));
         whole.map(Self).map_err(|error| invalid(format!("the regular expression can't be used: {error}")))
@@ -89,8 +89,8 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_read_or_takes_too_much_is_refused() {
-        let long = "x".repeat(LENGTH + 1);
+    fn invalid_or_oversized_expressions_are_rejected() {
+        let long = "x".repeat(MAX_LENGTH + 1);
         for text in ["(", "a)(b", "(a", r"(.*)\1", "((a{1000}){1000}){1000}", &long] {
             let code = Expression::new(text).map(drop).map_err(|refusal| refusal.code);
             assert_eq!(code, Err(ErrorCode::InvalidRegularExpression));

@@ -1,48 +1,47 @@
-//! A group: members and committed offsets. It is a classic group or a consumer group, and changes its type when the first member of the newer
-//! protocol joins or the last one leaves.
+//! A group: members and committed offsets. It is a classic group or a consumer group, and migrates when the
+//! first member of the consumer protocol (KIP-848) joins or the last one leaves.
 
 use std::sync::Arc;
 
 use vltava_model::{ErrorCode, Refusal, Time};
 
-use crate::classic::Classic;
-use crate::consumer::{ConsumerGroup, Sees};
+use crate::classic::ClassicGroup;
+use crate::consumer::{ConsumerGroup, TopicFilter};
+use crate::group_step::GroupStep;
 use crate::ids::GroupId;
 use crate::offsets::{Expiry, Offsets};
-use crate::output::{ConsumerAnswer, Reply, Token};
+use crate::output::{ConsumerHeartbeatResult, Reply, Token};
 use crate::record::{Fact, Record};
 use crate::request::{ConsumerHeartbeat, Heartbeat, Join, Leave, Standing, Sync};
-use crate::step::Step;
 
-/// See the module.
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
-    /// Its members, while `consumer` is not set. A log may have both while it is read.
-    pub classic: Classic,
+    /// Has the members while `consumer` is `None`. During replay both may be set.
+    pub classic: ClassicGroup,
     pub consumer: Option<ConsumerGroup>,
     pub offsets: Offsets,
-    /// When it is looked at again, at the latest.
+    /// The latest time of its next tick.
     pub due: Option<Time>,
 }
 
 impl Group {
     pub fn new() -> Self {
-        Self { classic: Classic::new(), consumer: None, offsets: Offsets::default(), due: None }
+        Self { classic: ClassicGroup::new(), consumer: None, offsets: Offsets::default(), due: None }
     }
 
     /// Replays a record of a consumer group.
     pub fn replay(&mut self, fact: Fact) {
         let consumer = self.consumer.get_or_insert_default();
         consumer.replay(fact);
-        if consumer.is_nothing() {
+        if consumer.is_vacant() {
             self.consumer = None;
         }
     }
 
-    /// Begins to serve what was replayed.
+    /// Starts serving the replayed state.
     pub fn begin(&mut self, now: Time, session_timeout: std::time::Duration) {
-        if self.classic.stored().is_some() {
-            // A group that changes its type is stored anew before it is deleted as what it was.
+        if self.classic.last_record().is_some() {
+            // A migration writes the new type's records before it deletes the old type's.
             self.consumer = None;
         }
         match &mut self.consumer {
@@ -51,35 +50,34 @@ impl Group {
         }
     }
 
-    /// Whether nothing is left of it.
-    pub fn is_nothing(&self) -> bool {
-        self.offsets.is_empty() && self.has_nobody()
+    /// Whether it has no state left.
+    pub fn is_vacant(&self) -> bool {
+        self.offsets.is_empty() && self.has_no_membership()
     }
 
-    /// Whether no members are stored of it, nor any epoch or generation.
-    pub fn has_nobody(&self) -> bool {
-        self.classic.is_nothing()
-            && self.consumer.as_ref().is_none_or(|consumer| consumer.is_nothing() && consumer.is_empty())
+    /// Whether it has no members, epoch or generation.
+    pub fn has_no_membership(&self) -> bool {
+        self.classic.is_vacant()
+            && self.consumer.as_ref().is_none_or(|consumer| consumer.is_vacant() && consumer.is_empty())
     }
 
-    /// Whether it has no members, nor any that are about to join.
+    /// Whether it has no members, pending ones included.
     pub fn is_empty(&self) -> bool {
         self.consumer.as_ref().map_or_else(|| self.classic.is_empty(), ConsumerGroup::is_empty)
     }
 
-    /// How many members it has.
     pub fn len(&self) -> usize {
         self.consumer
             .as_ref()
             .map_or_else(|| self.classic.members().len(), |consumer| consumer.members().len())
     }
 
-    /// When its present phase ends.
+    /// The deadline of its current phase.
     pub fn phase_due(&self) -> Option<Time> {
         self.consumer.as_ref().map_or_else(|| self.classic.phase_due(), ConsumerGroup::due)
     }
 
-    /// When it is to be looked at again. Looks at every member.
+    /// When the next tick is due. Scans all members.
     pub fn next_due(&self) -> Option<Time> {
         self.consumer.as_ref().map_or_else(|| self.classic.next_due(), ConsumerGroup::due)
     }
@@ -97,9 +95,8 @@ impl Group {
         self.consumer.as_ref().map_or_else(|| self.classic.expiry(), ConsumerGroup::expiry)
     }
 
-    /// The records of its members.
-    pub fn stored(&self, id: &GroupId) -> Vec<Record> {
-        let classic = self.classic.stored().map(|stored| (**stored).clone());
+    pub fn membership_records(&self, id: &GroupId) -> Vec<Record> {
+        let classic = self.classic.last_record().map(|stored| (**stored).clone());
         let classic = classic.map(|value| Record::Group { group: id.clone(), value: Some(value) });
         let facts = self.consumer.iter().flat_map(|consumer| consumer.changes(&ConsumerGroup::default()));
         let facts = facts.map(|fact| Record::Consumer { group: id.clone(), fact });
@@ -107,25 +104,28 @@ impl Group {
     }
 
     /// Deletes the records of its members.
-    pub fn forget_members(&mut self, id: &GroupId, records: &mut Vec<Record>) {
+    pub fn delete_membership(&mut self, id: &GroupId, records: &mut Vec<Record>) {
         if let Some(consumer) = self.consumer.take() {
             let facts = ConsumerGroup::default().changes(&consumer);
             records.extend(facts.into_iter().map(|fact| Record::Consumer { group: id.clone(), fact }));
         }
-        if !self.classic.is_nothing() {
+        if !self.classic.is_vacant() {
             records.push(Record::Group { group: id.clone(), value: None });
-            self.classic = Classic::new();
+            self.classic = ClassicGroup::new();
         }
     }
 
-    /// Runs a step that may change a consumer group, and stores the changes. A step that is refused changes nothing.
+    /// Runs a step that may change a consumer group, and emits records for the changes. A step that fails is
+    /// rolled back.
     fn change<T, E>(
         &mut self,
-        step: &mut Step,
-        act: impl FnOnce(&mut Self, &mut Step) -> Result<T, E>,
+        step: &mut GroupStep,
+        action: impl FnOnce(&mut Self, &mut GroupStep) -> Result<T, E>,
     ) -> Result<T, E> {
-        let (before, records, replies) = (self.clone(), step.output.records.len(), step.output.replies.len());
-        let result = act(self, step);
+        let before = self.clone();
+        let records = step.output.records.len();
+        let replies = step.output.replies.len();
+        let result = action(self, step);
         if result.is_err() {
             step.output.records.truncate(records);
             step.output.replies.truncate(replies);
@@ -133,62 +133,62 @@ impl Group {
             return result;
         }
         self.downgrade_if_all_are_classic(step);
-        let nothing = ConsumerGroup::default();
-        let was = before.consumer.as_ref().unwrap_or(&nothing);
+        let empty = ConsumerGroup::default();
+        let previous = before.consumer.as_ref().unwrap_or(&empty);
         if let Some(consumer) = &mut self.consumer {
-            consumer.wake(step, was);
+            consumer.wake(step, previous);
         }
-        let facts = self.consumer.as_ref().unwrap_or(&nothing).changes(was);
+        let facts = self.consumer.as_ref().unwrap_or(&empty).changes(previous);
         let record = |fact| Record::Consumer { group: step.group.clone(), fact };
         step.output.records.extend(facts.into_iter().map(record));
-        // The classic group is deleted last: a log that ends in between still has it whole.
-        if before.classic.stored().is_some() && self.classic.stored().is_none() {
+        // The classic group is deleted last: a log that ends in between still has it intact.
+        if before.classic.last_record().is_some() && self.classic.last_record().is_none() {
             step.output.records.push(Record::Group { group: step.group.clone(), value: None });
         }
         result
     }
 
-    fn downgrade_if_all_are_classic(&mut self, step: &mut Step) {
+    fn downgrade_if_all_are_classic(&mut self, step: &mut GroupStep) {
         if step.settings.consumer.migration.downgrades()
             && let Some(consumer) = &mut self.consumer
-            && consumer.is_classic(step.settings.record_max)
+            && consumer.can_downgrade(step.settings.record_max)
         {
-            self.classic = consumer.downgraded(step);
+            self.classic = consumer.downgrade(step);
             self.consumer = None;
         }
     }
 
-    /// Takes a heartbeat of the newer protocol. The first one makes this a consumer group.
+    /// Handles `ConsumerGroupHeartbeat`. The first one upgrades a classic group.
     pub fn consumer_heartbeat(
         &mut self,
-        step: &mut Step,
-        beat: ConsumerHeartbeat,
-        sees: Sees,
-    ) -> Result<ConsumerAnswer, Refusal> {
+        step: &mut GroupStep,
+        heartbeat: ConsumerHeartbeat,
+        is_visible: TopicFilter,
+    ) -> Result<ConsumerHeartbeatResult, Refusal> {
         self.change(step, |group, step| {
-            if group.consumer.is_none() && beat.standing == Standing::Joining {
-                group.consumer = Some(ConsumerGroup::upgraded(step, &group.classic)?);
-                group.classic = Classic::new();
+            if group.consumer.is_none() && heartbeat.standing == Standing::Joining {
+                group.consumer = Some(ConsumerGroup::upgrade_from(step, &group.classic)?);
+                group.classic = ClassicGroup::new();
             }
             match &mut group.consumer {
-                Some(consumer) => consumer.heartbeat(step, beat, sees),
+                Some(consumer) => consumer.heartbeat(step, heartbeat, is_visible),
                 None => {
-                    let what = format!("the group has no member {} (any more)", beat.member);
-                    Err(Refusal::new(ErrorCode::UnknownMemberId, what))
+                    let message = format!("the group has no member {} (any more)", heartbeat.member);
+                    Err(Refusal::new(ErrorCode::UnknownMemberId, message))
                 }
             }
         })
     }
 
-    /// Answers as soon as the member's next heartbeat would revoke or assign partitions.
-    pub fn watch(&mut self, step: &mut Step, token: Token, member: &crate::MemberId) {
+    /// Replies as soon as the member's next heartbeat would revoke or assign partitions.
+    pub fn watch(&mut self, step: &mut GroupStep, token: Token, member: &crate::MemberId) {
         match &mut self.consumer {
             Some(consumer) => consumer.watch(step, token, member),
             None => step.reply(token, Reply::Changed(Err(ErrorCode::UnknownMemberId))),
         }
     }
 
-    pub fn join(&mut self, step: &mut Step, token: Token, join: Join) {
+    pub fn join(&mut self, step: &mut GroupStep, token: Token, join: Join) {
         if let Some(consumer) = &self.consumer {
             if !consumer.is_empty() {
                 let joined = self.change(step, |group, step| match &mut group.consumer {
@@ -203,15 +203,15 @@ impl Group {
             let (epoch, _) = consumer.epochs();
             let emptied: Result<(), ErrorCode> = self.change(step, |group, step| {
                 group.consumer = None;
-                group.classic = Classic::after(step, epoch);
+                group.classic = ClassicGroup::from_empty_consumer_group(step, epoch);
                 Ok(())
             });
-            debug_assert!(emptied.is_ok(), "nothing in it is refused");
+            debug_assert!(emptied.is_ok(), "the step can't fail");
         }
         self.classic.join(step, token, join);
     }
 
-    pub fn sync(&mut self, step: &mut Step, token: Token, sync: Sync) {
+    pub fn sync(&mut self, step: &mut GroupStep, token: Token, sync: Sync) {
         if self.consumer.is_none() {
             return self.classic.sync(step, token, sync);
         }
@@ -222,14 +222,14 @@ impl Group {
         step.reply(token, Reply::Sync(synced));
     }
 
-    pub fn heartbeat(&mut self, step: &mut Step, heartbeat: &Heartbeat) -> Result<(), ErrorCode> {
+    pub fn heartbeat(&mut self, step: &mut GroupStep, heartbeat: &Heartbeat) -> Result<(), ErrorCode> {
         match &mut self.consumer {
             Some(consumer) => consumer.classic_heartbeat(step, heartbeat),
             None => self.classic.heartbeat(step, heartbeat),
         }
     }
 
-    pub fn leave(&mut self, step: &mut Step, leave: &Leave) -> Result<(), ErrorCode> {
+    pub fn leave(&mut self, step: &mut GroupStep, leave: &Leave) -> Result<(), ErrorCode> {
         if self.consumer.is_none() {
             return self.classic.leave(step, leave);
         }
@@ -240,25 +240,29 @@ impl Group {
     }
 
     /// Handles topics that were created, deleted or given partitions.
-    pub fn topics_changed(&mut self, step: &mut Step, names: &[Arc<str>]) {
-        self.change_surely(step, |consumer, step| consumer.topics_changed(step, names));
+    pub fn topics_changed(&mut self, step: &mut GroupStep, names: &[Arc<str>]) {
+        self.change_infallibly(step, |consumer, step| consumer.topics_changed(step, names));
     }
 
-    /// Does what is due.
-    pub fn tick(&mut self, step: &mut Step) {
+    /// Handles expired timers.
+    pub fn tick(&mut self, step: &mut GroupStep) {
         if self.consumer.is_none() {
             return self.classic.tick(step);
         }
-        self.change_surely(step, ConsumerGroup::tick);
+        self.change_infallibly(step, ConsumerGroup::tick);
     }
 
-    fn change_surely(&mut self, step: &mut Step, act: impl FnOnce(&mut ConsumerGroup, &mut Step)) {
+    fn change_infallibly(
+        &mut self,
+        step: &mut GroupStep,
+        action: impl FnOnce(&mut ConsumerGroup, &mut GroupStep),
+    ) {
         let done: Result<(), ErrorCode> = self.change(step, |group, step| {
             if let Some(consumer) = &mut group.consumer {
-                act(consumer, step);
+                action(consumer, step);
             }
             Ok(())
         });
-        debug_assert!(done.is_ok(), "nothing in it is refused");
+        debug_assert!(done.is_ok(), "the step can't fail");
     }
 }

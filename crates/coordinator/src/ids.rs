@@ -1,16 +1,15 @@
-//! The names that clients give: kinds of text that must not be mixed up.
+//! String ids of clients, as distinct types so that they can't be mixed up.
 
 use std::fmt;
 use std::sync::Arc;
 
-macro_rules! text {
+macro_rules! string_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// The text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -36,22 +35,22 @@ macro_rules! text {
     };
 }
 
-text! {
+string_id! {
     /// `group.id`.
     GroupId
 }
 
-text! {
-    /// A member's id, given out by the coordinator.
+string_id! {
+    /// A member's id.
     MemberId
 }
 
-text! {
+string_id! {
     /// `group.instance.id` of a static member, which keeps its partitions while it restarts.
     InstanceId
 }
 
-text! {
+string_id! {
     /// `transactional.id`: names a producer across its restarts.
     TransactionalId
 }

@@ -8,39 +8,38 @@ use vltava_model::{LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId};
 
 use crate::transactions::Producer;
 
-/// The partition that an offset is about.
+/// A partition, by its topic's name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct OffsetKey {
-    /// The topic's name.
     pub topic: Arc<str>,
-    /// The partition.
     pub partition: PartitionIndex,
 }
 
-/// How far a group has read a partition.
+/// A committed offset.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Committed {
     /// The next offset to read.
     pub offset: Offset,
     /// The leader epoch of the last record read.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The client's own text.
+    /// Opaque to the server.
     pub metadata: Arc<str>,
     /// When it was committed, in milliseconds since 1970.
     pub at_ms: i64,
-    /// When it expires, if the client said so.
+    /// When it expires, if the client set a retention time.
     pub expires_ms: Option<i64>,
-    /// The topic that had the name then.
+    /// The topic's id at the time of the commit.
     pub topic_id: Option<TopicId>,
 }
 
-/// All of a group's.
+/// The committed and pending offsets of a group.
 ///
-/// Of each partition, the last record in the log holds, however late its transaction ends: compaction keeps no other.
+/// For each partition the last record in the log wins, however late its transaction ends: compaction keeps no
+/// other.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Offsets {
     committed: OrdMap<OffsetKey, Committed>,
-    /// Offsets of transactions that have not ended, in the order of the log, behind the committed one.
+    /// Offsets of open transactions, in log order, all after the committed one.
     pending: OrdMap<OffsetKey, Vec<(Producer, Committed)>>,
 }
 
@@ -49,17 +48,15 @@ impl Offsets {
         self.committed.is_empty() && self.pending.is_empty()
     }
 
-    /// Those that hold.
     pub fn committed(&self) -> &OrdMap<OffsetKey, Committed> {
         &self.committed
     }
 
-    /// Those of transactions that have not ended.
     pub fn pending(&self) -> impl Iterator<Item = (&OffsetKey, &(Producer, Committed))> {
         self.pending.iter().flat_map(|(key, pending)| pending.iter().map(move |one| (key, one)))
     }
 
-    /// Those that hold. Where a transaction may yet replace one by a lower offset of the same topic, that one.
+    /// The committed offsets, each replaced by a lower pending offset of the same topic id if there is one.
     pub fn lowest(&self) -> impl Iterator<Item = (&OffsetKey, &Committed)> {
         self.committed.iter().map(move |(key, committed)| {
             let pending = self.pending.get(key).into_iter().flatten().map(|(_, value)| value);
@@ -68,12 +65,12 @@ impl Offsets {
         })
     }
 
-    /// Whether a transaction may yet change it.
+    /// Whether an open transaction may change the offset.
     pub fn is_pending(&self, key: &OffsetKey) -> bool {
         self.pending.contains_key(key)
     }
 
-    /// All partitions that there is anything of.
+    /// All partitions with a committed or pending offset.
     pub fn keys(&self) -> impl Iterator<Item = &OffsetKey> {
         self.committed.keys().chain(self.pending.keys().filter(|key| !self.committed.contains_key(*key)))
     }
@@ -88,7 +85,7 @@ impl Offsets {
         was_pending || before.is_some()
     }
 
-    /// Takes an offset that holds when its producer's transaction is committed.
+    /// Adds an offset that takes effect when its producer's transaction commits.
     pub fn put_pending(&mut self, key: OffsetKey, producer: Producer, value: Committed) {
         let pending = self.pending.entry(key).or_default();
         pending.retain(|(other, _)| other.id != producer.id);
@@ -97,17 +94,17 @@ impl Offsets {
 
     /// Ends a producer's transaction.
     pub fn end(&mut self, producer: ProducerId, commits: bool) {
-        let is_in =
+        let position_in =
             |pending: &[(Producer, Committed)]| pending.iter().position(|(other, _)| other.id == producer);
-        let keys = self.pending.iter().filter(|(_, pending)| is_in(pending).is_some());
+        let keys = self.pending.iter().filter(|(_, pending)| position_in(pending).is_some());
         let keys: Vec<_> = keys.map(|(key, _)| key.clone()).collect();
         for key in keys {
             let Some(pending) = self.pending.get_mut(&key) else { continue };
-            let Some(at) = is_in(pending) else { continue };
-            let (_, value) = pending.remove(at);
+            let Some(position) = position_in(pending) else { continue };
+            let (_, value) = pending.remove(position);
             if commits {
-                // What others wrote before is overwritten, whether they commit it or not.
-                pending.drain(..at);
+                // Earlier pending offsets are superseded, whether their transactions commit or not.
+                pending.drain(..position);
                 self.committed.insert(key.clone(), value);
             }
             if pending.is_empty() {
@@ -117,22 +114,22 @@ impl Offsets {
     }
 }
 
-/// Which offsets of a group may go.
+/// Which offsets of a group may expire.
 pub(crate) enum Expiry {
-    /// None: members read on.
+    /// None: members are consuming.
     Never,
-    /// Those that were committed before, and before the group became empty if it says when.
+    /// All, counted from the commit or from when the group became empty, whichever is later.
     All {
         /// When the last member left, in milliseconds since 1970.
         empty_since_ms: Option<i64>,
     },
-    /// Those of topics that no member subscribes to. It subscribes to these, in alphabetical order.
+    /// Those of topics other than these subscribed ones, which are sorted.
     Unsubscribed(Vec<Arc<str>>),
 }
 
 impl Expiry {
-    /// Whether an offset may go.
-    pub fn covers(&self, key: &OffsetKey, committed: &Committed, now_ms: i64, retention_ms: i64) -> bool {
+    /// Whether an offset has expired.
+    pub fn is_expired(&self, key: &OffsetKey, committed: &Committed, now_ms: i64, retention_ms: i64) -> bool {
         let base = match self {
             Self::Never => return false,
             Self::All { empty_since_ms } => {

@@ -1,4 +1,4 @@
-//! The output of a step: answers, and records to store.
+//! The output of a step: responses, and records to store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,78 +9,70 @@ use vltava_model::{ErrorCode, TopicPartition};
 use crate::ids::{GroupId, InstanceId, MemberId};
 use crate::record::Record;
 
-/// What the caller knows a request by whose answer may come later.
+/// Identifies a request whose response may be delayed.
 pub type Token = u64;
 
-/// The outcome of a step.
 #[derive(Default, Debug)]
 pub struct Output {
     /// To be appended, in this order, all or none.
     pub records: Vec<Record>,
     /// To be sent once the records are on stable storage.
     pub replies: Vec<(Token, Reply)>,
-    /// Groups with partitions that no member is assigned, since a member's record would be larger than the log takes.
-    pub overfull: Vec<GroupId>,
+    /// Groups with unassigned partitions, because a member's record would exceed the log's size limit.
+    pub oversized_groups: Vec<GroupId>,
 }
 
-/// An answer that may have waited for other members.
+/// A response that may have waited for other members.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
     /// To a [`Join`](crate::Join).
     Join(Result<Joined, JoinRefused>),
     /// To a [`Sync`](crate::Sync).
     Sync(Result<Synced, ErrorCode>),
-    /// To a request that waits for a change of a member's assignment: its next heartbeat returns it.
+    /// To a watch request: the member's next heartbeat returns a changed assignment.
     Changed(Result<(), ErrorCode>),
 }
 
-/// The answer to a [`ConsumerHeartbeat`](crate::ConsumerHeartbeat).
+/// The response to a [`ConsumerHeartbeat`](crate::ConsumerHeartbeat).
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ConsumerAnswer {
-    /// Its epoch from now on; `None` for one that has left.
+pub struct ConsumerHeartbeatResult {
+    /// The member's new epoch; `None` if it has left.
     pub epoch: Option<i32>,
-    /// When its next heartbeat is expected.
+    /// The time until its next heartbeat.
     pub interval: Duration,
-    /// Its whole assignment, if it may not know it yet. It revokes all other partitions, and reports that.
+    /// Its full assignment, if it may not know it yet. It revokes all other partitions, and reports that.
     pub assignment: Option<Vec<TopicPartition>>,
 }
 
-/// A member of a new generation.
+/// The response to a successful join.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Joined {
-    /// Its id.
     pub member: MemberId,
-    /// The generation.
     pub generation: i32,
-    /// The group's type.
     pub protocol_type: Arc<str>,
-    /// How partitions are assigned.
     pub protocol: Arc<str>,
-    /// Who assigns them.
     pub leader: MemberId,
-    /// For the leader: everybody.
+    /// All members, in the leader's response only.
     pub members: Vec<JoinedMember>,
-    /// For a leader that came back: the assignment that stands is still right.
+    /// For a static leader that has restarted: the current assignment is still valid.
     pub skip_assignment: bool,
 }
 
-/// What the leader learns of a member.
+/// A member, as listed in the leader's join response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JoinedMember {
-    /// Its id.
     pub member: MemberId,
-    /// Of a static member.
+    /// Set for a static member.
     pub instance: Option<InstanceId>,
-    /// What it says to the member that assigns.
+    /// Its metadata for the chosen protocol.
     pub metadata: Bytes,
 }
 
-/// Not a member of this generation.
+/// The response to a failed join.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JoinRefused {
-    /// Why.
     pub code: ErrorCode,
-    /// The id to join with next, where one was given out.
+    /// The member id to rejoin with, if one was issued.
     pub member: Option<MemberId>,
 }
 
@@ -90,13 +82,10 @@ impl From<ErrorCode> for JoinRefused {
     }
 }
 
-/// A member's assignment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Synced {
-    /// The group's type.
     pub protocol_type: Arc<str>,
-    /// How partitions were assigned.
     pub protocol: Arc<str>,
-    /// As the leader wrote it.
+    /// As the leader encoded it.
     pub assignment: Bytes,
 }

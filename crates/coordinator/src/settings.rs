@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::assignors::Assignor;
 
-/// Limits and waits. The defaults are Kafka's.
+/// Limits and timeouts. The defaults are Kafka's.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// `group.min.session.timeout.ms`.
@@ -19,8 +19,8 @@ pub struct Settings {
     pub metadata_max: usize,
     /// `offsets.retention.minutes`.
     pub offsets_retention: Duration,
-    /// The largest record that the log takes, as [`Record::size`](crate::Record::size) has it. What a request would make larger is for the
-    /// caller to refuse; what the groups do by themselves stays below it.
+    /// The largest record that the log accepts, measured by [`Record::size`](crate::Record::size). The caller
+    /// rejects requests that would exceed it; changes that groups make on their own stay below it.
     pub record_max: usize,
     /// For consumer groups.
     pub consumer: ConsumerSettings,
@@ -48,11 +48,12 @@ pub struct ConsumerSettings {
     pub session_timeout: Duration,
     /// `group.consumer.heartbeat.interval.ms`: the interval when there are many members.
     pub heartbeat_interval: Duration,
-    /// `group.consumer.assignment.interval.ms`: how long an assignment holds at least, so that many changes make one new one.
+    /// `group.consumer.assignment.interval.ms`: the minimum time between assignments, so that many changes
+    /// lead to one.
     pub assignment_interval: Duration,
     /// `group.consumer.max.size`.
     pub members_max: usize,
-    /// `group.consumer.assignors`: the first one serves members that do not choose.
+    /// `group.consumer.assignors`: the first one is the default.
     pub assignors: Vec<Assignor>,
     /// `group.consumer.migration.policy`.
     pub migration: Migration,
@@ -76,7 +77,7 @@ impl Default for ConsumerSettings {
 pub enum Migration {
     /// Never.
     Disabled,
-    /// A classic group, when the first member of the newer protocol joins.
+    /// A classic group, when the first member of the consumer protocol joins.
     Upgrade,
     /// A consumer group, when only classic members are left.
     Downgrade,

@@ -1,4 +1,4 @@
-//! Offsets that somebody waits for do not expire.
+//! Offsets that retention waits for do not expire.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use vltava_coordinator::{Committed, Coordinator, GroupId, OffsetKey, Output, Rec
 use vltava_model::{Offset, PartitionIndex};
 
 #[test]
-fn offsets_that_are_kept_outlive_their_time() {
+fn kept_offsets_do_not_expire() {
     let mut groups = Coordinator::new(Arc::new(Settings::default()));
     let key = |topic: &str| OffsetKey { topic: topic.into(), partition: PartitionIndex::new(0) };
     for (group, topic) in [("billing", "orders"), ("billing", "payments"), ("audit", "orders")] {

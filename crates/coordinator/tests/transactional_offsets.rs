@@ -1,5 +1,5 @@
-//! Offsets that are committed in transactions: they hold when the transaction is committed, also for a coordinator that reads them from a
-//! compacted log.
+//! Transactional offsets: they take effect when the transaction commits, also for a coordinator that loads
+//! them from a compacted log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use vltava_coordinator::transactions::Producer;
 use vltava_coordinator::{
-    Commit, CommitOffset, Committed, Context, Coordinator, GroupId, Guard, OffsetKey, Output, Record,
-    Settings,
+    Commit, CommitOffset, Committed, Context, Coordinator, GroupId, OffsetKey, Output, Record, Settings,
+    VerificationGuard,
 };
 use vltava_model::{ErrorCode, Offset, PartitionIndex, ProducerEpoch, ProducerId, Time};
 
@@ -26,9 +26,8 @@ fn key(partition: u32) -> OffsetKey {
     OffsetKey { topic: "orders".into(), partition: PartitionIndex::new(partition) }
 }
 
-/// What the log has.
 #[derive(Clone, Debug)]
-enum Entry {
+enum LogEntry {
     Record(Record),
     /// An end marker.
     End {
@@ -38,28 +37,29 @@ enum Entry {
 }
 
 /// A coordinator with its log.
-struct Bench {
+struct Fixture {
     groups: Coordinator,
-    log: Vec<Entry>,
+    log: Vec<LogEntry>,
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         Self { groups: Coordinator::new(Arc::new(Settings::default())), log: Vec::new() }
     }
 
-    fn run<T>(&mut self, act: impl FnOnce(&mut Coordinator, &mut Context, &mut Output) -> T) -> T {
-        let (mut output, mut random) = (Output::default(), || 0);
+    fn run<T>(&mut self, action: impl FnOnce(&mut Coordinator, &mut Context, &mut Output) -> T) -> T {
+        let mut output = Output::default();
+        let mut random = || 0;
         let mut context = Context { now: Time::default(), wall_ms: 0, random: &mut random, members: 0 };
-        let result = act(&mut self.groups, &mut context, &mut output);
-        self.log.extend(output.records.into_iter().map(Entry::Record));
+        let result = action(&mut self.groups, &mut context, &mut output);
+        self.log.extend(output.records.into_iter().map(LogEntry::Record));
         result
     }
 
     /// Commits an offset, in a producer's transaction if there is one.
     fn commit(
         &mut self,
-        by: Option<(Producer, Option<Guard>)>,
+        by: Option<(Producer, Option<VerificationGuard>)>,
         partition: u32,
         offset: u64,
     ) -> Result<(), ErrorCode> {
@@ -79,7 +79,7 @@ impl Bench {
         results?.pop().expect("one offset has one result")
     }
 
-    /// Commits an offset after the transaction coordinator was asked, unless that is not necessary.
+    /// Commits a transactional offset, with a guard if the transaction needs verification.
     fn commit_in(&mut self, producer: Producer, partition: u32, offset: u64) {
         let guard = self.groups.guard();
         let committed = match self.commit(Some((producer, None)), partition, offset) {
@@ -89,10 +89,10 @@ impl Bench {
         committed.expect("it is committed");
     }
 
-    /// The log takes a marker.
+    /// Appends and applies an end marker.
     fn end(&mut self, id: u64, commits: bool) {
         let producer = ProducerId::new(id);
-        self.log.push(Entry::End { producer, commits });
+        self.log.push(LogEntry::End { producer, commits });
         self.groups.end_transaction(producer, commits);
     }
 
@@ -101,12 +101,12 @@ impl Bench {
     }
 }
 
-fn replayed(log: &[Entry]) -> Coordinator {
+fn replayed(log: &[LogEntry]) -> Coordinator {
     let mut groups = Coordinator::new(Arc::new(Settings::default()));
     for entry in log {
         match entry {
-            Entry::Record(record) => groups.replay(record.clone()),
-            Entry::End { producer, commits } => groups.end_transaction(*producer, *commits),
+            LogEntry::Record(record) => groups.replay(record.clone()),
+            LogEntry::End { producer, commits } => groups.end_transaction(*producer, *commits),
         }
     }
     groups.begin(Time::new(Duration::from_secs(1)));
@@ -114,124 +114,123 @@ fn replayed(log: &[Entry]) -> Coordinator {
 }
 
 #[test]
-fn offsets_hold_when_their_transaction_is_committed() {
+fn offsets_take_effect_when_their_transaction_commits() {
     for commits in [true, false] {
-        let mut bench = Bench::new();
-        bench.commit(None, 0, 3).expect("nobody reads");
-        bench.commit_in(producer(1, 0), 0, 7);
-        bench.commit_in(producer(1, 0), 1, 8);
-        for moves in [false, true] {
-            if moves {
-                bench.groups = replayed(&bench.log);
+        let mut fixture = Fixture::new();
+        fixture.commit(None, 0, 3).expect("the group is empty");
+        fixture.commit_in(producer(1, 0), 0, 7);
+        fixture.commit_in(producer(1, 0), 1, 8);
+        for fails_over in [false, true] {
+            if fails_over {
+                fixture.groups = replayed(&fixture.log);
             }
-            assert_eq!((bench.offset(0), bench.offset(1)), (Some(3), None));
+            assert_eq!((fixture.offset(0), fixture.offset(1)), (Some(3), None));
             assert!(
-                bench.groups.is_pending(&group(), &key(0)) && !bench.groups.is_pending(&group(), &key(2))
+                fixture.groups.is_pending(&group(), &key(0)) && !fixture.groups.is_pending(&group(), &key(2))
             );
         }
-        bench.end(1, commits);
-        for moves in [false, true] {
-            if moves {
-                bench.groups = replayed(&bench.log);
+        fixture.end(1, commits);
+        for fails_over in [false, true] {
+            if fails_over {
+                fixture.groups = replayed(&fixture.log);
             }
             let expected = if commits { (Some(7), Some(8)) } else { (Some(3), None) };
-            assert_eq!((bench.offset(0), bench.offset(1)), expected);
-            assert!(!bench.groups.is_pending(&group(), &key(0)));
+            assert_eq!((fixture.offset(0), fixture.offset(1)), expected);
+            assert!(!fixture.groups.is_pending(&group(), &key(0)));
         }
     }
 }
 
 #[test]
-fn the_first_offsets_of_a_transaction_need_its_coordinators_word_since_the_last_one_ended() {
-    let mut bench = Bench::new();
-    let early = bench.groups.guard();
-    assert_eq!(bench.commit(Some((producer(1, 0), None)), 0, 5), Err(ErrorCode::InvalidTxnState));
-    bench.commit(Some((producer(1, 0), Some(early))), 0, 7).expect("it has just been asked");
-    bench.commit(Some((producer(1, 0), None)), 1, 7).expect("it has offsets here");
-    assert_eq!(bench.commit(Some((producer(1, 1), None)), 0, 5), Err(ErrorCode::InvalidTxnState));
-    bench.end(1, true);
-    // The transaction coordinator said that it was open, and then it ended.
-    let unsure = Err(ErrorCode::CoordinatorLoadInProgress);
-    assert_eq!(bench.commit(Some((producer(1, 0), Some(early))), 0, 5), unsure);
-    bench.commit(Some((producer(2, 0), Some(early))), 1, 9).expect("that of another one has not");
+fn the_first_offsets_need_a_verification_after_the_previous_transaction_ended() {
+    let mut fixture = Fixture::new();
+    let early = fixture.groups.guard();
+    assert_eq!(fixture.commit(Some((producer(1, 0), None)), 0, 5), Err(ErrorCode::InvalidTxnState));
+    fixture.commit(Some((producer(1, 0), Some(early))), 0, 7).expect("it was just verified");
+    fixture.commit(Some((producer(1, 0), None)), 1, 7).expect("it has offsets here");
+    assert_eq!(fixture.commit(Some((producer(1, 1), None)), 0, 5), Err(ErrorCode::InvalidTxnState));
+    fixture.end(1, true);
+    // The transaction was verified, and then it ended.
+    let retry = Err(ErrorCode::CoordinatorLoadInProgress);
+    assert_eq!(fixture.commit(Some((producer(1, 0), Some(early))), 0, 5), retry);
+    fixture.commit(Some((producer(2, 0), Some(early))), 1, 9).expect("another producer's has not ended");
     for _ in 0..2 {
-        bench.run(|groups, _, output| groups.expire(0, |_, _| false, output));
-        assert_eq!(
-            bench.commit(Some((producer(1, 0), Some(early))), 0, 5),
-            unsure,
-            "also when it is forgotten"
-        );
+        fixture.run(|groups, _, output| groups.expire(0, |_, _| false, output));
+        assert_eq!(fixture.commit(Some((producer(1, 0), Some(early))), 0, 5), retry, "also after pruning");
     }
     // Another coordinator can't know what ended before.
-    bench.groups = replayed(&bench.log);
-    assert_eq!(bench.commit(Some((producer(3, 0), Some(early))), 0, 5), unsure);
+    fixture.groups = replayed(&fixture.log);
+    assert_eq!(fixture.commit(Some((producer(3, 0), Some(early))), 0, 5), retry);
 }
 
 #[test]
-fn retention_may_rely_on_the_lowest_offset_that_can_still_hold() {
-    let mut bench = Bench::new();
-    bench.commit(None, 0, 10).expect("nobody reads");
-    bench.commit_in(producer(1, 0), 0, 7);
-    bench.commit_in(producer(2, 0), 0, 12);
-    bench.commit_in(producer(2, 0), 1, 3);
-    let lowest = |bench: &Bench| {
+fn retention_uses_the_lowest_committed_or_pending_offset() {
+    let mut fixture = Fixture::new();
+    fixture.commit(None, 0, 10).expect("the group is empty");
+    fixture.commit_in(producer(1, 0), 0, 7);
+    fixture.commit_in(producer(2, 0), 0, 12);
+    fixture.commit_in(producer(2, 0), 1, 3);
+    let lowest = |fixture: &Fixture| {
         let id = group();
-        let all = bench.groups.all_lowest(&id).map(|(key, at)| (key.partition.get(), at.offset.get()));
+        let all =
+            fixture.groups.all_lowest_offsets(&id).map(|(key, at)| (key.partition.get(), at.offset.get()));
         all.collect::<Vec<_>>()
     };
-    assert_eq!(lowest(&bench), [(0, 7)], "of partition 1 nothing holds yet");
-    bench.end(1, false);
-    assert_eq!(lowest(&bench), [(0, 10)]);
-    bench.end(2, true);
-    assert_eq!(lowest(&bench), [(0, 12), (1, 3)]);
+    assert_eq!(lowest(&fixture), [(0, 7)], "partition 1 has no committed offset yet");
+    fixture.end(1, false);
+    assert_eq!(lowest(&fixture), [(0, 10)]);
+    fixture.end(2, true);
+    assert_eq!(lowest(&fixture), [(0, 12), (1, 3)]);
 }
 
 #[test]
 fn a_group_with_nothing_but_pending_offsets_does_not_expire() {
-    let mut bench = Bench::new();
-    bench.commit(None, 1, 1).expect("nobody reads");
-    bench.commit_in(producer(1, 0), 0, 7);
-    bench.commit_in(producer(1, 0), 1, 8);
+    let mut fixture = Fixture::new();
+    fixture.commit(None, 1, 1).expect("the group is empty");
+    fixture.commit_in(producer(1, 0), 0, 7);
+    fixture.commit_in(producer(1, 0), 1, 8);
     for _ in 0..3 {
-        bench.run(|groups, _, output| groups.expire(i64::MAX, |_, _| false, output));
+        fixture.run(|groups, _, output| groups.expire(i64::MAX, |_, _| false, output));
     }
-    assert_eq!(bench.offset(1), Some(1), "nor does an offset that a transaction is about to replace");
-    bench.end(1, true);
-    assert_eq!((bench.offset(0), bench.offset(1)), (Some(7), Some(8)));
-    bench.run(|groups, _, output| groups.expire(i64::MAX, |_, _| false, output));
-    assert_eq!(bench.groups.list().count(), 0);
+    assert_eq!(fixture.offset(1), Some(1), "nor does an offset that a transaction is about to replace");
+    fixture.end(1, true);
+    assert_eq!((fixture.offset(0), fixture.offset(1)), (Some(7), Some(8)));
+    fixture.run(|groups, _, output| groups.expire(i64::MAX, |_, _| false, output));
+    assert_eq!(fixture.groups.list().count(), 0);
 }
 
-/// What the log says, read in another way: of each partition, the last record that holds.
-fn expected(log: &[Entry]) -> BTreeMap<OffsetKey, Committed> {
-    let mut held = BTreeMap::new();
+/// A reference model: for each partition, the last committed record.
+fn expected(log: &[LogEntry]) -> BTreeMap<OffsetKey, Committed> {
+    let mut latest = BTreeMap::new();
     for (at, entry) in log.iter().enumerate() {
         match entry {
-            Entry::Record(Record::Offset { key, value, .. }) => _ = held.insert(key.clone(), value.clone()),
-            Entry::Record(Record::PendingOffset { key, producer, value, .. })
+            LogEntry::Record(Record::Offset { key, value, .. }) => {
+                _ = latest.insert(key.clone(), value.clone())
+            }
+            LogEntry::Record(Record::PendingOffset { key, producer, value, .. })
                 if end_of(log, at, *producer) == Some(true) =>
             {
-                held.insert(key.clone(), Some(value.clone()));
+                latest.insert(key.clone(), Some(value.clone()));
             }
             _ => {}
         }
     }
-    held.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+    latest.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }
 
 /// How the transaction of a record ended.
-fn end_of(log: &[Entry], at: usize, by: Producer) -> Option<bool> {
+fn end_of(log: &[LogEntry], at: usize, by: Producer) -> Option<bool> {
     log[at..].iter().find_map(|entry| match entry {
-        Entry::End { producer, commits } if *producer == by.id => Some(*commits),
+        LogEntry::End { producer, commits } if *producer == by.id => Some(*commits),
         _ => None,
     })
 }
 
-/// The log after compaction, which leaves alone what comes behind the first open transaction. A batch that lost records names its producer
-/// no more: what is left of it was committed.
-fn compacted(log: &[Entry], mut loses_producer: impl FnMut() -> bool) -> Vec<Entry> {
-    let is_open = |(at, entry): &(usize, &Entry)| match entry {
-        Entry::Record(Record::PendingOffset { producer, .. }) => end_of(log, *at, *producer).is_none(),
+/// The log after compaction, which stops at the first open transaction. A batch that lost records no longer
+/// names its producer: what remains of it was committed.
+fn compacted(log: &[LogEntry], mut loses_producer: impl FnMut() -> bool) -> Vec<LogEntry> {
+    let is_open = |(at, entry): &(usize, &LogEntry)| match entry {
+        LogEntry::Record(Record::PendingOffset { producer, .. }) => end_of(log, *at, *producer).is_none(),
         _ => false,
     };
     let stable = log.iter().enumerate().find(is_open).map_or(log.len(), |(at, _)| at);
@@ -241,12 +240,14 @@ fn compacted(log: &[Entry], mut loses_producer: impl FnMut() -> bool) -> Vec<Ent
         let mut entry = entry.clone();
         let stays = match &entry {
             _ if at >= stable => true,
-            Entry::Record(Record::Offset { key, .. }) => seen.insert(key.clone()),
-            Entry::Record(Record::PendingOffset { group, key, producer, value }) => {
+            LogEntry::Record(Record::Offset { key, .. }) => seen.insert(key.clone()),
+            LogEntry::Record(Record::PendingOffset { group, key, producer, value }) => {
                 let stays = end_of(log, at, *producer) == Some(true) && seen.insert(key.clone());
                 if stays && loses_producer() {
-                    let (group, key, value) = (group.clone(), key.clone(), Some(value.clone()));
-                    entry = Entry::Record(Record::Offset { group, key, value });
+                    let group = group.clone();
+                    let key = key.clone();
+                    let value = Some(value.clone());
+                    entry = LogEntry::Record(Record::Offset { group, key, value });
                 }
                 stays
             }
@@ -261,35 +262,36 @@ fn compacted(log: &[Entry], mut loses_producer: impl FnMut() -> bool) -> Vec<Ent
 }
 
 #[test]
-fn whatever_the_order_of_commits_and_ends_every_coordinator_has_the_same_offsets() {
+fn any_order_of_commits_and_markers_replays_to_the_same_offsets() {
     for seed in 0..300 {
         let mut random = StdRng::seed_from_u64(seed);
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         let mut epochs = [0_u16; 3];
         for step in 0..60 {
-            let (id, partition) = (random.random_range(0..3_usize), random.random_range(0..3));
+            let id = random.random_range(0..3_usize);
+            let partition = random.random_range(0..3);
             let at = producer(id as u64, epochs[id]);
             match random.random_range(0..10) {
-                0..5 => bench.commit_in(at, partition, step),
-                5..7 => bench.commit(None, partition, step).expect("nobody reads"),
+                0..5 => fixture.commit_in(at, partition, step),
+                5..7 => fixture.commit(None, partition, step).expect("the group is empty"),
                 7 => {
                     let keys = vec![key(partition)];
-                    _ = bench.run(|groups, _, output| groups.delete_offsets(&group(), keys, output));
+                    _ = fixture.run(|groups, _, output| groups.delete_offsets(&group(), keys, output));
                 }
                 _ => {
                     epochs[id] += 1;
-                    bench.end(id as u64, random.random_range(0..2) == 0);
+                    fixture.end(id as u64, random.random_range(0..2) == 0);
                 }
             }
-            let expected = expected(&bench.log);
-            let short = compacted(&bench.log, || random.random_range(0..2) == 0);
-            for groups in [&bench.groups, &replayed(&bench.log), &replayed(&short)] {
+            let expected = expected(&fixture.log);
+            let compacted_log = compacted(&fixture.log, || random.random_range(0..2) == 0);
+            for groups in [&fixture.groups, &replayed(&fixture.log), &replayed(&compacted_log)] {
                 let id = group();
                 let all = groups.all_committed(&id).map(|(key, at)| (key.clone(), at.clone()));
                 let all: BTreeMap<_, _> = all.collect();
-                assert_eq!(all, expected, "seed {seed}, step {step}: {:?}", bench.log);
+                assert_eq!(all, expected, "seed {seed}, step {step}: {:?}", fixture.log);
                 for partition in 0..3 {
-                    let is_pending = bench.groups.is_pending(&group(), &key(partition));
+                    let is_pending = fixture.groups.is_pending(&group(), &key(partition));
                     assert_eq!(
                         groups.is_pending(&group(), &key(partition)),
                         is_pending,
@@ -298,7 +300,7 @@ fn whatever_the_order_of_commits_and_ends_every_coordinator_has_the_same_offsets
                 }
             }
             if random.random_range(0..10) == 0 {
-                bench.log = short;
+                fixture.log = compacted_log;
             }
         }
     }

@@ -1,19 +1,20 @@
-//! Runs the stories in `transcripts/`: what happens to a group, line by line, and below each line what the machine answers and stores.
+//! Runs the scripts in `transcripts/`: what happens to a group, line by line, and below each line what the
+//! state machine responds and stores.
 //!
-//! With `VLTAVA_TRANSCRIPTS=write` the answers are written anew: look at the difference before you keep it.
+//! With `VLTAVA_TRANSCRIPTS=write` the expected output is rewritten: review the diff before you keep it.
 //!
 //! | line | meaning |
 //! |---|---|
 //! | `settings delay=0s max=2 retention=5s` | before anything else: `group.initial.rebalance.delay.ms`, `group.max.size`, `offsets.retention.minutes` |
-//! | `join a [instance=i] [protocols=range,sticky] [type=consumer] [session=10s] [rebalance=60s] [old] [skips] [connection=1] [anew]` | client `a` joins, with its id if it was given one; `old`: it does not know ids that are given out first; `skips`: it knows that a leader need not assign; `anew`: it has forgotten its id |
-//! | `sync a [generation=2] [a=0,1 b=2]` | asks for its assignment, as a leader with everybody's |
+//! | `join a [instance=i] [protocols=range,sticky] [type=consumer] [session=10s] [rebalance=60s] [old] [skips] [connection=1] [anew]` | client `a` joins, with its id if it was given one; `old`: it does not support `MEMBER_ID_REQUIRED`; `skips`: it supports `skip_assignment`; `anew`: it has forgotten its id |
+//! | `sync a [generation=2] [a=0,1 b=2]` | fetches its assignment; a leader supplies all of them |
 //! | `heartbeat a [generation=2]`, `leave a`, `leave instance=i` | |
-//! | `beat a [epoch=2]` | a heartbeat of the newer protocol (KIP-848): the first one joins, `epoch=-1` leaves |
-//! | `commit a orders/0=17 [generation=2]`, `commit - orders/0=17` | as a member, and from outside; `generation=-1`: from outside, with an id; `orders/0=none` forgets it |
+//! | `beat a [epoch=2]` | a heartbeat of the consumer protocol (KIP-848): the first one joins, `epoch=-1` leaves |
+//! | `commit a orders/0=17 [generation=2]`, `commit - orders/0=17` | as a member, and from outside; `generation=-1`: from outside, with an id; `orders/0=none` deletes it |
 //! | `fetch a [generation=2]` | whether it may read the committed offsets |
 //! | `offsets`, `describe`, `delete-offsets orders/0`, `delete-group`, `expire` | |
 //! | `wait 3s` | time passes |
-//! | `restart` | another coordinator takes the group up from what was stored |
+//! | `restart` | another coordinator loads the group from the stored records |
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -28,10 +29,10 @@ use vltava_coordinator::{
 };
 use vltava_model::{Offset, PartitionIndex, Time};
 
-/// What a request asks for, by its `name=value` parts.
+/// A line of a script, with its `name=value` arguments.
 struct Line<'a> {
     verb: &'a str,
-    who: &'a str,
+    client: &'a str,
     parts: Vec<(&'a str, &'a str)>,
 }
 
@@ -40,9 +41,9 @@ impl<'a> Line<'a> {
         let mut words = line.split_whitespace();
         let verb = words.next().expect("a line has words");
         let mut words = words.peekable();
-        let who = words.next_if(|word| !word.contains('=')).unwrap_or_default();
+        let client = words.next_if(|word| !word.contains('=')).unwrap_or_default();
         let parts = words.map(|word| word.split_once('=').unwrap_or((word, ""))).collect();
-        Self { verb, who, parts }
+        Self { verb, client, parts }
     }
 
     fn get(&self, name: &str) -> Option<&'a str> {
@@ -74,23 +75,23 @@ fn key(name: &str) -> Option<OffsetKey> {
 }
 
 /// A coordinator with one group, and its clients.
-struct Bench {
+struct Fixture {
     settings: Arc<Settings>,
     coordinator: Coordinator,
     now: Duration,
     ids: u128,
-    /// Who waits for the answers that may come later.
-    asked: Vec<String>,
+    /// The client of each token.
+    requesters: Vec<String>,
     /// Each client's id.
     members: BTreeMap<String, MemberId>,
     generations: BTreeMap<String, i32>,
     stored: Vec<Record>,
-    said: String,
+    transcript: String,
 }
 
-const WALL: i64 = 1_000_000;
+const WALL_CLOCK_START_MS: i64 = 1_000_000;
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         let settings = Arc::new(Settings::default());
         Self {
@@ -98,81 +99,82 @@ impl Bench {
             settings,
             now: Duration::ZERO,
             ids: 0,
-            asked: Vec::new(),
+            requesters: Vec::new(),
             members: BTreeMap::new(),
             generations: BTreeMap::new(),
             stored: Vec::new(),
-            said: String::new(),
+            transcript: String::new(),
         }
     }
 
-    fn say(&mut self, line: impl std::fmt::Display) {
-        writeln!(self.said, "  {line}").expect("text takes text");
+    fn print(&mut self, line: impl std::fmt::Display) {
+        writeln!(self.transcript, "  {line}").expect("writing to a string can't fail");
     }
 
-    fn ask<T>(&mut self, act: impl FnOnce(&mut Coordinator, &mut Context, &mut Output) -> T) -> T {
-        let (mut output, ids) = (Output::default(), &mut self.ids);
+    fn execute<T>(&mut self, action: impl FnOnce(&mut Coordinator, &mut Context, &mut Output) -> T) -> T {
+        let mut output = Output::default();
+        let ids = &mut self.ids;
         let mut random = || {
             *ids += 1;
             *ids
         };
-        let wall_ms = WALL + i64::try_from(self.now.as_millis()).expect("stories are short");
+        let wall_ms = WALL_CLOCK_START_MS + i64::try_from(self.now.as_millis()).expect("scripts are short");
         let mut context = Context { now: Time::new(self.now), wall_ms, random: &mut random, members: 0 };
-        let result = act(&mut self.coordinator, &mut context, &mut output);
+        let result = action(&mut self.coordinator, &mut context, &mut output);
         for record in output.records {
-            self.say(format_args!("store {}", show_record(&record)));
+            self.print(format_args!("store {}", show_record(&record)));
             self.stored.push(record);
         }
         for (token, reply) in output.replies {
-            self.hear(token, reply);
+            self.on_reply(token, reply);
         }
         result
     }
 
-    fn hear(&mut self, token: Token, reply: Reply) {
-        let who = self.asked[usize::try_from(token).expect("few ask")].clone();
-        let said = match reply {
+    fn on_reply(&mut self, token: Token, reply: Reply) {
+        let client = self.requesters[usize::try_from(token).expect("tokens are small")].clone();
+        let text_line = match reply {
             Reply::Join(Ok(joined)) => {
-                self.members.insert(who.clone(), joined.member.clone());
-                self.generations.insert(who.clone(), joined.generation);
-                let members: Vec<_> = joined.members.iter().map(|member| short(&member.member)).collect();
+                self.members.insert(client.clone(), joined.member.clone());
+                self.generations.insert(client.clone(), joined.generation);
+                let members: Vec<_> = joined.members.iter().map(|member| short_id(&member.member)).collect();
                 let skip = if joined.skip_assignment { ", need not assign" } else { "" };
                 format!(
                     "joined as {}: generation {}, {} {}, leader {}, members [{}]{skip}",
-                    short(&joined.member),
+                    short_id(&joined.member),
                     joined.generation,
                     joined.protocol_type,
                     joined.protocol,
-                    short(&joined.leader),
+                    short_id(&joined.leader),
                     members.join(" "),
                 )
             }
             Reply::Join(Err(refused)) => match refused.member {
                 Some(id) => {
-                    let said = format!("join: {} {}", refused.code, short(&id));
-                    self.members.insert(who.clone(), id);
-                    said
+                    let text_line = format!("join: {} {}", refused.code, short_id(&id));
+                    self.members.insert(client.clone(), id);
+                    text_line
                 }
                 None => format!("join: {}", refused.code),
             },
             Reply::Sync(Ok(synced)) => format!("assigned [{}]", text(&synced.assignment)),
             Reply::Sync(Err(code)) => format!("sync: {code}"),
-            Reply::Changed(_) => panic!("nobody has asked for it"),
+            Reply::Changed(_) => panic!("no script sends a watch request"),
         };
-        self.say(format_args!("{who} {said}"));
+        self.print(format_args!("{client} {text_line}"));
     }
 
-    fn token(&mut self, who: &str) -> Token {
-        self.asked.push(who.to_owned());
-        self.asked.len() as Token - 1
+    fn token(&mut self, client: &str) -> Token {
+        self.requesters.push(client.to_owned());
+        self.requesters.len() as Token - 1
     }
 
-    fn member(&self, who: &str) -> MemberId {
-        self.members.get(who).cloned().unwrap_or_else(|| who.into())
+    fn member(&self, client: &str) -> MemberId {
+        self.members.get(client).cloned().unwrap_or_else(|| client.into())
     }
 
     fn generation(&self, line: &Line) -> i32 {
-        line.number("generation").or_else(|| self.generations.get(line.who).copied()).unwrap_or(0)
+        line.number("generation").or_else(|| self.generations.get(line.client).copied()).unwrap_or(0)
     }
 
     fn run(&mut self, line: &Line) {
@@ -186,12 +188,12 @@ impl Bench {
                 settings.offsets_retention = line.seconds("retention").unwrap_or(settings.offsets_retention);
                 self.coordinator = Coordinator::new(self.settings.clone());
             }
-            "wait" => self.wait(seconds(line.who)),
+            "wait" => self.wait(seconds(line.client)),
             "restart" => self.restart(),
             "join" => {
                 let join = self.join(line, instance);
-                let token = self.token(line.who);
-                self.ask(|groups, context, output| groups.join(context, token, &group, join, output));
+                let token = self.token(line.client);
+                self.execute(|groups, context, output| groups.join(context, token, &group, join, output));
             }
             "sync" => {
                 let known = |name: &str| self.members.get(name).cloned();
@@ -199,32 +201,35 @@ impl Bench {
                     Some((known(name)?, Bytes::copy_from_slice(partitions.as_bytes())))
                 });
                 let sync = Sync {
-                    member: self.member(line.who),
+                    member: self.member(line.client),
                     instance,
                     generation: self.generation(line),
                     protocol_type: None,
                     protocol: line.get("protocol").map(Into::into),
                     assignments: assignments.collect(),
                 };
-                let token = self.token(line.who);
-                self.ask(|groups, context, output| groups.sync(context, token, &group, sync, output));
+                let token = self.token(line.client);
+                self.execute(|groups, context, output| groups.sync(context, token, &group, sync, output));
             }
             "heartbeat" => {
-                let heartbeat =
-                    Heartbeat { member: self.member(line.who), instance, generation: self.generation(line) };
-                let result =
-                    self.ask(|groups, context, output| groups.heartbeat(context, &group, &heartbeat, output));
-                self.say(result.map_or_else(|code| code.to_string(), |()| "ok".to_owned()));
+                let heartbeat = Heartbeat {
+                    member: self.member(line.client),
+                    instance,
+                    generation: self.generation(line),
+                };
+                let result = self
+                    .execute(|groups, context, output| groups.heartbeat(context, &group, &heartbeat, output));
+                self.print(result.map_or_else(|code| code.to_string(), |()| "ok".to_owned()));
             }
             "leave" => {
-                let member = (!line.who.is_empty()).then(|| self.member(line.who));
+                let member = (!line.client.is_empty()).then(|| self.member(line.client));
                 let leave = Leave { member, instance };
                 let result =
-                    self.ask(|groups, context, output| groups.leave(context, &group, &leave, output));
-                self.say(result.map_or_else(|code| code.to_string(), |()| "ok".to_owned()));
+                    self.execute(|groups, context, output| groups.leave(context, &group, &leave, output));
+                self.print(result.map_or_else(|code| code.to_string(), |()| "ok".to_owned()));
             }
             "commit" => {
-                let is_member = line.who != "-";
+                let is_member = line.client != "-";
                 let offset = |(key, value): (OffsetKey, &str)| CommitOffset {
                     key,
                     topic_id: None,
@@ -233,46 +238,46 @@ impl Bench {
                     metadata: line.get("metadata").unwrap_or_default().into(),
                 };
                 let commit = Commit {
-                    member: is_member.then(|| self.member(line.who)),
+                    member: is_member.then(|| self.member(line.client)),
                     instance,
                     generation: is_member.then(|| self.generation(line)),
                     retention: None,
                     offsets: line.partitions().map(offset).collect(),
                 };
                 let result =
-                    self.ask(|groups, context, output| groups.commit(context, &group, commit, output));
-                self.say_each(result);
+                    self.execute(|groups, context, output| groups.commit(context, &group, commit, output));
+                self.print_results(result);
             }
             "fetch" => {
                 let checked =
-                    self.coordinator.check_fetch(&group, &self.member(line.who), self.generation(line));
-                self.say(checked.map_or_else(|code| code.to_string(), |()| "ok".to_owned()));
+                    self.coordinator.check_fetch(&group, &self.member(line.client), self.generation(line));
+                self.print(checked.map_or_else(|code| code.to_string(), |()| "ok".to_owned()));
             }
             "beat" => {
-                let beat = self.beat(line);
-                let answer = self.ask(|groups, context, output| {
-                    groups.consumer_heartbeat(context, &group, beat, &|_| true, output)
+                let heartbeat = self.heartbeat(line);
+                let response = self.execute(|groups, context, output| {
+                    groups.consumer_heartbeat(context, &group, heartbeat, &|_| true, output)
                 });
-                let epoch = answer.map(|answer| answer.epoch);
-                self.generations.extend(epoch.iter().flatten().map(|epoch| (line.who.to_owned(), *epoch)));
-                self.say(match epoch {
+                let epoch = response.map(|response| response.epoch);
+                self.generations.extend(epoch.iter().flatten().map(|epoch| (line.client.to_owned(), *epoch)));
+                self.print(match epoch {
                     Ok(Some(epoch)) => format!("epoch {epoch}"),
                     Ok(None) => "left".to_owned(),
                     Err(refusal) => refusal.code.to_string(),
                 });
             }
             "delete-offsets" => {
-                let keys = std::iter::once(line.who).chain(line.parts.iter().map(|(name, _)| *name));
+                let keys = std::iter::once(line.client).chain(line.parts.iter().map(|(name, _)| *name));
                 let keys = keys.filter_map(key).collect();
-                let result = self.ask(|groups, _, output| groups.delete_offsets(&group, keys, output));
-                self.say_each(result);
+                let result = self.execute(|groups, _, output| groups.delete_offsets(&group, keys, output));
+                self.print_results(result);
             }
             "delete-group" => {
-                let result = self.ask(|groups, _, output| groups.delete_group(&group, output));
-                self.say(result.map_or_else(|code| code.to_string(), |()| "ok".to_owned()));
+                let result = self.execute(|groups, _, output| groups.delete_group(&group, output));
+                self.print(result.map_or_else(|code| code.to_string(), |()| "ok".to_owned()));
             }
             "expire" => {
-                self.ask(|groups, context, output| groups.expire(context.wall_ms, |_, _| false, output))
+                self.execute(|groups, context, output| groups.expire(context.wall_ms, |_, _| false, output))
             }
             "offsets" => {
                 let shown: Vec<_> = self
@@ -280,30 +285,37 @@ impl Bench {
                     .all_committed(&group)
                     .map(|(key, at)| format!("{}/{}={}", key.topic, key.partition, at.offset))
                     .collect();
-                self.say(format_args!("[{}]", shown.join(" ")));
+                self.print(format_args!("[{}]", shown.join(" ")));
             }
             "describe" => match self.coordinator.describe(&group) {
-                None => self.say("no such group"),
-                Some(seen) => {
-                    self.say(format_args!("{} {} {}", seen.state, seen.protocol_type, seen.protocol));
-                    for member in &seen.members {
-                        self.say(format_args!("{} [{}]", short(&member.member), text(&member.assignment)));
+                None => self.print("no such group"),
+                Some(description) => {
+                    self.print(format_args!(
+                        "{} {} {}",
+                        description.state, description.protocol_type, description.protocol
+                    ));
+                    for member in &description.members {
+                        self.print(format_args!(
+                            "{} [{}]",
+                            short_id(&member.member),
+                            text(&member.assignment)
+                        ));
                     }
                 }
             },
-            verb => panic!("nobody knows how to {verb}"),
+            verb => panic!("unknown command: {verb}"),
         }
     }
 
-    fn say_each<E: ToString>(&mut self, result: Result<Vec<Result<(), E>>, E>) {
+    fn print_results<E: ToString>(&mut self, result: Result<Vec<Result<(), E>>, E>) {
         match result {
-            Err(code) => self.say(code.to_string()),
-            Ok(each) => {
-                let each: Vec<_> = each
+            Err(code) => self.print(code.to_string()),
+            Ok(results) => {
+                let results: Vec<_> = results
                     .into_iter()
                     .map(|one| one.map_or_else(|code| code.to_string(), |()| "ok".into()))
                     .collect();
-                self.say(each.join(", "));
+                self.print(results.join(", "));
             }
         }
     }
@@ -315,14 +327,14 @@ impl Bench {
         subscription.extend_from_slice(topic.as_bytes());
         let protocol = |name: &str| Protocol { name: name.into(), metadata: subscription.clone().into() };
         Join {
-            member: if line.get("anew").is_some() { None } else { self.members.get(line.who).cloned() },
+            member: if line.get("anew").is_some() { None } else { self.members.get(line.client).cloned() },
             instance,
             client: Client {
-                id: line.who.into(),
+                id: line.client.into(),
                 host: "/127.0.0.1".into(),
                 connection: line
                     .number("connection")
-                    .unwrap_or_else(|| line.who.bytes().map(u64::from).sum()),
+                    .unwrap_or_else(|| line.client.bytes().map(u64::from).sum()),
             },
             session_timeout,
             rebalance_timeout: Some(line.seconds("rebalance").unwrap_or(Duration::from_secs(60))),
@@ -333,19 +345,20 @@ impl Bench {
         }
     }
 
-    fn beat(&self, line: &Line) -> ConsumerHeartbeat {
-        let standing = match line.number("epoch").or_else(|| self.generations.get(line.who).copied()) {
+    fn heartbeat(&self, line: &Line) -> ConsumerHeartbeat {
+        let member_status = match line.number("epoch").or_else(|| self.generations.get(line.client).copied())
+        {
             None | Some(0) => Standing::Joining,
             Some(-1) => Standing::Leaving,
             Some(epoch) => Standing::Member(epoch),
         };
-        let is_joining = standing == Standing::Joining;
+        let is_joining = member_status == Standing::Joining;
         ConsumerHeartbeat {
-            member: line.who.into(),
-            standing,
+            member: line.client.into(),
+            standing: member_status,
             instance: None,
             rack: None,
-            client: Client { id: line.who.into(), host: "/127.0.0.1".into(), connection: 0 },
+            client: Client { id: line.client.into(), host: "/127.0.0.1".into(), connection: 0 },
             rebalance_timeout: is_joining.then_some(Duration::from_secs(60)),
             topics: is_joining.then(|| vec!["orders".into()]),
             pattern: None,
@@ -358,36 +371,36 @@ impl Bench {
         let until = self.now + time;
         while let Some(due) = self.coordinator.next_tick().filter(|due| due.since_start() <= until) {
             self.now = self.now.max(due.since_start());
-            let before = self.said.len();
-            self.ask(|groups, context, output| groups.tick(context, output));
-            if self.said.len() > before {
+            let before = self.transcript.len();
+            self.execute(|groups, context, output| groups.tick(context, output));
+            if self.transcript.len() > before {
                 let line = format!("  (at {}s)\n", self.now.as_secs_f64());
-                self.said.insert_str(before, &line);
+                self.transcript.insert_str(before, &line);
             }
         }
         self.now = until;
     }
 
     fn restart(&mut self) {
-        let whole = self.coordinator.stored(None, usize::MAX).0;
+        let snapshot = self.coordinator.stored(None, usize::MAX).0;
         self.coordinator = Coordinator::new(self.settings.clone());
         for record in self.stored.clone() {
             self.coordinator.replay(record);
         }
-        // Written anew, it says the same as all records since the beginning.
-        assert_eq!(self.coordinator.stored(None, usize::MAX).0, whole);
+        // A snapshot equals the replay of all records.
+        assert_eq!(self.coordinator.stored(None, usize::MAX).0, snapshot);
         self.coordinator.begin(Time::new(self.now));
     }
 }
 
-/// Without the zeros of the numbers that ids are made of here.
-fn short(id: &MemberId) -> String {
+/// Strips the leading zeros from an id's number.
+fn short_id(id: &MemberId) -> String {
     let (stem, number) = id.as_str().rsplit_once('-').unwrap_or((id.as_str(), ""));
     format!("{stem}-{}", number.trim_start_matches('0'))
 }
 
 fn text(bytes: &Bytes) -> &str {
-    std::str::from_utf8(bytes).expect("stories assign text")
+    std::str::from_utf8(bytes).expect("assignments in scripts are text")
 }
 
 fn show_record(record: &Record) -> String {
@@ -401,7 +414,7 @@ fn show_record(record: &Record) -> String {
             let members: Vec<_> = group
                 .members
                 .iter()
-                .map(|m| format!("{}[{}]", short(&m.member), text(&m.assignment)))
+                .map(|m| format!("{}[{}]", short_id(&m.member), text(&m.assignment)))
                 .collect();
             format!("generation {}: {}", group.generation, members.join(" "))
         }
@@ -410,41 +423,41 @@ fn show_record(record: &Record) -> String {
     }
 }
 
-/// The story as it is now told.
-fn tell(story: &str) -> String {
-    let mut bench = Bench::new();
-    for line in story.lines().filter(|line| !line.starts_with("  ")) {
-        bench.said.push_str(line);
-        bench.said.push('\n');
+/// Runs a script, and returns it with the actual output.
+fn run_script(expected: &str) -> String {
+    let mut fixture = Fixture::new();
+    for line in expected.lines().filter(|line| !line.starts_with("  ")) {
+        fixture.transcript.push_str(line);
+        fixture.transcript.push('\n');
         if !line.is_empty() && !line.starts_with('#') {
-            bench.run(&Line::new(line));
+            fixture.run(&Line::new(line));
         }
     }
-    bench.said
+    fixture.transcript
 }
 
-#[expect(clippy::disallowed_methods, reason = "the machine touches no disk, its stories lie on one")]
+#[expect(clippy::disallowed_methods, reason = "the transcripts are files")]
 #[test]
-fn the_stories_are_told_as_they_were() {
+fn transcripts_match() {
     let bug = std::env::var(vltava_model::seeded::VARIABLE).ok();
-    vltava_model::seeded::plant(bug.as_deref()).expect("a bug that this build holds");
+    vltava_model::seeded::plant(bug.as_deref()).expect("a seeded bug that this build contains");
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/transcripts");
     let writes = std::env::var_os("VLTAVA_TRANSCRIPTS").is_some_and(|mode| mode == "write");
     let mut paths: Vec<_> = std::fs::read_dir(folder)
-        .expect("there are stories")
+        .expect("the transcript folder exists")
         .map(|entry| entry.expect("a file").path())
         .collect();
     paths.sort();
     assert!(!paths.is_empty());
     for path in paths {
-        let story = std::fs::read_to_string(&path).expect("a story is text");
-        let told = tell(&story);
+        let expected = std::fs::read_to_string(&path).expect("a transcript is text");
+        let actual = run_script(&expected);
         if writes {
-            std::fs::write(&path, told).expect("a story can be written");
+            std::fs::write(&path, actual).expect("the transcript is writable");
         } else {
-            let differs = story.lines().zip(told.lines()).position(|(was, is)| was != is);
-            let at = differs.unwrap_or_else(|| story.lines().count().min(told.lines().count()));
-            assert!(told == story, "{}, line {}: now\n{told}", path.display(), at + 1);
+            let differs = expected.lines().zip(actual.lines()).position(|(was, is)| was != is);
+            let at = differs.unwrap_or_else(|| expected.lines().count().min(actual.lines().count()));
+            assert!(actual == expected, "{}, line {}: now\n{actual}", path.display(), at + 1);
         }
     }
 }

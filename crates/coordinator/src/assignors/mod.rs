@@ -1,6 +1,7 @@
 //! The coordinator's assignors: they distribute partitions among the members of a group.
 //!
-//! Both are as sticky as the balance allows, since nobody reads a partition while it moves. Neither considers racks, as in Kafka.
+//! Both are as sticky as the balance allows, since a partition is not consumed while it moves. Neither
+//! considers racks, as in Kafka.
 
 mod range;
 mod uniform;
@@ -11,32 +12,30 @@ use std::fmt;
 use imbl::OrdSet;
 use vltava_model::{PartitionIndex, TopicId, TopicPartition};
 
-/// Partitions of several topics.
 pub(crate) type Partitions = OrdSet<TopicPartition>;
 
-/// An assignor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Assignor {
     /// Each member has the same number of partitions, as far as subscriptions allow.
     Uniform,
-    /// Members have neighbouring partitions, and of topics with the same number of partitions the same ones: for joins.
+    /// Each member gets a contiguous range, and the same range of topics with equal partition counts, for
+    /// joins.
     Range,
 }
 
 impl Assignor {
-    /// Each by its name in configs and requests.
+    /// The names used in configs and requests.
     pub const NAMES: &[(&str, Self)] = &[("uniform", Self::Uniform), ("range", Self::Range)];
 
-    /// The one of that name.
     pub fn named(name: &str) -> Option<Self> {
         Self::NAMES.iter().find(|(known, _)| *known == name).map(|(_, assignor)| *assignor)
     }
 
-    /// Assigns all partitions of subscribed topics. Returns each member's assignment, in their order.
-    pub(crate) fn assign(self, task: &Task) -> Vec<Partitions> {
+    /// Assigns all partitions of the subscribed topics. Returns each member's assignment, in member order.
+    pub(crate) fn assign(self, spec: &AssignmentSpec) -> Vec<Partitions> {
         match self {
-            Self::Uniform => uniform::assign(task),
-            Self::Range => range::assign(task),
+            Self::Uniform => uniform::assign(spec),
+            Self::Range => range::assign(spec),
         }
     }
 }
@@ -50,65 +49,65 @@ impl fmt::Display for Assignor {
 
 /// An assignor's input.
 #[derive(Debug)]
-pub(crate) struct Task {
+pub(crate) struct AssignmentSpec {
     /// Each member's previous assignment.
     pub members: Vec<Partitions>,
-    /// Subscribed topics.
-    pub topics: Vec<ReadTopic>,
-    /// Sets of members with the same topics, by their places in `members`, in ascending order.
-    pub audiences: Vec<Vec<usize>>,
+    pub topics: Vec<SubscribedTopic>,
+    /// Distinct sets of subscribers, as ascending indexes into `members`.
+    pub subscriber_sets: Vec<Vec<usize>>,
 }
 
-/// A topic and the members that read it.
+/// A topic with at least one subscriber.
 #[derive(Debug)]
-pub(crate) struct ReadTopic {
+pub(crate) struct SubscribedTopic {
     pub id: TopicId,
     pub partitions: u32,
-    /// The place of its members among the audiences: thousands of topics often have the same one.
-    pub audience: usize,
+    /// Index into `subscriber_sets`: thousands of topics often share one set.
+    pub subscriber_set: usize,
 }
 
-impl Task {
+impl AssignmentSpec {
     /// The members that subscribe to a topic.
-    fn readers(&self, topic: usize) -> &[usize] {
-        &self.audiences[self.topics[topic].audience]
+    fn subscribers(&self, topic: usize) -> &[usize] {
+        &self.subscriber_sets[self.topics[topic].subscriber_set]
     }
 }
 
-/// An assignment in the making: the owner of each partition, by topic.
-struct Plan<'a> {
-    task: &'a Task,
+/// An assignment under construction: the owner of each partition, by topic.
+struct AssignmentBuilder<'a> {
+    spec: &'a AssignmentSpec,
     owners: Vec<Vec<Option<usize>>>,
     /// How many partitions each member has.
     loads: Vec<usize>,
 }
 
-impl<'a> Plan<'a> {
-    /// Without owners.
-    fn new(task: &'a Task) -> Self {
-        let owners = task.topics.iter().map(|topic| vec![None; topic.partitions as usize]).collect();
-        Self { task, owners, loads: vec![0; task.members.len()] }
+impl<'a> AssignmentBuilder<'a> {
+    /// Starts with all partitions unassigned.
+    fn new(spec: &'a AssignmentSpec) -> Self {
+        let owners = spec.topics.iter().map(|topic| vec![None; topic.partitions as usize]).collect();
+        Self { spec, owners, loads: vec![0; spec.members.len()] }
     }
 
-    /// Each member keeps its partitions of topics that it still subscribes to.
-    fn keep(task: &'a Task) -> Self {
-        let mut plan = Self::new(task);
-        let places: BTreeMap<TopicId, usize> =
-            task.topics.iter().enumerate().map(|(at, topic)| (topic.id, at)).collect();
-        for (member, had) in task.members.iter().enumerate() {
-            for partition in had {
-                let Some(at) = places.get(&partition.topic).copied() else { continue };
+    /// Starts from the previous assignment: each member keeps its partitions of topics that it still
+    /// subscribes to.
+    fn from_previous(spec: &'a AssignmentSpec) -> Self {
+        let mut builder = Self::new(spec);
+        let topic_indexes: BTreeMap<TopicId, usize> =
+            spec.topics.iter().enumerate().map(|(at, topic)| (topic.id, at)).collect();
+        for (member, previous) in spec.members.iter().enumerate() {
+            for partition in previous {
+                let Some(at) = topic_indexes.get(&partition.topic).copied() else { continue };
                 let index = partition.partition.get() as usize;
-                let is_free = plan.owners[at].get(index).is_some_and(Option::is_none);
-                if is_free && task.readers(at).binary_search(&member).is_ok() {
-                    plan.give((at, index), member);
+                let is_free = builder.owners[at].get(index).is_some_and(Option::is_none);
+                if is_free && spec.subscribers(at).binary_search(&member).is_ok() {
+                    builder.set_owner((at, index), member);
                 }
             }
         }
-        plan
+        builder
     }
 
-    fn give(&mut self, (topic, partition): (usize, usize), member: usize) {
+    fn set_owner(&mut self, (topic, partition): (usize, usize), member: usize) {
         self.loads[member] += 1;
         if let Some(before) = self.owners[topic][partition].replace(member) {
             self.loads[before] -= 1;
@@ -116,8 +115,8 @@ impl<'a> Plan<'a> {
     }
 
     fn into_partitions(self) -> Vec<Partitions> {
-        let mut all = vec![Vec::new(); self.task.members.len()];
-        for (topic, owners) in self.task.topics.iter().zip(self.owners) {
+        let mut all = vec![Vec::new(); self.spec.members.len()];
+        for (topic, owners) in self.spec.topics.iter().zip(self.owners) {
             for (index, owner) in owners.into_iter().enumerate() {
                 if let Some(owner) = owner {
                     all[owner].push(TopicPartition::new(topic.id, PartitionIndex::new(index as u32)));
@@ -135,16 +134,16 @@ mod tests {
 
     use super::*;
 
-    fn task(members: usize, topics: &[(u32, &[usize])]) -> Task {
-        let topic = |(at, (partitions, _)): (usize, &(u32, &[usize]))| ReadTopic {
+    fn spec(members: usize, topics: &[(u32, &[usize])]) -> AssignmentSpec {
+        let topic = |(at, (partitions, _)): (usize, &(u32, &[usize]))| SubscribedTopic {
             id: TopicId::new(at as u128 + 1),
             partitions: *partitions,
-            audience: at,
+            subscriber_set: at,
         };
-        Task {
+        AssignmentSpec {
             members: vec![Partitions::new(); members],
             topics: topics.iter().enumerate().map(topic).collect(),
-            audiences: topics.iter().map(|(_, readers)| readers.to_vec()).collect(),
+            subscriber_sets: topics.iter().map(|(_, subscribers)| subscribers.to_vec()).collect(),
         }
     }
 
@@ -153,101 +152,106 @@ mod tests {
     }
 
     fn indexes(assigned: &Partitions, topic: u128) -> Vec<u32> {
-        let of = assigned.iter().filter(|partition| partition.topic == TopicId::new(topic));
-        of.map(|partition| partition.partition.get()).collect()
+        let of_topic = assigned.iter().filter(|partition| partition.topic == TopicId::new(topic));
+        of_topic.map(|partition| partition.partition.get()).collect()
     }
 
     #[test]
-    fn uniform_gives_everybody_the_same_number_and_moves_no_more_than_it_must() {
-        let mut task = task(3, &[(4, &[0, 1, 2]), (3, &[0, 1, 2])]);
-        let first = Assignor::Uniform.assign(&task);
+    fn uniform_balances_members_with_minimal_movement() {
+        let mut spec = spec(3, &[(4, &[0, 1, 2]), (3, &[0, 1, 2])]);
+        let first = Assignor::Uniform.assign(&spec);
         let mut sizes = counts(&first);
         sizes.sort_unstable();
         assert_eq!(sizes, [2, 2, 3]);
-        // One more comes: it gets one partition, and nothing else moves.
-        task.members = first.iter().cloned().chain([Partitions::new()]).collect();
-        task.audiences.iter_mut().for_each(|readers| readers.push(3));
-        let second = Assignor::Uniform.assign(&task);
+        // A new member gets one partition, and nothing else moves.
+        spec.members = first.iter().cloned().chain([Partitions::new()]).collect();
+        spec.subscriber_sets.iter_mut().for_each(|subscribers| subscribers.push(3));
+        let second = Assignor::Uniform.assign(&spec);
         assert_eq!(second[3].len(), 1);
         assert!((0..3).all(|at| second[at].is_subset(&first[at])));
     }
 
     #[test]
-    fn uniform_evens_out_what_subscriptions_allow() {
+    fn uniform_balances_as_far_as_subscriptions_allow() {
         // The first member reads one topic, the second both.
-        let assigned = Assignor::Uniform.assign(&task(2, &[(4, &[0, 1]), (4, &[1])]));
+        let assigned = Assignor::Uniform.assign(&spec(2, &[(4, &[0, 1]), (4, &[1])]));
         assert_eq!(counts(&assigned), [4, 4]);
         assert_eq!(indexes(&assigned[0], 1), [0, 1, 2, 3]);
     }
 
     #[test]
-    fn range_gives_neighbours_and_the_same_ones_of_like_topics() {
-        let mut task = task(2, &[(5, &[0, 1]), (5, &[0, 1]), (1, &[1])]);
-        let assigned = Assignor::Range.assign(&task);
+    fn range_assigns_contiguous_ranges_and_copartitions_topics() {
+        let mut spec = spec(2, &[(5, &[0, 1]), (5, &[0, 1]), (1, &[1])]);
+        let assigned = Assignor::Range.assign(&spec);
         assert_eq!(indexes(&assigned[0], 1), [0, 1, 2]);
         assert_eq!(indexes(&assigned[1], 1), [3, 4]);
         assert!((0..2).all(|at| indexes(&assigned[at], 1) == indexes(&assigned[at], 2)));
-        // A member that comes later takes the end, wherever its id stands.
-        task.members = [Partitions::new()].into_iter().chain(assigned).collect();
-        task.audiences.iter_mut().for_each(|readers| *readers = vec![0, 1, 2]);
-        let assigned = Assignor::Range.assign(&task);
+        // A new member gets the last range, however its id sorts.
+        spec.members = [Partitions::new()].into_iter().chain(assigned).collect();
+        spec.subscriber_sets.iter_mut().for_each(|subscribers| *subscribers = vec![0, 1, 2]);
+        let assigned = Assignor::Range.assign(&spec);
         assert_eq!([0, 1, 2].map(|at| indexes(&assigned[at], 1)), [vec![4], vec![0, 1], vec![2, 3]]);
     }
 
     #[test]
-    fn every_partition_has_one_reader_whatever_the_members_had() {
+    fn every_partition_has_one_owner_after_any_previous_assignment() {
         for seed in 0..500 {
             let mut random = StdRng::seed_from_u64(seed);
             let members = random.random_range(0..8);
-            let (mut topics, mut audiences) = (Vec::new(), Vec::new());
+            let mut topics = Vec::new();
+            let mut subscriber_sets = Vec::new();
             for id in 0..random.random_range(0..6_u32) {
-                let readers: Vec<usize> = (0..members).filter(|_| random.random_range(0..3) > 0).collect();
-                if !readers.is_empty() {
-                    topics.push(ReadTopic {
+                let subscribers: Vec<usize> =
+                    (0..members).filter(|_| random.random_range(0..3) > 0).collect();
+                if !subscribers.is_empty() {
+                    topics.push(SubscribedTopic {
                         id: TopicId::new(id.into()),
                         partitions: random.random_range(0..9),
-                        audience: audiences.len(),
+                        subscriber_set: subscriber_sets.len(),
                     });
-                    audiences.push(readers);
+                    subscriber_sets.push(subscribers);
                 }
             }
-            let had = (0..members).map(|_| {
+            let previous = (0..members).map(|_| {
                 let any = |_| {
                     let index = PartitionIndex::new(random.random_range(0..10));
                     TopicPartition::new(TopicId::new(random.random_range(0..7)), index)
                 };
                 (0..5).map(any).collect()
             });
-            let task = Task { members: had.collect(), topics, audiences };
+            let spec = AssignmentSpec { members: previous.collect(), topics, subscriber_sets };
             for (name, assignor) in Assignor::NAMES {
-                let assigned = assignor.assign(&task);
+                let assigned = assignor.assign(&spec);
                 assert_eq!(assigned.len(), members);
-                for topic in &task.topics {
+                for topic in &spec.topics {
                     let mut all = Vec::new();
                     for (at, partitions) in assigned.iter().enumerate() {
-                        let of = partitions
+                        let of_topic = partitions
                             .iter()
                             .filter(|partition| partition.topic == topic.id)
                             .collect::<Vec<_>>();
                         assert!(
-                            of.is_empty() || task.audiences[topic.audience].contains(&at),
+                            of_topic.is_empty() || spec.subscriber_sets[topic.subscriber_set].contains(&at),
                             "{name}, seed {seed}"
                         );
-                        all.extend(of.into_iter().map(|partition| partition.partition.get()));
+                        all.extend(of_topic.into_iter().map(|partition| partition.partition.get()));
                     }
                     all.sort_unstable();
                     assert_eq!(all, (0..topic.partitions).collect::<Vec<_>>(), "{name}, seed {seed}");
                 }
-                // What balance a single move could improve is there.
+                // No single move could improve the balance.
                 if *assignor == Assignor::Uniform {
-                    for topic in &task.topics {
-                        let of = |at: &&usize| assigned[**at].iter().any(|it| it.topic == topic.id);
-                        let most = task.audiences[topic.audience]
+                    for topic in &spec.topics {
+                        let of_topic = |at: &&usize| assigned[**at].iter().any(|it| it.topic == topic.id);
+                        let most = spec.subscriber_sets[topic.subscriber_set]
                             .iter()
-                            .filter(of)
+                            .filter(of_topic)
                             .map(|at| assigned[*at].len())
                             .max();
-                        let least = task.audiences[topic.audience].iter().map(|at| assigned[*at].len()).min();
+                        let least = spec.subscriber_sets[topic.subscriber_set]
+                            .iter()
+                            .map(|at| assigned[*at].len())
+                            .min();
                         assert!(
                             most.unwrap_or(0) <= least.unwrap_or(0) + 1,
                             "seed {seed}: {:?}",

@@ -1,4 +1,4 @@
-//! Joining, and when it starts a rebalance.
+//! `JoinGroup`, and when it triggers a rebalance.
 
 use std::time::Duration;
 
@@ -6,36 +6,36 @@ use bytes::Bytes;
 use vltava_model::ErrorCode;
 use vltava_model::seeded::{SeededBug, seeded};
 
-use super::{Classic, Member, Pending, Phase};
+use super::{ClassicGroup, ClassicPhase, Member, PendingMember};
+use crate::group_step::GroupStep;
 use crate::ids::{InstanceId, MemberId};
 use crate::output::{JoinRefused, Joined, JoinedMember, Reply, Token};
 use crate::request::{Join, Protocol};
-use crate::step::Step;
 
-/// How long the join of a member that does not know its id yet may wait. It sends no heartbeats meanwhile, and comes back as another one
-/// when its connection breaks.
-const NEW_MEMBER_WAITS: Duration = Duration::from_secs(5 * 60);
+/// How long the join of a member that does not know its id yet may wait. It sends no heartbeats meanwhile,
+/// and rejoins under another id if its connection breaks.
+const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-impl Classic {
-    /// Takes a request to join; answers now, or when the others have joined.
-    pub fn join(&mut self, step: &mut Step, token: Token, join: Join) {
+impl ClassicGroup {
+    /// Handles `JoinGroup`. The response may be delayed until the other members have joined.
+    pub fn join(&mut self, step: &mut GroupStep, token: Token, join: Join) {
         if let Err(refused) = self.try_join(step, token, join) {
             step.reply(token, Reply::Join(Err(refused)));
         }
         self.complete_if_all_joined(step);
     }
 
-    fn try_join(&mut self, step: &mut Step, token: Token, join: Join) -> Result<(), JoinRefused> {
+    fn try_join(&mut self, step: &mut GroupStep, token: Token, join: Join) -> Result<(), JoinRefused> {
         let refuse = |code| Err(JoinRefused { code, member: join.member.clone() });
         if join.session_timeout < step.settings.session_min
             || join.session_timeout > step.settings.session_max
         {
             return refuse(ErrorCode::InvalidSessionTimeout);
         }
-        if !self.has_room(step.settings.members_max, join.member.as_ref()) {
+        if !self.has_capacity(step.settings.members_max, join.member.as_ref()) {
             if let Some(id) = &join.member {
                 self.pending.remove(id);
-                self.take(step, id, ErrorCode::GroupMaxSizeReached);
+                self.remove_member(step, id, ErrorCode::GroupMaxSizeReached);
             }
             return Err(ErrorCode::GroupMaxSizeReached.into());
         }
@@ -50,23 +50,24 @@ impl Classic {
         if let Err(code) = self.check_member(&id, join.instance.as_ref()) {
             return refuse(code);
         }
-        self.join_again(step, token, id, join);
+        self.rejoin(step, token, id, join);
         Ok(())
     }
 
-    /// Whether one more fits in. Who is a member keeps the place, but when more rejoin than may be: then the first ones do.
-    fn has_room(&self, max: usize, id: Option<&MemberId>) -> bool {
+    /// Whether the group has room for this member. Existing members keep their place, unless more rejoin than
+    /// the limit allows: then the first ones win.
+    fn has_capacity(&self, max: usize, id: Option<&MemberId>) -> bool {
         let member = id.and_then(|id| self.members.get(id));
         match self.phase {
-            Phase::Empty => true,
-            Phase::Preparing { .. } => {
+            ClassicPhase::Empty => true,
+            ClassicPhase::Preparing { .. } => {
                 member.is_some_and(|member| member.joining.is_some()) || self.joining < max
             }
-            Phase::Completing | Phase::Stable => member.is_some() || self.members.len() < max,
+            ClassicPhase::Completing | ClassicPhase::Stable => member.is_some() || self.members.len() < max,
         }
     }
 
-    /// Whether the member has the group's type, and a protocol that all others know.
+    /// Whether the member has the group's protocol type, and a protocol that all other members support.
     fn supports(&self, join: &Join) -> bool {
         if join.protocol_type.is_empty() || join.protocols.is_empty() {
             return false;
@@ -74,12 +75,13 @@ impl Classic {
         if self.members.is_empty() {
             return true;
         }
-        let is_known_by_all =
-            |protocol: &Protocol| self.known_by.get(&protocol.name) == Some(&self.members.len());
-        self.protocol_type.as_ref() == Some(&join.protocol_type) && join.protocols.iter().any(is_known_by_all)
+        let is_supported_by_all =
+            |protocol: &Protocol| self.protocol_support.get(&protocol.name) == Some(&self.members.len());
+        self.protocol_type.as_ref() == Some(&join.protocol_type)
+            && join.protocols.iter().any(is_supported_by_all)
     }
 
-    fn join_new(&mut self, step: &mut Step, token: Token, join: Join) -> Result<(), JoinRefused> {
+    fn join_new(&mut self, step: &mut GroupStep, token: Token, join: Join) -> Result<(), JoinRefused> {
         let stem = join.instance.as_ref().map_or(&*join.client.id, InstanceId::as_str);
         let id = MemberId::from(format!("{stem}-{:032x}", (step.context.random)()));
         if let Some(instance) = join.instance.clone() {
@@ -93,9 +95,11 @@ impl Classic {
             self.admit(step, token, id, join);
             return Ok(());
         }
-        // A client that asks twice has lost the first answer: that id would hold up the group until it expires.
-        let (connection, client_id) = (join.client.connection, join.client.id.clone());
-        let is_same = |pending: &Pending| {
+        // A second request from the same client means that the first response was lost. That id would block
+        // the rebalance until it expires.
+        let connection = join.client.connection;
+        let client_id = join.client.id.clone();
+        let is_same = |pending: &PendingMember| {
             pending.connection == connection
                 && pending.client_id == client_id
                 && !seeded(SeededBug::WaitsForLostIds)
@@ -106,14 +110,14 @@ impl Classic {
             self.pending.remove(&id);
         }
         let expires = step.context.now.after(join.session_timeout);
-        self.pending.insert(id.clone(), Pending { connection, client_id, expires });
+        self.pending.insert(id.clone(), PendingMember { connection, client_id, expires });
         Err(JoinRefused { code: ErrorCode::MemberIdRequired, member: Some(id) })
     }
 
-    /// Makes it a member of the next generation.
-    fn admit(&mut self, step: &mut Step, token: Token, id: MemberId, join: Join) {
-        if let Phase::Preparing { gathering: Some(gathering), .. } = &mut self.phase {
-            gathering.has_newcomer = true;
+    /// Adds a member for the next generation.
+    fn admit(&mut self, step: &mut GroupStep, token: Token, id: MemberId, join: Join) {
+        if let ClassicPhase::Preparing { initial_delay: Some(initial_delay), .. } = &mut self.phase {
+            initial_delay.has_new_member = true;
         }
         if self.members.is_empty() {
             self.protocol_type = Some(join.protocol_type.clone());
@@ -130,90 +134,94 @@ impl Classic {
             has_synced: false,
             is_new: true,
             generation: None,
-            expires: step.context.now.after(NEW_MEMBER_WAITS),
+            expires: step.context.now.after(NEW_MEMBER_JOIN_TIMEOUT),
         };
         self.add(id, member);
         self.rebalance(step);
     }
 
-    /// A member that is known asks again: because the group rebalances, because something changed, or because an answer was lost.
-    fn join_again(&mut self, step: &mut Step, token: Token, id: MemberId, join: Join) {
+    /// Handles a join of a known member: the group is rebalancing, the member's metadata changed, or a
+    /// response was lost.
+    fn rejoin(&mut self, step: &mut GroupStep, token: Token, id: MemberId, join: Join) {
         let member = &self.members[&id];
         let is_same = *member.protocols == *join.protocols;
-        let leads = self.leader.as_ref() == Some(&id);
-        let stands = match self.phase {
-            Phase::Completing => is_same,
-            // The leader asks for a new assignment by joining: it has seen something that the others have not.
-            Phase::Stable => is_same && !leads,
-            Phase::Empty | Phase::Preparing { .. } => false,
+        let is_leader = self.leader.as_ref() == Some(&id);
+        let is_generation_valid = match self.phase {
+            ClassicPhase::Completing => is_same,
+            // The leader requests a new assignment by rejoining: it has seen a change that the others have
+            // not.
+            ClassicPhase::Stable => is_same && !is_leader,
+            ClassicPhase::Empty | ClassicPhase::Preparing { .. } => false,
         };
-        if stands {
-            let joined = self.joined(&id, false);
+        if is_generation_valid {
+            let joined = self.join_result(&id, false);
             return step.reply(token, Reply::Join(Ok(joined)));
         }
         self.update(step, token, &id, join);
         self.rebalance(step);
     }
 
-    /// A static member has started anew: it takes the place of the one before, with its partitions.
-    fn replace(&mut self, step: &mut Step, token: Token, old: &MemberId, id: MemberId, join: Join) {
-        let led = self.leader.as_ref() == Some(old);
-        let was_chosen = self.protocol.clone();
-        let Some(member) = self.take(step, old, ErrorCode::FencedInstanceId) else { return };
+    /// A static member has restarted: it replaces its previous incarnation and keeps the partitions.
+    fn replace(&mut self, step: &mut GroupStep, token: Token, old: &MemberId, id: MemberId, join: Join) {
+        let was_leader = self.leader.as_ref() == Some(old);
+        let previous_protocol = self.protocol.clone();
+        let Some(member) = self.remove_member(step, old, ErrorCode::FencedInstanceId) else { return };
         self.add(id.clone(), Member { is_new: true, ..member });
-        if led {
+        if was_leader {
             self.leader = Some(id.clone());
         }
         let knows_skip = join.knows_skip;
         self.update(step, token, &id, join);
-        let assigns = self.phase != Phase::Stable && !seeded(SeededBug::ReturnsWhileLeaderAssigns);
-        if assigns || self.choose_protocol() != was_chosen {
-            // While the leader assigns, it assigns to the id before, so that this one would get nothing.
+        let is_rebalancing =
+            self.phase != ClassicPhase::Stable && !seeded(SeededBug::ReturnsWhileLeaderAssigns);
+        if is_rebalancing || self.choose_protocol() != previous_protocol {
+            // An assignment in progress names the old id, so the new id would get no partitions.
             return self.rebalance(step);
         }
         self.joining -= 1;
         if let Some(member) = self.members.get_mut(&id) {
             member.joining = None;
             member.is_new = false;
-            member.heard(step.context.now);
+            member.renew_session(step.context.now);
         }
         self.store(step);
-        let mut joined = self.joined(&id, led && knows_skip);
-        if led && !knows_skip {
-            // It would assign anew if it knew that it leads, while nobody else joins.
+        let mut joined = self.join_result(&id, was_leader && knows_skip);
+        if was_leader && !knows_skip {
+            // If it knew that it is the leader, it would compute a new assignment although no other member
+            // rejoins.
             joined.leader = old.clone();
             joined.members.clear();
         }
         step.reply(token, Reply::Join(Ok(joined)));
     }
 
-    fn update(&mut self, step: &mut Step, token: Token, id: &MemberId, join: Join) {
+    fn update(&mut self, step: &mut GroupStep, token: Token, id: &MemberId, join: Join) {
         let Some(member) = self.members.get_mut(id) else { return };
         let before = std::mem::replace(&mut member.protocols, join.protocols.into());
         let now = member.protocols.clone();
         member.client = join.client;
         member.session_timeout = join.session_timeout;
         member.rebalance_timeout = join.rebalance_timeout.unwrap_or(join.session_timeout);
-        member.heard(step.context.now);
+        member.renew_session(step.context.now);
         match member.joining.replace(token) {
-            // The client has given the first request up, but may still read its answer.
+            // The client has abandoned the first request, but may still read its response.
             Some(first) => step.reply(first, Reply::Join(Err(ErrorCode::RebalanceInProgress.into()))),
             None => self.joining += 1,
         }
-        self.count(&before, false);
-        self.count(&now, true);
+        self.count_protocols(&before, false);
+        self.count_protocols(&now, true);
     }
 
-    /// What a member learns of the generation.
-    pub(super) fn joined(&self, id: &MemberId, skip_assignment: bool) -> Joined {
+    /// The join response for a member in the current generation.
+    pub(super) fn join_result(&self, id: &MemberId, skip_assignment: bool) -> Joined {
         let leader = self.leader.clone().unwrap_or_else(|| id.clone());
         let protocol = self.protocol.clone().unwrap_or_default();
-        let seen = |(id, member): (&MemberId, &Member)| JoinedMember {
+        let describe = |(id, member): (&MemberId, &Member)| JoinedMember {
             member: id.clone(),
             instance: member.instance.clone(),
             metadata: member.metadata(&protocol),
         };
-        let members = if leader == *id { self.members.iter().map(seen).collect() } else { Vec::new() };
+        let members = if leader == *id { self.members.iter().map(describe).collect() } else { Vec::new() };
         Joined {
             member: id.clone(),
             generation: self.generation,

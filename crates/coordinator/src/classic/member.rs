@@ -1,4 +1,4 @@
-//! One member of a group.
+//! A member of a classic group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,49 +10,46 @@ use crate::ids::InstanceId;
 use crate::output::Token;
 use crate::request::{Client, Protocol};
 
-/// A member, from its first join to its end.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// Of a static member.
+    /// Set for a static member.
     pub instance: Option<InstanceId>,
-    /// Its process.
     pub client: Client,
-    /// How long it may be silent.
     pub session_timeout: Duration,
-    /// How long it may take to join again.
+    /// How long it may take to rejoin.
     pub rebalance_timeout: Duration,
-    /// Ways of assigning that it knows, preferred ones first.
+    /// Supported protocols, in order of preference.
     pub protocols: Arc<[Protocol]>,
-    /// Its partitions, as the leader wrote them.
+    /// Its assignment, as the leader encoded it.
     pub assignment: Bytes,
-    /// Its join, while that waits for the others.
+    /// Its pending `JoinGroup` request.
     pub joining: Option<Token>,
-    /// Its request for an assignment, while that waits for the leader's.
+    /// Its pending `SyncGroup` request.
     pub syncing: Option<Token>,
-    /// Whether it has asked for its assignment in this generation.
+    /// Whether it has sent `SyncGroup` in this generation.
     pub has_synced: bool,
-    /// Whether it has yet to learn that it is a member: it sends no heartbeats.
+    /// Whether it still awaits its first join response, and so sends no heartbeats.
     pub is_new: bool,
-    /// Its own generation, from a group that was a consumer group, until the first rebalance gives it the group's.
+    /// Its member epoch after a downgrade from a consumer group, until the first rebalance gives it the
+    /// group's generation.
     pub generation: Option<i32>,
-    /// When it is taken for gone.
+    /// When its session expires.
     pub expires: Time,
 }
 
 impl Member {
-    /// When it is taken for gone. A request that waits is a sign of life, but for a new member's: if it has gone away, it comes back under
-    /// another id.
+    /// When it is removed. A pending request keeps the session alive, except for a new member: after a
+    /// disconnect, that one rejoins under another id.
     pub fn due(&self) -> Option<Time> {
-        let waits = (self.joining.is_some() && !self.is_new) || self.syncing.is_some();
-        (!waits).then_some(self.expires)
+        let has_pending_request = (self.joining.is_some() && !self.is_new) || self.syncing.is_some();
+        (!has_pending_request).then_some(self.expires)
     }
 
-    /// Notes a sign of life.
-    pub fn heard(&mut self, now: Time) {
+    pub fn renew_session(&mut self, now: Time) {
         self.expires = now.after(self.session_timeout);
     }
 
-    /// What it says to the leader, by this protocol.
+    /// Its metadata for a protocol, as sent to the leader.
     pub fn metadata(&self, protocol: &str) -> Bytes {
         self.protocols
             .iter()

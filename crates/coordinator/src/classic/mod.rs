@@ -1,28 +1,29 @@
-//! A classic group: its members agree on a protocol, one of them assigns the partitions, the coordinator hands the assignments out.
+//! A classic group: the members agree on a protocol, the leader assigns the partitions, and the coordinator
+//! distributes the assignments.
 //!
 //! ```text
-//!            first join                all have joined, or time is up
+//!            first join                all have joined, or timeout
 //!   Empty ───────────────► Preparing ────────────────────────────────► Completing
 //!     ▲                     ▲  │                                         │     │
-//!     └─────────────────────│──┘ nobody has joined                       │     │ the leader brings the assignments
+//!     └─────────────────────│──┘ nobody has joined                       │     │ the leader sends the assignments
 //!                           └────────────────────────────────────────────┴──── ▼
-//!                              a member comes, goes or changes               Stable
+//!                              a member joins, leaves or changes               Stable
 //! ```
 //!
 //! | module | contents |
 //! |---|---|
 //! | `member` | one member |
-//! | `join` | joining, and when it starts a rebalance |
+//! | `join` | `JoinGroup`, and when it triggers a rebalance |
 //! | `rebalance` | rebalances: from one generation to the next |
 //! | `sync` | assignments, heartbeats, leaving, checks of commits |
-//! | `stored` | conversion to and from records |
-//! | `migration` | takes over a consumer group whose last members are classic ones |
+//! | `records` | conversion to and from records |
+//! | `migration` | downgrade from a consumer group |
 
 mod join;
 mod member;
 mod migration;
 mod rebalance;
-mod stored;
+mod records;
 mod sync;
 
 use std::collections::BTreeMap;
@@ -34,25 +35,25 @@ use vltava_model::{ErrorCode, Time};
 
 pub(crate) use member::Member;
 
-use crate::embedded::{CONSUMER, Subscription};
+use crate::consumer_protocol::{CONSUMER, Subscription};
+use crate::group_step::GroupStep;
 use crate::ids::{InstanceId, MemberId};
 use crate::offsets::Expiry;
 use crate::output::Reply;
 use crate::record::{GroupRecord, Record};
 use crate::request::Protocol;
-use crate::step::Step;
 
-/// Where a group is on its way to the next generation.
+/// The state of a group's rebalance protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Phase {
+pub(crate) enum ClassicPhase {
     /// It has no members.
     Empty,
-    /// Members join.
+    /// Waiting for the members to join.
     Preparing {
-        /// When those that have not joined are left behind.
-        ends: Time,
-        /// Set while an empty group waits for its first members to gather.
-        gathering: Option<Gathering>,
+        /// When members that have not rejoined are removed.
+        deadline: Time,
+        /// Set while a formerly empty group waits for more members.
+        initial_delay: Option<InitialDelay>,
     },
     /// The leader assigns partitions.
     Completing,
@@ -60,18 +61,18 @@ pub(crate) enum Phase {
     Stable,
 }
 
-/// How long an empty group goes on waiting for more members.
+/// `group.initial.rebalance.delay.ms` in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Gathering {
+pub(crate) struct InitialDelay {
     /// What is left of the rebalance timeout.
-    left: Duration,
-    /// Whether somebody has joined since the wait was last prolonged.
-    has_newcomer: bool,
+    remaining: Duration,
+    /// Whether a member has joined since the delay was last extended.
+    has_new_member: bool,
 }
 
-/// A member's id that was given out, and that nobody has joined with yet.
+/// A member id that was issued, and that no member has joined with yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Pending {
+pub(crate) struct PendingMember {
     pub connection: u64,
     pub client_id: Arc<str>,
     pub expires: Time,
@@ -79,8 +80,8 @@ pub(crate) struct Pending {
 
 /// A group's members and generation.
 #[derive(Clone, Debug)]
-pub(crate) struct Classic {
-    phase: Phase,
+pub(crate) struct ClassicGroup {
+    phase: ClassicPhase,
     /// When it became stable or empty, in milliseconds since 1970.
     since_ms: Option<i64>,
     generation: i32,
@@ -89,24 +90,23 @@ pub(crate) struct Classic {
     leader: Option<MemberId>,
     members: OrdMap<MemberId, Member>,
     instances: OrdMap<InstanceId, MemberId>,
-    pending: OrdMap<MemberId, Pending>,
-    /// How many members know each protocol.
-    known_by: BTreeMap<Arc<str>, usize>,
-    /// How many members wait for the end of the join.
+    pending: OrdMap<MemberId, PendingMember>,
+    /// How many members support each protocol.
+    protocol_support: BTreeMap<Arc<str>, usize>,
+    /// How many members have a pending join.
     joining: usize,
-    /// How many members have not asked for their assignment in this generation.
+    /// How many members have not sent `SyncGroup` in this generation.
     unsynced: usize,
-    /// When those are taken for gone.
-    sync_by: Option<Time>,
-    /// What was stored of it last.
+    /// When those members are removed.
+    sync_deadline: Option<Time>,
+    /// The last record written.
     stored: Option<Arc<GroupRecord>>,
 }
 
-impl Classic {
-    /// A group that nobody has joined.
+impl ClassicGroup {
     pub fn new() -> Self {
         Self {
-            phase: Phase::Empty,
+            phase: ClassicPhase::Empty,
             since_ms: None,
             generation: 0,
             protocol_type: None,
@@ -115,25 +115,25 @@ impl Classic {
             members: OrdMap::new(),
             instances: OrdMap::new(),
             pending: OrdMap::new(),
-            known_by: BTreeMap::new(),
+            protocol_support: BTreeMap::new(),
             joining: 0,
             unsynced: 0,
-            sync_by: None,
+            sync_deadline: None,
             stored: None,
         }
     }
 
     /// Whether it has never had a generation: it is not stored, and can be dropped.
-    pub fn is_nothing(&self) -> bool {
-        self.phase == Phase::Empty && self.generation == 0 && self.pending.is_empty()
+    pub fn is_vacant(&self) -> bool {
+        self.phase == ClassicPhase::Empty && self.generation == 0 && self.pending.is_empty()
     }
 
-    /// Whether it has no members, nor any that are about to join.
+    /// Whether it has no members and no rebalance in progress.
     pub fn is_empty(&self) -> bool {
-        self.phase == Phase::Empty
+        self.phase == ClassicPhase::Empty
     }
 
-    pub fn phase(&self) -> Phase {
+    pub fn phase(&self) -> ClassicPhase {
         self.phase
     }
 
@@ -149,7 +149,7 @@ impl Classic {
         &self.members
     }
 
-    pub fn pending(&self) -> &OrdMap<MemberId, Pending> {
+    pub fn pending(&self) -> &OrdMap<MemberId, PendingMember> {
         &self.pending
     }
 
@@ -157,23 +157,23 @@ impl Classic {
         self.generation
     }
 
-    /// When the step that it is at ends.
+    /// The deadline of the current phase.
     pub fn phase_due(&self) -> Option<Time> {
-        let joined_by = match self.phase {
-            Phase::Preparing { ends, .. } => Some(ends),
-            Phase::Empty | Phase::Completing | Phase::Stable => None,
+        let join_deadline = match self.phase {
+            ClassicPhase::Preparing { deadline, .. } => Some(deadline),
+            ClassicPhase::Empty | ClassicPhase::Completing | ClassicPhase::Stable => None,
         };
-        joined_by.into_iter().chain(self.sync_by).min()
+        join_deadline.into_iter().chain(self.sync_deadline).min()
     }
 
-    /// When it is to be looked at again. Looks at every member.
+    /// When the next tick is due. Scans all members.
     pub fn next_due(&self) -> Option<Time> {
         let pending = self.pending.values().map(|pending| pending.expires);
         let members = self.members.values().filter_map(Member::due);
         pending.chain(members).chain(self.phase_due()).min()
     }
 
-    /// Whether the members' topics are subscribed to; `None` if that can't be known.
+    /// The topics that the members subscribe to, sorted; `None` if that can't be determined.
     pub fn subscribed_topics(&self) -> Option<Vec<Arc<str>>> {
         if self.protocol_type.as_deref() != Some(CONSUMER) {
             return None;
@@ -188,29 +188,31 @@ impl Classic {
         Some(topics)
     }
 
-    /// Which of its offsets may go.
+    /// Which of its offsets may expire.
     pub fn expiry(&self) -> Expiry {
         match (&self.protocol_type, self.phase) {
             (None, _) => Expiry::All { empty_since_ms: None },
-            (Some(_), Phase::Empty) => Expiry::All { empty_since_ms: self.since_ms },
-            (Some(_), Phase::Stable) => self.subscribed_topics().map_or(Expiry::Never, Expiry::Unsubscribed),
-            (Some(_), Phase::Preparing { .. } | Phase::Completing) => Expiry::Never,
+            (Some(_), ClassicPhase::Empty) => Expiry::All { empty_since_ms: self.since_ms },
+            (Some(_), ClassicPhase::Stable) => {
+                self.subscribed_topics().map_or(Expiry::Never, Expiry::Unsubscribed)
+            }
+            (Some(_), ClassicPhase::Preparing { .. } | ClassicPhase::Completing) => Expiry::Never,
         }
     }
 
     /// Stores its members and their assignments.
-    fn store(&mut self, step: &mut Step) {
+    fn store(&mut self, step: &mut GroupStep) {
         let record = self.to_record();
         self.stored = Some(Arc::new(record.clone()));
         step.output.records.push(Record::Group { group: step.group.clone(), value: Some(record) });
     }
 
-    /// What was stored of it last: while a generation comes about, the one before holds.
-    pub fn stored(&self) -> Option<&Arc<GroupRecord>> {
+    /// The last record written. During a rebalance it is that of the previous generation.
+    pub fn last_record(&self) -> Option<&Arc<GroupRecord>> {
         self.stored.as_ref()
     }
 
-    /// Finds a member, and sees to it that a static one is the latest of its instance.
+    /// Checks that the member exists, and that a static member is the current one of its instance.
     fn check_member(&self, id: &MemberId, instance: Option<&InstanceId>) -> Result<(), ErrorCode> {
         if let Some(instance) = instance {
             match self.instances.get(instance) {
@@ -227,15 +229,15 @@ impl Classic {
         if let Some(instance) = &member.instance {
             self.instances.insert(instance.clone(), id.clone());
         }
-        self.count(&member.protocols, true);
+        self.count_protocols(&member.protocols, true);
         self.joining += usize::from(member.joining.is_some());
         self.unsynced += usize::from(!member.has_synced);
         self.leader.get_or_insert_with(|| id.clone());
         self.members.insert(id, member);
     }
 
-    /// Takes a member out, and tells the requests that it has waiting.
-    fn take(&mut self, step: &mut Step, id: &MemberId, code: ErrorCode) -> Option<Member> {
+    /// Removes a member, and fails its pending requests with `code`.
+    fn remove_member(&mut self, step: &mut GroupStep, id: &MemberId, code: ErrorCode) -> Option<Member> {
         let mut member = self.members.remove(id)?;
         if let Some(token) = member.joining.take() {
             self.joining -= 1;
@@ -248,32 +250,31 @@ impl Classic {
         if let Some(instance) = &member.instance {
             self.instances.remove(instance);
         }
-        self.count(&member.protocols, false);
+        self.count_protocols(&member.protocols, false);
         if self.leader.as_ref() == Some(id) {
             self.leader = self.members.keys().next().cloned();
         }
         Some(member)
     }
 
-    fn count(&mut self, protocols: &[Protocol], comes: bool) {
+    fn count_protocols(&mut self, protocols: &[Protocol], is_added: bool) {
         for protocol in protocols {
-            let known_by = self.known_by.entry(protocol.name.clone()).or_default();
-            if comes {
-                *known_by += 1;
+            let protocol_support = self.protocol_support.entry(protocol.name.clone()).or_default();
+            if is_added {
+                *protocol_support += 1;
             } else {
-                *known_by -= 1;
+                *protocol_support -= 1;
             }
         }
-        self.known_by.retain(|_, members| *members > 0);
+        self.protocol_support.retain(|_, members| *members > 0);
     }
 
-    /// The longest time that a member asks for.
+    /// The longest rebalance timeout of any member.
     fn rebalance_timeout(&self) -> Duration {
         self.members.values().map(|member| member.rebalance_timeout).max().unwrap_or_default()
     }
 
-    /// Changes every member.
-    fn each_member(&mut self, mut change: impl FnMut(&MemberId, &mut Member)) {
+    fn for_each_member(&mut self, mut change: impl FnMut(&MemberId, &mut Member)) {
         let ids: Vec<_> = self.members.keys().cloned().collect();
         for id in ids {
             if let Some(member) = self.members.get_mut(&id) {

@@ -1,5 +1,6 @@
-//! Members of the classic protocol: their generation is their member epoch, and none of them is the leader. `REBALANCE_IN_PROGRESS` in answer
-//! to a heartbeat has them rejoin for a new assignment. A cooperative member rejoins once more when it has revoked partitions.
+//! Classic members of a consumer group: their generation is their member epoch, and none is the leader. A
+//! heartbeat that returns `REBALANCE_IN_PROGRESS` makes them rejoin for a new assignment. A cooperative
+//! member rejoins once more after revoking partitions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,18 +8,18 @@ use std::sync::Arc;
 use vltava_model::{ErrorCode, PartitionIndex, Time, TopicPartition};
 
 use super::{ConsumerGroup, Member};
-use crate::classic::Pending;
-use crate::embedded::{self, CONSUMER, Subscription};
+use crate::classic::PendingMember;
+use crate::consumer_protocol::{self, CONSUMER, Subscription};
+use crate::group_step::GroupStep;
 use crate::ids::{InstanceId, MemberId};
 use crate::output::{JoinRefused, Joined, Reply, Synced, Token};
 use crate::record::{ClassicMember, ConsumerMember};
 use crate::request::{Heartbeat, Join, Leave, Sync};
-use crate::step::Step;
 
 impl ConsumerGroup {
-    /// Takes a request to join; answers now, or when the next assignment is made. When it is refused, the caller goes back to the group
-    /// from before.
-    pub fn join(&mut self, step: &mut Step, token: Token, join: Join) -> Result<(), JoinRefused> {
+    /// Handles `JoinGroup`. The response may be delayed until the next assignment. On an error, the caller
+    /// rolls the group back.
+    pub fn join(&mut self, step: &mut GroupStep, token: Token, join: Join) -> Result<(), JoinRefused> {
         let refuse = |code| JoinRefused { code, member: join.member.clone() };
         if join.session_timeout < step.settings.session_min
             || join.session_timeout > step.settings.session_max
@@ -30,7 +31,7 @@ impl ConsumerGroup {
         if &*join.protocol_type != CONSUMER || !self.has_common_protocol(&join) {
             return Err(inconsistent());
         }
-        let said = Subscription::read(&first.metadata).ok_or_else(inconsistent)?;
+        let subscription = Subscription::read(&first.metadata).ok_or_else(inconsistent)?;
         let id = match join.member.clone() {
             Some(id) => {
                 self.check_instance(&id, join.instance.as_ref()).map_err(refuse)?;
@@ -49,20 +50,20 @@ impl ConsumerGroup {
             },
         };
         if !self.members.contains_key(&id) {
-            self.check_room(step).map_err(|refusal| refuse(refusal.code))?;
+            self.check_capacity(step).map_err(|refusal| refuse(refusal.code))?;
         }
         let mut member = self.members.get(&id).cloned().unwrap_or_default();
-        self.drop_join(step, &member);
-        member.is_known = true;
-        member.act_by = None;
+        self.cancel_join(step, &member);
+        member.has_metadata = true;
+        member.rebalance_deadline = None;
         member.joining = Some(token);
         member.expires = step.context.now.after(join.session_timeout);
-        let mut topics = said.topics;
+        let mut topics = subscription.topics;
         topics.sort_unstable();
         topics.dedup();
-        let about = ConsumerMember {
+        let metadata = ConsumerMember {
             instance: join.instance,
-            rack: said.rack,
+            rack: subscription.rack,
             client_id: join.client.id,
             client_host: join.client.host,
             topics,
@@ -71,62 +72,64 @@ impl ConsumerGroup {
             assignor: None,
             classic: Some(ClassicMember { session_timeout: join.session_timeout, protocols: join.protocols }),
         };
-        self.become_one(step, &id, member, about, &|_| true);
+        self.set_metadata(step, &id, member, metadata, &|_| true);
         self.assign_if_due(step);
         if self.group.epoch == self.target.epoch {
-            self.answer_joins(step);
+            self.complete_joins(step);
         }
         Ok(())
     }
 
-    /// Whether there is a protocol that this member and all other classic ones know: they need it if the group becomes a classic one.
+    /// Whether this member shares a protocol with all other classic members: they need one after a downgrade.
     fn has_common_protocol(&self, join: &Join) -> bool {
         let mut common: BTreeSet<&str> = join.protocols.iter().map(|known| &*known.name).collect();
         let others = self.members.iter().filter(|(id, _)| Some(*id) != join.member.as_ref());
-        for classic in others.filter_map(|(_, member)| member.about.classic.as_ref()) {
+        for classic in others.filter_map(|(_, member)| member.metadata.classic.as_ref()) {
             let known = classic.protocols.iter().map(|known| &*known.name);
             common = known.filter(|name| common.contains(name)).collect();
         }
         !common.is_empty()
     }
 
-    /// An id for a member that has none; as an error if the member has to join again with it.
-    fn new_id(&mut self, step: &mut Step, join: &Join) -> Result<MemberId, MemberId> {
+    /// Generates a member id; returns it as the error if the member has to rejoin with it.
+    fn new_id(&mut self, step: &mut GroupStep, join: &Join) -> Result<MemberId, MemberId> {
         let stem = join.instance.as_ref().map_or(&*join.client.id, InstanceId::as_str);
         let id = MemberId::from(format!("{stem}-{:032x}", (step.context.random)()));
         if let Some(other) = join.instance.as_ref().and_then(|instance| self.instances.get(instance).cloned())
         {
-            // It has restarted. The process from before is fenced by its next request.
+            // It has restarted. The previous process is fenced on its next request.
             self.rename(&other, &id);
             return Ok(id);
         }
         if join.instance.is_some() || !join.id_first {
             return Ok(id);
         }
-        // A client that asks twice has lost the first answer.
-        let (connection, client_id) = (join.client.connection, join.client.id.clone());
-        let is_same = |pending: &Pending| pending.connection == connection && pending.client_id == client_id;
+        // A second request from the same client means that the first response was lost.
+        let connection = join.client.connection;
+        let client_id = join.client.id.clone();
+        let is_same =
+            |pending: &PendingMember| pending.connection == connection && pending.client_id == client_id;
         let lost = self.pending.iter().filter(|(_, pending)| is_same(pending));
         let lost: Vec<_> = lost.map(|(id, _)| id.clone()).collect();
         lost.iter().for_each(|id| _ = self.pending.remove(id));
         let expires = step.context.now.after(join.session_timeout);
-        self.wake_at(expires);
-        self.pending.insert(id.clone(), Pending { connection, client_id, expires });
+        self.schedule_tick(expires);
+        self.pending.insert(id.clone(), PendingMember { connection, client_id, expires });
         Err(id)
     }
 
     /// Drops ids that no member has joined with in time.
     pub(super) fn expire_pending(&mut self, now: Time) {
-        let over = self.pending.iter().filter(|(_, pending)| pending.expires <= now);
-        let over: Vec<_> = over.map(|(id, _)| id.clone()).collect();
-        over.iter().for_each(|id| _ = self.pending.remove(id));
+        let expired = self.pending.iter().filter(|(_, pending)| pending.expires <= now);
+        let expired: Vec<_> = expired.map(|(id, _)| id.clone()).collect();
+        expired.iter().for_each(|id| _ = self.pending.remove(id));
         let next = self.pending.values().map(|pending| pending.expires).min();
-        next.into_iter().for_each(|due| self.wake_at(due));
+        next.into_iter().for_each(|due| self.schedule_tick(due));
     }
 
-    /// Answers all waiting joins: there is a new assignment.
-    pub(super) fn answer_joins(&mut self, step: &mut Step) {
-        if self.classic == 0 {
+    /// Completes all pending joins after a new assignment.
+    pub(super) fn complete_joins(&mut self, step: &mut GroupStep) {
+        if self.classic_count == 0 {
             return;
         }
         let joining = self.members.iter().filter_map(|(id, member)| Some((id.clone(), member.joining?)));
@@ -136,7 +139,7 @@ impl ConsumerGroup {
             self.reconcile(step, &id, Some(&owned));
             let Some(member) = self.members.get(&id) else { continue };
             let mut member = member.clone();
-            let session = member.about.classic.as_ref().map(|classic| classic.session_timeout);
+            let session = member.metadata.classic.as_ref().map(|classic| classic.session_timeout);
             member.joining = None;
             member.expires = step.context.now.after(session.unwrap_or_default());
             let joined = Joined {
@@ -153,45 +156,49 @@ impl ConsumerGroup {
         }
     }
 
-    /// Answers a waiting join that another request replaces, or whose member is removed.
-    pub(super) fn drop_join(&self, step: &mut Step, member: &Member) {
+    /// Fails a pending join that another request replaces, or whose member is removed.
+    pub(super) fn cancel_join(&self, step: &mut GroupStep, member: &Member) {
         if let Some(token) = member.joining {
             step.reply(token, Reply::Join(Err(ErrorCode::RebalanceInProgress.into())));
         }
     }
 
-    /// Returns a member's assignment.
-    pub fn sync(&mut self, step: &mut Step, sync: &Sync) -> Result<Synced, ErrorCode> {
+    /// Handles `SyncGroup`.
+    pub fn sync(&mut self, step: &mut GroupStep, sync: &Sync) -> Result<Synced, ErrorCode> {
         let member = self.classic_member(&sync.member, sync.instance.as_ref(), sync.generation)?;
         let protocol = protocol_of(&member);
-        let differs =
-            |theirs: &Option<Arc<str>>, ours: &str| theirs.as_deref().is_some_and(|name| name != ours);
         if differs(&sync.protocol_type, CONSUMER) || differs(&sync.protocol, &protocol) {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        self.heard(step, &sync.member);
+        self.renew_session(step, &sync.member);
         if member.revoking.is_empty() && member.epoch != self.target.epoch {
-            self.tell_to_join(step, &sync.member);
+            self.require_rejoin(step, &sync.member);
             return Err(ErrorCode::RebalanceInProgress);
         }
-        let assignment = embedded::write_assignment(&embedded::named(step.cluster, member.assigned.keys()));
+        let assignment = consumer_protocol::write_assignment(&consumer_protocol::by_topic_name(
+            step.cluster,
+            member.assigned.keys(),
+        ));
         Ok(Synced { protocol_type: CONSUMER.into(), protocol, assignment })
     }
 
-    /// Takes a heartbeat.
-    pub fn classic_heartbeat(&mut self, step: &mut Step, heartbeat: &Heartbeat) -> Result<(), ErrorCode> {
+    pub fn classic_heartbeat(
+        &mut self,
+        step: &mut GroupStep,
+        heartbeat: &Heartbeat,
+    ) -> Result<(), ErrorCode> {
         let id = &heartbeat.member;
         let member = self.classic_member(id, heartbeat.instance.as_ref(), heartbeat.generation)?;
-        self.heard(step, id);
-        if member.epoch == self.target.epoch && member.revoking.is_empty() && !self.has_news_for(id) {
+        self.renew_session(step, id);
+        if member.epoch == self.target.epoch && member.revoking.is_empty() && !self.has_update_for(id) {
             return Ok(());
         }
-        self.tell_to_join(step, id);
+        self.require_rejoin(step, id);
         Err(ErrorCode::RebalanceInProgress)
     }
 
-    /// Removes a member of either protocol: an administrator may know it by its instance alone.
-    pub fn leave(&mut self, step: &mut Step, leave: &Leave) -> Result<(), ErrorCode> {
+    /// Removes a member of either protocol. An administrator may know only its instance id.
+    pub fn leave(&mut self, step: &mut GroupStep, leave: &Leave) -> Result<(), ErrorCode> {
         let id = match (&leave.member, &leave.instance) {
             (Some(id), _) if self.pending.remove(id).is_some() => return Ok(()),
             (Some(id), instance) => {
@@ -223,42 +230,51 @@ impl ConsumerGroup {
         generation: i32,
     ) -> Result<Member, ErrorCode> {
         self.check_instance(id, instance)?;
-        let member = self.members.get(id).filter(|member| member.about.classic.is_some());
+        let member = self.members.get(id).filter(|member| member.metadata.classic.is_some());
         let member = member.ok_or(ErrorCode::UnknownMemberId)?;
         if generation == member.epoch { Ok(member.clone()) } else { Err(ErrorCode::IllegalGeneration) }
     }
 
-    fn heard(&mut self, step: &Step, id: &MemberId) {
+    fn renew_session(&mut self, step: &GroupStep, id: &MemberId) {
         if let Some(member) = self.members.get_mut(id)
-            && let Some(classic) = &member.about.classic
+            && let Some(classic) = &member.metadata.classic
         {
             member.expires = step.context.now.after(classic.session_timeout);
         }
     }
 
     /// Sets the deadline for a member to rejoin.
-    fn tell_to_join(&mut self, step: &Step, id: &MemberId) {
+    fn require_rejoin(&mut self, step: &GroupStep, id: &MemberId) {
         let Some(member) = self.members.get_mut(id) else { return };
-        let by = *member.act_by.get_or_insert(step.context.now.after(member.about.rebalance_timeout));
-        self.wake_at(by);
+        let by = *member
+            .rebalance_deadline
+            .get_or_insert(step.context.now.after(member.metadata.rebalance_timeout));
+        self.schedule_tick(by);
     }
 }
 
-/// The protocol that a member takes its assignment by: any will do, since the coordinator assigns.
+fn differs(theirs: &Option<Arc<str>>, ours: &str) -> bool {
+    theirs.as_deref().is_some_and(|name| name != ours)
+}
+
+/// The protocol name to report to a member: any will do, since the coordinator assigns.
 fn protocol_of(member: &Member) -> Arc<str> {
-    let first = member.about.classic.as_ref().and_then(|classic| classic.protocols.first());
+    let first = member.metadata.classic.as_ref().and_then(|classic| classic.protocols.first());
     first.map(|protocol| protocol.name.clone()).unwrap_or_default()
 }
 
 /// The partitions that a member reported to own when it joined.
-fn owned(step: &Step, member: &Member) -> Vec<TopicPartition> {
-    let first = member.about.classic.as_ref().and_then(|classic| classic.protocols.first());
-    let said = first.and_then(|protocol| Subscription::read(&protocol.metadata)).unwrap_or_default();
-    partitions(step, said.owned)
+fn owned(step: &GroupStep, member: &Member) -> Vec<TopicPartition> {
+    let first = member.metadata.classic.as_ref().and_then(|classic| classic.protocols.first());
+    let subscription = first.and_then(|protocol| Subscription::read(&protocol.metadata)).unwrap_or_default();
+    resolve_partitions(step, subscription.owned)
 }
 
-/// Partitions by their topics' ids; those of topics that are gone are left out.
-pub(super) fn partitions(step: &Step, named: embedded::Named) -> Vec<TopicPartition> {
+/// Resolves topic names to ids, and skips deleted topics.
+pub(super) fn resolve_partitions(
+    step: &GroupStep,
+    named: consumer_protocol::NamedPartitions,
+) -> Vec<TopicPartition> {
     let mut all = Vec::new();
     for (name, indexes) in named {
         if let Some(topic) = step.cluster.topic(&name) {

@@ -13,57 +13,55 @@ pub(crate) struct Committer<'a> {
 }
 
 impl ConsumerGroup {
-    /// The source of a commit.
-    ///
-    /// # Errors
-    /// When it is no member, or its epoch is higher than the member's.
+    /// Identifies the source of a commit. Fails for an unknown member, or an epoch above the member's.
     pub fn committer<'a>(
         &self,
         id: Option<&'a MemberId>,
         epoch: Option<i32>,
     ) -> Result<Committer<'a>, ErrorCode> {
         let epoch = epoch.unwrap_or(-1);
-        // From outside: only while the group has no members, or what a member commits would be overwritten.
+        // Commits from outside need an empty group, or they would overwrite the members' commits.
         if (epoch < 0 || id.is_none()) && self.is_empty() {
             return Ok(Committer { id: None, epoch });
         }
         let id = id.ok_or(ErrorCode::UnknownMemberId)?;
         let member = self.members.get(id).ok_or(ErrorCode::UnknownMemberId)?;
         if epoch < 0 || epoch > member.epoch {
-            Err(outdated(member))
+            Err(stale_epoch_error(member))
         } else {
             Ok(Committer { id: Some(id), epoch })
         }
     }
 
-    /// Whether it may commit an offset of this partition. A member's epoch may have risen while its commit was under way: what it has had
-    /// since then or longer is still its own.
+    /// Checks a commit for one partition. The member's epoch may have risen while the commit was in flight: a
+    /// partition that it has owned since the commit's epoch or earlier is still accepted.
     ///
     /// # Errors
-    /// When another member has it, or it was given to this one later.
-    pub fn check_commit(&self, by: &Committer, partition: Option<TopicPartition>) -> Result<(), ErrorCode> {
-        let Some(member) = by.id.and_then(|id| self.members.get(id)) else { return Ok(()) };
-        let holder = partition.as_ref().and_then(|partition| self.held.get(partition));
-        let may = match (holder, &partition) {
-            (Some(holder), Some(partition)) if Some(holder) == by.id => {
-                member.since(partition).is_some_and(|since| since <= by.epoch)
-            }
+    /// When another member owns the partition, or it was assigned to this one in a later epoch.
+    pub fn check_commit(
+        &self,
+        committer: &Committer,
+        partition: Option<TopicPartition>,
+    ) -> Result<(), ErrorCode> {
+        let Some(member) = committer.id.and_then(|id| self.members.get(id)) else { return Ok(()) };
+        let owner = partition.as_ref().and_then(|partition| self.owners.get(partition));
+        let is_allowed = match (owner, &partition) {
+            (Some(owner), Some(partition)) if Some(owner) == committer.id => member
+                .assigned_epoch(partition)
+                .is_some_and(|assigned_epoch| assigned_epoch <= committer.epoch),
             (Some(_), _) => seeded(SeededBug::TakesCommitsOfFormerOwners),
-            (None, _) => by.epoch == member.epoch,
+            (None, _) => committer.epoch == member.epoch,
         };
-        if may { Ok(()) } else { Err(outdated(member)) }
+        if is_allowed { Ok(()) } else { Err(stale_epoch_error(member)) }
     }
 
-    /// Whether a member that reads committed offsets knows its present epoch.
-    ///
-    /// # Errors
-    /// When it is no member, or has yet to hear of its epoch.
+    /// Checks that a member that fetches committed offsets exists and knows its current epoch.
     pub fn check_fetch(&self, id: &MemberId, epoch: i32) -> Result<(), ErrorCode> {
         let member = self.members.get(id).ok_or(ErrorCode::UnknownMemberId)?;
-        if epoch == member.epoch { Ok(()) } else { Err(outdated(member)) }
+        if epoch == member.epoch { Ok(()) } else { Err(stale_epoch_error(member)) }
     }
 }
 
-fn outdated(member: &Member) -> ErrorCode {
-    if member.about.classic.is_some() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
+fn stale_epoch_error(member: &Member) -> ErrorCode {
+    if member.metadata.classic.is_some() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
 }

@@ -5,246 +5,263 @@ use std::sync::Arc;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, Refusal, TopicPartition};
 
-use super::member::AWAY;
-use super::patterns::Sees;
+use super::member::STATIC_LEAVE_EPOCH;
+use super::patterns::TopicFilter;
 use super::{ConsumerGroup, Member};
 use crate::assignors::Assignor;
+use crate::group_step::GroupStep;
 use crate::ids::{InstanceId, MemberId};
-use crate::output::ConsumerAnswer;
+use crate::output::ConsumerHeartbeatResult;
 use crate::record::ConsumerMember;
 use crate::request::{ConsumerHeartbeat, Standing};
-use crate::step::Step;
 
 /// How the epoch in a heartbeat compares with the member's.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Speaks {
+enum EpochMatch {
     /// The member joins, for the first time or again.
-    Anew,
-    /// They are equal.
-    UpToDate,
-    /// It is the previous one: the last answer was lost.
-    Behind,
+    Join,
+    Current,
+    /// The last response was lost.
+    Previous,
 }
 
 impl ConsumerGroup {
-    /// Takes a heartbeat. When it is refused, the caller goes back to the group from before.
+    /// Handles `ConsumerGroupHeartbeat`. On an error, the caller rolls the group back.
     pub fn heartbeat(
         &mut self,
-        step: &mut Step,
-        beat: ConsumerHeartbeat,
-        sees: Sees,
-    ) -> Result<ConsumerAnswer, Refusal> {
-        let said = match beat.standing {
-            Standing::Leaving => return self.leave_for_good(step, &beat),
-            Standing::Pausing => return self.pause(step, &beat),
+        step: &mut GroupStep,
+        heartbeat: ConsumerHeartbeat,
+        is_visible: TopicFilter,
+    ) -> Result<ConsumerHeartbeatResult, Refusal> {
+        let sent_epoch = match heartbeat.standing {
+            Standing::Leaving => return self.leave_permanently(step, &heartbeat),
+            Standing::Pausing => return self.pause(step, &heartbeat),
             Standing::Joining => None,
             Standing::Member(epoch) => Some(epoch),
         };
-        check_assignor(step, beat.assignor.as_deref())?;
-        self.check_pattern(beat.pattern.as_deref().unwrap_or_default())?;
-        let id = beat.member.clone();
-        let speaks = self.admit(step, &beat, said)?;
+        check_assignor(step, heartbeat.assignor.as_deref())?;
+        self.check_pattern(heartbeat.pattern.as_deref().unwrap_or_default())?;
+        let id = heartbeat.member.clone();
+        let epoch_match = self.admit(step, &heartbeat, sent_epoch)?;
         let before = self.members.get(&id).cloned().unwrap_or_default();
-        let is_full = beat.rebalance_timeout.is_some()
-            && (beat.topics.is_some() || beat.pattern.is_some())
-            && beat.owned.is_some();
-        let owned = beat.owned.clone();
-        self.update(step, &id, beat, sees);
+        let is_full = heartbeat.rebalance_timeout.is_some()
+            && (heartbeat.topics.is_some() || heartbeat.pattern.is_some())
+            && heartbeat.owned.is_some();
+        let owned = heartbeat.owned.clone();
+        self.update(step, &id, heartbeat, is_visible);
         self.assign_if_due(step);
-        match speaks {
-            Speaks::Anew => self.reconcile(step, &id, Some(&[])),
-            Speaks::UpToDate => self.reconcile(step, &id, owned.as_deref()),
-            // The lost answer is repeated first.
-            Speaks::Behind => {}
+        match epoch_match {
+            EpochMatch::Join => self.reconcile(step, &id, Some(&[])),
+            EpochMatch::Current => self.reconcile(step, &id, owned.as_deref()),
+            // Repeat the lost response first.
+            EpochMatch::Previous => {}
         }
         let member = self.members.get(&id).cloned().unwrap_or_default();
-        let is_news = is_full || speaks != Speaks::UpToDate || member.assigned != before.assigned;
-        Ok(ConsumerAnswer {
+        let sends_assignment =
+            is_full || epoch_match != EpochMatch::Current || member.assigned != before.assigned;
+        Ok(ConsumerHeartbeatResult {
             epoch: Some(member.epoch),
             interval: step.heartbeat_interval(),
-            assignment: is_news.then(|| member.assigned.keys().copied().collect()),
+            assignment: sends_assignment.then(|| member.assigned.keys().copied().collect()),
         })
     }
 
-    /// Finds the member, or makes it one.
-    fn admit(&mut self, step: &Step, beat: &ConsumerHeartbeat, said: Option<i32>) -> Result<Speaks, Refusal> {
-        let id = &beat.member;
-        if let Some(instance) = &beat.instance {
+    /// Finds or creates the member, and validates its epoch.
+    fn admit(
+        &mut self,
+        step: &GroupStep,
+        heartbeat: &ConsumerHeartbeat,
+        sent_epoch: Option<i32>,
+    ) -> Result<EpochMatch, Refusal> {
+        let id = &heartbeat.member;
+        if let Some(instance) = &heartbeat.instance {
             match self.instances.get(instance).cloned() {
-                Some(other) if other != *id => self.replace(&other, id, instance, said)?,
-                None if said.is_some() => return Err(unknown(id)),
+                Some(other) if other != *id => self.replace(&other, id, instance, sent_epoch)?,
+                None if sent_epoch.is_some() => return Err(unknown_member(id)),
                 _ => {}
             }
         }
         let Some(member) = self.members.get(id) else {
-            if said.is_some() {
-                return Err(unknown(id));
+            if sent_epoch.is_some() {
+                return Err(unknown_member(id));
             }
-            self.check_room(step)?;
+            self.check_capacity(step)?;
             let expires = step.context.now.after(step.session_timeout());
-            self.put(id, Member { is_known: true, expires, ..Member::default() });
-            return Ok(Speaks::Anew);
+            self.put(id, Member { has_metadata: true, expires, ..Member::default() });
+            return Ok(EpochMatch::Join);
         };
-        let Some(epoch) = said else { return Ok(Speaks::Anew) };
+        let Some(epoch) = sent_epoch else { return Ok(EpochMatch::Join) };
         if epoch == member.epoch {
-            return Ok(Speaks::UpToDate);
+            return Ok(EpochMatch::Current);
         }
-        // What it had then is part of what it has now, or it would not have come this far.
-        let has = |partition: &TopicPartition| member.since(partition).is_some();
+        // Everything that it owned in the previous epoch must still be its own.
+        let is_owned = |partition: &TopicPartition| member.assigned_epoch(partition).is_some();
         let is_repeated = epoch == member.previous_epoch && !seeded(SeededBug::FencesRepeatedHeartbeats);
-        if is_repeated && beat.owned.iter().flatten().all(has) {
-            return Ok(Speaks::Behind);
+        if is_repeated && heartbeat.owned.iter().flatten().all(is_owned) {
+            return Ok(EpochMatch::Previous);
         }
-        let what = format!(
+        let message = format!(
             "member {id} is in epoch {}, not {epoch}: it gives up its partitions and joins again",
             member.epoch
         );
-        Err(Refusal::new(ErrorCode::FencedMemberEpoch, what))
+        Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
     }
 
-    /// A static member is back under another id, with its partitions.
+    /// A static member rejoins under a new id, and keeps its partitions.
     fn replace(
         &mut self,
         other: &MemberId,
         id: &MemberId,
         instance: &InstanceId,
-        said: Option<i32>,
+        sent_epoch: Option<i32>,
     ) -> Result<(), Refusal> {
-        if said.is_some() {
-            let what = format!("another process has group.instance.id {instance} now");
-            return Err(Refusal::new(ErrorCode::FencedInstanceId, what));
+        if sent_epoch.is_some() {
+            let message = format!("another process has group.instance.id {instance} now");
+            return Err(Refusal::new(ErrorCode::FencedInstanceId, message));
         }
-        if self.members.get(other).is_some_and(|member| member.epoch != AWAY) {
-            let what =
+        if self.members.get(other).is_some_and(|member| member.epoch != STATIC_LEAVE_EPOCH) {
+            let message =
                 format!("another process has group.instance.id {instance}, and has not left the group");
-            return Err(Refusal::new(ErrorCode::UnreleasedInstanceId, what));
+            return Err(Refusal::new(ErrorCode::UnreleasedInstanceId, message));
         }
         self.rename(other, id);
         Ok(())
     }
 
-    /// Gives a member another id; all else stays as it is.
+    /// Changes a member's id, and nothing else.
     pub(super) fn rename(&mut self, old: &MemberId, new: &MemberId) {
         let Some(member) = self.members.get(old).cloned() else { return };
-        // Before the old one goes: a regular expression without members is forgotten, with the topics that it matches.
+        // Add before removing: a pattern without members is dropped, along with its matched topics.
         self.put(new, member.clone());
-        self.take(old);
-        for (partition, _) in member.holds() {
-            self.held.insert(*partition, new.clone());
+        self.remove_member(old);
+        for (partition, _) in member.owned_partitions() {
+            self.owners.insert(*partition, new.clone());
         }
     }
 
-    /// Refuses a member beyond the largest size of a group.
-    pub(super) fn check_room(&self, step: &Step) -> Result<(), Refusal> {
+    /// Enforces `group.consumer.max.size`.
+    pub(super) fn check_capacity(&self, step: &GroupStep) -> Result<(), Refusal> {
         let max = step.settings.consumer.members_max;
         if self.members.len() < max {
             return Ok(());
         }
-        let what = format!("the group has {max} members already (group.consumer.max.size)");
-        Err(Refusal::new(ErrorCode::GroupMaxSizeReached, what))
+        let message = format!("the group has {max} members already (group.consumer.max.size)");
+        Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
     }
 
-    /// Updates a member's metadata from its heartbeat. Another subscription calls for a new assignment.
-    fn update(&mut self, step: &mut Step, id: &MemberId, beat: ConsumerHeartbeat, sees: Sees) {
+    /// Updates a member's metadata from its heartbeat. A changed subscription triggers a new assignment.
+    fn update(
+        &mut self,
+        step: &mut GroupStep,
+        id: &MemberId,
+        heartbeat: ConsumerHeartbeat,
+        is_visible: TopicFilter,
+    ) {
         let Some(mut member) = self.members.get(id).cloned() else { return };
-        // It may have spoken the classic protocol until now. A join that nobody answers would keep it in the group for ever.
-        self.drop_join(step, &member);
+        // It may have used the classic protocol until now. A join that stays pending would keep it in the
+        // group forever.
+        self.cancel_join(step, &member);
         member.joining = None;
-        let known = &member.about;
-        let topics = beat.topics.map(|mut topics| {
+        let known = &member.metadata;
+        let topics = heartbeat.topics.map(|mut topics| {
             topics.sort_unstable();
             topics.dedup();
             topics
         });
-        let about = ConsumerMember {
-            instance: beat.instance.or_else(|| known.instance.clone()),
-            rack: beat.rack.or_else(|| known.rack.clone()),
-            client_id: beat.client.id,
-            client_host: beat.client.host,
+        let metadata = ConsumerMember {
+            instance: heartbeat.instance.or_else(|| known.instance.clone()),
+            rack: heartbeat.rack.or_else(|| known.rack.clone()),
+            client_id: heartbeat.client.id,
+            client_host: heartbeat.client.host,
             topics: topics.unwrap_or_else(|| known.topics.clone()),
-            pattern: beat.pattern.or_else(|| known.pattern.clone()).filter(|text| !text.is_empty()),
-            rebalance_timeout: beat.rebalance_timeout.unwrap_or(known.rebalance_timeout),
-            assignor: beat.assignor.or_else(|| known.assignor.clone()),
+            pattern: heartbeat.pattern.or_else(|| known.pattern.clone()).filter(|text| !text.is_empty()),
+            rebalance_timeout: heartbeat.rebalance_timeout.unwrap_or(known.rebalance_timeout),
+            assignor: heartbeat.assignor.or_else(|| known.assignor.clone()),
             classic: None,
         };
         member.expires = step.context.now.after(step.session_timeout());
-        self.become_one(step, id, member, about, sees);
+        self.set_metadata(step, id, member, metadata, is_visible);
     }
 
-    /// Replaces a member's metadata, and calls for a new assignment if that needs one.
-    pub(super) fn become_one(
+    /// Replaces a member's metadata, and triggers a new assignment if needed.
+    pub(super) fn set_metadata(
         &mut self,
-        step: &mut Step,
+        step: &mut GroupStep,
         id: &MemberId,
         mut member: Member,
-        about: ConsumerMember,
-        sees: Sees,
+        metadata: ConsumerMember,
+        is_visible: TopicFilter,
     ) {
-        // Kept as it is when it says the same, which is nearly always.
-        let before = member.about.clone();
-        if *before != about {
-            member.about = Arc::new(about);
+        // Keep the same `Arc` if nothing changed, which is nearly always.
+        let before = member.metadata.clone();
+        if *before != metadata {
+            member.metadata = Arc::new(metadata);
         }
-        let about = member.about.clone();
+        let metadata = member.metadata.clone();
         let is_new = member.epoch == 0;
         self.put(id, member);
-        let is_refreshed = about.pattern.as_ref().is_some_and(|text| self.refresh(step, text, sees));
-        let reads_others = before.topics != about.topics || before.pattern != about.pattern;
-        if reads_others {
-            self.drop_unread(step, id);
+        let is_refreshed = metadata.pattern.as_ref().is_some_and(|text| self.refresh(step, text, is_visible));
+        let has_new_subscription = before.topics != metadata.topics || before.pattern != metadata.pattern;
+        if has_new_subscription {
+            self.drop_unsubscribed(step, id);
         }
-        if is_new || reads_others || is_refreshed || before.assignor != about.assignor {
-            self.call_for_assignment();
+        if is_new || has_new_subscription || is_refreshed || before.assignor != metadata.assignor {
+            self.bump_group_epoch();
         }
     }
 
-    /// Removes topics that a member has unsubscribed from of its target, without waiting for the next assignment.
-    fn drop_unread(&mut self, step: &Step, id: &MemberId) {
+    /// Removes unsubscribed topics from a member's target, without waiting for the next assignment.
+    fn drop_unsubscribed(&mut self, step: &GroupStep, id: &MemberId) {
         let Some(mut member) = self.members.get(id).cloned() else { return };
-        let topics = self.topics_of(&member.about);
-        let reads = |partition: &TopicPartition| {
+        let topics = self.topics_of(&member.metadata);
+        let is_subscribed = |partition: &TopicPartition| {
             let name = step.cluster.name(partition.topic);
             name.is_some_and(|name| topics.binary_search(&name).is_ok())
         };
-        let unread: Vec<_> = member.target.iter().filter(|partition| !reads(partition)).copied().collect();
-        if !unread.is_empty() {
-            unread.iter().for_each(|partition| _ = member.target.remove(partition));
+        let unsubscribed: Vec<_> =
+            member.target.iter().filter(|partition| !is_subscribed(partition)).copied().collect();
+        if !unsubscribed.is_empty() {
+            unsubscribed.iter().for_each(|partition| _ = member.target.remove(partition));
             self.put(id, member);
         }
     }
 
-    fn leave_for_good(
+    fn leave_permanently(
         &mut self,
-        step: &mut Step,
-        beat: &ConsumerHeartbeat,
-    ) -> Result<ConsumerAnswer, Refusal> {
-        self.check_member(&beat.member, beat.instance.as_ref())?;
-        self.remove(step, &beat.member);
-        Ok(ConsumerAnswer { epoch: None, interval: step.heartbeat_interval(), assignment: None })
+        step: &mut GroupStep,
+        heartbeat: &ConsumerHeartbeat,
+    ) -> Result<ConsumerHeartbeatResult, Refusal> {
+        self.check_member(&heartbeat.member, heartbeat.instance.as_ref())?;
+        self.remove(step, &heartbeat.member);
+        Ok(ConsumerHeartbeatResult { epoch: None, interval: step.heartbeat_interval(), assignment: None })
     }
 
     /// Removes a member; its partitions are assigned to others.
-    pub(super) fn remove(&mut self, step: &mut Step, id: &MemberId) {
-        if let Some(member) = self.take(id) {
-            self.drop_join(step, &member);
-            self.call_for_assignment();
+    pub(super) fn remove(&mut self, step: &mut GroupStep, id: &MemberId) {
+        if let Some(member) = self.remove_member(id) {
+            self.cancel_join(step, &member);
+            self.bump_group_epoch();
             self.assign_if_due(step);
         }
     }
 
-    fn pause(&mut self, step: &mut Step, beat: &ConsumerHeartbeat) -> Result<ConsumerAnswer, Refusal> {
-        let id = &beat.member;
-        self.check_member(id, beat.instance.as_ref())?;
-        let Some(mut member) = self.members.get(id).cloned() else { return Err(unknown(id)) };
+    fn pause(
+        &mut self,
+        step: &mut GroupStep,
+        heartbeat: &ConsumerHeartbeat,
+    ) -> Result<ConsumerHeartbeatResult, Refusal> {
+        let id = &heartbeat.member;
+        self.check_member(id, heartbeat.instance.as_ref())?;
+        let Some(mut member) = self.members.get(id).cloned() else { return Err(unknown_member(id)) };
         for (partition, _) in std::mem::take(&mut member.revoking) {
             self.release(&partition, id);
         }
-        member.act_by = None;
+        member.rebalance_deadline = None;
         member.previous_epoch = member.epoch;
-        member.epoch = AWAY;
+        member.epoch = STATIC_LEAVE_EPOCH;
         member.expires = step.context.now.after(step.session_timeout());
         self.put(id, member);
-        Ok(ConsumerAnswer { epoch: None, interval: step.heartbeat_interval(), assignment: None })
+        Ok(ConsumerHeartbeatResult { epoch: None, interval: step.heartbeat_interval(), assignment: None })
     }
 
     /// Checks that this is a member, and a static one the current member of its instance.
@@ -252,55 +269,55 @@ impl ConsumerGroup {
         if let Some(instance) = instance
             && self.instances.get(instance).is_some_and(|other| other != id)
         {
-            let what = format!("another process has group.instance.id {instance} now");
-            return Err(Refusal::new(ErrorCode::FencedInstanceId, what));
+            let message = format!("another process has group.instance.id {instance} now");
+            return Err(Refusal::new(ErrorCode::FencedInstanceId, message));
         }
-        if self.members.contains_key(id) { Ok(()) } else { Err(unknown(id)) }
+        if self.members.contains_key(id) { Ok(()) } else { Err(unknown_member(id)) }
     }
 
-    /// Does what is due.
-    pub fn tick(&mut self, step: &mut Step) {
+    /// Handles expired timers.
+    pub fn tick(&mut self, step: &mut GroupStep) {
         let now = step.context.now;
         if self.due.is_none_or(|due| due > now) {
             return;
         }
         self.due = None;
         self.expire_pending(now);
-        let is_over = |member: &Member| member.due().is_some_and(|due| due <= now);
-        let gone = self.members.iter().filter(|(_, member)| is_over(member));
-        let gone: Vec<_> = gone.map(|(id, _)| id.clone()).collect();
-        for id in &gone {
-            self.take(id);
+        let is_expired = |member: &Member| member.due().is_some_and(|due| due <= now);
+        let expired = self.members.iter().filter(|(_, member)| is_expired(member));
+        let expired: Vec<_> = expired.map(|(id, _)| id.clone()).collect();
+        for id in &expired {
+            self.remove_member(id);
         }
-        if !gone.is_empty() {
-            self.call_for_assignment();
+        if !expired.is_empty() {
+            self.bump_group_epoch();
         }
-        self.forget_unread_patterns();
+        self.remove_unused_patterns();
         self.check_topics(step);
         self.assign_if_due(step);
         let due = self.members.values().filter_map(Member::due).min();
-        due.into_iter().for_each(|due| self.wake_at(due));
+        due.into_iter().for_each(|due| self.schedule_tick(due));
     }
 
     /// Handles topics that were created, deleted or given partitions.
-    pub fn topics_changed(&mut self, step: &mut Step, names: &[Arc<str>]) {
-        self.outdate(names);
+    pub fn topics_changed(&mut self, step: &mut GroupStep, names: &[Arc<str>]) {
+        self.mark_patterns_stale(names);
         self.check_topics(step);
         self.assign_if_due(step);
     }
 }
 
-fn unknown(id: &MemberId) -> Refusal {
+fn unknown_member(id: &MemberId) -> Refusal {
     Refusal::new(ErrorCode::UnknownMemberId, format!("the group has no member {id} (any more)"))
 }
 
-fn check_assignor(step: &Step, name: Option<&str>) -> Result<(), Refusal> {
+fn check_assignor(step: &GroupStep, name: Option<&str>) -> Result<(), Refusal> {
     let known = &step.settings.consumer.assignors;
     match name {
         Some(name) if !Assignor::named(name).is_some_and(|assignor| known.contains(&assignor)) => {
             let names: Vec<_> = known.iter().map(ToString::to_string).collect();
-            let what = format!("there is no assignor '{name}' here, only {}", names.join(" and "));
-            Err(Refusal::new(ErrorCode::UnsupportedAssignor, what))
+            let message = format!("there is no assignor '{name}' here, only {}", names.join(" and "));
+            Err(Refusal::new(ErrorCode::UnsupportedAssignor, message))
         }
         _ => Ok(()),
     }

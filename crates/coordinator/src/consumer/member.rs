@@ -9,48 +9,47 @@ use crate::assignors::Partitions;
 use crate::output::Token;
 use crate::record::{ConsumerMember, Holding, Progress};
 
-/// The epoch of a static member that is away for now.
-pub(super) const AWAY: i32 = -2;
+/// The epoch of a static member that has left temporarily.
+pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// Partitions, each with the epoch in which its member was given it.
-pub(super) type Held = OrdMap<TopicPartition, i32>;
+/// Partitions, each with the epoch in which it was assigned to its member.
+pub(super) type PartitionEpochs = OrdMap<TopicPartition, i32>;
 
-/// A member, from its first heartbeat to its end.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Member {
-    /// Its metadata.
-    pub about: Arc<ConsumerMember>,
-    /// Whether these were stored. While a log is read, other records of the member may come first, or be left over.
-    pub is_known: bool,
+    pub metadata: Arc<ConsumerMember>,
+    /// Whether its metadata record exists. During replay, other records of the member may come first, or be
+    /// left over.
+    pub has_metadata: bool,
     /// Its target assignment.
     pub target: Partitions,
     /// The epoch of the assignment that it follows.
     pub epoch: i32,
-    /// The one before, which it still names if the answer to a heartbeat was lost.
+    /// The previous epoch, which it still sends if a heartbeat response was lost.
     pub previous_epoch: i32,
     /// The partitions that it owns.
-    pub assigned: Held,
+    pub assigned: PartitionEpochs,
     /// The partitions that it has yet to revoke.
-    pub revoking: Held,
-    /// When its session ends.
+    pub revoking: PartitionEpochs,
+    /// When its session expires.
     pub expires: Time,
     /// The deadline for revoking partitions or rejoining.
-    pub act_by: Option<Time>,
-    /// The join of a classic member, while that waits for an assignment.
+    pub rebalance_deadline: Option<Time>,
+    /// The pending `JoinGroup` request of a classic member.
     pub joining: Option<Token>,
 }
 
 impl Member {
-    /// When it is removed. A request that waits is a sign of life.
+    /// When it is removed. A pending request keeps the session alive.
     pub fn due(&self) -> Option<Time> {
         if self.joining.is_some() {
             None
         } else {
-            Some(self.act_by.map_or(self.expires, |by| by.min(self.expires)))
+            Some(self.rebalance_deadline.map_or(self.expires, |by| by.min(self.expires)))
         }
     }
 
-    /// How far it follows the assignment.
+    /// Its reconciliation state.
     pub fn progress(&self) -> Progress {
         if !self.revoking.is_empty() {
             Progress::Revoking
@@ -61,35 +60,38 @@ impl Member {
         }
     }
 
-    /// Whether it follows this assignment, or will when it is back.
-    pub fn is_settled(&self, epoch: i32) -> bool {
-        self.epoch == AWAY || (self.epoch == epoch && self.progress() == Progress::Stable)
+    /// Whether it has reached this assignment, or will when it rejoins.
+    pub fn is_reconciled(&self, epoch: i32) -> bool {
+        self.epoch == STATIC_LEAVE_EPOCH || (self.epoch == epoch && self.progress() == Progress::Stable)
     }
 
-    /// What is stored of its partitions.
-    pub fn holding(&self) -> Option<Holding> {
-        let list = |held: &Held| held.iter().map(|(partition, since)| (*partition, *since)).collect();
+    /// Its current assignment, as stored.
+    pub fn current_assignment(&self) -> Option<Holding> {
         (self.epoch != 0).then(|| Holding {
             epoch: self.epoch,
             previous_epoch: self.previous_epoch,
             progress: Some(self.progress()),
-            assigned: list(&self.assigned),
-            revoking: list(&self.revoking),
+            assigned: to_vec(&self.assigned),
+            revoking: to_vec(&self.revoking),
         })
     }
 
     /// The partitions that it owns and that are not in its target.
-    pub fn surplus(&self) -> Vec<TopicPartition> {
+    pub fn partitions_to_revoke(&self) -> Vec<TopicPartition> {
         self.assigned.keys().copied().filter(|partition| !self.target.contains(partition)).collect()
     }
 
     /// The epoch in which it was assigned a partition that it owns or has yet to revoke.
-    pub fn since(&self, partition: &TopicPartition) -> Option<i32> {
+    pub fn assigned_epoch(&self, partition: &TopicPartition) -> Option<i32> {
         self.assigned.get(partition).or_else(|| self.revoking.get(partition)).copied()
     }
 
     /// The partitions that it owns or has yet to revoke.
-    pub fn holds(&self) -> impl Iterator<Item = (&TopicPartition, &i32)> {
+    pub fn owned_partitions(&self) -> impl Iterator<Item = (&TopicPartition, &i32)> {
         self.assigned.iter().chain(&self.revoking)
     }
+}
+
+fn to_vec(owners: &PartitionEpochs) -> Vec<(TopicPartition, i32)> {
+    owners.iter().map(|(partition, assigned_epoch)| (*partition, *assigned_epoch)).collect()
 }

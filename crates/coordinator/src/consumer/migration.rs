@@ -6,24 +6,25 @@ use std::sync::Arc;
 use vltava_model::{ErrorCode, Refusal};
 
 use super::{ConsumerGroup, Member, classic};
-use crate::classic::Classic;
-use crate::embedded::{self, CONSUMER, Subscription};
+use crate::classic::ClassicGroup;
+use crate::consumer_protocol::{self, CONSUMER, Subscription};
+use crate::group_step::GroupStep;
 use crate::ids::MemberId;
 use crate::output::Reply;
 use crate::record::{
     AssignmentRecord, ClassicMember, ConsumerGroupRecord, ConsumerMember, GroupRecord, MemberRecord,
 };
-use crate::step::Step;
 
 impl ConsumerGroup {
-    /// Converts a classic group. Its members keep its generation as their epoch, and the partitions that its leader assigned last.
+    /// Converts a classic group. Its members keep the generation as their epoch, and the partitions that the
+    /// leader assigned last.
     ///
     /// # Errors
-    /// When its members are no consumers, or too many.
-    pub fn upgraded(step: &mut Step, old: &Classic) -> Result<Self, Refusal> {
+    /// When its members are not consumers, or too many.
+    pub fn upgrade_from(step: &mut GroupStep, old: &ClassicGroup) -> Result<Self, Refusal> {
         let refuse = |why: &str| {
-            let what = format!("the group has members of the classic protocol, and {why}");
-            Err(Refusal::new(ErrorCode::InconsistentGroupProtocol, what))
+            let message = format!("the group has members of the classic protocol, and {why}");
+            Err(Refusal::new(ErrorCode::InconsistentGroupProtocol, message))
         };
         let epoch = old.generation();
         let mut group = Self {
@@ -51,7 +52,7 @@ impl ConsumerGroup {
             let mut topics = subscription.topics;
             topics.sort_unstable();
             topics.dedup();
-            let about = ConsumerMember {
+            let metadata = ConsumerMember {
                 instance: member.instance.clone(),
                 rack: subscription.rack,
                 client_id: member.client.id.clone(),
@@ -66,68 +67,71 @@ impl ConsumerGroup {
                 }),
             };
             let epoch = member.generation.unwrap_or(epoch);
-            let mut taken = Member {
-                about: Arc::new(about),
-                is_known: true,
+            let mut converted = Member {
+                metadata: Arc::new(metadata),
+                has_metadata: true,
                 epoch,
                 previous_epoch: epoch,
                 joining: member.joining,
                 expires: step.context.now.after(member.session_timeout),
                 ..Member::default()
             };
-            let assigned = embedded::read_assignment(&member.assignment).unwrap_or_default();
-            for partition in classic::partitions(step, assigned) {
+            let assigned = consumer_protocol::read_assignment(&member.assignment).unwrap_or_default();
+            for partition in classic::resolve_partitions(step, assigned) {
                 // Some leaders assign a partition to several members.
-                if !group.held.contains_key(&partition) {
-                    group.held.insert(partition, id.clone());
-                    taken.assigned.insert(partition, epoch);
-                    taken.target.insert(partition);
+                if !group.owners.contains_key(&partition) {
+                    group.owners.insert(partition, id.clone());
+                    converted.assigned.insert(partition, epoch);
+                    converted.target.insert(partition);
                 }
             }
             if let Some(token) = member.syncing {
                 step.reply(token, Reply::Sync(Err(ErrorCode::RebalanceInProgress)));
             }
-            group.put(id, taken);
+            group.put(id, converted);
         }
-        group.call_for_assignment();
+        group.bump_group_epoch();
         Ok(group)
     }
 
-    /// Whether it can go on as a classic group: all its members speak the classic protocol, and fit in one record of `record_max` bytes.
-    pub fn is_classic(&self, record_max: usize) -> bool {
-        let size = |member: &Member| member.about.classic_size(member.assigned.len() + member.revoking.len());
+    /// Whether it can be downgraded: all members use the classic protocol, and fit in one record of
+    /// `record_max` bytes.
+    pub fn can_downgrade(&self, record_max: usize) -> bool {
         !self.members.is_empty()
-            && self.classic == self.members.len()
-            && self.members.values().map(size).sum::<usize>() <= record_max
+            && self.classic_count == self.members.len()
+            && self.members.values().map(classic_size).sum::<usize>() <= record_max
     }
 
     /// Converts it to a classic group.
-    pub fn downgraded(&mut self, step: &mut Step) -> Classic {
-        let classic = |member: &Member| member.about.classic.clone();
+    pub fn downgrade(&mut self, step: &mut GroupStep) -> ClassicGroup {
         let mut votes: BTreeMap<Arc<str>, usize> = BTreeMap::new();
-        for known in self.members.values().filter_map(classic).flat_map(|classic| classic.protocols) {
+        for known in self.members.values().filter_map(classic_metadata).flat_map(|classic| classic.protocols)
+        {
             *votes.entry(known.name).or_default() += 1;
         }
-        // There is one that all members know: no other could join.
+        // All members support at least one common protocol: others could not join.
         let protocol =
             votes.into_iter().max_by_key(|(_, votes)| *votes).map(|(name, _)| name).unwrap_or_default();
         let mut generations: BTreeMap<MemberId, i32> = BTreeMap::new();
         let mut members = Vec::with_capacity(self.members.len());
         for (id, member) in &self.members {
-            self.drop_join(step, member);
-            let Some(classic) = classic(member) else { continue };
+            self.cancel_join(step, member);
+            let Some(classic) = classic_metadata(member) else { continue };
             generations.insert(id.clone(), member.epoch);
-            let said = classic.protocols.into_iter().find(|known| known.name == protocol);
-            let holds = member.holds().map(|(partition, _)| partition);
+            let chosen = classic.protocols.into_iter().find(|known| known.name == protocol);
+            let owned_partitions = member.owned_partitions().map(|(partition, _)| partition);
             members.push(MemberRecord {
                 member: id.clone(),
-                instance: member.about.instance.clone(),
-                client_id: member.about.client_id.clone(),
-                client_host: member.about.client_host.clone(),
-                rebalance_timeout: member.about.rebalance_timeout,
+                instance: member.metadata.instance.clone(),
+                client_id: member.metadata.client_id.clone(),
+                client_host: member.metadata.client_host.clone(),
+                rebalance_timeout: member.metadata.rebalance_timeout,
                 session_timeout: classic.session_timeout,
-                subscription: said.map(|said| said.metadata).unwrap_or_default(),
-                assignment: embedded::write_assignment(&embedded::named(step.cluster, holds)),
+                subscription: chosen.map(|chosen| chosen.metadata).unwrap_or_default(),
+                assignment: consumer_protocol::write_assignment(&consumer_protocol::by_topic_name(
+                    step.cluster,
+                    owned_partitions,
+                )),
             });
         }
         self.wake_all(step);
@@ -139,6 +143,14 @@ impl ConsumerGroup {
             since_ms: Some(step.context.wall_ms),
             members,
         };
-        Classic::take_over(step, record, &generations)
+        ClassicGroup::from_consumer_group(step, record, &generations)
     }
+}
+
+fn classic_metadata(member: &Member) -> Option<ClassicMember> {
+    member.metadata.classic.clone()
+}
+
+fn classic_size(member: &Member) -> usize {
+    member.metadata.classic_size(member.assigned.len() + member.revoking.len())
 }

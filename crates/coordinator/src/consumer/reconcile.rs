@@ -4,46 +4,49 @@ use vltava_model::TopicPartition;
 use vltava_model::seeded::{SeededBug, seeded};
 
 use super::ConsumerGroup;
-use super::member::Held;
+use super::member::PartitionEpochs;
+use crate::group_step::GroupStep;
 use crate::ids::MemberId;
-use crate::step::Step;
 
 impl ConsumerGroup {
-    /// Moves a member as far as the partitions allow that it reports to own; `None` means all that it had.
+    /// Reconciles a member as far as its reported partitions allow; `None` means that they are unchanged.
     ///
-    /// Its epoch rises only when it has revoked all partitions that are not in its target. So the next owner of each has a higher epoch than
-    /// this member had with it.
-    pub(super) fn reconcile(&mut self, step: &Step, id: &MemberId, owned: Option<&[TopicPartition]>) {
+    /// Its epoch rises only after it has revoked all partitions outside its target. So the next owner of each
+    /// has a higher epoch than this member had while it owned it.
+    pub(super) fn reconcile(&mut self, step: &GroupStep, id: &MemberId, owned: Option<&[TopicPartition]>) {
         let Some(mut member) = self.members.get(id).cloned() else { return };
-        let still_has = |some: &Held| {
-            owned.is_none_or(|owned| owned.iter().any(|partition| some.contains_key(partition)))
+        let still_owns = |partitions: &PartitionEpochs| {
+            owned.is_none_or(|owned| owned.iter().any(|partition| partitions.contains_key(partition)))
         };
-        let mut given_up = Vec::new();
-        // First the partitions that it was asked to revoke, then those that the newest target lacks, which it may not know yet.
+        let mut revoked = Vec::new();
+        // First the partitions that it was asked to revoke, then those missing from the newest target, which
+        // it may not know yet.
         for _ in 0..2 {
             if !member.revoking.is_empty() {
-                if still_has(&member.revoking) {
-                    member.act_by.get_or_insert(step.context.now.after(member.about.rebalance_timeout));
+                if still_owns(&member.revoking) {
+                    member
+                        .rebalance_deadline
+                        .get_or_insert(step.context.now.after(member.metadata.rebalance_timeout));
                     break;
                 }
-                given_up.extend(std::mem::take(&mut member.revoking));
-                member.act_by = None;
+                revoked.extend(std::mem::take(&mut member.revoking));
+                member.rebalance_deadline = None;
             }
-            for partition in member.surplus() {
-                let since = member.assigned.remove(&partition).unwrap_or_default();
-                member.revoking.insert(partition, since);
+            for partition in member.partitions_to_revoke() {
+                let assigned_epoch = member.assigned.remove(&partition).unwrap_or_default();
+                member.revoking.insert(partition, assigned_epoch);
             }
         }
-        given_up.iter().for_each(|(partition, _)| self.release(partition, id));
+        revoked.iter().for_each(|(partition, _)| self.release(partition, id));
         if member.revoking.is_empty() || seeded(SeededBug::RaisesEpochWhileRevoking) {
-            member.act_by = None;
+            member.rebalance_deadline = None;
             if member.epoch != self.target.epoch {
                 member.previous_epoch = member.epoch;
                 member.epoch = self.target.epoch;
             }
             for partition in &member.target {
-                if !self.held.contains_key(partition) || seeded(SeededBug::AssignsHeldPartitions) {
-                    self.held.insert(*partition, id.clone());
+                if !self.owners.contains_key(partition) || seeded(SeededBug::AssignsHeldPartitions) {
+                    self.owners.insert(*partition, id.clone());
                     member.assigned.insert(*partition, member.epoch);
                 }
             }
@@ -51,14 +54,15 @@ impl ConsumerGroup {
         self.put(id, member);
     }
 
-    /// Whether the answer to another heartbeat would revoke or assign partitions.
-    pub(super) fn has_news_for(&self, id: &MemberId) -> bool {
+    /// Whether another heartbeat would revoke or assign partitions.
+    pub(super) fn has_update_for(&self, id: &MemberId) -> bool {
         let Some(member) = self.members.get(id) else { return true };
-        let is_free = |partition: &TopicPartition| !self.held.contains_key(partition);
-        // A member that is revoking partitions knows of it.
-        member.revoking.is_empty() && (!member.surplus().is_empty() || member.target.iter().any(is_free))
+        let is_free = |partition: &TopicPartition| !self.owners.contains_key(partition);
+        // A revoking member has already been notified.
+        member.revoking.is_empty()
+            && (!member.partitions_to_revoke().is_empty() || member.target.iter().any(is_free))
             || member
-                .about
+                .metadata
                 .pattern
                 .as_ref()
                 .is_some_and(|text| self.patterns.get(text).is_some_and(|it| it.is_stale))

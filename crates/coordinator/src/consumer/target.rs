@@ -1,4 +1,4 @@
-//! The target assignment: when there is a new one, and the assignor's input.
+//! The target assignment: when it is recomputed, and the assignor's input.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -7,34 +7,38 @@ use std::sync::Arc;
 use fnv::FnvHasher;
 
 use super::ConsumerGroup;
-use crate::assignors::{Assignor, ReadTopic, Task};
+use crate::assignors::{AssignmentSpec, Assignor, SubscribedTopic};
 use crate::cluster::Topic;
+use crate::group_step::GroupStep;
 use crate::record::{AssignmentRecord, partitions_max};
 use crate::settings::Settings;
-use crate::step::Step;
 
 /// What a member subscribes to: topics by name, and a regular expression.
-type Wants<'a> = (&'a [Arc<str>], Option<&'a Arc<str>>);
+type SubscriptionKey<'a> = (&'a [Arc<str>], Option<&'a Arc<str>>);
 
 impl ConsumerGroup {
-    /// Calls for a new assignment: a member or a topic has changed.
-    pub(super) fn call_for_assignment(&mut self) {
-        // All changes until the next assignment are in it.
+    /// Triggers a new assignment after a member or a topic has changed.
+    pub(super) fn bump_group_epoch(&mut self) {
+        // One bump covers all changes until the next assignment.
         if self.group.epoch == self.target.epoch {
             self.group.epoch = self.group.epoch.checked_add(1).unwrap_or(1);
         }
     }
 
-    /// Calls for a new assignment if the topics that the group reads are not what they were.
-    pub(super) fn check_topics(&mut self, step: &Step) {
-        let is_called_for = self.group.epoch != self.target.epoch;
-        if !is_called_for && !self.members.is_empty() && self.hash_topics(step) != self.group.topics_hash {
-            self.call_for_assignment();
+    /// Triggers a new assignment if the subscribed topics have changed.
+    pub(super) fn check_topics(&mut self, step: &GroupStep) {
+        let is_assignment_pending = self.group.epoch != self.target.epoch;
+        if !is_assignment_pending
+            && !self.members.is_empty()
+            && self.hash_topics(step) != self.group.topics_hash
+        {
+            self.bump_group_epoch();
         }
     }
 
-    /// Must stay as it is: the number is stored, and compared with what a later release makes of the same topics.
-    fn hash_topics(&self, step: &Step) -> u64 {
+    /// Must not change: the hash is stored, and compared with what later releases compute for the same
+    /// topics.
+    fn hash_topics(&self, step: &GroupStep) -> u64 {
         let mut hasher = FnvHasher::default();
         for name in self.subscribed_topics() {
             if let Some(topic) = step.cluster.topic(&name) {
@@ -45,30 +49,32 @@ impl ConsumerGroup {
         hasher.finish()
     }
 
-    /// Assigns partitions if that was called for and the last assignment has held long enough.
-    pub(super) fn assign_if_due(&mut self, step: &mut Step) {
+    /// Computes a new target if one is needed and the assignment interval has passed.
+    pub(super) fn assign_if_due(&mut self, step: &mut GroupStep) {
         if self.group.epoch == self.target.epoch {
             return;
         }
-        // Without other members there is nobody whom a second rebalance would disturb.
+        // Without other members, a second rebalance disturbs nobody.
         let is_first = self.target.epoch == 0 || self.members.len() < 2;
-        let due = self.targeted.map(|at| at.after(step.assignment_interval()));
+        let due = self.assigned_at.map(|at| at.after(step.assignment_interval()));
         match due.filter(|due| *due > step.context.now && !is_first) {
-            Some(due) => self.wake_at(due),
+            Some(due) => self.schedule_tick(due),
             None => self.assign(step),
         }
     }
 
-    fn assign(&mut self, step: &mut Step) {
-        let (task, assignor) = (self.task(step), self.assignor(step.settings));
-        let assigned = assignor.assign(&task);
+    fn assign(&mut self, step: &mut GroupStep) {
+        let spec = self.spec(step);
+        let assignor = self.assignor(step.settings);
+        let assigned = assignor.assign(&spec);
         let ids: Vec<_> = self.members.keys().cloned().collect();
         let mut is_overfull = false;
         for (id, mut target) in ids.iter().zip(assigned) {
-            let most = partitions_max(step.settings.record_max, step.group, id);
-            if target.len() > most {
-                // Else nothing could be stored of the group any more, nor of the others beside it.
-                target = target.into_iter().take(most).collect();
+            let limit = partitions_max(step.settings.record_max, step.group, id);
+            if target.len() > limit {
+                // Otherwise no record of this group could be stored any more, nor those appended together
+                // with it.
+                target = target.into_iter().take(limit).collect();
                 is_overfull = true;
             }
             if let Some(member) = self.members.get_mut(id)
@@ -78,55 +84,57 @@ impl ConsumerGroup {
             }
         }
         if is_overfull {
-            step.output.overfull.push(step.group.clone());
+            step.output.oversized_groups.push(step.group.clone());
         }
         self.group.topics_hash = self.hash_topics(step);
         self.target = AssignmentRecord { epoch: self.group.epoch, at_ms: step.context.wall_ms };
-        self.targeted = Some(step.context.now);
-        self.answer_joins(step);
+        self.assigned_at = Some(step.context.now);
+        self.complete_joins(step);
     }
 
-    /// The assignor that most members ask for.
+    /// The assignor that most members request.
     pub fn assignor(&self, settings: &Settings) -> Assignor {
         let votes = |assignor: &&Assignor| {
-            let wanted = self.members.values().filter_map(|member| member.about.assignor.as_deref());
-            wanted.filter(|name| Assignor::named(name) == Some(**assignor)).count()
+            let requested = self.members.values().filter_map(|member| member.metadata.assignor.as_deref());
+            requested.filter(|name| Assignor::named(name) == Some(**assignor)).count()
         };
-        // Of several with as many votes the last is taken: the first one in the config.
+        // On a tie `max_by_key` takes the last, which after `rev` is the first in the config.
         let chosen = settings.consumer.assignors.iter().rev().max_by_key(votes);
         chosen.copied().unwrap_or(Assignor::Uniform)
     }
 
-    fn task(&self, step: &Step) -> Task {
-        // Most members say the same, so that each topic is looked up once and not for each of them.
-        let mut alike: BTreeMap<Wants<'_>, Vec<usize>> = BTreeMap::new();
+    fn spec(&self, step: &GroupStep) -> AssignmentSpec {
+        // Most members have the same subscription, so each topic is looked up once, not for each member.
+        let mut by_subscription: BTreeMap<SubscriptionKey<'_>, Vec<usize>> = BTreeMap::new();
         for (at, member) in self.members.values().enumerate() {
-            let about = &member.about;
-            alike.entry((&about.topics, about.pattern.as_ref())).or_default().push(at);
+            let metadata = &member.metadata;
+            by_subscription.entry((&metadata.topics, metadata.pattern.as_ref())).or_default().push(at);
         }
-        let (who, alike): (Vec<_>, Vec<_>) = alike.into_iter().unzip();
-        let mut read_by: BTreeMap<Arc<str>, Vec<usize>> = BTreeMap::new();
-        for (set, (topics, pattern)) in who.into_iter().enumerate() {
-            for name in self.read_topics(topics, pattern) {
-                read_by.entry(name).or_default().push(set);
+        let (subscriptions, by_subscription): (Vec<_>, Vec<_>) = by_subscription.into_iter().unzip();
+        let mut sets_by_topic: BTreeMap<Arc<str>, Vec<usize>> = BTreeMap::new();
+        for (set, (topics, pattern)) in subscriptions.into_iter().enumerate() {
+            for name in self.resolve_topics(topics, pattern) {
+                sets_by_topic.entry(name).or_default().push(set);
             }
         }
-        let (mut topics, mut audiences) = (Vec::with_capacity(read_by.len()), Vec::new());
-        let mut places: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
-        for (name, sets) in read_by {
+        let mut topics = Vec::with_capacity(sets_by_topic.len());
+        let mut subscriber_sets = Vec::new();
+        let mut set_indexes: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
+        for (name, sets) in sets_by_topic {
             let Some(Topic { id, partitions }) = step.cluster.topic(&name) else { continue };
-            let audience = *places.entry(sets).or_insert_with_key(|sets| {
-                let mut readers: Vec<usize> = sets.iter().flat_map(|set| &alike[*set]).copied().collect();
-                readers.sort_unstable();
-                audiences.push(readers);
-                audiences.len() - 1
+            let subscriber_set = *set_indexes.entry(sets).or_insert_with_key(|sets| {
+                let mut subscribers: Vec<usize> =
+                    sets.iter().flat_map(|set| &by_subscription[*set]).copied().collect();
+                subscribers.sort_unstable();
+                subscriber_sets.push(subscribers);
+                subscriber_sets.len() - 1
             });
-            topics.push(ReadTopic { id, partitions, audience });
+            topics.push(SubscribedTopic { id, partitions, subscriber_set });
         }
-        Task {
+        AssignmentSpec {
             members: self.members.values().map(|member| member.target.clone()).collect(),
             topics,
-            audiences,
+            subscriber_sets,
         }
     }
 }

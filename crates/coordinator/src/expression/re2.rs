@@ -1,27 +1,26 @@
-//! Regular expressions in RE2's dialect, which KIP-848 promises to consumers, written so that the `regex` crate takes them for the same.
+//! Translates RE2's dialect, which KIP-848 promises to consumers, into that of the `regex` crate.
 //!
 //! | RE2 | here |
 //! |---|---|
-//! | `\Q…\E`, which Java's `Pattern.quote` makes | each character by itself |
-//! | `\p{L}`, `\pN`, `\P{Greek}` | which of a topic's characters these are: that needs no tables of Unicode |
+//! | `\Q…\E`, which Java's `Pattern.quote` produces | each character escaped |
+//! | `\p{L}`, `\pN`, `\P{Greek}` | the matching characters that topic names allow, which needs no Unicode tables |
 //! | `\C` | any character |
-//! | `[[a&&b]` | characters, where `regex` knows sets of sets |
+//! | `[[a&&b]` | literal characters, where `regex` sees nested classes |
 
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// What can't be written so.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Unreadable {
+pub enum TranslateError {
     #[error("`\\p` is followed by a letter, or by a name in braces")]
-    NoName,
+    MissingClassName,
     #[error("there is no class of characters {0:?}: RE2 has the general categories and scripts of Unicode")]
     UnknownClass(String),
     #[error("a class of characters begins with [ and does not end")]
-    OpenClass,
+    UnclosedClass,
 }
 
-/// Names of scripts without a character that topics may have.
+/// Scripts with no character that topic names allow.
 const SCRIPTS: &str = "Adlam Ahom Anatolian_Hieroglyphs Arabic Armenian Avestan Balinese Bamum Bassa_Vah Batak Bengali Bhaiksuki Bopomofo \
 Brahmi Braille Buginese Buhid Canadian_Aboriginal Carian Caucasian_Albanian Chakma Cham Cherokee Chorasmian Coptic Cuneiform Cypriot \
 Cypro_Minoan Cyrillic Deseret Devanagari Dives_Akuru Dogra Duployan Egyptian_Hieroglyphs Elbasan Elymaic Ethiopic Garay Georgian \
@@ -36,8 +35,8 @@ SignWriting Sinhala Sogdian Sora_Sompeng Soyombo Sundanese Sunuwar Syloti_Nagri 
 Tamil Tangsa Tangut Telugu Thaana Thai Tibetan Tifinagh Tirhuta Todhri Toto Tulu_Tigalari Ugaritic Vai Vithkuqi Wancho Warang_Citi Yezidi \
 Yi Zanabazar_Square";
 
-/// The characters of a general category or script that a topic's name may have, as the inside of a class.
-fn members(name: &str) -> Result<&'static str, Unreadable> {
+/// The characters of a general category or script that topic names allow, as the body of a class.
+fn class_members(name: &str) -> Result<&'static str, TranslateError> {
     Ok(match name {
         "Any" => r"\x00-\xFF",
         "L" | "Latin" => "A-Za-z",
@@ -52,36 +51,31 @@ fn members(name: &str) -> Result<&'static str, Unreadable> {
         "C" | "Cc" | "Cf" | "Co" | "Cs" | "Lm" | "Lo" | "Lt" | "M" | "Mc" | "Me" | "Mn" | "Nl" | "No"
         | "Pe" | "Pf" | "Pi" | "Ps" | "S" | "Sc" | "Sk" | "Sm" | "So" | "Z" | "Zl" | "Zp" | "Zs" => "",
         other if SCRIPTS.split(' ').any(|script| script == other) => "",
-        other => return Err(Unreadable::UnknownClass(other.chars().take(50).collect())),
+        other => return Err(TranslateError::UnknownClass(other.chars().take(50).collect())),
     })
 }
 
-/// See the module.
-struct Translation<'a> {
+struct Translator<'a> {
     rest: Peekable<Chars<'a>>,
     out: String,
 }
 
-/// Writes an expression anew.
-///
-/// # Errors
-/// When it has a class of characters that there is not.
-pub fn translate(text: &str) -> Result<String, Unreadable> {
-    let mut translation =
-        Translation { rest: text.chars().peekable(), out: String::with_capacity(text.len()) };
-    while let Some(c) = translation.rest.next() {
+/// Fails for an unknown or malformed character class.
+pub fn translate(text: &str) -> Result<String, TranslateError> {
+    let mut translator = Translator { rest: text.chars().peekable(), out: String::with_capacity(text.len()) };
+    while let Some(c) = translator.rest.next() {
         match c {
-            '\\' => translation.escape()?,
-            '[' => translation.class()?,
-            c => translation.out.push(c),
+            '\\' => translator.escape()?,
+            '[' => translator.class()?,
+            c => translator.out.push(c),
         }
     }
-    Ok(translation.out)
+    Ok(translator.out)
 }
 
-impl Translation<'_> {
-    /// What follows a backslash outside of a class.
-    fn escape(&mut self) -> Result<(), Unreadable> {
+impl Translator<'_> {
+    /// Translates what follows a backslash outside a class.
+    fn escape(&mut self) -> Result<(), TranslateError> {
         match self.rest.next() {
             Some('Q') => self.quoted(),
             Some('C') => self.out.push_str("(?s:.)"),
@@ -94,7 +88,7 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// Characters up to `\E` or the end, each for itself.
+    /// Literal characters up to `\E` or the end.
     fn quoted(&mut self) {
         while let Some(c) = self.rest.next() {
             if c == '\\' && self.rest.next_if_eq(&'E').is_some() {
@@ -104,7 +98,7 @@ impl Translation<'_> {
         }
     }
 
-    /// A character that stands for itself, wherever.
+    /// Writes a literal character, valid inside and outside a class.
     fn literal(&mut self, c: char) {
         if c.is_ascii_punctuation() && !matches!(c, '<' | '>') {
             self.out.push('\\');
@@ -112,42 +106,42 @@ impl Translation<'_> {
         self.out.push(c);
     }
 
-    /// `L`, `{L}` or `{^L}`, as a class of its own, which may stand in another one.
-    fn property(&mut self, mut is_negated: bool) -> Result<(), Unreadable> {
+    /// Translates `L`, `{L}` or `{^L}` into a class, which may be nested in another.
+    fn property(&mut self, mut is_negated: bool) -> Result<(), TranslateError> {
         let name: String = match self.rest.next() {
             Some('{') => {
                 is_negated ^= self.rest.next_if_eq(&'^').is_some();
                 let name: String = std::iter::from_fn(|| self.rest.next_if(|c| *c != '}')).collect();
-                self.rest.next().ok_or(Unreadable::NoName)?;
+                self.rest.next().ok_or(TranslateError::MissingClassName)?;
                 name
             }
             Some(letter) => letter.into(),
-            None => return Err(Unreadable::NoName),
+            None => return Err(TranslateError::MissingClassName),
         };
-        let class = match (members(&name)?, is_negated) {
+        let class = match (class_members(&name)?, is_negated) {
             ("", false) => r"[^\x00-\xFF]".to_owned(),
             ("", true) => r"[\x00-\xFF]".to_owned(),
-            (members, false) => format!("[{members}]"),
-            (members, true) => format!("[^{members}]"),
+            (class_members, false) => format!("[{class_members}]"),
+            (class_members, true) => format!("[^{class_members}]"),
         };
         self.out.push_str(&class);
         Ok(())
     }
 
-    /// What follows `[`, up to its end.
-    fn class(&mut self) -> Result<(), Unreadable> {
+    /// Translates a class after its `[`.
+    fn class(&mut self) -> Result<(), TranslateError> {
         self.out.push('[');
         self.out.extend(self.rest.next_if_eq(&'^'));
         let mut is_first = true;
         loop {
-            let is_character = match self.rest.next().ok_or(Unreadable::OpenClass)? {
+            let is_character = match self.rest.next().ok_or(TranslateError::UnclosedClass)? {
                 ']' if !is_first => break,
                 '[' if self.rest.peek() == Some(&':') => self.named_class(),
                 c => self.member(c)?,
             };
             if is_character && self.is_before_range() {
                 self.out.extend(self.rest.next());
-                let end = self.rest.next().ok_or(Unreadable::OpenClass)?;
+                let end = self.rest.next().ok_or(TranslateError::UnclosedClass)?;
                 self.member(end)?;
             }
             is_first = false;
@@ -156,14 +150,14 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// Whether a range goes on from the last character. Everywhere else a hyphen is itself.
+    /// Whether the last character starts a range. Anywhere else a hyphen is literal.
     fn is_before_range(&self) -> bool {
         let mut ahead = self.rest.clone();
         ahead.next() == Some('-') && ahead.next().is_some_and(|end| end != ']')
     }
 
     /// One member of a class. Returns whether it is a single character.
-    fn member(&mut self, c: char) -> Result<bool, Unreadable> {
+    fn member(&mut self, c: char) -> Result<bool, TranslateError> {
         match c {
             '\\' => self.escape_in_class(),
             c => {
@@ -173,7 +167,7 @@ impl Translation<'_> {
         }
     }
 
-    /// `[:alpha:]` and the like are written alike. Returns whether it only begins so, and was a single character.
+    /// Copies `[:alpha:]` and the like unchanged. Returns true if it was only a literal `[`.
     fn named_class(&mut self) -> bool {
         let ahead: String = self.rest.clone().take_while(|c| *c != ']').collect();
         let is_name = ahead.len() > 2 && ahead.ends_with(':');
@@ -189,13 +183,13 @@ impl Translation<'_> {
     }
 
     /// Returns whether it was a single character.
-    fn escape_in_class(&mut self) -> Result<bool, Unreadable> {
+    fn escape_in_class(&mut self) -> Result<bool, TranslateError> {
         match self.rest.next() {
             Some(c @ ('p' | 'P')) => self.property(c == 'P').map(|()| false),
             c => {
                 self.out.push('\\');
                 self.out.extend(c);
-                // The number of a character may stand in braces.
+                // A character code may be in braces.
                 if c == Some('x') && self.rest.peek() == Some(&'{') {
                     for c in self.rest.by_ref() {
                         self.out.push(c);

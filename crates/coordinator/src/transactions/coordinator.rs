@@ -1,4 +1,5 @@
-//! All transactional ids of one partition of `__transaction_state`: finds a request's own, runs timers, replays records.
+//! All transactional ids of one partition of `__transaction_state`: routes requests, runs timers, replays
+//! records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use vltava_model::{ErrorCode, Time};
 
 use super::record::TransactionRecord;
 use super::request::{Context, Init, Outcome, Output, Producer, Reply, Request, Settings};
-use super::transaction::{Step, Transaction, Waiting};
+use super::transaction::{PendingRequest, Transaction, TransactionStep};
 use crate::ids::TransactionalId;
 use crate::offsets::OffsetKey;
 use crate::output::Token;
@@ -16,32 +17,33 @@ use crate::output::Token;
 /// The longest transactional id that a record can hold, in bytes.
 const ID_MAX: usize = i16::MAX as usize;
 
-/// The transactional ids of one partition. A clone costs next to nothing and shares what does not change.
+/// The transactional ids of one partition. Cloning is cheap: unchanged data is shared.
 #[derive(Clone, Debug)]
 pub struct Transactions {
     settings: Arc<Settings>,
     ids: OrdMap<TransactionalId, Arc<Transaction>>,
-    /// Which have something due, in order of time.
+    /// Each id's next deadline, earliest first.
     timers: OrdSet<(Time, TransactionalId)>,
-    /// The number of the last transaction whose markers were asked for.
+    /// The sequence number of the last transaction whose markers were requested.
     markers: u64,
 }
 
 impl Transactions {
-    /// Without transactional ids: replay the log's records next.
+    /// Starts without transactional ids: replay the log's records next.
     pub fn new(settings: Arc<Settings>) -> Self {
         Self { settings, ids: OrdMap::new(), timers: OrdSet::new(), markers: 0 }
     }
 
-    /// Takes up a record of the log; `None` deletes a transactional id.
+    /// Replays a record of the log; `None` deletes a transactional id.
     pub fn replay(&mut self, id: TransactionalId, record: Option<TransactionRecord>) {
         match record {
-            Some(record) => self.ids.insert(id, Arc::new(Transaction::replayed(record))),
+            Some(record) => self.ids.insert(id, Arc::new(Transaction::from_record(record))),
             None => self.ids.remove(&id),
         };
     }
 
-    /// Begins to serve what was replayed. Markers that are still to be written are asked for with the first tick, which is due at once.
+    /// Starts serving the replayed state. Outstanding markers are requested by the first tick, which is due
+    /// at once.
     pub fn begin(&mut self, now: Time, wall_ms: i64) {
         let ids: Vec<_> = self.ids.keys().cloned().collect();
         for id in ids {
@@ -53,20 +55,22 @@ impl Transactions {
         }
     }
 
-    /// Lets a transactional id take a step, and stores what it changes.
+    /// Runs a step on a transactional id, and emits a record if it changed.
     fn step(
         &mut self,
         context: &mut Context<'_>,
         id: &TransactionalId,
         output: &mut Output,
-        act: impl FnOnce(&mut Transaction, &mut Step),
+        action: impl FnOnce(&mut Transaction, &mut TransactionStep),
     ) {
         let Some(transaction) = self.ids.get_mut(id) else { return };
         let transaction = Arc::make_mut(transaction);
-        let (settings, markers) = (&*self.settings, &mut self.markers);
-        let mut step = Step { settings, context, output, markers, is_changed: false };
-        act(transaction, &mut step);
-        let (is_changed, now) = (step.is_changed, step.context.now);
+        let settings = &*self.settings;
+        let markers = &mut self.markers;
+        let mut step = TransactionStep { settings, context, output, markers, is_changed: false };
+        action(transaction, &mut step);
+        let is_changed = step.is_changed;
+        let now = step.context.now;
         output.markers.extend(transaction.marker(id, now));
         if is_changed {
             output.records.insert(id.clone(), Some(transaction.stored.clone()));
@@ -74,7 +78,7 @@ impl Transactions {
         self.schedule(id);
     }
 
-    /// Notes when a transactional id is to be looked at again.
+    /// Schedules the next tick of a transactional id.
     fn schedule(&mut self, id: &TransactionalId) {
         let Some(transaction) = self.ids.get_mut(id) else { return };
         let due = transaction.next_due();
@@ -88,8 +92,9 @@ impl Transactions {
         }
     }
 
-    /// Takes a request. Its answer comes with this output, or with a later one while the last transaction has yet to end.
-    pub fn ask(
+    /// Handles a request. The response is in this output, or in a later one if the previous transaction is
+    /// still ending.
+    pub fn handle(
         &mut self,
         context: &mut Context<'_>,
         token: Token,
@@ -99,11 +104,13 @@ impl Transactions {
     ) {
         let reply = match &request {
             _ if id.as_str().is_empty() || id.as_str().len() > ID_MAX => Err(ErrorCode::InvalidRequest),
-            Request::Init(init) if !self.allows(init.timeout) => Err(ErrorCode::InvalidTransactionTimeout),
+            Request::Init(init) if !self.is_valid_timeout(init.timeout) => {
+                Err(ErrorCode::InvalidTransactionTimeout)
+            }
             _ if self.ids.contains_key(id) => {
-                let until = context.now.after(self.settings.patience);
-                let waiting = Waiting { token, request, until };
-                return self.step(context, id, output, |transaction, step| transaction.take(step, waiting));
+                let deadline = context.now.after(self.settings.max_wait);
+                let waiting = PendingRequest { token, request, deadline };
+                return self.step(context, id, output, |transaction, step| transaction.handle(step, waiting));
             }
             Request::Init(init) => self.create(context, id, init, output),
             Request::Add(_) | Request::End(_) => Err(ErrorCode::InvalidProducerIdMapping),
@@ -112,7 +119,7 @@ impl Transactions {
         output.replies.push((token, reply));
     }
 
-    fn allows(&self, timeout: Duration) -> bool {
+    fn is_valid_timeout(&self, timeout: Duration) -> bool {
         !timeout.is_zero() && timeout <= self.settings.timeout_max
     }
 
@@ -133,10 +140,11 @@ impl Transactions {
         Ok(producer)
     }
 
-    /// Whether each partition belongs to the producer's present transaction: `AddPartitionsToTxn` that only verifies.
+    /// Whether each partition is part of the producer's current transaction: `AddPartitionsToTxn` with
+    /// `verify_only`.
     ///
     /// # Errors
-    /// When this is no present producer, or its last transaction has yet to end.
+    /// When this is not the current producer, or its previous transaction is still ending.
     pub fn verify(
         &self,
         id: &TransactionalId,
@@ -147,7 +155,7 @@ impl Transactions {
         transaction.verify(producer, partitions)
     }
 
-    /// Takes outcomes of a marker, by its transactional id and number.
+    /// Handles the outcomes of a marker, identified by its transactional id and number.
     pub fn written(
         &mut self,
         context: &mut Context<'_>,
@@ -159,12 +167,12 @@ impl Transactions {
         self.step(context, id, output, |transaction, step| transaction.written(step, number, outcomes));
     }
 
-    /// When [`Self::tick`] is wanted.
+    /// When [`Self::tick`] is due.
     pub fn next_tick(&self) -> Option<Time> {
         self.timers.get_min().map(|(due, _)| *due)
     }
 
-    /// Aborts transactions whose time is over, asks for markers again, and refuses requests that have waited long enough.
+    /// Aborts timed-out transactions, retries markers, and fails requests that have waited too long.
     pub fn tick(&mut self, context: &mut Context<'_>, output: &mut Output) {
         let now = context.now;
         let due: Vec<_> = self.timers.iter().take_while(|(due, _)| *due <= now).cloned().collect();
@@ -173,26 +181,24 @@ impl Transactions {
         }
     }
 
-    /// Forgets transactional ids that were idle for too long.
+    /// Deletes transactional ids that have been idle for too long.
     pub fn expire(&mut self, wall_ms: i64, output: &mut Output) {
         let expiration = i64::try_from(self.settings.expiration.as_millis()).unwrap_or(i64::MAX);
-        let is_over = |transaction: &Transaction| {
+        let is_expired = |transaction: &Transaction| {
             transaction.is_idle() && transaction.stored.updated_ms.saturating_add(expiration) <= wall_ms
         };
-        let over = self.ids.iter().filter(|(_, transaction)| is_over(transaction));
-        let over: Vec<_> = over.map(|(id, _)| id.clone()).collect();
-        for id in over {
+        let expired = self.ids.iter().filter(|(_, transaction)| is_expired(transaction));
+        let expired: Vec<_> = expired.map(|(id, _)| id.clone()).collect();
+        for id in expired {
             self.ids.remove(&id);
             output.records.insert(id, None);
         }
     }
 
-    /// The state of a transactional id.
     pub fn describe(&self, id: &TransactionalId) -> Option<&TransactionRecord> {
         self.ids.get(id).map(|transaction| &transaction.stored)
     }
 
-    /// The state of each transactional id.
     pub fn list(&self) -> impl Iterator<Item = (&TransactionalId, &TransactionRecord)> {
         self.ids.iter().map(|(id, transaction)| (id, &transaction.stored))
     }

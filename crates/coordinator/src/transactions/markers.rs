@@ -1,4 +1,4 @@
-//! The markers of a transaction that ends: asked for again until every partition has its own.
+//! The pending markers of an ending transaction, retried until every partition has one.
 
 use std::time::Duration;
 
@@ -8,30 +8,27 @@ use vltava_model::Time;
 use super::request::Outcome;
 use crate::offsets::OffsetKey;
 
-/// After which time without an outcome a marker is asked for again.
-const LOST: Duration = Duration::from_secs(30);
-/// The pause after the first failure. It doubles with each further one.
-const RETRY: Duration = Duration::from_millis(20);
-/// The longest pause.
-const RETRY_MAX: Duration = Duration::from_secs(2);
+/// A marker is requested again after this long without an outcome.
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(30);
+/// Doubles with each further failure.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
-/// See the module.
 #[derive(Clone, Debug)]
-pub(super) struct Markers {
+pub(super) struct PendingMarkers {
     pub number: u64,
-    /// The partitions that may not have theirs, each with the time at which it is asked again.
+    /// The partitions that may lack the marker, each with the time of its next attempt.
     missing: OrdMap<OffsetKey, Time>,
-    /// When the next one is to be asked again, or before.
+    /// No later than the next attempt.
     due: Time,
-    /// How often some were asked.
-    rounds: u32,
+    attempts: u32,
 }
 
-impl Markers {
-    /// Those of all partitions, to be asked for at once.
+impl PendingMarkers {
+    /// All partitions are due at once.
     pub fn new(number: u64, partitions: &OrdSet<OffsetKey>, now: Time) -> Self {
         let missing = partitions.iter().map(|partition| (partition.clone(), now)).collect();
-        Self { number, missing, due: now, rounds: 0 }
+        Self { number, missing, due: now, attempts: 0 }
     }
 
     pub fn due(&self) -> Time {
@@ -47,24 +44,23 @@ impl Markers {
         self.missing.is_empty()
     }
 
-    /// Takes outcomes.
-    pub fn take(&mut self, outcomes: Vec<(OffsetKey, Outcome)>, now: Time) {
-        let pause = RETRY.saturating_mul(1 << (self.rounds.clamp(1, 16) - 1)).min(RETRY_MAX);
+    pub fn record_outcomes(&mut self, outcomes: Vec<(OffsetKey, Outcome)>, now: Time) {
+        let backoff = INITIAL_BACKOFF.saturating_mul(1 << (self.attempts.clamp(1, 16) - 1)).min(MAX_BACKOFF);
         for (partition, outcome) in outcomes {
             match outcome {
                 Outcome::Written => _ = self.missing.remove(&partition),
                 Outcome::Failed => {
-                    if let Some(again) = self.missing.get_mut(&partition) {
-                        *again = now.after(pause).min(*again);
-                        self.due = self.due.min(*again);
+                    if let Some(retry_at) = self.missing.get_mut(&partition) {
+                        *retry_at = now.after(backoff).min(*retry_at);
+                        self.due = self.due.min(*retry_at);
                     }
                 }
             }
         }
     }
 
-    /// The partitions to ask now.
-    pub fn ask(&mut self, now: Time) -> Vec<OffsetKey> {
+    /// The partitions whose attempt is due now.
+    pub fn take_due(&mut self, now: Time) -> Vec<OffsetKey> {
         if self.due > now {
             return Vec::new();
         }
@@ -75,10 +71,10 @@ impl Markers {
             .map(|(partition, _)| partition.clone())
             .collect();
         for partition in &due {
-            self.missing.insert(partition.clone(), now.after(LOST));
+            self.missing.insert(partition.clone(), now.after(OUTCOME_TIMEOUT));
         }
         self.due = self.missing.values().min().copied().unwrap_or(now);
-        self.rounds = self.rounds.saturating_add(1);
+        self.attempts = self.attempts.saturating_add(1);
         due
     }
 }

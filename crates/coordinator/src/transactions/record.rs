@@ -1,4 +1,4 @@
-//! What is stored of a transactional id: the fields of Kafka's `TransactionLogValue`.
+//! The stored state of a transactional id: the fields of Kafka's `TransactionLogValue`.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,31 +14,30 @@ use crate::offsets::OffsetKey;
 pub struct TransactionRecord {
     /// Its producer. While a transaction ends, the epoch is that of its markers.
     pub producer: Producer,
-    /// The producer's id before the last epoch of that one was used up.
+    /// The producer id before the last epoch overflow.
     pub previous_id: Option<ProducerId>,
-    /// While a transaction ends that uses up the last epoch: the producer's id from then on.
+    /// While a transaction that exhausts the epochs is ending: the next producer id.
     pub next_id: Option<ProducerId>,
-    /// How the last transaction ended: with [`Version::V2`], the epoch has risen with it.
+    /// How the last transaction ended: with [`Version::V2`], the epoch was bumped.
     pub version: Version,
-    /// After which time a transaction is aborted.
+    /// A transaction is aborted after this long.
     pub timeout: Duration,
-    /// How far its transaction is.
     pub state: TransactionState,
     /// The partitions of a transaction that is ongoing or about to end.
     pub partitions: OrdSet<OffsetKey>,
     /// When this changed, in milliseconds since 1970.
     pub updated_ms: i64,
-    /// When the present or last transaction began, in milliseconds since 1970.
+    /// When the current or last transaction began, in milliseconds since 1970.
     pub started_ms: Option<i64>,
 }
 
-/// How far a transaction is. The numbers are those in the log.
+/// The numbers are those stored in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i8)]
 pub enum TransactionState {
     /// The producer has not begun one.
     Empty = 0,
-    /// It writes.
+    /// The producer is writing.
     Ongoing = 1,
     /// It will be committed, on every partition.
     PrepareCommit = 2,
@@ -51,7 +50,6 @@ pub enum TransactionState {
 }
 
 impl TransactionState {
-    /// All of them.
     pub const ALL: [Self; 6] = [
         Self::Empty,
         Self::Ongoing,
@@ -66,7 +64,7 @@ impl TransactionState {
         self as i8
     }
 
-    /// Reads a number of the log. Kafka has others for states that are never stored.
+    /// Kafka has further numbers, for states that are never stored.
     pub fn from_number(number: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|state| state.number() == number)
     }

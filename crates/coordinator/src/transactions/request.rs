@@ -1,4 +1,4 @@
-//! Requests, answers, markers and settings.
+//! Requests, responses, markers and settings.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,23 +13,23 @@ use crate::output::Token;
 /// A producer, as its batches name it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Producer {
-    /// Its id.
     pub id: ProducerId,
-    /// Fences what was sent before.
+    /// Fences messages of earlier epochs.
     pub epoch: ProducerEpoch,
 }
 
-/// What a step may depend on besides the transactions.
+/// The inputs of a step besides the transactions and the request.
 pub struct Context<'a> {
     /// For timeouts.
     pub now: Time,
-    /// Milliseconds since 1970, for what is stored.
+    /// Milliseconds since 1970, for stored records.
     pub wall_ms: i64,
-    /// Takes a producer id that nobody else was given; `None` while there is none.
+    /// Allocates an unused producer id; `None` while none is available.
     pub fresh: &'a mut dyn FnMut() -> Option<ProducerId>,
 }
 
-/// A request about a transactional id. Its answer waits while the last transaction's markers are written, but not for long.
+/// A request for a transactional id. Its response waits, up to a limit, while the previous transaction's
+/// markers are written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
     /// `InitProducerId`.
@@ -38,36 +38,35 @@ pub enum Request {
     Add(Add),
     /// `EndTxn`.
     End(End),
-    /// Aborts the open transaction of this producer, which is fenced by that, for an administrator. A later one stays as it is.
+    /// An administrator's abort of this producer's open transaction, which fences the producer. A later
+    /// transaction is not affected.
     Abort(Producer),
 }
 
-/// Begins as a producer, and fences all others with this transactional id. A transaction that one of them left open is aborted.
+/// Initialises a producer, and fences all others with this transactional id. Aborts a transaction that one of
+/// them left open.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Init {
-    /// After which time a transaction is aborted.
+    /// A transaction is aborted after this long.
     pub timeout: Duration,
-    /// Set by a producer that goes on after an error: it is refused if another one has begun meanwhile (KIP-360).
+    /// Set by a producer that recovers from an error: it is rejected if another producer was initialised
+    /// meanwhile (KIP-360).
     pub current: Option<Producer>,
 }
 
-/// Adds partitions to the present transaction; the first ones begin it.
+/// Adds partitions to the current transaction; the first ones begin it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Add {
-    /// Who writes to them.
     pub producer: Producer,
-    /// The partitions.
     pub partitions: Vec<OffsetKey>,
 }
 
 /// Ends a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct End {
-    /// Whose it is.
     pub producer: Producer,
     /// Commits it; otherwise it is aborted.
     pub commits: bool,
-    /// Which protocol the client speaks.
     pub version: Version,
 }
 
@@ -76,14 +75,13 @@ pub struct End {
 pub enum Version {
     /// A producer keeps its epoch from one transaction to the next.
     V1,
-    /// Each end of a transaction raises the epoch (KIP-890).
+    /// Each end of a transaction bumps the epoch (KIP-890).
     V2,
 }
 
 /// The producer's id and epoch from now on.
 pub type Reply = Result<Producer, ErrorCode>;
 
-/// The outcome of a step.
 #[derive(Default, Debug)]
 pub struct Output {
     /// To be appended, in any order, all or none: the last state of each transactional id. `None` deletes it.
@@ -94,42 +92,41 @@ pub struct Output {
     pub markers: Vec<Marker>,
 }
 
-/// Ends a transaction on some of its partitions. A partition may be asked to write it several times.
+/// Ends a transaction on some of its partitions. It may be sent to a partition several times.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Marker {
-    /// The transactional id.
     pub id: TransactionalId,
-    /// Tells this transaction from others of the same producer and epoch, when outcomes are reported.
+    /// Distinguishes this transaction from others of the same producer and epoch when outcomes are reported.
     pub number: u64,
     /// The producer, with the marker's epoch.
     pub producer: Producer,
     /// Whether the transaction is committed.
     pub commits: bool,
-    /// With [`Version::V2`], a partition that has open records of the marker's own epoch refuses it: those are of a later transaction.
+    /// With [`Version::V2`], a partition that has open records of the marker's own epoch rejects it: those
+    /// belong to a later transaction.
     pub version: Version,
-    /// The partitions.
     pub partitions: Vec<OffsetKey>,
 }
 
-/// What became of a marker in one partition.
+/// The result of writing a marker to one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// It is on stable storage of every in-sync replica, and whatever depends on it was done. Or it is not needed any more: the partition was
-    /// deleted, or the producer has a later epoch there.
+    /// It is durable on every in-sync replica, and has been applied. Or it is no longer needed: the partition
+    /// was deleted, or the producer has a later epoch there.
     Written,
-    /// It was refused, or nobody knows.
+    /// It was rejected, or the outcome is unknown.
     Failed,
 }
 
-/// Limits and waits. Those that Kafka has have its defaults.
+/// Limits and timeouts. Those that Kafka also has use its defaults.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// `transaction.max.timeout.ms`.
     pub timeout_max: Duration,
-    /// `transactional.id.expiration.ms`: after how much idle time a transactional id is forgotten.
+    /// `transactional.id.expiration.ms`: the idle time after which a transactional id is deleted.
     pub expiration: Duration,
-    /// How long a request waits for markers of the last transaction at the most.
-    pub patience: Duration,
+    /// The longest time that a request waits for the previous transaction's markers.
+    pub max_wait: Duration,
     /// How many transactional ids there may be.
     pub ids_max: usize,
     /// How many partitions a transaction may have. Each added one writes all of them to the log again.
@@ -141,7 +138,7 @@ impl Default for Settings {
         Self {
             timeout_max: Duration::from_secs(15 * 60),
             expiration: Duration::from_secs(7 * 24 * 60 * 60),
-            patience: Duration::from_millis(500),
+            max_wait: Duration::from_millis(500),
             ids_max: 100_000,
             partitions_max: 20_000,
         }

@@ -1,4 +1,5 @@
-//! What the tests of groups share: a cluster's topics, and what classic consumers say when they join.
+//! Shared by the group tests: a cluster's topics, classic consumers' subscriptions and assignments, and log
+//! compaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use vltava_coordinator::{Cluster, GroupConfigs, GroupId, Record, Topic};
 use vltava_model::{PartitionIndex, TopicId, TopicPartition};
 
-/// Topics by name, with their partitions. Their ids follow from their names.
+/// Partition counts by topic name. Topic ids are derived from the names.
 #[derive(Clone, Debug, Default)]
 pub struct Topics {
     pub topics: BTreeMap<Arc<str>, u32>,
@@ -22,12 +23,10 @@ impl Topics {
     }
 }
 
-/// The id of the topic of that name.
 pub fn id(name: &str) -> TopicId {
     TopicId::new(name.bytes().fold(1, |id, byte| id * 256 + u128::from(byte)))
 }
 
-/// A partition by its topic's name.
 pub fn partition(topic: &str, index: u32) -> TopicPartition {
     TopicPartition::new(id(topic), PartitionIndex::new(index))
 }
@@ -54,7 +53,7 @@ impl Cluster for Topics {
     }
 }
 
-/// A subscription as consumers write it, with the partitions of one topic that the member has.
+/// Encodes a consumer's subscription, with the partitions of one topic that it owns.
 pub fn subscription(topic: &str, owned: &[u32]) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(1);
@@ -74,7 +73,7 @@ fn put_partitions(bytes: &mut BytesMut, topic: &str, partitions: &[u32]) {
     partitions.iter().for_each(|partition| bytes.put_u32(*partition));
 }
 
-/// An assignment as a leader writes it.
+/// Encodes an assignment as a leader does.
 pub fn assignment(topic: &str, partitions: &[u32]) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);
@@ -104,7 +103,7 @@ pub fn partitions(bytes: &mut &[u8]) -> Vec<u32> {
     (0..bytes.get_i32()).map(|_| bytes.get_u32()).collect()
 }
 
-/// What a record is about: of each such thing, a compacted log keeps the last record.
+/// A record's compaction key.
 fn key(record: &Record) -> String {
     use vltava_coordinator::Fact;
     match record {
@@ -140,7 +139,7 @@ fn is_tombstone(record: &Record) -> bool {
     }
 }
 
-/// The log after compaction, with or without the records that say that something is gone.
+/// The log after compaction, with or without tombstones.
 pub fn compacted(log: &[Record], with_tombstones: bool) -> Vec<Record> {
     let last: BTreeMap<String, usize> =
         log.iter().enumerate().map(|(at, record)| (key(record), at)).collect();

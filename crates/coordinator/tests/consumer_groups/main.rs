@@ -1,9 +1,9 @@
-//! Groups whose partitions the coordinator assigns, one rule at a time.
+//! Consumer groups (KIP-848), one rule at a time.
 
-mod bench;
 mod classic;
 #[path = "../common/mod.rs"]
 mod common;
+mod fixture;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,325 +13,362 @@ use vltava_coordinator::{
 };
 use vltava_model::{ErrorCode, PartitionIndex};
 
-use bench::{Bench, beat, group, joining, of_t, owning, with_pattern};
+use fixture::{Fixture, group, heartbeat, joining, owning, partitions_of_t, with_pattern};
 
 #[test]
-fn a_partition_moves_when_its_member_has_given_it_up() {
-    let mut bench = Bench::new(&[("t", 4)]);
-    assert_eq!(bench.beat(joining("a", &["t"])), (1, Some(vec![0, 1, 2, 3])));
-    bench.wait(2);
-    assert_eq!(bench.beat(joining("b", &["t"])), (2, Some(vec![])));
-    assert_eq!(bench.beat(beat("a", 1)), (1, Some(vec![0, 1])), "it is to give up two");
-    assert_eq!(bench.beat(beat("b", 2)), (2, None), "which others still have");
-    assert_eq!(bench.beat(owning("a", 1, &[0, 1, 2, 3])), (1, None));
-    assert_eq!(bench.state(), GroupState::Reconciling);
-    assert_eq!(bench.beat(owning("a", 1, &[0, 1])), (2, None));
-    assert_eq!(bench.beat(beat("b", 2)), (2, Some(vec![2, 3])));
-    assert_eq!(bench.state(), GroupState::Stable);
+fn a_partition_moves_after_its_owner_revokes_it() {
+    let mut fixture = Fixture::new(&[("t", 4)]);
+    assert_eq!(fixture.heartbeat(joining("a", &["t"])), (1, Some(vec![0, 1, 2, 3])));
+    fixture.wait(2);
+    assert_eq!(fixture.heartbeat(joining("b", &["t"])), (2, Some(vec![])));
+    assert_eq!(fixture.heartbeat(heartbeat("a", 1)), (1, Some(vec![0, 1])), "it must revoke two");
+    assert_eq!(fixture.heartbeat(heartbeat("b", 2)), (2, None), "they are not revoked yet");
+    assert_eq!(fixture.heartbeat(owning("a", 1, &[0, 1, 2, 3])), (1, None));
+    assert_eq!(fixture.state(), GroupState::Reconciling);
+    assert_eq!(fixture.heartbeat(owning("a", 1, &[0, 1])), (2, None));
+    assert_eq!(fixture.heartbeat(heartbeat("b", 2)), (2, Some(vec![2, 3])));
+    assert_eq!(fixture.state(), GroupState::Stable);
 }
 
 #[test]
-fn heartbeats_and_joins_that_come_twice_are_answered_twice() {
-    let mut bench = Bench::new(&[("t", 4)]);
-    bench.beat(joining("a", &["t"]));
-    assert_eq!(bench.beat(joining("a", &["t"])), (1, Some(vec![0, 1, 2, 3])), "the first answer was lost");
-    bench.wait(2);
-    bench.beat(joining("b", &["t"]));
+fn retried_heartbeats_and_joins_get_the_same_response() {
+    let mut fixture = Fixture::new(&[("t", 4)]);
+    fixture.heartbeat(joining("a", &["t"]));
+    assert_eq!(
+        fixture.heartbeat(joining("a", &["t"])),
+        (1, Some(vec![0, 1, 2, 3])),
+        "the first response was lost"
+    );
+    fixture.wait(2);
+    fixture.heartbeat(joining("b", &["t"]));
     let revoked = owning("a", 1, &[0, 1]);
-    bench.beat(beat("a", 1));
-    assert_eq!(bench.beat(revoked.clone()).0, 2);
-    // Its epoch has risen, and it has not heard of it: whether it says what it has or not.
-    assert_eq!(bench.beat(revoked), (2, Some(vec![0, 1])));
-    assert_eq!(bench.beat(beat("a", 1)), (2, Some(vec![0, 1])));
-    assert_eq!(bench.refused(owning("a", 1, &[0, 1, 2])), ErrorCode::FencedMemberEpoch);
-    assert_eq!(bench.refused(beat("a", 3)), ErrorCode::FencedMemberEpoch);
-    assert_eq!(bench.beat(joining("a", &["t"])), (2, Some(vec![0, 1])), "it was told to join again");
-    assert_eq!(bench.refused(beat("c", 2)), ErrorCode::UnknownMemberId);
+    fixture.heartbeat(heartbeat("a", 1));
+    assert_eq!(fixture.heartbeat(revoked.clone()).0, 2);
+    // It has missed its epoch bump, and retries with or without its owned partitions.
+    assert_eq!(fixture.heartbeat(revoked), (2, Some(vec![0, 1])));
+    assert_eq!(fixture.heartbeat(heartbeat("a", 1)), (2, Some(vec![0, 1])));
+    assert_eq!(fixture.refused(owning("a", 1, &[0, 1, 2])), ErrorCode::FencedMemberEpoch);
+    assert_eq!(fixture.refused(heartbeat("a", 3)), ErrorCode::FencedMemberEpoch);
+    assert_eq!(fixture.heartbeat(joining("a", &["t"])), (2, Some(vec![0, 1])), "a fenced member rejoins");
+    assert_eq!(fixture.refused(heartbeat("c", 2)), ErrorCode::UnknownMemberId);
 }
 
 #[test]
-fn a_member_that_has_to_give_up_more_stays_in_its_epoch() {
-    let mut bench = Bench::new(&[("t", 6)]);
-    bench.beat(joining("a", &["t"]));
-    bench.wait(2);
-    bench.beat(joining("b", &["t"]));
-    assert_eq!(bench.beat(beat("a", 1)), (1, Some(vec![0, 1, 2])));
-    bench.wait(2);
-    bench.beat(joining("c", &["t"]));
-    let (epoch, has) = bench.beat(owning("a", 1, &[0, 1, 2]));
-    assert_eq!((epoch, has.clone().map(|has| has.len())), (1, Some(2)), "with three partitions of epoch 1");
-    assert_eq!(bench.beat(owning("a", 1, &has.expect("it was told"))).0, 3);
+fn a_member_with_more_to_revoke_stays_in_its_epoch() {
+    let mut fixture = Fixture::new(&[("t", 6)]);
+    fixture.heartbeat(joining("a", &["t"]));
+    fixture.wait(2);
+    fixture.heartbeat(joining("b", &["t"]));
+    assert_eq!(fixture.heartbeat(heartbeat("a", 1)), (1, Some(vec![0, 1, 2])));
+    fixture.wait(2);
+    fixture.heartbeat(joining("c", &["t"]));
+    let (epoch, assigned) = fixture.heartbeat(owning("a", 1, &[0, 1, 2]));
+    assert_eq!(
+        (epoch, assigned.clone().map(|assigned| assigned.len())),
+        (1, Some(2)),
+        "with three partitions of epoch 1"
+    );
+    assert_eq!(fixture.heartbeat(owning("a", 1, &assigned.expect("an assignment"))).0, 3);
 }
 
 #[test]
-fn commits_are_taken_for_what_a_member_has_had_since_then() {
-    let mut bench = Bench::new(&[("t", 2)]);
-    bench.beat(joining("a", &["t"]));
-    bench.wait(2);
-    bench.beat(joining("b", &["t"]));
-    bench.beat(beat("a", 1));
-    assert_eq!(bench.commit("a", 1, 1, 5), Ok(()), "it gives the partition up, and says how far it came");
-    bench.beat(owning("a", 1, &[0]));
-    assert_eq!(bench.beat(beat("b", 2)), (2, Some(vec![1])));
-    assert_eq!(bench.commit("a", 1, 0, 7), Ok(()), "its epoch has risen meanwhile");
-    assert_eq!(bench.commit("a", 1, 1, 6), Err(ErrorCode::StaleMemberEpoch));
-    assert_eq!(bench.commit("a", 2, 1, 6), Err(ErrorCode::StaleMemberEpoch), "another member has it");
-    assert_eq!(bench.commit("b", 2, 1, 8), Ok(()));
-    assert_eq!(bench.commit("b", 3, 1, 9), Err(ErrorCode::StaleMemberEpoch));
-    assert_eq!(bench.commit("x", 2, 1, 9), Err(ErrorCode::UnknownMemberId));
-    assert_eq!(bench.groups.check_fetch(&group(), &"b".into(), 2), Ok(()));
-    assert_eq!(bench.groups.check_fetch(&group(), &"b".into(), 1), Err(ErrorCode::StaleMemberEpoch));
+fn commits_are_accepted_for_partitions_owned_since_their_epoch() {
+    let mut fixture = Fixture::new(&[("t", 2)]);
+    fixture.heartbeat(joining("a", &["t"]));
+    fixture.wait(2);
+    fixture.heartbeat(joining("b", &["t"]));
+    fixture.heartbeat(heartbeat("a", 1));
+    assert_eq!(fixture.commit("a", 1, 1, 5), Ok(()), "it commits while revoking");
+    fixture.heartbeat(owning("a", 1, &[0]));
+    assert_eq!(fixture.heartbeat(heartbeat("b", 2)), (2, Some(vec![1])));
+    assert_eq!(fixture.commit("a", 1, 0, 7), Ok(()), "its epoch has risen meanwhile");
+    assert_eq!(fixture.commit("a", 1, 1, 6), Err(ErrorCode::StaleMemberEpoch));
+    assert_eq!(fixture.commit("a", 2, 1, 6), Err(ErrorCode::StaleMemberEpoch), "another member has it");
+    assert_eq!(fixture.commit("b", 2, 1, 8), Ok(()));
+    assert_eq!(fixture.commit("b", 3, 1, 9), Err(ErrorCode::StaleMemberEpoch));
+    assert_eq!(fixture.commit("x", 2, 1, 9), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(fixture.groups.check_fetch(&group(), &"b".into(), 2), Ok(()));
+    assert_eq!(fixture.groups.check_fetch(&group(), &"b".into(), 1), Err(ErrorCode::StaleMemberEpoch));
 }
 
 #[test]
-fn who_falls_silent_or_keeps_what_it_is_to_give_up_is_taken_out() {
-    let mut bench = Bench::new(&[("t", 2)]);
-    bench.beat(joining("a", &["t"]));
-    bench.wait(40);
-    bench.beat(joining("b", &["t"]));
-    bench.wait(4);
-    bench.beat(beat("a", 1));
+fn members_are_removed_on_session_or_rebalance_timeout() {
+    let mut fixture = Fixture::new(&[("t", 2)]);
+    fixture.heartbeat(joining("a", &["t"]));
+    fixture.wait(40);
+    fixture.heartbeat(joining("b", &["t"]));
+    fixture.wait(4);
+    fixture.heartbeat(heartbeat("a", 1));
     for _ in 0..3 {
-        bench.wait(9);
-        bench.beat(beat("a", 1));
-        bench.beat(beat("b", 2));
+        fixture.wait(9);
+        fixture.heartbeat(heartbeat("a", 1));
+        fixture.heartbeat(heartbeat("b", 2));
     }
-    bench.wait(4);
-    assert_eq!(bench.refused(beat("a", 1)), ErrorCode::UnknownMemberId, "30 seconds are over");
-    assert_eq!(bench.beat(beat("b", 2)), (3, Some(vec![0, 1])));
-    bench.wait(46);
-    assert_eq!(bench.state(), GroupState::Empty);
+    fixture.wait(4);
+    assert_eq!(fixture.refused(heartbeat("a", 1)), ErrorCode::UnknownMemberId, "30 seconds are over");
+    assert_eq!(fixture.heartbeat(heartbeat("b", 2)), (3, Some(vec![0, 1])));
+    fixture.wait(46);
+    assert_eq!(fixture.state(), GroupState::Empty);
 }
 
 #[test]
-fn a_static_member_finds_its_partitions_when_it_is_back() {
-    let mut bench = Bench::new(&[("t", 4)]);
-    let of_one = |beat| ConsumerHeartbeat { instance: Some("one".into()), ..beat };
-    bench.beat(of_one(joining("a", &["t"])));
-    bench.wait(2);
-    bench.beat(joining("b", &["t"]));
-    bench.beat(of_one(beat("a", 1)));
-    bench.beat(of_one(owning("a", 1, &[0, 1])));
-    bench.beat(beat("b", 2));
-    assert_eq!(bench.refused(of_one(joining("a2", &["t"]))), ErrorCode::UnreleasedInstanceId);
-    bench.beat(ConsumerHeartbeat { standing: Standing::Pausing, ..of_one(beat("a", 2)) });
-    bench.wait(20);
-    assert_eq!(bench.beat(beat("b", 2)), (2, None), "nothing moves meanwhile");
-    assert_eq!(bench.beat(of_one(joining("a2", &["t"]))), (2, Some(vec![0, 1])));
-    assert_eq!(bench.refused(of_one(beat("a", 2))), ErrorCode::FencedInstanceId);
-    // Not back in time, it is gone.
-    bench.beat(ConsumerHeartbeat { standing: Standing::Pausing, ..of_one(beat("a2", 2)) });
+fn a_static_member_keeps_its_partitions_across_a_restart() {
+    let mut fixture = Fixture::new(&[("t", 4)]);
+    let as_static = |heartbeat| ConsumerHeartbeat { instance: Some("one".into()), ..heartbeat };
+    fixture.heartbeat(as_static(joining("a", &["t"])));
+    fixture.wait(2);
+    fixture.heartbeat(joining("b", &["t"]));
+    fixture.heartbeat(as_static(heartbeat("a", 1)));
+    fixture.heartbeat(as_static(owning("a", 1, &[0, 1])));
+    fixture.heartbeat(heartbeat("b", 2));
+    assert_eq!(fixture.refused(as_static(joining("a2", &["t"]))), ErrorCode::UnreleasedInstanceId);
+    fixture.heartbeat(ConsumerHeartbeat { standing: Standing::Pausing, ..as_static(heartbeat("a", 2)) });
+    fixture.wait(20);
+    assert_eq!(fixture.heartbeat(heartbeat("b", 2)), (2, None), "nothing moves meanwhile");
+    assert_eq!(fixture.heartbeat(as_static(joining("a2", &["t"]))), (2, Some(vec![0, 1])));
+    assert_eq!(fixture.refused(as_static(heartbeat("a", 2))), ErrorCode::FencedInstanceId);
+    // It is removed if it does not rejoin in time.
+    fixture.heartbeat(ConsumerHeartbeat { standing: Standing::Pausing, ..as_static(heartbeat("a2", 2)) });
     for _ in 0..5 {
-        bench.wait(10);
-        bench.try_beat(beat("b", 2)).expect("it stays");
+        fixture.wait(10);
+        fixture.try_heartbeat(heartbeat("b", 2)).expect("the member stays");
     }
-    assert_eq!(bench.beat(owning("b", 3, &[2, 3])).0, 3);
-    assert_eq!(bench.groups.describe(&group()).expect("there is the group").members.len(), 1);
+    assert_eq!(fixture.heartbeat(owning("b", 3, &[2, 3])).0, 3);
+    assert_eq!(fixture.groups.describe(&group()).expect("the group exists").members.len(), 1);
 }
 
 #[test]
-fn a_static_member_that_subscribes_by_expression_is_back_without_a_rebalance() {
-    let mut bench = Bench::new(&[("t", 4)]);
-    let of_one = |beat| ConsumerHeartbeat { instance: Some("one".into()), ..beat };
-    assert_eq!(bench.beat(of_one(with_pattern("a", "t"))), (1, Some(vec![0, 1, 2, 3])));
-    bench.beat(ConsumerHeartbeat { standing: Standing::Pausing, ..of_one(beat("a", 1)) });
-    assert_eq!(bench.beat(of_one(with_pattern("a2", "t"))), (1, Some(vec![0, 1, 2, 3])));
+fn a_static_member_with_a_pattern_rejoins_without_a_rebalance() {
+    let mut fixture = Fixture::new(&[("t", 4)]);
+    let as_static = |heartbeat| ConsumerHeartbeat { instance: Some("one".into()), ..heartbeat };
+    assert_eq!(fixture.heartbeat(as_static(with_pattern("a", "t"))), (1, Some(vec![0, 1, 2, 3])));
+    fixture.heartbeat(ConsumerHeartbeat { standing: Standing::Pausing, ..as_static(heartbeat("a", 1)) });
+    assert_eq!(fixture.heartbeat(as_static(with_pattern("a2", "t"))), (1, Some(vec![0, 1, 2, 3])));
 }
 
 #[test]
-fn topics_that_come_grow_and_go_are_assigned_anew() {
-    let mut bench = Bench::new(&[("t", 1)]);
-    bench.beat(joining("a", &["t", "u"]));
-    for (name, partitions, has) in
+fn created_grown_and_deleted_topics_are_reassigned() {
+    let mut fixture = Fixture::new(&[("t", 1)]);
+    fixture.heartbeat(joining("a", &["t", "u"]));
+    for (name, partitions, owned_count) in
         [("u", Some(2), 3), ("t", Some(3), 5), ("u", None, 3), ("v", Some(1), 3), ("u", Some(1), 4)]
     {
-        let epoch = bench.groups.describe(&group()).and_then(|seen| seen.epochs).expect("it has one").group;
-        bench.wait(2);
-        bench.change_topics(name, partitions);
-        let seen = bench.groups.describe(&group()).expect("there is the group");
-        let member = seen.members[0].consumer.clone().expect("it is one of this kind");
-        assert_eq!(member.target.len(), has, "{name}");
-        assert_eq!(seen.epochs.expect("it has one").group > epoch, name != "v", "nobody reads v");
-        let owned = member.assigned.into_iter().filter(|of| member.target.contains(of)).collect();
-        bench
-            .try_beat(ConsumerHeartbeat { owned: Some(owned), ..beat("a", member.epoch) })
-            .expect("it stays");
+        let epoch = fixture
+            .groups
+            .describe(&group())
+            .and_then(|description| description.epochs)
+            .expect("an epoch")
+            .group;
+        fixture.wait(2);
+        fixture.change_topics(name, partitions);
+        let description = fixture.groups.describe(&group()).expect("the group exists");
+        let member = description.members[0].consumer.clone().expect("a consumer group member");
+        assert_eq!(member.target.len(), owned_count, "{name}");
+        assert_eq!(description.epochs.expect("an epoch").group > epoch, name != "v", "nobody reads v");
+        let owned = member.assigned.into_iter().filter(|item| member.target.contains(item)).collect();
+        fixture
+            .try_heartbeat(ConsumerHeartbeat { owned: Some(owned), ..heartbeat("a", member.epoch) })
+            .expect("the member stays");
     }
-    // A topic that grew while nobody coordinated the group is noticed, too.
-    bench.topics.topics.insert("t".into(), 9);
-    bench.replay(&bench.log.clone());
-    let seen = bench.groups.describe(&group()).expect("there is the group");
-    assert_eq!(seen.members[0].consumer.as_ref().map(|member| member.target.len()), Some(10));
+    // A topic that grew while the group had no coordinator is noticed, too.
+    fixture.topics.topics.insert("t".into(), 9);
+    fixture.replay(&fixture.log.clone());
+    let description = fixture.groups.describe(&group()).expect("the group exists");
+    assert_eq!(description.members[0].consumer.as_ref().map(|member| member.target.len()), Some(10));
 }
 
 #[test]
-fn no_assignment_is_larger_than_the_log_takes() {
+fn no_assignment_exceeds_the_record_size_limit() {
     let settings = Settings { record_max: 1_000, ..Settings::default() };
-    let mut bench = Bench::with(settings, &[("t", 4)]);
-    let targets = |bench: &Bench| {
-        let seen = bench.groups.describe(&group()).expect("there is the group");
+    let mut fixture = Fixture::with(settings, &[("t", 4)]);
+    let targets = |fixture: &Fixture| {
+        let description = fixture.groups.describe(&group()).expect("the group exists");
         let target = |member: &SeenMember| member.consumer.as_ref().map_or(0, |member| member.target.len());
-        seen.members.iter().map(target).collect::<Vec<_>>()
+        description.members.iter().map(target).collect::<Vec<_>>()
     };
-    bench.beat(joining("a", &["t"]));
-    assert_eq!(targets(&bench), [4]);
-    // Nobody asks for this one, so nobody could be refused it.
-    bench.wait(2);
-    bench.change_topics("t", Some(20));
-    assert_eq!(targets(&bench), [13]);
-    let (epoch, owned) = bench.beat(beat("a", 1));
+    fixture.heartbeat(joining("a", &["t"]));
+    assert_eq!(targets(&fixture), [4]);
+    // No request triggers this assignment, so none could be rejected.
+    fixture.wait(2);
+    fixture.change_topics("t", Some(20));
+    assert_eq!(targets(&fixture), [13]);
+    let (epoch, owned) = fixture.heartbeat(heartbeat("a", 1));
     assert_eq!((epoch, owned.map(|owned| owned.len())), (2, Some(13)), "its heartbeats go on");
-    bench.wait(2);
-    bench.beat(joining("b", &["t"]));
-    assert_eq!(targets(&bench), [10, 10]);
-    bench.wait(60);
-    assert!(bench.log.iter().all(|record| record.size() <= 1_000));
+    fixture.wait(2);
+    fixture.heartbeat(joining("b", &["t"]));
+    assert_eq!(targets(&fixture), [10, 10]);
+    fixture.wait(60);
+    assert!(fixture.log.iter().all(|record| record.size() <= 1_000));
 }
 
 #[test]
-fn a_regular_expression_stands_for_topics_as_they_come_and_go() {
-    let mut bench = Bench::new(&[("t", 1), ("tx", 1), ("secret", 1)]);
-    let sees = |name: &str| name != "secret";
-    let has = |bench: &mut Bench, beat: ConsumerHeartbeat| {
-        let taken = bench
-            .ask(|groups, context, output| groups.consumer_heartbeat(context, &group(), beat, &sees, output));
-        let answer = taken.expect("it is taken");
-        (answer.epoch.expect("it stays"), answer.assignment.map(|all| all.len()))
+fn a_pattern_follows_created_and_deleted_topics() {
+    let mut fixture = Fixture::new(&[("t", 1), ("tx", 1), ("secret", 1)]);
+    let is_visible = |name: &str| name != "secret";
+    let send = |fixture: &mut Fixture, heartbeat: ConsumerHeartbeat| {
+        let result = fixture.execute(|groups, context, output| {
+            groups.consumer_heartbeat(context, &group(), heartbeat, &is_visible, output)
+        });
+        let response = result.expect("the heartbeat is accepted");
+        (response.epoch.expect("the member stays"), response.assignment.map(|all| all.len()))
     };
-    assert_eq!(has(&mut bench, with_pattern("a", "t.*|secret")), (1, Some(2)), "it may not know of one");
-    assert_eq!(bench.refused(with_pattern("b", "(")), ErrorCode::InvalidRegularExpression);
+    assert_eq!(
+        send(&mut fixture, with_pattern("a", "t.*|secret")),
+        (1, Some(2)),
+        "one topic is not authorised"
+    );
+    assert_eq!(fixture.refused(with_pattern("b", "(")), ErrorCode::InvalidRegularExpression);
 
-    // What the expression stands for is subscribed to.
-    assert_eq!(bench.commit("a", 1, 0, 5), Ok(()));
+    // Matched topics count as subscribed.
+    assert_eq!(fixture.commit("a", 1, 0, 5), Ok(()));
     let key = OffsetKey { topic: "t".into(), partition: PartitionIndex::new(0) };
-    let deleted = bench.ask(|groups, _, output| groups.delete_offsets(&group(), vec![key.clone()], output));
+    let deleted =
+        fixture.execute(|groups, _, output| groups.delete_offsets(&group(), vec![key.clone()], output));
     assert_eq!(deleted, Ok(vec![Err(ErrorCode::GroupSubscribedToTopic)]));
-    bench.ask(|groups, _, output| groups.expire(i64::MAX, |_, _| false, output));
-    assert!(bench.groups.committed(&group(), &key).is_some(), "it is kept for who reads the topic");
+    fixture.execute(|groups, _, output| groups.expire(i64::MAX, |_, _| false, output));
+    assert!(fixture.groups.committed(&group(), &key).is_some(), "the topic is subscribed");
 
-    bench.wait(2);
-    bench.change_topics("ty", Some(1));
-    assert_eq!(has(&mut bench, beat("a", 1)), (2, Some(3)));
-    for gone in ["t", "tx", "ty"] {
-        bench.wait(2);
-        bench.change_topics(gone, None);
-        let epoch =
-            bench.groups.describe(&group()).and_then(|seen| Some(seen.members[0].consumer.as_ref()?.epoch));
-        has(&mut bench, ConsumerHeartbeat { owned: Some(vec![]), ..beat("a", epoch.expect("it has one")) });
+    fixture.wait(2);
+    fixture.change_topics("ty", Some(1));
+    assert_eq!(send(&mut fixture, heartbeat("a", 1)), (2, Some(3)));
+    for deleted in ["t", "tx", "ty"] {
+        fixture.wait(2);
+        fixture.change_topics(deleted, None);
+        let epoch = fixture
+            .groups
+            .describe(&group())
+            .and_then(|description| Some(description.members[0].consumer.as_ref()?.epoch));
+        send(
+            &mut fixture,
+            ConsumerHeartbeat { owned: Some(vec![]), ..heartbeat("a", epoch.expect("an epoch")) },
+        );
     }
-    let seen = bench.groups.describe(&group()).expect("there is the group");
-    let member = seen.members[0].consumer.clone().expect("it is one of this kind");
+    let description = fixture.groups.describe(&group()).expect("the group exists");
+    let member = description.members[0].consumer.clone().expect("a consumer group member");
     assert_eq!((member.assigned.len(), member.target.len()), (0, 0), "nothing is left");
-    assert!(member.epoch > 2, "which is a change as any other");
+    assert!(member.epoch > 2, "losing all topics bumps the epoch, too");
 }
 
 #[test]
 fn members_choose_among_the_assignors_that_the_broker_has() {
-    let mut bench = Bench::new(&[("t", 4)]);
-    let choosing = |beat, name: &str| ConsumerHeartbeat { assignor: Some(name.into()), ..beat };
-    bench.beat(choosing(joining("a", &["t"]), "range"));
-    assert_eq!(&*bench.groups.describe(&group()).expect("there is the group").protocol, "range");
-    assert_eq!(bench.refused(choosing(beat("a", 1), "best")), ErrorCode::UnsupportedAssignor);
+    let mut fixture = Fixture::new(&[("t", 4)]);
+    let with_assignor =
+        |heartbeat, name: &str| ConsumerHeartbeat { assignor: Some(name.into()), ..heartbeat };
+    fixture.heartbeat(with_assignor(joining("a", &["t"]), "range"));
+    assert_eq!(&*fixture.groups.describe(&group()).expect("the group exists").protocol, "range");
+    assert_eq!(fixture.refused(with_assignor(heartbeat("a", 1), "best")), ErrorCode::UnsupportedAssignor);
 }
 
 #[test]
-fn heartbeats_are_asked_for_less_often_when_there_are_many_members() {
-    let mut bench = Bench::new(&[("t", 1)]);
-    bench.beat(joining("a", &["t"]));
+fn the_heartbeat_interval_grows_with_the_member_count() {
+    let mut fixture = Fixture::new(&[("t", 1)]);
+    fixture.heartbeat(joining("a", &["t"]));
     for (members, millis) in [(1, 400), (200, 400), (500, 1000), (2000, 4000), (100_000, 5000)] {
-        bench.members = members;
-        let interval = bench.try_beat(beat("a", 1)).expect("it is taken").interval;
+        fixture.members = members;
+        let interval = fixture.try_heartbeat(heartbeat("a", 1)).expect("the heartbeat is accepted").interval;
         assert_eq!(interval, Duration::from_millis(millis), "{members} members");
     }
-    bench.topics.configs.heartbeat_interval = Some(Duration::from_secs(7));
-    bench.groups.see(Arc::new(bench.topics.clone()));
-    assert_eq!(bench.try_beat(beat("a", 1)).expect("it is taken").interval, Duration::from_secs(7));
+    fixture.topics.configs.heartbeat_interval = Some(Duration::from_secs(7));
+    fixture.groups.see(Arc::new(fixture.topics.clone()));
+    assert_eq!(
+        fixture.try_heartbeat(heartbeat("a", 1)).expect("the heartbeat is accepted").interval,
+        Duration::from_secs(7)
+    );
 }
 
 #[test]
-fn who_waits_for_a_change_is_woken_by_it_and_by_nothing_else() {
-    let mut bench = Bench::new(&[("t", 2)]);
-    bench.beat(joining("a", &["t"]));
-    let watch = |bench: &mut Bench, token, member: &str| {
-        bench.ask(|groups, context, output| groups.watch(context, token, &group(), &member.into(), output));
-        bench.replies.iter().any(|(of, _)| *of == token)
+fn a_watch_completes_only_when_the_assignment_changes() {
+    let mut fixture = Fixture::new(&[("t", 2)]);
+    fixture.heartbeat(joining("a", &["t"]));
+    let watch = |fixture: &mut Fixture, token, member: &str| {
+        fixture.execute(|groups, context, output| {
+            groups.watch(context, token, &group(), &member.into(), output)
+        });
+        fixture.replies.iter().any(|(item, _)| *item == token)
     };
-    assert!(!watch(&mut bench, 1, "a"));
-    bench.wait(2);
-    bench.beat(joining("b", &["t"]));
-    assert_eq!(bench.reply(1), Reply::Changed(Ok(())), "it is to give up a partition");
-    assert!(!watch(&mut bench, 2, "b"));
-    bench.beat(beat("a", 1));
-    assert!(!watch(&mut bench, 3, "a") && bench.replies.is_empty(), "nothing is free yet");
-    bench.beat(owning("a", 1, &[0]));
-    assert_eq!(bench.reply(2), Reply::Changed(Ok(())));
-    assert_eq!(bench.beat(beat("b", 2)), (2, Some(vec![1])));
-    bench
-        .ask(|groups, context, output| {
+    assert!(!watch(&mut fixture, 1, "a"));
+    fixture.wait(2);
+    fixture.heartbeat(joining("b", &["t"]));
+    assert_eq!(fixture.reply(1), Reply::Changed(Ok(())), "it must revoke a partition");
+    assert!(!watch(&mut fixture, 2, "b"));
+    fixture.heartbeat(heartbeat("a", 1));
+    assert!(!watch(&mut fixture, 3, "a") && fixture.replies.is_empty(), "nothing is free yet");
+    fixture.heartbeat(owning("a", 1, &[0]));
+    assert_eq!(fixture.reply(2), Reply::Changed(Ok(())));
+    assert_eq!(fixture.heartbeat(heartbeat("b", 2)), (2, Some(vec![1])));
+    fixture
+        .execute(|groups, context, output| {
             let leave = Leave { member: Some("a".into()), instance: None };
             groups.leave(context, &group(), &leave, output)
         })
         .expect("it is a member");
-    assert_eq!(bench.reply(3), Reply::Changed(Err(ErrorCode::UnknownMemberId)));
-    assert!(watch(&mut bench, 4, "a"));
+    assert_eq!(fixture.reply(3), Reply::Changed(Err(ErrorCode::UnknownMemberId)));
+    assert!(watch(&mut fixture, 4, "a"));
 }
 
 #[test]
-fn a_log_that_lacks_records_or_has_too_many_is_read() {
-    let mut bench = Bench::new(&[("t", 2)]);
-    bench.beat(joining("a", &["t"]));
-    bench.wait(2);
-    bench.beat(joining("b", &["t"]));
-    bench.beat(beat("a", 1));
-    bench.beat(owning("a", 1, &[0]));
-    bench.beat(beat("b", 2));
-    // The cleaner runs while the log is read: the record by which `a` gave up a partition is gone, and a later one not yet read.
-    let of_a = |record: &Record| matches!(record, Record::Consumer { fact: Fact::Current(id, _), .. } if id.as_str() == "a");
-    let last = bench.log.iter().rposition(of_a).expect("it has some");
-    let mut torn = bench.log.clone();
+fn a_log_with_missing_or_leftover_records_is_replayed() {
+    let mut fixture = Fixture::new(&[("t", 2)]);
+    fixture.heartbeat(joining("a", &["t"]));
+    fixture.wait(2);
+    fixture.heartbeat(joining("b", &["t"]));
+    fixture.heartbeat(heartbeat("a", 1));
+    fixture.heartbeat(owning("a", 1, &[0]));
+    fixture.heartbeat(heartbeat("b", 2));
+    // Compaction runs during replay: the record in which `a` revoked a partition is gone, and its successor
+    // not yet read.
+    let is_assignment_of_a = |record: &Record| matches!(record, Record::Consumer { fact: Fact::Current(id, _), .. } if id.as_str() == "a");
+    let last = fixture.log.iter().rposition(is_assignment_of_a).expect("a record of a");
+    let mut torn = fixture.log.clone();
     torn.remove(last);
-    bench.replay(&torn);
-    let seen = bench.groups.describe(&group()).expect("there is the group");
-    let has = |at: usize| seen.members[at].consumer.as_ref().map(|member| member.assigned.clone());
-    assert_eq!([has(0), has(1)], [Some(of_t(&[0])), Some(of_t(&[1]))], "who got it last has it");
+    fixture.replay(&torn);
+    let description = fixture.groups.describe(&group()).expect("the group exists");
+    let assigned =
+        |at: usize| description.members[at].consumer.as_ref().map(|member| member.assigned.clone());
+    assert_eq!(
+        [assigned(0), assigned(1)],
+        [Some(partitions_of_t(&[0])), Some(partitions_of_t(&[1]))],
+        "the later owner keeps it"
+    );
 
-    // Of a member that has left, records may be left over; they go by themselves.
-    let whole = bench.log.clone();
-    let of_b = |record: &Record| matches!(record, Record::Consumer { fact: Fact::Member(id, _), .. } if id.as_str() == "b");
-    let without: Vec<_> = whole.into_iter().filter(|record| !of_b(record)).collect();
-    bench.log = without.clone();
-    bench.replay(&without);
-    assert_eq!(bench.refused(beat("b", 2)), ErrorCode::UnknownMemberId);
-    let facts = |bench: &Bench| {
-        common::compacted(&bench.log, false).iter().filter(|it| format!("{it:?}").contains("\"b\"")).count()
+    // Leftover records of a removed member are deleted automatically.
+    let expected = fixture.log.clone();
+    let is_metadata_of_b = |record: &Record| matches!(record, Record::Consumer { fact: Fact::Member(id, _), .. } if id.as_str() == "b");
+    let without: Vec<_> = expected.into_iter().filter(|record| !is_metadata_of_b(record)).collect();
+    fixture.log = without.clone();
+    fixture.replay(&without);
+    assert_eq!(fixture.refused(heartbeat("b", 2)), ErrorCode::UnknownMemberId);
+    let facts = |fixture: &Fixture| {
+        common::compacted(&fixture.log, false).iter().filter(|it| format!("{it:?}").contains("\"b\"")).count()
     };
-    assert_eq!(facts(&bench), 0);
+    assert_eq!(facts(&fixture), 0);
 
-    // Records may begin with what says that something is gone.
-    let gone = |fact| Record::Consumer { group: group(), fact };
+    // A log may begin with tombstones.
+    let deleted = |fact| Record::Consumer { group: group(), fact };
     let mut log = vec![
-        gone(Fact::Current("x".into(), None)),
-        gone(Fact::Member("x".into(), None)),
-        gone(Fact::Group(None)),
+        deleted(Fact::Current("x".into(), None)),
+        deleted(Fact::Member("x".into(), None)),
+        deleted(Fact::Group(None)),
         Record::Group { group: group(), value: None },
     ];
-    bench.replay(&log);
-    assert!(bench.groups.describe(&group()).is_none());
+    fixture.replay(&log);
+    assert!(fixture.groups.describe(&group()).is_none());
     log.extend(without);
-    bench.replay(&log);
-    assert_eq!(bench.groups.describe(&group()).expect("there is the group").members.len(), 1);
+    fixture.replay(&log);
+    assert_eq!(fixture.groups.describe(&group()).expect("the group exists").members.len(), 1);
 }
 
 #[test]
 fn a_group_is_deleted_with_all_its_records() {
-    let mut bench = Bench::new(&[("t", 2)]);
-    bench.beat(with_pattern("a", "t"));
-    assert_eq!(bench.commit("a", 1, 0, 5), Ok(()));
-    let delete = |bench: &mut Bench| bench.ask(|groups, _, output| groups.delete_group(&group(), output));
-    assert_eq!(delete(&mut bench), Err(ErrorCode::NonEmptyGroup));
-    bench.beat(ConsumerHeartbeat { standing: Standing::Leaving, ..beat("a", 1) });
-    assert_eq!(bench.state(), GroupState::Empty);
-    assert_eq!(delete(&mut bench), Ok(()));
-    assert!(bench.groups.describe(&group()).is_none());
-    assert_eq!(common::compacted(&bench.log, false), Vec::new());
+    let mut fixture = Fixture::new(&[("t", 2)]);
+    fixture.heartbeat(with_pattern("a", "t"));
+    assert_eq!(fixture.commit("a", 1, 0, 5), Ok(()));
+    let delete =
+        |fixture: &mut Fixture| fixture.execute(|groups, _, output| groups.delete_group(&group(), output));
+    assert_eq!(delete(&mut fixture), Err(ErrorCode::NonEmptyGroup));
+    fixture.heartbeat(ConsumerHeartbeat { standing: Standing::Leaving, ..heartbeat("a", 1) });
+    assert_eq!(fixture.state(), GroupState::Empty);
+    assert_eq!(delete(&mut fixture), Ok(()));
+    assert!(fixture.groups.describe(&group()).is_none());
+    assert_eq!(common::compacted(&fixture.log, false), Vec::new());
 }

@@ -8,12 +8,12 @@ use rand::RngExt;
 use vltava_coordinator::{Heartbeat, Join, Joined, MemberId, Protocol, Reply, Sync};
 use vltava_model::ErrorCode;
 
-use crate::{At, Late, TOPIC, World, common, group};
+use crate::{ClassicState, DelayedMessage, Simulation, TOPIC, common, group};
 
-/// How long a client waits for an answer before it takes its connection for broken.
-const PATIENCE: Duration = Duration::from_secs(40);
+/// After this long without a response, a client considers its connection broken.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The partitions that a member has by its subscription.
+/// The owned partitions in a subscription.
 fn owned(mut bytes: &[u8]) -> Vec<u32> {
     bytes.advance(6);
     let name = usize::try_from(bytes.get_i16()).expect("a length");
@@ -21,51 +21,51 @@ fn owned(mut bytes: &[u8]) -> Vec<u32> {
     common::partitions(&mut bytes)
 }
 
-impl World {
+impl Simulation {
     /// One step of a member.
-    pub fn act(&mut self, index: usize) {
-        match std::mem::replace(&mut self.processes[index].at, At::Out) {
-            At::Out => self.join(index),
-            At::Joining { token, since } => match self.answers.remove(&token) {
+    pub fn step_client(&mut self, index: usize) {
+        match std::mem::replace(&mut self.processes[index].state, ClassicState::Unjoined) {
+            ClassicState::Unjoined => self.join(index),
+            ClassicState::Joining { token, since } => match self.responses.remove(&token) {
                 Some(Reply::Join(Ok(joined))) => self.joined(index, joined),
                 Some(Reply::Join(Err(refused))) if refused.code == ErrorCode::MemberIdRequired => {
                     self.processes[index].id = refused.member;
                 }
                 Some(Reply::Join(Err(refused))) => self.refused(index, refused.code),
-                Some(_) => panic!("seed {}: a join got another answer", self.seed),
-                None if self.now > since + PATIENCE => {}
-                None => self.processes[index].at = At::Joining { token, since },
+                Some(_) => panic!("seed {}: a join got a response of the wrong type", self.seed),
+                None if self.now > since + REQUEST_TIMEOUT => {}
+                None => self.processes[index].state = ClassicState::Joining { token, since },
             },
-            At::Syncing { token, since, leads } => match self.answers.remove(&token) {
+            ClassicState::Syncing { token, since, is_leader } => match self.responses.remove(&token) {
                 Some(Reply::Sync(Ok(synced))) => {
                     self.check_owner(index);
-                    let gave_up = self.have(index, &common::assigned(&synced.assignment));
+                    let has_revoked = self.apply_assignment(index, &common::assigned(&synced.assignment));
                     self.check_owner(index);
-                    if !gave_up {
-                        self.processes[index].at = At::In { leads };
+                    if !has_revoked {
+                        self.processes[index].state = ClassicState::Stable { is_leader };
                     }
                 }
                 Some(Reply::Sync(Err(code))) => self.refused(index, code),
-                Some(_) => panic!("seed {}: a sync got another answer", self.seed),
-                None if self.now > since + PATIENCE => {}
-                None => self.processes[index].at = At::Syncing { token, since, leads },
+                Some(_) => panic!("seed {}: a sync got a response of the wrong type", self.seed),
+                None if self.now > since + REQUEST_TIMEOUT => {}
+                None => self.processes[index].state = ClassicState::Syncing { token, since, is_leader },
             },
-            At::In { leads } => {
-                if leads && self.processes[index].knows != self.topics.topics[TOPIC] {
+            ClassicState::Stable { is_leader } => {
+                if is_leader && self.processes[index].known_partitions != self.topics.topics[TOPIC] {
                     return;
                 }
-                self.processes[index].at = At::In { leads };
-                if self.now >= self.processes[index].next_beat && !self.chance(5) {
-                    self.processes[index].next_beat = self.now + Duration::from_secs(3);
+                self.processes[index].state = ClassicState::Stable { is_leader };
+                if self.now >= self.processes[index].next_heartbeat && !self.chance(5) {
+                    self.processes[index].next_heartbeat = self.now + Duration::from_secs(3);
                     let Some(member) = self.processes[index].id.clone() else { return };
-                    let (instance, generation) =
-                        (self.processes[index].instance.clone(), self.processes[index].epoch);
+                    let instance = self.processes[index].instance.clone();
+                    let generation = self.processes[index].epoch;
                     let heartbeat = Heartbeat { member, instance, generation };
-                    let taken = self.ask(|groups, context, output| {
+                    let result = self.execute(|groups, context, output| {
                         groups.heartbeat(context, &group(), &heartbeat, output)
                     });
-                    match taken {
-                        Some(Ok(())) => self.processes[index].heard = self.now,
+                    match result {
+                        Some(Ok(())) => self.processes[index].acknowledged_at = self.now,
                         Some(Err(code)) => self.refused(index, code),
                         None => {}
                     }
@@ -75,18 +75,19 @@ impl World {
     }
 
     fn join(&mut self, index: usize) {
-        if self.now > self.processes[index].heard + self.session_timeout {
-            // Others may have its partitions by now, and have read on.
+        if self.now > self.processes[index].acknowledged_at + self.session_timeout {
+            // Other members may own its partitions by now, and have consumed further.
             self.processes[index].lose_all();
         }
-        if !self.cooperates {
+        if !self.is_cooperative {
             let owned: Vec<u32> = self.processes[index].owned.keys().copied().collect();
             owned.into_iter().for_each(|partition| self.commit_position(index, partition));
             self.processes[index].owned.clear();
         }
-        let (token, client) = (self.token(), self.client(index));
+        let token = self.token();
+        let client = self.client(index);
         let owned: Vec<u32> = self.processes[index].owned.keys().copied().collect();
-        let name = if self.cooperates { "cooperative-sticky" } else { "range" };
+        let name = if self.is_cooperative { "cooperative-sticky" } else { "range" };
         let join = Join {
             member: self.processes[index].id.clone(),
             instance: self.processes[index].instance.clone(),
@@ -96,28 +97,28 @@ impl World {
             protocol_type: "consumer".into(),
             protocols: vec![Protocol { name: name.into(), metadata: common::subscription(TOPIC, &owned) }],
             id_first: true,
-            knows_skip: self.cooperates,
+            knows_skip: self.is_cooperative,
         };
         if self.chance(3) {
             let at = self.now + Duration::from_millis(self.random.random_range(0..20_000));
-            self.late.push((at, Late::Join(join.clone())));
+            self.delayed.push((at, DelayedMessage::Join(join.clone())));
         }
         if !self.chance(5) {
-            self.ask(|groups, context, output| groups.join(context, token, &group(), join, output));
+            self.execute(|groups, context, output| groups.join(context, token, &group(), join, output));
         }
-        self.processes[index].at = At::Joining { token, since: self.now };
+        self.processes[index].state = ClassicState::Joining { token, since: self.now };
     }
 
     fn joined(&mut self, index: usize, joined: Joined) {
-        let leads = joined.leader == joined.member;
+        let is_leader = joined.leader == joined.member;
         let process = &mut self.processes[index];
         process.id = Some(joined.member.clone());
         process.epoch = joined.generation;
-        process.heard = self.now;
+        process.acknowledged_at = self.now;
         if !joined.skip_assignment {
-            process.knows = self.topics.topics[TOPIC];
+            process.known_partitions = self.topics.topics[TOPIC];
         }
-        // Who has a partition keeps it, or gives it up before another one gets it.
+        // A partition stays with its owner, or is revoked before another member gets it.
         let mut claims: BTreeMap<u32, BTreeSet<&MemberId>> = BTreeMap::new();
         for member in &joined.members {
             for partition in owned(&member.metadata) {
@@ -126,7 +127,7 @@ impl World {
         }
         let mut assignments: Vec<(MemberId, Vec<u32>)> =
             joined.members.iter().map(|member| (member.member.clone(), Vec::new())).collect();
-        for partition in 0..process.knows {
+        for partition in 0..process.known_partitions {
             if assignments.is_empty() {
                 break;
             }
@@ -147,15 +148,15 @@ impl World {
             assignments: assignments.into_iter().map(assignment).collect(),
         };
         if !self.chance(5) {
-            self.ask(|groups, context, output| groups.sync(context, token, &group(), sync, output));
+            self.execute(|groups, context, output| groups.sync(context, token, &group(), sync, output));
         }
-        self.processes[index].at = At::Syncing { token, since: self.now, leads };
+        self.processes[index].state = ClassicState::Syncing { token, since: self.now, is_leader };
     }
 
-    /// Goes on after an error, as clients do: joins again, as a new member if it is known no more.
+    /// Recovers from an error as clients do: rejoins, as a new member if its id is unknown.
     fn refused(&mut self, index: usize, code: ErrorCode) {
         let process = &mut self.processes[index];
-        process.at = At::Out;
+        process.state = ClassicState::Unjoined;
         if matches!(
             code,
             ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId | ErrorCode::IllegalGeneration

@@ -1,14 +1,16 @@
-//! Consumer groups under faults, reproducible from a seed: members of both protocols join, leave and stall; messages are lost, repeated and
-//! delayed; appends fail; coordinators move; logs are compacted; topics grow.
+//! Consumer groups under faults, reproducible from a seed: members of both protocols join, leave and stall;
+//! messages are lost, repeated and delayed; appends fail; coordinators move; logs are compacted; topics grow.
 //!
-//! Invariants: in one epoch no partition has two members; no partition is assigned while another member still has it; an acknowledged
-//! commit is neither lost nor moved back; who only missed an answer stays a member; and after the last fault every partition soon has one.
+//! Invariants: no partition has two owners in one epoch; no partition is assigned while another member still
+//! owns it; an acknowledged commit is neither lost nor rewound; a member that only missed a response is not
+//! removed; and soon after the last fault every partition has an owner.
+//!
 //! `VLTAVA_SEED=7` runs one seed, `VLTAVA_SEEDS=10000` more of them.
 
 mod classic;
 #[path = "../common/mod.rs"]
 mod common;
-mod newer;
+mod consumer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,80 +29,79 @@ use common::Topics;
 const TOPIC: &str = "t";
 const STEP: Duration = Duration::from_millis(500);
 
-/// Which protocol a client speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Speaks {
-    /// That of KIP-848. `watches` says whether it lives in the coordinator's process and is woken.
-    Newer {
-        watches: bool,
+enum ClientProtocol {
+    /// KIP-848. With `is_watching` it runs in the coordinator's process, and is notified of changes.
+    Consumer {
+        is_watching: bool,
     },
     Classic,
 }
 
-/// Where a client of the classic protocol is.
 #[derive(Clone)]
-enum At {
-    Out,
+enum ClassicState {
+    Unjoined,
     Joining { token: Token, since: Duration },
-    Syncing { token: Token, since: Duration, leads: bool },
-    In { leads: bool },
+    Syncing { token: Token, since: Duration, is_leader: bool },
+    Stable { is_leader: bool },
 }
 
 /// A process that reads partitions.
 #[derive(Clone)]
 struct Process {
-    speaks: Speaks,
+    protocol: ClientProtocol,
     instance: Option<InstanceId>,
-    /// Which start of it this is; a static one stays itself.
-    life: u64,
+    /// Changes with each restart, except for a static member.
+    incarnation: u64,
     id: Option<MemberId>,
     /// Its epoch or generation; 0 while it is no member.
     epoch: i32,
     /// Its partitions, and how far it has read each.
     owned: BTreeMap<u32, u64>,
-    /// Until when it is stopped; then it goes on as if nothing had happened.
-    asleep_until: Duration,
-    next_beat: Duration,
-    /// When the coordinator last took it for a member.
-    heard: Duration,
-    /// Whether its next heartbeat says everything, since an answer was lost.
+    /// Until when it is paused; then it continues as if nothing had happened.
+    paused_until: Duration,
+    next_heartbeat: Duration,
+    /// When the coordinator last confirmed its membership.
+    acknowledged_at: Duration,
+    /// Whether its next heartbeat has all fields, because a response was lost.
     is_full: bool,
     watch: Option<Token>,
-    at: At,
+    state: ClassicState,
     /// How many partitions the topic had when it last assigned them.
-    knows: u32,
-    /// Whether the coordinator has heard an old message of it, and may take that for its present state.
-    is_misheard: bool,
-    /// Whether another process was started with its `group.instance.id`: then it ends when it learns of that.
+    known_partitions: u32,
+    /// Whether the coordinator has received a delayed message from it, and may mistake that for its current
+    /// state.
+    has_stale_heartbeat: bool,
+    /// Whether another process was started with its `group.instance.id`: then it exits once it is fenced.
     is_replaced: bool,
-    is_over: bool,
+    has_exited: bool,
 }
 
-/// A message that arrives when nobody waits for its answer any more.
-enum Late {
-    Beat(ConsumerHeartbeat),
+/// A message that arrives after its sender has stopped waiting.
+enum DelayedMessage {
+    Heartbeat(ConsumerHeartbeat),
     Join(Join),
     Commit(u32, Commit),
 }
 
-struct World {
+struct Simulation {
     seed: u64,
     random: StdRng,
     now: Duration,
     settings: Arc<Settings>,
     session_timeout: Duration,
     rebalance_timeout: Duration,
-    /// Whether classic members give up single partitions, and not all at once.
-    cooperates: bool,
+    /// Whether classic members revoke single partitions, not all at once.
+    is_cooperative: bool,
     topics: Topics,
     coordinator: Coordinator,
     log: Vec<Record>,
     processes: Vec<Process>,
-    late: Vec<(Duration, Late)>,
+    delayed: Vec<(Duration, DelayedMessage)>,
     tokens: Token,
-    lives: u64,
-    answers: BTreeMap<Token, Reply>,
-    /// Who owned what, in each epoch.
+    incarnations: u64,
+    responses: BTreeMap<Token, Reply>,
+    /// The owner of each partition in each epoch.
     owners: BTreeMap<(i32, u32), u64>,
     /// The last commit that each member has sent.
     sent: BTreeMap<(MemberId, u32), u64>,
@@ -117,7 +118,7 @@ fn key(partition: u32) -> OffsetKey {
     OffsetKey { topic: TOPIC.into(), partition: PartitionIndex::new(partition) }
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let mut settings =
@@ -128,49 +129,49 @@ impl World {
         let topics = Topics::new(&[(TOPIC, 6)]);
         let kinds = random.random_range(0..3);
         let process = |n: u64| Process {
-            speaks: match (kinds, n % 3) {
-                (1, _) | (0, 0 | 1) => Speaks::Newer { watches: n.is_multiple_of(2) },
-                _ => Speaks::Classic,
+            protocol: match (kinds, n % 3) {
+                (1, _) | (0, 0 | 1) => ClientProtocol::Consumer { is_watching: n.is_multiple_of(2) },
+                _ => ClientProtocol::Classic,
             },
             instance: (n % 4 == 3).then(|| format!("i{n}").into()),
-            life: n,
+            incarnation: n,
             id: None,
             epoch: 0,
             owned: BTreeMap::new(),
-            asleep_until: Duration::ZERO,
-            next_beat: Duration::ZERO,
-            heard: Duration::ZERO,
+            paused_until: Duration::ZERO,
+            next_heartbeat: Duration::ZERO,
+            acknowledged_at: Duration::ZERO,
             is_full: true,
             watch: None,
-            at: At::Out,
-            knows: 0,
-            is_misheard: false,
+            state: ClassicState::Unjoined,
+            known_partitions: 0,
+            has_stale_heartbeat: false,
             is_replaced: false,
-            is_over: false,
+            has_exited: false,
         };
-        let mut world = Self {
+        let mut simulation = Self {
             seed,
             now: Duration::ZERO,
             coordinator: Coordinator::new(settings.clone()),
             settings,
             session_timeout: Duration::from_secs(random.random_range(6..40)),
             rebalance_timeout: Duration::from_secs(random.random_range(5..35)),
-            cooperates: random.random_range(0..2) == 0,
+            is_cooperative: random.random_range(0..2) == 0,
             topics,
             log: Vec::new(),
             processes: (0..random.random_range(1..7)).map(process).collect(),
-            late: Vec::new(),
+            delayed: Vec::new(),
             tokens: 0,
-            lives: 1000,
-            answers: BTreeMap::new(),
+            incarnations: 1000,
+            responses: BTreeMap::new(),
             owners: BTreeMap::new(),
             sent: BTreeMap::new(),
             acked: BTreeMap::new(),
             has_faults: true,
             random,
         };
-        world.coordinator.see(Arc::new(world.topics.clone()));
-        world
+        simulation.coordinator.see(Arc::new(simulation.topics.clone()));
+        simulation
     }
 
     fn chance(&mut self, percent: u32) -> bool {
@@ -182,32 +183,36 @@ impl World {
         self.tokens
     }
 
-    /// Runs one request as a broker does: stores its records, or goes back; answers only what is stored.
-    fn ask<T>(&mut self, act: impl FnOnce(&mut Coordinator, &mut Context, &mut Output) -> T) -> Option<T> {
+    /// Runs one request as a broker does: stores its records or rolls back, and responds only once they are
+    /// stored.
+    fn execute<T>(
+        &mut self,
+        action: impl FnOnce(&mut Coordinator, &mut Context, &mut Output) -> T,
+    ) -> Option<T> {
         let before = self.coordinator.clone();
         let mut output = Output::default();
         let mut draw = || self.random.random::<u128>();
         let wall_ms = self.now.as_millis() as i64 + 1;
         let mut context = Context { now: Time::new(self.now), wall_ms, random: &mut draw, members: 0 };
-        let result = act(&mut self.coordinator, &mut context, &mut output);
+        let result = action(&mut self.coordinator, &mut context, &mut output);
         if !output.records.is_empty() && self.chance(5) {
             if self.chance(50) {
                 self.coordinator = before;
             } else {
-                // Nobody knows how many of them were written.
+                // The outcome is unknown: any prefix may have been written.
                 let written = self.random.random_range(0..=output.records.len());
                 self.log.extend(output.records.drain(..written));
-                self.move_on();
+                self.fail_over();
             }
             return None;
         }
         self.log.append(&mut output.records);
-        self.answers.extend(output.replies);
+        self.responses.extend(output.replies);
         Some(result)
     }
 
-    /// Another coordinator takes over from the log; who waited for an answer gets none.
-    fn move_on(&mut self) {
+    /// Another coordinator takes over from the log; pending requests get no response.
+    fn fail_over(&mut self) {
         if self.chance(50) {
             let with_tombstones = self.chance(50);
             self.log = common::compacted(&self.log, with_tombstones);
@@ -216,7 +221,7 @@ impl World {
         self.coordinator.see(Arc::new(self.topics.clone()));
         self.log.iter().for_each(|record| self.coordinator.replay(record.clone()));
         self.coordinator.begin(Time::new(self.now));
-        self.answers.clear();
+        self.responses.clear();
         for (partition, acked) in &self.acked {
             let committed = self.committed(*partition);
             assert!(committed >= *acked, "seed {}: {acked} was acknowledged, {committed} is left", self.seed);
@@ -237,122 +242,128 @@ impl World {
                 all
             };
             let before = all(&self.coordinator);
-            self.move_on();
-            assert_eq!(all(&self.coordinator), before, "seed {}: another state was replayed", self.seed);
+            self.fail_over();
+            assert_eq!(all(&self.coordinator), before, "seed {}: replay produced another state", self.seed);
         }
         if self.chance(2) {
-            // All that holds, written anew; what was before it goes.
+            // Replace the log with a snapshot of the current state.
             self.log = self.coordinator.stored(None, usize::MAX).0;
         }
         if self.chance(1) && self.topics.topics[TOPIC] < 9 {
-            *self.topics.topics.get_mut(TOPIC).expect("it is there") += 1;
+            *self.topics.topics.get_mut(TOPIC).expect("the topic exists") += 1;
             self.topics.version += 1;
             let topics = Arc::new(self.topics.clone());
-            let told = self.ask(|groups, context, output| {
+            let result = self.execute(|groups, context, output| {
                 groups.see(topics.clone());
                 groups.topics_changed(context, &[TOPIC.into()], output);
             });
-            if told.is_none() {
+            if result.is_none() {
                 self.coordinator.see(topics);
             }
         }
-        let due = |late: &mut (Duration, Late)| late.0 <= self.now;
-        let due: Vec<_> = self.late.extract_if(.., due).collect();
-        due.into_iter().for_each(|(_, late)| self.deliver(late));
+        let due = |delayed: &mut (Duration, DelayedMessage)| delayed.0 <= self.now;
+        let due: Vec<_> = self.delayed.extract_if(.., due).collect();
+        due.into_iter().for_each(|(_, delayed)| self.deliver(delayed));
         for index in 0..self.processes.len() {
-            if self.now < self.processes[index].asleep_until {
+            if self.now < self.processes[index].paused_until {
                 continue;
             }
             if self.chance(1) {
                 let pause = Duration::from_secs(self.random.random_range(1..60));
-                self.processes[index].asleep_until = self.now + pause;
+                self.processes[index].paused_until = self.now + pause;
             } else if self.chance(1) {
                 self.restart(index);
             } else {
                 if self.random.random_range(0..4) == 0 {
-                    self.read_on(index);
+                    self.consume(index);
                 }
-                match self.processes[index].speaks {
-                    Speaks::Newer { watches } => self.beat_if_due(index, watches),
-                    Speaks::Classic => self.act(index),
+                match self.processes[index].protocol {
+                    ClientProtocol::Consumer { is_watching } => self.heartbeat_if_due(index, is_watching),
+                    ClientProtocol::Classic => self.step_client(index),
                 }
             }
         }
-        self.processes.retain(|process| !process.is_over);
-        self.ask(|groups, context, output| groups.tick(context, output));
+        self.processes.retain(|process| !process.has_exited);
+        self.execute(|groups, context, output| groups.tick(context, output));
     }
 
-    /// A message that nobody waits for any more still arrives.
-    fn deliver(&mut self, late: Late) {
-        match late {
-            Late::Beat(beat) => {
-                let of = self.processes.iter_mut().find(|process| process.id.as_ref() == Some(&beat.member));
-                of.into_iter().for_each(|process| process.is_misheard = true);
-                self.ask(|groups, context, output| {
-                    groups.consumer_heartbeat(context, &group(), beat, &|_| true, output)
+    fn deliver(&mut self, delayed: DelayedMessage) {
+        match delayed {
+            DelayedMessage::Heartbeat(heartbeat) => {
+                let sender =
+                    self.processes.iter_mut().find(|process| process.id.as_ref() == Some(&heartbeat.member));
+                sender.into_iter().for_each(|process| process.has_stale_heartbeat = true);
+                self.execute(|groups, context, output| {
+                    groups.consumer_heartbeat(context, &group(), heartbeat, &|_| true, output)
                 });
             }
-            Late::Join(join) => {
+            DelayedMessage::Join(join) => {
                 let token = self.token();
-                self.ask(|groups, context, output| groups.join(context, token, &group(), join, output));
+                self.execute(|groups, context, output| groups.join(context, token, &group(), join, output));
             }
-            Late::Commit(partition, commit) => {
+            DelayedMessage::Commit(partition, commit) => {
                 // Commits of one member arrive in their order.
                 let sent = commit.member.clone().and_then(|member| self.sent.get(&(member, partition)));
-                if sent == Some(&commit.offsets[0].offset.expect("it has one").get()) {
+                if sent == Some(&commit.offsets[0].offset.expect("an offset").get()) {
                     self.commit(partition, commit);
                 }
             }
         }
     }
 
-    /// A process ends, perhaps in order, and starts anew.
+    /// A process exits, perhaps gracefully, and restarts.
     fn restart(&mut self, index: usize) {
         if self.processes[index].is_replaced {
-            self.processes[index].is_over = true;
+            self.processes[index].has_exited = true;
             return;
         }
         let is_static = self.processes[index].instance.is_some();
-        if is_static && self.processes[index].speaks == Speaks::Classic && self.chance(30) {
+        if is_static && self.processes[index].protocol == ClientProtocol::Classic && self.chance(30) {
             // The new one is started before the old one has ended.
             let old = Process { is_replaced: true, ..self.processes[index].clone() };
             self.processes.push(old);
         } else if self.chance(50)
             && let Some(id) = self.processes[index].id.clone()
         {
-            match self.processes[index].speaks {
-                Speaks::Newer { .. } => {
-                    let standing = if is_static { Standing::Pausing } else { Standing::Leaving };
-                    let beat = self.beat(index, id, standing);
-                    _ = self.ask(|groups, context, output| {
-                        groups.consumer_heartbeat(context, &group(), beat, &|_| true, output)
+            match self.processes[index].protocol {
+                ClientProtocol::Consumer { .. } => {
+                    let member_status = if is_static { Standing::Pausing } else { Standing::Leaving };
+                    let heartbeat = self.heartbeat(index, id, member_status);
+                    _ = self.execute(|groups, context, output| {
+                        groups.consumer_heartbeat(context, &group(), heartbeat, &|_| true, output)
                     });
                 }
-                Speaks::Classic if !is_static => {
+                ClientProtocol::Classic if !is_static => {
                     let leave = Leave { member: Some(id), instance: None };
-                    _ = self.ask(|groups, context, output| groups.leave(context, &group(), &leave, output));
+                    _ = self
+                        .execute(|groups, context, output| groups.leave(context, &group(), &leave, output));
                 }
-                Speaks::Classic => {}
+                ClientProtocol::Classic => {}
             }
         }
-        self.lives += 1;
-        let life = self.lives;
+        self.incarnations += 1;
+        let incarnation = self.incarnations;
         let process = &mut self.processes[index];
         if !is_static {
-            process.life = life;
+            process.incarnation = incarnation;
         }
         process.id = None;
-        process.at = At::Out;
+        process.state = ClassicState::Unjoined;
         process.watch = None;
         process.lose_all();
     }
 
-    /// Whoever has a partition in an epoch is the only one.
+    /// Asserts that each partition has only one owner in an epoch.
     fn check_owner(&mut self, index: usize) {
-        let (epoch, life) = (self.processes[index].epoch, self.processes[index].life);
+        let epoch = self.processes[index].epoch;
+        let incarnation = self.processes[index].incarnation;
         for partition in self.processes[index].owned.keys() {
-            let owner = *self.owners.entry((epoch, *partition)).or_insert(life);
-            assert_eq!(owner, life, "seed {}: {partition} has two members in epoch {epoch}", self.seed);
+            let owner = *self.owners.entry((epoch, *partition)).or_insert(incarnation);
+            assert_eq!(
+                owner, incarnation,
+                "seed {}: {partition} has two members in epoch {epoch}",
+                self.seed
+            );
         }
     }
 
@@ -360,8 +371,8 @@ impl World {
         Client { id: format!("c{index}").into(), host: "".into(), connection: self.token() }
     }
 
-    /// Gives up what is not assigned, and begins to read what is new. Returns whether it has given up something.
-    fn have(&mut self, index: usize, assigned: &[u32]) -> bool {
+    /// Revokes unassigned partitions, and starts reading new ones. Returns whether it revoked any.
+    fn apply_assignment(&mut self, index: usize, assigned: &[u32]) -> bool {
         let surplus: Vec<u32> =
             self.processes[index].owned.keys().filter(|owned| !assigned.contains(owned)).copied().collect();
         for partition in &surplus {
@@ -375,14 +386,14 @@ impl World {
         !surplus.is_empty()
     }
 
-    fn read_on(&mut self, index: usize) {
+    fn consume(&mut self, index: usize) {
         let owned = &self.processes[index].owned;
         if owned.is_empty() {
             return;
         }
         let at = self.random.random_range(0..owned.len());
-        let partition = *owned.keys().nth(at).expect("it has so many");
-        *self.processes[index].owned.get_mut(&partition).expect("it has it") += 1;
+        let partition = *owned.keys().nth(at).expect("the index is in range");
+        *self.processes[index].owned.get_mut(&partition).expect("an owned partition") += 1;
         self.commit_position(index, partition);
     }
 
@@ -405,17 +416,18 @@ impl World {
         self.sent.insert((id.clone(), partition), *offset);
         if self.chance(5) {
             let at = self.now + Duration::from_millis(self.random.random_range(0..20_000));
-            self.late.push((at, Late::Commit(partition, commit)));
+            self.delayed.push((at, DelayedMessage::Commit(partition, commit)));
         } else {
             self.commit(partition, commit);
         }
     }
 
     fn commit(&mut self, partition: u32, commit: Commit) {
-        let offset = commit.offsets[0].offset.expect("it has one").get();
-        let committed = self.ask(|groups, context, output| groups.commit(context, &group(), commit, output));
-        if let Some(Ok(each)) = committed
-            && each[0].is_ok()
+        let offset = commit.offsets[0].offset.expect("an offset").get();
+        let committed =
+            self.execute(|groups, context, output| groups.commit(context, &group(), commit, output));
+        if let Some(Ok(results)) = committed
+            && results[0].is_ok()
         {
             let before = self.acked.insert(partition, offset).unwrap_or(0);
             assert!(before <= offset, "seed {}: {partition} went back from {before} to {offset}", self.seed);
@@ -437,44 +449,45 @@ impl World {
             epochs.insert(process.epoch);
         }
         owned.sort_unstable();
-        let seen = self.coordinator.describe(&group()).expect("it has members");
+        let description = self.coordinator.describe(&group()).expect("it has members");
         assert_eq!(
             owned,
             (0..self.topics.topics[TOPIC]).collect::<Vec<_>>(),
-            "seed {}: partitions without a member, or with two: {seen:?}",
+            "seed {}: partitions without a member, or with two: {description:?}",
             self.seed
         );
-        assert_eq!(seen.state, GroupState::Stable, "seed {}: {seen:?}", self.seed);
+        assert_eq!(description.state, GroupState::Stable, "seed {}: {description:?}", self.seed);
         assert_eq!(epochs.len(), 1, "seed {}: members of several epochs", self.seed);
-        let all_are_classic = self.processes.iter().all(|process| process.speaks == Speaks::Classic);
-        assert_eq!(seen.epochs.is_none(), all_are_classic, "seed {}: its type is wrong", self.seed);
+        let all_are_classic =
+            self.processes.iter().all(|process| process.protocol == ClientProtocol::Classic);
+        assert_eq!(description.epochs.is_none(), all_are_classic, "seed {}: its type is wrong", self.seed);
     }
 }
 
 impl Process {
-    /// Others have its partitions by now.
+    /// Other members own its partitions by now.
     fn lose_all(&mut self) {
-        self.is_over = self.is_replaced;
-        self.is_misheard = false;
+        self.has_exited = self.is_replaced;
+        self.has_stale_heartbeat = false;
         self.owned.clear();
         self.epoch = 0;
         self.is_full = true;
-        self.next_beat = Duration::ZERO;
+        self.next_heartbeat = Duration::ZERO;
     }
 }
 
-/// Plants the bug that is asked for, in builds that hold bugs.
+/// Activates the seeded bug that the environment names, in builds that contain seeded bugs.
 fn plant() {
     let bug = std::env::var(vltava_model::seeded::VARIABLE).ok();
-    vltava_model::seeded::plant(bug.as_deref()).expect("a bug that this build holds");
+    vltava_model::seeded::plant(bug.as_deref()).expect("a seeded bug that this build contains");
 }
 
 #[test]
-fn groups_survive_whatever_happens_to_their_members_and_coordinators() {
+fn groups_survive_member_and_coordinator_faults() {
     plant();
     let number = |name: &str| std::env::var(name).ok().map(|value| value.parse().expect("a number"));
     match number("VLTAVA_SEED") {
-        Some(seed) => World::new(seed).run(),
-        None => (0..number("VLTAVA_SEEDS").unwrap_or(300)).for_each(|seed| World::new(seed).run()),
+        Some(seed) => Simulation::new(seed).run(),
+        None => (0..number("VLTAVA_SEEDS").unwrap_or(300)).for_each(|seed| Simulation::new(seed).run()),
     }
 }

@@ -1,10 +1,13 @@
-//! Transactions under faults, reproducible from a seed: producers of both versions crash and are started twice; messages are lost, repeated
-//! and delayed; appends fail; coordinators move; the log is compacted; partitions are without a leader; epochs end.
+//! Transactions under faults, reproducible from a seed: producers of both versions crash and are started
+//! twice; messages are lost, repeated and delayed; appends fail; coordinators move; the log is compacted;
+//! partitions lose their leader; epochs overflow.
 //!
-//! Invariants: all records of a transaction end in the same way, and as its client was told; no record is in a later transaction than its
-//! own; every transaction ends. `VLTAVA_SEED=7` runs one seed, `VLTAVA_SEEDS=10000` more of them.
+//! Invariants: all records of a transaction end in the same way, and as its client was told; no record is in
+//! a later transaction than its own; every transaction ends. `VLTAVA_SEED=7` runs one seed,
+//! `VLTAVA_SEEDS=10000` more of them.
 //!
-//! Clients of the first version keep their epoch, so nothing tells a late end or marker from a new one. Theirs are lost, but never late.
+//! V1 clients keep their epoch, so a delayed `EndTxn` or marker can't be told from a new one. Theirs are
+//! lost, but never delayed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,28 +23,27 @@ use vltava_coordinator::transactions::{
 use vltava_coordinator::{OffsetKey, Token, TransactionalId};
 use vltava_model::{ErrorCode, PartitionIndex, ProducerEpoch, ProducerId, Time};
 
-use crate::partition::{Number, Partition};
+use crate::partition::{Partition, TransactionNumber};
 
 const STEP: Duration = Duration::from_millis(100);
 const PARTITIONS: u32 = 4;
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// After this time without an answer, a client takes a message for lost.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// After this long without a response, a client considers a message lost.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where a client is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
-    /// It begins: as a new process, or after an error as the producer that it was.
+enum ClientStage {
+    /// It initialises: as a new process, or as the same producer after an error.
     Starting(Option<Producer>),
-    /// It writes so many more records.
+    /// It has this many records left to write.
     Writing(u32),
     /// It commits or aborts.
     Ending(bool),
 }
 
-/// What a client waits for, since when.
+/// The request that a client waits for, and since when.
 #[derive(Clone)]
-enum Asked {
+enum PendingRequest {
     Request(Token, Request, Duration),
     Write(Token, u32, Duration),
 }
@@ -52,27 +54,27 @@ struct Client {
     id: TransactionalId,
     version: Version,
     producer: Producer,
-    stage: Stage,
+    stage: ClientStage,
     /// The transaction that it is in, and how many partitions it has added.
-    transaction: Number,
+    transaction: TransactionNumber,
     added: u32,
-    /// Whether an earlier write of this transaction may still be on its way.
-    is_unsure: bool,
-    asked: Option<Asked>,
-    asleep_until: Duration,
+    /// Whether an earlier write of this transaction may still be in flight.
+    has_write_in_doubt: bool,
+    pending: Option<PendingRequest>,
+    paused_until: Duration,
     commits: u32,
 }
 
-/// A record on its way into a partition.
+/// A record in flight to a partition.
 #[derive(Clone)]
 struct Write {
     token: Token,
     id: TransactionalId,
     version: Version,
     producer: Producer,
-    transaction: Number,
+    transaction: TransactionNumber,
     partition: u32,
-    /// The leader's question to the coordinator, and how many markers of this producer there were then.
+    /// The leader's verification request, and the producer's marker count at that time.
     check: Option<(Token, u64)>,
 }
 
@@ -80,16 +82,16 @@ struct Write {
 enum Message {
     Request(TransactionalId, Request),
     Write(Write),
-    /// With the coordinator's epoch, and the machine that wants to know the outcome.
+    /// With the coordinator's epoch, and the state machine that awaits the outcome.
     Marker(Marker, OffsetKey, u64, u64),
     Outcome(TransactionalId, u64, OffsetKey, Outcome, u64),
 }
 
-struct World {
+struct Simulation {
     seed: u64,
     random: StdRng,
     now: Duration,
-    /// What the wall clock shows besides.
+    /// The wall clock's offset.
     skew_ms: i64,
     settings: Arc<Settings>,
     coordinator: Transactions,
@@ -102,15 +104,15 @@ struct World {
     clients: Vec<Client>,
     messages: Vec<(Duration, Message)>,
     tokens: Token,
-    answers: BTreeMap<Token, Reply>,
+    responses: BTreeMap<Token, Reply>,
     producers: u64,
-    transactions: Number,
+    transactions: TransactionNumber,
     /// How transactions ended, as their clients were told.
-    told: BTreeMap<Number, bool>,
+    reported: BTreeMap<TransactionNumber, bool>,
     /// Writes that were acknowledged.
-    acked: Vec<(Number, u32)>,
-    /// The one transaction of each id and epoch of a producer of the second version.
-    owners: BTreeMap<(ProducerId, ProducerEpoch), Number>,
+    acked: Vec<(TransactionNumber, u32)>,
+    /// The only transaction of each id and epoch of a V2 producer.
+    owners: BTreeMap<(ProducerId, ProducerEpoch), TransactionNumber>,
     has_faults: bool,
 }
 
@@ -118,10 +120,10 @@ fn key(partition: u32) -> OffsetKey {
     OffsetKey { topic: "t".into(), partition: PartitionIndex::new(partition) }
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
         let settings = Arc::new(Settings::default());
-        let mut world = Self {
+        let mut simulation = Self {
             seed,
             random: StdRng::seed_from_u64(seed),
             now: Duration::from_secs(1),
@@ -136,20 +138,20 @@ impl World {
             clients: Vec::new(),
             messages: Vec::new(),
             tokens: 0,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             producers: 100,
             transactions: 0,
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
             acked: Vec::new(),
             owners: BTreeMap::new(),
             has_faults: true,
         };
-        for n in 0..world.random.random_range(1..4) {
-            let version = if world.random.random_range(0..3) == 0 { Version::V1 } else { Version::V2 };
+        for n in 0..simulation.random.random_range(1..4) {
+            let version = if simulation.random.random_range(0..3) == 0 { Version::V1 } else { Version::V2 };
             let id = TransactionalId::from(format!("c{n}"));
-            if world.random.random_range(0..3) == 0 {
+            if simulation.random.random_range(0..3) == 0 {
                 // It has few epochs left.
-                let epoch = ProducerEpoch::new(i16::MAX as u16 - world.random.random_range(1..8));
+                let epoch = ProducerEpoch::new(i16::MAX as u16 - simulation.random.random_range(1..8));
                 let record = TransactionRecord {
                     producer: Producer { id: ProducerId::new(n), epoch },
                     previous_id: None,
@@ -161,12 +163,12 @@ impl World {
                     updated_ms: 0,
                     started_ms: None,
                 };
-                world.log.push((id.clone(), Some(record)));
+                simulation.log.push((id.clone(), Some(record)));
             }
-            world.clients.push(Client::new(id, version));
+            simulation.clients.push(Client::new(id, version));
         }
-        world.load();
-        world
+        simulation.load();
+        simulation
     }
 
     fn chance(&mut self, percent: u32) -> bool {
@@ -178,8 +180,8 @@ impl World {
         self.tokens
     }
 
-    /// Runs a step as a broker does: stores its records, or goes back; acts only on what is stored.
-    fn run(&mut self, act: impl FnOnce(&mut Transactions, &mut Context, &mut Output)) {
+    /// Runs a step as a broker does: stores its records or rolls back, and acts only once they are stored.
+    fn run(&mut self, action: impl FnOnce(&mut Transactions, &mut Context, &mut Output)) {
         let before = self.coordinator.clone();
         let mut output = Output::default();
         let is_without_ids = self.chance(5);
@@ -189,12 +191,12 @@ impl World {
         };
         let wall_ms = self.now.as_millis() as i64 + self.skew_ms;
         let mut context = Context { now: Time::new(self.now), wall_ms, fresh: &mut fresh };
-        act(&mut self.coordinator, &mut context, &mut output);
+        action(&mut self.coordinator, &mut context, &mut output);
         if !output.records.is_empty() && self.chance(3) {
             if self.chance(50) {
                 self.coordinator = before;
             } else {
-                // Nobody knows whether they were written.
+                // The outcome is unknown.
                 if self.chance(50) {
                     self.log.extend(output.records);
                 }
@@ -203,7 +205,7 @@ impl World {
             return;
         }
         self.log.extend(output.records);
-        self.answers.extend(output.replies);
+        self.responses.extend(output.replies);
         for marker in output.markers {
             for partition in marker.partitions.clone() {
                 let late = if marker.version == Version::V2 { 10 } else { 0 };
@@ -219,7 +221,7 @@ impl World {
         self.messages.push((self.now + Duration::from_millis(delay), message));
     }
 
-    /// A coordinator takes over from the log; who waited for an answer gets none.
+    /// A coordinator takes over from the log; pending requests get no response.
     fn load(&mut self) {
         if self.chance(50) {
             let last: BTreeMap<_, _> = std::mem::take(&mut self.log).into_iter().collect();
@@ -240,7 +242,7 @@ impl World {
             let all = |transactions: &Transactions| format!("{:?}", transactions.list().collect::<Vec<_>>());
             let before = all(&self.coordinator);
             self.load();
-            assert_eq!(all(&self.coordinator), before, "seed {}: another state was replayed", self.seed);
+            assert_eq!(all(&self.coordinator), before, "seed {}: replay produced another state", self.seed);
         }
         if self.chance(1) {
             self.skew_ms = self.random.random_range(-100_000..100_000);
@@ -253,8 +255,8 @@ impl World {
         let due: Vec<_> = self.messages.extract_if(.., |(at, _)| *at <= now).collect();
         due.into_iter().for_each(|(_, message)| self.deliver(message));
         for index in 0..self.clients.len() {
-            if self.clients[index].asleep_until <= now {
-                self.act(index);
+            if self.clients[index].paused_until <= now {
+                self.step_client(index);
             }
         }
         self.run(|transactions, context, output| transactions.tick(context, output));
@@ -265,7 +267,7 @@ impl World {
             Message::Request(id, request) => {
                 let token = self.token();
                 self.run(|transactions, context, output| {
-                    transactions.ask(context, token, &id, request, output)
+                    transactions.handle(context, token, &id, request, output)
                 });
             }
             Message::Write(write) => self.write(write),
@@ -291,7 +293,8 @@ impl World {
         }
     }
 
-    /// Brings a record to its partition. Unless the producer has a transaction open there, the coordinator is asked first.
+    /// Delivers a record to its partition. It is verified first, unless the producer has a transaction open
+    /// there.
     fn write(&mut self, mut write: Write) {
         let index = write.partition as usize;
         if self.now < self.down_until[index] {
@@ -301,24 +304,26 @@ impl World {
         match write.check {
             None if self.partitions[index].is_open(write.producer) => self.append(write, markers),
             None => {
-                let (token, producer) = (self.token(), write.producer);
+                let token = self.token();
+                let producer = write.producer;
                 write.check = Some((token, markers));
-                let (id, partitions) = (write.id.clone(), vec![key(write.partition)]);
+                let id = write.id.clone();
+                let partitions = vec![key(write.partition)];
                 if write.version == Version::V1 {
                     let verified = self.coordinator.verify(&id, producer, &partitions);
                     let reply = verified.and_then(|each| {
                         if each[0] { Ok(producer) } else { Err(ErrorCode::TransactionAbortable) }
                     });
-                    self.answers.insert(token, reply);
+                    self.responses.insert(token, reply);
                 } else {
                     let request = Request::Add(Add { producer, partitions });
                     self.run(|transactions, context, output| {
-                        transactions.ask(context, token, &id, request, output);
+                        transactions.handle(context, token, &id, request, output);
                     });
                 }
                 self.send(10, Message::Write(write));
             }
-            Some((token, markers)) => match self.answers.remove(&token) {
+            Some((token, markers)) => match self.responses.remove(&token) {
                 Some(Ok(_)) => self.append(write, markers),
                 Some(Err(_)) => {}
                 // The coordinator waits for markers, or has moved.
@@ -339,62 +344,69 @@ impl World {
         }
         if !self.chance(3) {
             self.acked.push((transaction, partition));
-            self.answers.insert(write.token, Ok(producer));
+            self.responses.insert(write.token, Ok(producer));
         }
     }
 
     /// Lets a client take its next step.
-    fn act(&mut self, index: usize) {
+    fn step_client(&mut self, index: usize) {
         if self.chance(1) {
             let process = self.clients[index].clone();
             self.clients[index] = Client::new(process.id.clone(), process.version);
             if self.chance(50) && self.clients.len() < 8 {
-                // The old one was only stopped for a while, and does not know of the new one.
+                // The old process was only paused, and does not know of the new one.
                 let pause = Duration::from_millis(self.random.random_range(0..15_000));
-                self.clients.push(Client { asleep_until: self.now + pause, ..process });
+                self.clients.push(Client { paused_until: self.now + pause, ..process });
             }
             return;
         }
         let client = &mut self.clients[index];
-        match client.asked.take() {
-            None => self.go_on(index),
-            Some(Asked::Request(token, request, since)) => match self.answers.remove(&token) {
-                Some(reply) => self.hear(index, &request, reply),
-                None if self.now > since + PATIENCE => self.ask(index, request),
-                None => client.asked = Some(Asked::Request(token, request, since)),
+        match client.pending.take() {
+            None => self.proceed(index),
+            Some(PendingRequest::Request(token, request, since)) => match self.responses.remove(&token) {
+                Some(reply) => self.on_reply(index, &request, reply),
+                None if self.now > since + REQUEST_TIMEOUT => self.send_request(index, request),
+                None => client.pending = Some(PendingRequest::Request(token, request, since)),
             },
-            Some(Asked::Write(token, partition, since)) => match self.answers.remove(&token) {
+            Some(PendingRequest::Write(token, partition, since)) => match self.responses.remove(&token) {
                 Some(_) => {}
-                None if self.now > since + PATIENCE => {
-                    client.is_unsure = true;
-                    client.stage = Stage::Ending(false);
+                None if self.now > since + REQUEST_TIMEOUT => {
+                    client.has_write_in_doubt = true;
+                    client.stage = ClientStage::Ending(false);
                 }
-                None => client.asked = Some(Asked::Write(token, partition, since)),
+                None => client.pending = Some(PendingRequest::Write(token, partition, since)),
             },
         }
     }
 
-    fn go_on(&mut self, index: usize) {
+    fn proceed(&mut self, index: usize) {
         let partition = self.random.random_range(0..PARTITIONS);
         let commits = self.random.random_range(0..4) > 0;
         let client = &mut self.clients[index];
         let producer = client.producer;
         match client.stage {
-            Stage::Starting(current) => self.ask(index, Request::Init(Init { timeout: TIMEOUT, current })),
-            Stage::Writing(0) if client.added == 0 && client.version == Version::V1 => self.begin(index),
-            Stage::Writing(0) => client.stage = Stage::Ending(commits && client.added > 0),
-            Stage::Writing(left) => {
-                client.stage = Stage::Writing(left - 1);
+            ClientStage::Starting(current) => {
+                self.send_request(index, Request::Init(Init { timeout: TIMEOUT, current }))
+            }
+            ClientStage::Writing(0) if client.added == 0 && client.version == Version::V1 => {
+                self.begin(index)
+            }
+            ClientStage::Writing(0) => client.stage = ClientStage::Ending(commits && client.added > 0),
+            ClientStage::Writing(left) => {
+                client.stage = ClientStage::Writing(left - 1);
                 client.added += 1;
                 if client.version == Version::V1 {
-                    self.ask(index, Request::Add(Add { producer, partitions: vec![key(partition)] }));
+                    self.send_request(
+                        index,
+                        Request::Add(Add { producer, partitions: vec![key(partition)] }),
+                    );
                 } else {
                     self.produce(index, partition);
                 }
             }
-            Stage::Ending(commits) => {
+            ClientStage::Ending(commits) => {
                 let version = client.version;
-                self.ask(index, Request::End(End { producer, commits, version }));
+                self.send_request(index, Request::End(End { producer, commits, version }));
             }
         }
     }
@@ -403,32 +415,33 @@ impl World {
         self.transactions += 1;
         let client = &mut self.clients[index];
         client.transaction = self.transactions;
-        client.stage = Stage::Writing(self.random.random_range(0..6));
-        (client.added, client.is_unsure) = (0, false);
+        client.stage = ClientStage::Writing(self.random.random_range(0..6));
+        (client.added, client.has_write_in_doubt) = (0, false);
     }
 
-    /// Sends a request to the coordinator. It may be lost or late, and so may its answer.
-    fn ask(&mut self, index: usize, request: Request) {
+    /// Sends a request to the coordinator. It may be lost or delayed, and so may its response.
+    fn send_request(&mut self, index: usize, request: Request) {
         let token = self.token();
         let client = &mut self.clients[index];
-        client.asked = Some(Asked::Request(token, request.clone(), self.now));
-        let (id, version) = (client.id.clone(), client.version);
+        client.pending = Some(PendingRequest::Request(token, request.clone(), self.now));
+        let id = client.id.clone();
+        let version = client.version;
         if self.chance(5) {
-            let is_told_apart = version == Version::V2 || !matches!(request, Request::End(_));
-            if is_told_apart {
+            let is_distinguishable = version == Version::V2 || !matches!(request, Request::End(_));
+            if is_distinguishable {
                 self.send(80, Message::Request(id, request));
             }
             return;
         }
         let token = if self.chance(5) { self.token() } else { token };
-        self.run(|transactions, context, output| transactions.ask(context, token, &id, request, output));
+        self.run(|transactions, context, output| transactions.handle(context, token, &id, request, output));
     }
 
     /// Sends a record to a partition.
     fn produce(&mut self, index: usize, partition: u32) {
         let token = self.token();
         let client = &mut self.clients[index];
-        client.asked = Some(Asked::Write(token, partition, self.now));
+        client.pending = Some(PendingRequest::Write(token, partition, self.now));
         let write = Write {
             token,
             id: client.id.clone(),
@@ -441,13 +454,13 @@ impl World {
         self.send(5, Message::Write(write));
     }
 
-    /// Takes an answer of the coordinator.
-    fn hear(&mut self, index: usize, request: &Request, reply: Reply) {
+    /// Handles a response of the coordinator.
+    fn on_reply(&mut self, index: usize, request: &Request, reply: Reply) {
         let client = &mut self.clients[index];
         let transaction = client.transaction;
         match (request, reply) {
             (_, Err(ErrorCode::ConcurrentTransactions | ErrorCode::CoordinatorLoadInProgress)) => {
-                self.ask(index, request.clone());
+                self.send_request(index, request.clone());
             }
             (Request::Init(_), Ok(producer)) => {
                 client.producer = producer;
@@ -455,20 +468,20 @@ impl World {
             }
             (Request::Add(add), Ok(_)) => self.produce(index, add.partitions[0].partition.get()),
             (Request::End(end), Ok(producer)) => {
-                self.told.insert(transaction, end.commits);
+                self.reported.insert(transaction, end.commits);
                 client.commits += u32::from(end.commits);
                 client.producer = producer;
-                if client.version == Version::V1 && client.is_unsure {
-                    // The epoch has to rise, so that its late records are not taken for new ones.
-                    client.stage = Stage::Starting(Some(producer));
+                if client.version == Version::V1 && client.has_write_in_doubt {
+                    // Bump the epoch, so that delayed records are not mistaken for new ones.
+                    client.stage = ClientStage::Starting(Some(producer));
                 } else {
                     self.begin(index);
                 }
             }
-            (Request::Abort(_), Ok(_)) => unreachable!("only administrators ask for it"),
+            (Request::Abort(_), Ok(_)) => unreachable!("only administrators send it"),
             (Request::Init(_), Err(_)) => {
-                client.stage = Stage::Starting(None);
-                client.asleep_until = self.now + Duration::from_millis(self.random.random_range(0..10_000));
+                client.stage = ClientStage::Starting(None);
+                client.paused_until = self.now + Duration::from_millis(self.random.random_range(0..10_000));
             }
             (_, Err(code)) => {
                 let is_known = matches!(
@@ -479,9 +492,9 @@ impl World {
                 );
                 assert!(is_known, "seed {}: {request:?}: {code}", self.seed);
                 if matches!(request, Request::End(end) if end.commits) && code == ErrorCode::InvalidTxnState {
-                    self.told.insert(transaction, false);
+                    self.reported.insert(transaction, false);
                 }
-                client.stage = Stage::Starting(Some(client.producer));
+                client.stage = ClientStage::Starting(Some(client.producer));
             }
         }
     }
@@ -497,7 +510,7 @@ impl World {
     fn finish(mut self) -> u32 {
         self.run_for(Duration::from_secs(90));
         self.has_faults = false;
-        // One process of each is left, and goes on.
+        // Keep one process for each transactional id.
         let mut ids = std::collections::BTreeSet::new();
         self.clients.retain(|client| ids.insert(client.id.clone()));
         let before: Vec<_> = self.clients.iter().map(|client| client.commits).collect();
@@ -517,7 +530,7 @@ impl World {
             let is_idle = self.coordinator.missing(id).next().is_none() && record.partitions.is_empty();
             assert!(is_idle, "seed {seed}: {id} never ends: {record:?}");
         }
-        let mut ends: BTreeMap<Number, bool> = self.told.clone();
+        let mut ends: BTreeMap<TransactionNumber, bool> = self.reported.clone();
         for (index, partition) in self.partitions.iter().enumerate() {
             let open: Vec<_> = partition.open().collect();
             assert!(open.is_empty(), "seed {seed}: {index} has {open:?} open");
@@ -542,24 +555,24 @@ impl Client {
             id,
             version,
             producer: Producer { id: ProducerId::ZERO, epoch: ProducerEpoch::ZERO },
-            stage: Stage::Starting(None),
+            stage: ClientStage::Starting(None),
             transaction: 0,
             added: 0,
-            is_unsure: false,
-            asked: None,
-            asleep_until: Duration::ZERO,
+            has_write_in_doubt: false,
+            pending: None,
+            paused_until: Duration::ZERO,
             commits: 0,
         }
     }
 }
 
 #[test]
-fn transactions_survive_whatever_happens_to_producers_and_coordinators() {
+fn transactions_survive_producer_and_coordinator_faults() {
     crate::plant();
     let number = |name: &str| std::env::var(name).ok().map(|value| value.parse().expect("a number"));
     let commits = match number("VLTAVA_SEED") {
-        Some(seed) => World::new(seed).finish(),
-        None => (0..number("VLTAVA_SEEDS").unwrap_or(200)).map(|seed| World::new(seed).finish()).sum(),
+        Some(seed) => Simulation::new(seed).finish(),
+        None => (0..number("VLTAVA_SEEDS").unwrap_or(200)).map(|seed| Simulation::new(seed).finish()).sum(),
     };
     assert!(commits > 0);
     println!("{commits} transactions were committed");

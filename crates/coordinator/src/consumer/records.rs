@@ -1,11 +1,11 @@
-//! Conversion to and from records. A compacted log has only the last one of each key, in any order.
+//! Conversion to and from records. A compacted log has only the last record of each key, in any order.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::ordmap::DiffItem;
-use vltava_model::Time;
 use vltava_model::seeded::{SeededBug, seeded};
+use vltava_model::{Time, TopicPartition};
 
 use super::patterns::Pattern;
 use super::{ConsumerGroup, Member};
@@ -14,26 +14,28 @@ use crate::ids::MemberId;
 use crate::record::Fact;
 
 impl ConsumerGroup {
-    /// Replays a record. Its consequences wait for [`Self::begin`], since others may be missing.
+    /// Replays a record. Derived state is built in [`Self::begin`], since other records may still be missing.
     pub fn replay(&mut self, fact: Fact) {
         match fact {
             Fact::Group(value) => self.group = value.unwrap_or_default(),
             Fact::Assignment(value) => self.target = value.unwrap_or_default(),
             Fact::Member(id, value) => self.replay_member(id, |member| {
-                member.is_known = value.is_some();
-                member.about = value.unwrap_or_default();
+                member.has_metadata = value.is_some();
+                member.metadata = value.unwrap_or_default();
             }),
             Fact::Target(id, value) => self.replay_member(id, |member| {
                 member.target = value.unwrap_or_default().into_iter().collect();
             }),
             Fact::Current(id, value) => self.replay_member(id, |member| {
-                let holding = value.unwrap_or_default();
-                member.epoch = holding.epoch;
-                member.previous_epoch = holding.previous_epoch;
-                member.assigned = holding.assigned.into_iter().collect();
-                member.revoking = holding.revoking.into_iter().collect();
-                // A member in a state that only a later release knows has to join again.
-                member.act_by = (holding.epoch != 0 && holding.progress.is_none()).then(Time::default);
+                let current_assignment = value.unwrap_or_default();
+                member.epoch = current_assignment.epoch;
+                member.previous_epoch = current_assignment.previous_epoch;
+                member.assigned = current_assignment.assigned.into_iter().collect();
+                member.revoking = current_assignment.revoking.into_iter().collect();
+                // A member in a state that only a later release knows has to rejoin.
+                member.rebalance_deadline = (current_assignment.epoch != 0
+                    && current_assignment.progress.is_none())
+                .then(Time::default);
             }),
             Fact::Pattern(text, Some(record)) => {
                 let mut pattern = Pattern::new(&text);
@@ -52,31 +54,36 @@ impl ConsumerGroup {
         }
     }
 
-    /// Begins to serve what was replayed: sessions start now, as nobody could send heartbeats while the group had no coordinator.
+    /// Starts serving the replayed state. Sessions start now, since members could not send heartbeats while
+    /// the group had no coordinator.
     pub fn begin(&mut self, now: Time, session_timeout: Duration) {
         let members = std::mem::take(&mut self.members);
         for (id, mut member) in members {
-            let own = member.about.classic.as_ref().map(|classic| classic.session_timeout);
-            // Records left over of a removed member: they are deleted with the first tick.
-            let session = if member.is_known { own.unwrap_or(session_timeout) } else { Duration::ZERO };
+            let own = member.metadata.classic.as_ref().map(|classic| classic.session_timeout);
+            // Leftover records of a removed member are deleted by the first tick.
+            let session = if member.has_metadata { own.unwrap_or(session_timeout) } else { Duration::ZERO };
             member.expires = now.after(session);
             if !member.revoking.is_empty() {
-                member.act_by.get_or_insert(now.after(member.about.rebalance_timeout));
+                member.rebalance_deadline.get_or_insert(now.after(member.metadata.rebalance_timeout));
             }
-            let partitions: Vec<_> = member.holds().map(|(partition, since)| (*partition, *since)).collect();
-            for (partition, since) in partitions {
-                let other = self.held.get(&partition).cloned();
+            let partitions: Vec<_> = member
+                .owned_partitions()
+                .map(|(partition, assigned_epoch)| (*partition, *assigned_epoch))
+                .collect();
+            for (partition, assigned_epoch) in partitions {
+                let other = self.owners.get(&partition).cloned();
                 let other = other.and_then(|id| Some((self.members.get(&id)?.clone(), id)));
                 if let Some((mut other, other_id)) = other {
-                    // The log ends within an append that was too long for one batch: the later owner keeps it.
-                    let is_older = other.since(&partition).is_some_and(|has| has < since);
+                    // The log ends within an append that spanned several batches: the later owner keeps the
+                    // partition.
+                    let is_older = other.assigned_epoch(&partition).is_some_and(|has| has < assigned_epoch);
                     let loser = if is_older { &mut other } else { &mut member };
                     loser.assigned.remove(&partition);
                     loser.revoking.remove(&partition);
                     self.members.insert(other_id, other);
                 }
-                if member.since(&partition).is_some() && !seeded(SeededBug::ForgetsOwners) {
-                    self.held.insert(partition, id.clone());
+                if member.assigned_epoch(&partition).is_some() && !seeded(SeededBug::ForgetsOwners) {
+                    self.owners.insert(partition, id.clone());
                 }
             }
             let highest = member.epoch;
@@ -86,11 +93,12 @@ impl ConsumerGroup {
             self.put(&id, member);
         }
         self.group.epoch = self.group.epoch.max(self.target.epoch);
-        // Topics may have changed meanwhile, and expressions without a member may be left over.
-        self.wake_at(now);
+        // Topics may have changed meanwhile, and patterns without members may be left over.
+        self.schedule_tick(now);
     }
 
-    /// The records to store after a step that began with `before`; with an empty group as `before`, the whole state.
+    /// The records to store after a step that began with `before`; with an empty group as `before`, the whole
+    /// state.
     pub fn changes(&self, before: &Self) -> Vec<Fact> {
         let mut facts = Vec::new();
         if self.group != before.group {
@@ -106,9 +114,9 @@ impl ConsumerGroup {
         }
         for member in before.members.diff(&self.members) {
             match member {
-                DiffItem::Add(id, now) => compare(&mut facts, id, &Member::default(), now),
-                DiffItem::Update { old: (_, old), new: (id, now) } => compare(&mut facts, id, old, now),
-                DiffItem::Remove(id, old) => compare(&mut facts, id, old, &Member::default()),
+                DiffItem::Add(id, now) => diff_member(&mut facts, id, &Member::default(), now),
+                DiffItem::Update { old: (_, old), new: (id, now) } => diff_member(&mut facts, id, old, now),
+                DiffItem::Remove(id, old) => diff_member(&mut facts, id, old, &Member::default()),
             }
         }
         if self.target != before.target {
@@ -118,25 +126,28 @@ impl ConsumerGroup {
     }
 }
 
-/// Patterns are compared by what is stored of them.
+/// Patterns are compared by their stored record.
 impl PartialEq for Pattern {
     fn eq(&self, other: &Self) -> bool {
         self.record == other.record
     }
 }
 
-fn compare(facts: &mut Vec<Fact>, id: &MemberId, old: &Member, now: &Member) {
-    if old.is_known != now.is_known || old.about != now.about {
-        facts.push(Fact::Member(id.clone(), now.is_known.then(|| now.about.clone())));
+fn diff_member(facts: &mut Vec<Fact>, id: &MemberId, old: &Member, now: &Member) {
+    if old.has_metadata != now.has_metadata || old.metadata != now.metadata {
+        facts.push(Fact::Member(id.clone(), now.has_metadata.then(|| now.metadata.clone())));
     }
     if old.target != now.target {
-        let list = |target: &Partitions| target.iter().copied().collect();
-        facts.push(Fact::Target(id.clone(), (!now.target.is_empty()).then(|| list(&now.target))));
+        facts.push(Fact::Target(id.clone(), (!now.target.is_empty()).then(|| to_vec(&now.target))));
     }
     let is_same = (old.epoch, old.previous_epoch) == (now.epoch, now.previous_epoch)
         && old.assigned == now.assigned
         && old.revoking == now.revoking;
     if !is_same {
-        facts.push(Fact::Current(id.clone(), now.holding()));
+        facts.push(Fact::Current(id.clone(), now.current_assignment()));
     }
+}
+
+fn to_vec(target: &Partitions) -> Vec<TopicPartition> {
+    target.iter().copied().collect()
 }

@@ -1,4 +1,5 @@
-//! Kafka's embedded consumer protocol: the subscriptions and assignments that classic consumers exchange through the coordinator.
+//! Kafka's embedded consumer protocol: the subscriptions and assignments that classic consumers exchange
+//! through the coordinator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,70 +9,70 @@ use vltava_model::{TopicId, TopicPartition};
 
 use crate::cluster::Cluster;
 
-/// The protocol type of such groups.
+/// The protocol type of groups of consumers.
 pub(crate) const CONSUMER: &str = "consumer";
 
 /// Partitions by their topics' names.
-pub(crate) type Named = Vec<(Arc<str>, Vec<u32>)>;
+pub(crate) type NamedPartitions = Vec<(Arc<str>, Vec<u32>)>;
 
 /// A member's subscription.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Subscription {
     pub topics: Vec<Arc<str>>,
     /// The partitions that it still owns: none for eager clients, which revoke all of them before they join.
-    pub owned: Named,
+    pub owned: NamedPartitions,
     pub rack: Option<Arc<str>>,
 }
 
 impl Subscription {
-    /// Reads one of any version. `None` for anything else.
+    /// Decodes any version; `None` for malformed bytes.
     pub fn read(mut bytes: &[u8]) -> Option<Self> {
         let version = bytes.try_get_i16().ok()?;
-        let mut read = Self { topics: topics(&mut bytes)?, ..Self::default() };
+        let mut read = Self { topics: read_topic_names(&mut bytes)?, ..Self::default() };
         if version >= 1 {
-            data(&mut bytes)?;
-            read.owned = partitions(&mut bytes)?;
+            skip_user_data(&mut bytes)?;
+            read.owned = read_partitions(&mut bytes)?;
         }
         if version >= 3 {
             let _generation = bytes.try_get_i32().ok()?;
-            read.rack = text(&mut bytes)?;
+            read.rack = read_string(&mut bytes)?;
         }
         Some(read)
     }
 
-    /// The topics alone, which stand first. `None` for anything but a subscription.
+    /// Decodes only the topics, which come first; `None` for malformed bytes.
     pub fn topics(mut bytes: &[u8]) -> Option<Vec<Arc<str>>> {
         bytes.try_get_i16().ok()?;
-        topics(&mut bytes)
+        read_topic_names(&mut bytes)
     }
 
-    /// Writes the topics, as the oldest version has them.
+    /// Encodes the topics in version 0.
     pub fn write(topics: &[Arc<str>]) -> Bytes {
         let mut bytes = BytesMut::new();
         bytes.put_i16(0);
         bytes.put_i32(topics.len() as i32);
-        topics.iter().for_each(|topic| put_text(&mut bytes, topic));
+        topics.iter().for_each(|topic| put_string(&mut bytes, topic));
         bytes.put_i32(-1);
         bytes.freeze()
     }
 }
 
-/// Reads an assignment; `None` for anything else. No bytes are an empty one.
-pub(crate) fn read_assignment(mut bytes: &[u8]) -> Option<Named> {
+/// Decodes an assignment; `None` for malformed bytes. Zero bytes are an empty assignment.
+pub(crate) fn read_assignment(mut bytes: &[u8]) -> Option<NamedPartitions> {
     if bytes.is_empty() {
         return Some(Vec::new());
     }
     bytes.try_get_i16().ok()?;
-    partitions(&mut bytes)
+    read_partitions(&mut bytes)
 }
 
-/// Writes an assignment, as the oldest version has it.
-pub(crate) fn write_assignment(assigned: &Named) -> Bytes {
+/// Encodes an assignment in version 0.
+pub(crate) fn write_assignment(assigned: &NamedPartitions) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i16(0);
     bytes.put_i32(assigned.len() as i32);
     for (topic, partitions) in assigned {
-        put_text(&mut bytes, topic);
+        put_string(&mut bytes, topic);
         bytes.put_i32(partitions.len() as i32);
         partitions.iter().for_each(|partition| bytes.put_u32(*partition));
     }
@@ -79,11 +80,11 @@ pub(crate) fn write_assignment(assigned: &Named) -> Bytes {
     bytes.freeze()
 }
 
-/// Partitions by their topics' names, in any order of these; those of topics that are gone are left out.
-pub(crate) fn named<'a>(
+/// Groups partitions by topic name, in no particular order, and skips deleted topics.
+pub(crate) fn by_topic_name<'a>(
     cluster: &dyn Cluster,
     partitions: impl Iterator<Item = &'a TopicPartition>,
-) -> Named {
+) -> NamedPartitions {
     let mut by_topic: BTreeMap<TopicId, Vec<u32>> = BTreeMap::new();
     for partition in partitions {
         by_topic.entry(partition.topic).or_default().push(partition.partition.get());
@@ -91,24 +92,27 @@ pub(crate) fn named<'a>(
     by_topic.into_iter().filter_map(|(topic, indexes)| Some((cluster.name(topic)?, indexes))).collect()
 }
 
-fn put_text(bytes: &mut BytesMut, text: &str) {
-    // Names of topics have at most 249 bytes.
+fn put_string(bytes: &mut BytesMut, text: &str) {
+    // Topic names have at most 249 bytes.
     bytes.put_i16(text.len() as i16);
     bytes.put_slice(text.as_bytes());
 }
 
-fn topics(bytes: &mut &[u8]) -> Option<Vec<Arc<str>>> {
-    list(bytes, |bytes| text(bytes)?)
+fn read_topic_names(bytes: &mut &[u8]) -> Option<Vec<Arc<str>>> {
+    read_array(bytes, |bytes| read_string(bytes)?)
 }
 
-fn partitions(bytes: &mut &[u8]) -> Option<Named> {
-    list(bytes, |bytes| {
-        Some((text(bytes)??, list(bytes, |bytes| u32::try_from(bytes.try_get_i32().ok()?).ok())?))
+fn read_partitions(bytes: &mut &[u8]) -> Option<NamedPartitions> {
+    read_array(bytes, |bytes| {
+        Some((
+            read_string(bytes)??,
+            read_array(bytes, |bytes| u32::try_from(bytes.try_get_i32().ok()?).ok())?,
+        ))
     })
 }
 
-/// A list. A length that the bytes can't hold reserves no memory.
-fn list<T>(bytes: &mut &[u8], read: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
+/// A length larger than the remaining bytes reserves no extra memory.
+fn read_array<T>(bytes: &mut &[u8], read: impl Fn(&mut &[u8]) -> Option<T>) -> Option<Vec<T>> {
     let count = usize::try_from(bytes.try_get_i32().ok()?).ok()?;
     let mut all = Vec::with_capacity(count.min(bytes.len() / 2));
     for _ in 0..count {
@@ -117,8 +121,8 @@ fn list<T>(bytes: &mut &[u8], read: impl Fn(&mut &[u8]) -> Option<T>) -> Option<
     Some(all)
 }
 
-/// A text; the inner `None` is one that is left out.
-fn text(bytes: &mut &[u8]) -> Option<Option<Arc<str>>> {
+/// The inner `None` is a null string.
+fn read_string(bytes: &mut &[u8]) -> Option<Option<Arc<str>>> {
     let length = bytes.try_get_i16().ok()?;
     if length == -1 {
         return Some(None);
@@ -129,8 +133,7 @@ fn text(bytes: &mut &[u8]) -> Option<Option<Arc<str>>> {
     Some(Some(text))
 }
 
-/// Passes over the client's own data.
-fn data(bytes: &mut &[u8]) -> Option<()> {
+fn skip_user_data(bytes: &mut &[u8]) -> Option<()> {
     let length = bytes.try_get_i32().ok()?.max(0) as usize;
     bytes.get(..length)?;
     bytes.advance(length);
@@ -142,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subscriptions_are_read_and_rubbish_is_none() {
+    fn subscriptions_are_decoded_and_malformed_ones_rejected() {
         let two = b"\0\x03\0\0\0\x02\0\x01a\0\x02bc\xff\xff\xff\xff";
         assert_eq!(Subscription::topics(two), Some(vec!["a".into(), "bc".into()]));
         for end in 0..13 {
@@ -154,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn every_version_of_a_subscription_says_what_it_can() {
+    fn every_subscription_version_is_decoded() {
         let old = Subscription { topics: vec!["a".into()], ..Subscription::default() };
         assert_eq!(Subscription::read(&Subscription::write(&old.topics)), Some(old.clone()));
         let mut bytes = b"\0\x01\0\0\0\x01\0\x01a\0\0\0\x02xy\0\0\0\x01\0\x01a\0\0\0\x01\0\0\0\x07".to_vec();
@@ -166,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn an_assignment_is_read_as_it_was_written() {
+    fn an_assignment_round_trips() {
         let assigned = vec![("a".into(), vec![0, 2]), ("b".into(), vec![1])];
         assert_eq!(read_assignment(&write_assignment(&assigned)), Some(assigned));
         assert_eq!(read_assignment(b""), Some(Vec::new()));

@@ -1,21 +1,26 @@
-//! Members of the newer protocol (KIP-848): their heartbeats, and what they do with the answers.
+//! Members of the consumer protocol (KIP-848): their heartbeats, and how they handle the responses.
 
 use std::time::Duration;
 
 use rand::RngExt;
-use vltava_coordinator::{ConsumerAnswer, ConsumerHeartbeat, MemberId, Standing};
+use vltava_coordinator::{ConsumerHeartbeat, ConsumerHeartbeatResult, MemberId, Standing};
 use vltava_model::{ErrorCode, Refusal};
 
-use crate::{Late, Speaks, TOPIC, World, common, group};
+use crate::{ClientProtocol, DelayedMessage, Simulation, TOPIC, common, group};
 
-impl World {
-    pub fn beat(&mut self, index: usize, member: MemberId, standing: Standing) -> ConsumerHeartbeat {
+impl Simulation {
+    pub fn heartbeat(
+        &mut self,
+        index: usize,
+        member: MemberId,
+        member_status: Standing,
+    ) -> ConsumerHeartbeat {
         let client = self.client(index);
         let process = &self.processes[index];
-        let is_full = process.is_full || standing == Standing::Joining;
+        let is_full = process.is_full || member_status == Standing::Joining;
         ConsumerHeartbeat {
             member,
-            standing,
+            standing: member_status,
             instance: process.instance.clone(),
             rack: None,
             client,
@@ -27,34 +32,36 @@ impl World {
         }
     }
 
-    pub fn beat_if_due(&mut self, index: usize, watches: bool) {
+    pub fn heartbeat_if_due(&mut self, index: usize, is_watching: bool) {
         let process = &mut self.processes[index];
-        let changed = process.watch.and_then(|token| self.answers.remove(&token));
+        let changed = process.watch.and_then(|token| self.responses.remove(&token));
         if changed.is_some() {
             process.watch = None;
         }
-        if self.now < process.next_beat && changed.is_none() {
+        if self.now < process.next_heartbeat && changed.is_none() {
             return;
         }
-        process.next_beat = self.now + Duration::from_secs(5);
-        let standing = if process.epoch == 0 { Standing::Joining } else { Standing::Member(process.epoch) };
-        let id = process.id.clone().unwrap_or_else(|| format!("n{}-{}", process.life, self.tokens).into());
+        process.next_heartbeat = self.now + Duration::from_secs(5);
+        let member_status =
+            if process.epoch == 0 { Standing::Joining } else { Standing::Member(process.epoch) };
+        let id =
+            process.id.clone().unwrap_or_else(|| format!("n{}-{}", process.incarnation, self.tokens).into());
         process.id = Some(id.clone());
-        let beat = self.beat(index, id, standing);
+        let heartbeat = self.heartbeat(index, id, member_status);
         if self.chance(4) {
             let at = self.now + Duration::from_millis(self.random.random_range(0..20_000));
-            self.late.push((at, Late::Beat(beat.clone())));
+            self.delayed.push((at, DelayedMessage::Heartbeat(heartbeat.clone())));
         }
         if !self.chance(5) {
-            let answer = self.ask(|groups, context, output| {
-                groups.consumer_heartbeat(context, &group(), beat, &|_| true, output)
+            let response = self.execute(|groups, context, output| {
+                groups.consumer_heartbeat(context, &group(), heartbeat, &|_| true, output)
             });
-            if let Some(answer) = answer
+            if let Some(response) = response
                 && !self.chance(5)
             {
                 self.processes[index].is_full = false;
-                self.beaten(index, answer);
-                if watches && self.processes[index].watch.is_none() {
+                self.on_heartbeat_response(index, response);
+                if is_watching && self.processes[index].watch.is_none() {
                     self.watch(index);
                 }
                 return;
@@ -63,13 +70,14 @@ impl World {
         self.processes[index].is_full = true;
     }
 
-    /// What a member is assigned, no other one still has.
+    /// Asserts that no other member still owns an assigned partition.
     fn check_free(&self, index: usize, assigned: &[u32]) {
         let others = self.processes.iter().enumerate().filter(|(at, _)| *at != index);
         for (_, other) in others {
             let is_member = |id: &MemberId| self.coordinator.consumer_member(&group(), id).is_some();
-            let is_heard = matches!(other.speaks, Speaks::Newer { .. }) && !other.is_misheard;
-            if is_heard && other.id.as_ref().is_some_and(is_member) {
+            let is_in_sync =
+                matches!(other.protocol, ClientProtocol::Consumer { .. }) && !other.has_stale_heartbeat;
+            if is_in_sync && other.id.as_ref().is_some_and(is_member) {
                 let both = assigned.iter().find(|partition| other.owned.contains_key(partition));
                 assert_eq!(both, None, "seed {}: assigned though {:?} has it", self.seed, other.id);
             }
@@ -77,22 +85,23 @@ impl World {
     }
 
     fn watch(&mut self, index: usize) {
-        let (token, id) = (self.token(), self.processes[index].id.clone().expect("it is a member"));
+        let token = self.token();
+        let id = self.processes[index].id.clone().expect("it is a member");
         self.processes[index].watch = Some(token);
-        self.ask(|groups, context, output| groups.watch(context, token, &group(), &id, output));
+        self.execute(|groups, context, output| groups.watch(context, token, &group(), &id, output));
     }
 
-    fn beaten(&mut self, index: usize, answer: Result<ConsumerAnswer, Refusal>) {
-        let answer = match answer {
-            Ok(answer) => answer,
+    fn on_heartbeat_response(&mut self, index: usize, response: Result<ConsumerHeartbeatResult, Refusal>) {
+        let response = match response {
+            Ok(response) => response,
             Err(refusal) => {
                 let process = &mut self.processes[index];
                 match refusal.code {
                     ErrorCode::UnknownMemberId => process.lose_all(),
                     ErrorCode::FencedMemberEpoch => {
                         assert!(
-                            process.is_misheard,
-                            "seed {}: fenced for a lost answer: {refusal}",
+                            process.has_stale_heartbeat,
+                            "seed {}: fenced for a lost response: {refusal}",
                             self.seed
                         );
                         process.lose_all();
@@ -107,15 +116,15 @@ impl World {
                 return;
             }
         };
-        self.processes[index].epoch = answer.epoch.expect("it has not left");
-        // What it is to give up, it still has for a moment.
+        self.processes[index].epoch = response.epoch.expect("it has not left");
+        // For a moment it still owns the partitions that it must revoke.
         self.check_owner(index);
-        if let Some(assignment) = answer.assignment {
+        if let Some(assignment) = response.assignment {
             let assigned: Vec<u32> = assignment.iter().map(|partition| partition.partition.get()).collect();
             self.check_free(index, &assigned);
-            if self.have(index, &assigned) {
-                // It reports at once what it has given up.
-                self.processes[index].next_beat = self.now;
+            if self.apply_assignment(index, &assigned) {
+                // It reports revoked partitions at once.
+                self.processes[index].next_heartbeat = self.now;
             }
         }
         self.check_owner(index);

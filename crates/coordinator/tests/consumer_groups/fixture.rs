@@ -1,10 +1,10 @@
-//! A coordinator with one group and a clock of its own, and requests to it in few words.
+//! A coordinator with one group and a simulated clock, and shorthands for requests.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_coordinator::{
-    Client, Commit, CommitOffset, ConsumerAnswer, ConsumerHeartbeat, Context, Coordinator, GroupId,
+    Client, Commit, CommitOffset, ConsumerHeartbeat, ConsumerHeartbeatResult, Context, Coordinator, GroupId,
     GroupState, Heartbeat, Join, Joined, OffsetKey, Output, Protocol, Record, Reply, Settings, Standing,
     Sync, Token,
 };
@@ -12,7 +12,7 @@ use vltava_model::{ErrorCode, Offset, PartitionIndex, Refusal, Time, TopicPartit
 
 use crate::common::{self, Topics, partition};
 
-pub struct Bench {
+pub struct Fixture {
     settings: Arc<Settings>,
     pub topics: Topics,
     pub groups: Coordinator,
@@ -27,8 +27,8 @@ pub fn group() -> GroupId {
     "g".into()
 }
 
-/// A heartbeat that says nothing new.
-pub fn beat(member: &str, epoch: i32) -> ConsumerHeartbeat {
+/// A heartbeat without changes.
+pub fn heartbeat(member: &str, epoch: i32) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         member: member.into(),
         standing: Standing::Member(epoch),
@@ -47,14 +47,14 @@ pub fn client(name: &str) -> Client {
     Client { id: name.into(), host: "/127.0.0.1".into(), connection: 1 }
 }
 
-/// The first heartbeat of a member that reads topics.
+/// The first heartbeat of a member that subscribes to topics.
 pub fn joining(member: &str, topics: &[&str]) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         standing: Standing::Joining,
         rebalance_timeout: Some(Duration::from_secs(30)),
         topics: Some(topics.iter().map(|name| (*name).into()).collect()),
         owned: Some(Vec::new()),
-        ..beat(member, 0)
+        ..heartbeat(member, 0)
     }
 }
 
@@ -62,23 +62,23 @@ pub fn with_pattern(member: &str, pattern: &str) -> ConsumerHeartbeat {
     ConsumerHeartbeat { pattern: Some(pattern.into()), ..joining(member, &[]) }
 }
 
-/// A heartbeat that names what the member has.
+/// A heartbeat that reports the owned partitions.
 pub fn owning(member: &str, epoch: i32, owned: &[u32]) -> ConsumerHeartbeat {
-    ConsumerHeartbeat { owned: Some(of_t(owned)), ..beat(member, epoch) }
+    ConsumerHeartbeat { owned: Some(partitions_of_t(owned)), ..heartbeat(member, epoch) }
 }
 
-pub fn of_t(partitions: &[u32]) -> Vec<TopicPartition> {
+pub fn partitions_of_t(partitions: &[u32]) -> Vec<TopicPartition> {
     partitions.iter().map(|index| partition("t", *index)).collect()
 }
 
-impl Bench {
+impl Fixture {
     pub fn new(topics: &[(&str, u32)]) -> Self {
         Self::with(Settings::default(), topics)
     }
 
     pub fn with(settings: Settings, topics: &[(&str, u32)]) -> Self {
         let settings = Arc::new(settings);
-        let mut bench = Self {
+        let mut fixture = Self {
             groups: Coordinator::new(settings.clone()),
             settings,
             topics: Topics::new(topics),
@@ -88,11 +88,11 @@ impl Bench {
             members: 0,
             random: 0,
         };
-        bench.groups.see(Arc::new(bench.topics.clone()));
-        bench
+        fixture.groups.see(Arc::new(fixture.topics.clone()));
+        fixture
     }
 
-    pub fn ask<T>(&mut self, act: impl FnOnce(&mut Coordinator, &mut Context, &mut Output) -> T) -> T {
+    pub fn execute<T>(&mut self, action: impl FnOnce(&mut Coordinator, &mut Context, &mut Output) -> T) -> T {
         let mut output = Output::default();
         let mut random = || {
             self.random += 1;
@@ -101,36 +101,39 @@ impl Bench {
         let wall_ms = self.now.as_millis() as i64;
         let mut context =
             Context { now: Time::new(self.now), wall_ms, random: &mut random, members: self.members };
-        let result = act(&mut self.groups, &mut context, &mut output);
+        let result = action(&mut self.groups, &mut context, &mut output);
         self.log.append(&mut output.records);
         self.replies.append(&mut output.replies);
         result
     }
 
-    pub fn try_beat(&mut self, beat: ConsumerHeartbeat) -> Result<ConsumerAnswer, Refusal> {
-        self.ask(|groups, context, output| {
-            groups.consumer_heartbeat(context, &group(), beat, &|_| true, output)
+    pub fn try_heartbeat(
+        &mut self,
+        heartbeat: ConsumerHeartbeat,
+    ) -> Result<ConsumerHeartbeatResult, Refusal> {
+        self.execute(|groups, context, output| {
+            groups.consumer_heartbeat(context, &group(), heartbeat, &|_| true, output)
         })
     }
 
-    /// The member's epoch after a heartbeat, and its partitions of `t` if the answer has them.
-    pub fn beat(&mut self, beat: ConsumerHeartbeat) -> (i32, Option<Vec<u32>>) {
-        let answer = self.try_beat(beat).expect("it is taken");
+    /// The member's epoch after a heartbeat, and its partitions of `t` if the response has an assignment.
+    pub fn heartbeat(&mut self, heartbeat: ConsumerHeartbeat) -> (i32, Option<Vec<u32>>) {
+        let response = self.try_heartbeat(heartbeat).expect("the heartbeat is accepted");
         let indexes = |all: Vec<TopicPartition>| {
-            all.iter().filter(|of| of.topic == common::id("t")).map(|of| of.partition.get()).collect()
+            all.iter().filter(|item| item.topic == common::id("t")).map(|item| item.partition.get()).collect()
         };
-        (answer.epoch.unwrap_or(-1), answer.assignment.map(indexes))
+        (response.epoch.unwrap_or(-1), response.assignment.map(indexes))
     }
 
-    pub fn refused(&mut self, beat: ConsumerHeartbeat) -> ErrorCode {
-        self.try_beat(beat).expect_err("it is refused").code
+    pub fn refused(&mut self, heartbeat: ConsumerHeartbeat) -> ErrorCode {
+        self.try_heartbeat(heartbeat).expect_err("the heartbeat is rejected").code
     }
 
     pub fn wait(&mut self, seconds: u64) {
         let until = self.now + Duration::from_secs(seconds);
         while let Some(due) = self.groups.next_tick().filter(|due| due.since_start() <= until) {
             self.now = self.now.max(due.since_start());
-            self.ask(|groups, context, output| groups.tick(context, output));
+            self.execute(|groups, context, output| groups.tick(context, output));
         }
         self.now = until;
     }
@@ -141,11 +144,11 @@ impl Bench {
             None => _ = self.topics.topics.remove(name),
         }
         self.groups.see(Arc::new(self.topics.clone()));
-        self.ask(|groups, context, output| groups.topics_changed(context, &[name.into()], output));
+        self.execute(|groups, context, output| groups.topics_changed(context, &[name.into()], output));
     }
 
     pub fn state(&self) -> GroupState {
-        self.groups.describe(&group()).expect("there is the group").state
+        self.groups.describe(&group()).expect("the group exists").state
     }
 
     pub fn replay(&mut self, log: &[Record]) {
@@ -177,7 +180,7 @@ impl Bench {
                 metadata: "".into(),
             }],
         };
-        self.ask(|groups, context, output| groups.commit(context, &group(), commit, output))?[0]
+        self.execute(|groups, context, output| groups.commit(context, &group(), commit, output))?[0]
     }
 
     pub fn classic_join(&mut self, member: Option<&str>, owned: &[u32]) -> Token {
@@ -193,7 +196,7 @@ impl Bench {
             id_first: false,
             knows_skip: false,
         };
-        self.ask(|groups, context, output| groups.join(context, token, &group(), join, output));
+        self.execute(|groups, context, output| groups.join(context, token, &group(), join, output));
         token
     }
 
@@ -205,7 +208,7 @@ impl Bench {
     }
 
     pub fn reply(&mut self, token: Token) -> Reply {
-        let at = self.replies.iter().position(|(of, _)| *of == token).expect("it was answered");
+        let at = self.replies.iter().position(|(item, _)| *item == token).expect("a response");
         self.replies.remove(at).1
     }
 
@@ -218,16 +221,17 @@ impl Bench {
             protocol: None,
             assignments: vec![(joined.member.clone(), common::assignment("t", partitions))],
         };
-        self.ask(|groups, context, output| groups.sync(context, 1, &group(), sync, output));
+        self.execute(|groups, context, output| groups.sync(context, 1, &group(), sync, output));
         match self.reply(1) {
             Reply::Sync(synced) => synced.map(|synced| common::assigned(&synced.assignment)),
             other => panic!("{other:?}"),
         }
     }
 
-    pub fn classic_beat(&mut self, joined: &Joined) -> Result<(), ErrorCode> {
-        let (member, generation) = (joined.member.clone(), joined.generation);
+    pub fn classic_heartbeat(&mut self, joined: &Joined) -> Result<(), ErrorCode> {
+        let member = joined.member.clone();
+        let generation = joined.generation;
         let heartbeat = Heartbeat { member, instance: None, generation };
-        self.ask(|groups, context, output| groups.heartbeat(context, &group(), &heartbeat, output))
+        self.execute(|groups, context, output| groups.heartbeat(context, &group(), &heartbeat, output))
     }
 }

@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use vltava_model::Time;
 
-use super::{Classic, Member, Phase};
+use super::{ClassicGroup, ClassicPhase, Member};
 use crate::record::{GroupRecord, MemberRecord};
 use crate::request::{Client, Protocol};
 
-impl Classic {
-    /// What a later coordinator needs to know.
+impl ClassicGroup {
     pub(super) fn to_record(&self) -> GroupRecord {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let member = |(id, member): (&_, &Member)| MemberRecord {
@@ -32,11 +31,11 @@ impl Classic {
         }
     }
 
-    /// Takes a group up. Its members have yet to be heard of: see [`Self::begin`].
+    /// Restores a group. Sessions start with [`Self::begin`].
     pub fn from_record(record: GroupRecord) -> Self {
         let mut group = Self::new();
         group.stored = Some(Arc::new(record.clone()));
-        group.phase = if record.members.is_empty() { Phase::Empty } else { Phase::Stable };
+        group.phase = if record.members.is_empty() { ClassicPhase::Empty } else { ClassicPhase::Stable };
         group.since_ms = record.since_ms;
         group.generation = record.generation;
         group.protocol_type = Some(record.protocol_type).filter(|name| !name.is_empty());
@@ -63,8 +62,8 @@ impl Classic {
         group
     }
 
-    /// Starts everybody's session: nobody could send heartbeats while the group had no coordinator.
+    /// Starts all sessions: members could not send heartbeats while the group had no coordinator.
     pub fn begin(&mut self, now: Time) {
-        self.each_member(|_, member| member.heard(now));
+        self.for_each_member(|_, member| member.renew_session(now));
     }
 }

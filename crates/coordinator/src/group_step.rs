@@ -1,0 +1,51 @@
+//! Settings, metadata, time and output, for one step of a group.
+
+use std::time::Duration;
+
+use crate::cluster::Cluster;
+use crate::ids::GroupId;
+use crate::output::{Output, Reply, Token};
+use crate::request::Context;
+use crate::settings::Settings;
+
+pub(crate) struct GroupStep<'a, 'b> {
+    pub group: &'a GroupId,
+    pub settings: &'a Settings,
+    pub cluster: &'a dyn Cluster,
+    pub context: &'a mut Context<'b>,
+    pub output: &'a mut Output,
+}
+
+impl GroupStep<'_, '_> {
+    pub fn reply(&mut self, token: Token, reply: Reply) {
+        self.output.replies.push((token, reply));
+    }
+
+    /// The session timeout of members of the consumer protocol.
+    pub fn session_timeout(&self) -> Duration {
+        let configured = self.cluster.configs(self.group).session_timeout;
+        configured.unwrap_or(self.settings.consumer.session_timeout)
+    }
+
+    /// Their heartbeat interval. It is short while there are few members, so that they learn of new
+    /// assignments soon.
+    pub fn heartbeat_interval(&self) -> Duration {
+        const MIN_INTERVAL: Duration = Duration::from_millis(400);
+        const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(2);
+        let configured = self.cluster.configs(self.group).heartbeat_interval;
+        let longest = configured.unwrap_or(self.settings.consumer.heartbeat_interval);
+        let members = u32::try_from(self.context.members).unwrap_or(u32::MAX);
+        // A few heartbeats may be lost before the session expires.
+        INTERVAL_PER_MEMBER
+            .saturating_mul(members)
+            .max(MIN_INTERVAL)
+            .min(longest)
+            .min(self.session_timeout() / 3)
+    }
+
+    /// The minimum time between two assignments.
+    pub fn assignment_interval(&self) -> Duration {
+        let configured = self.cluster.configs(self.group).assignment_interval;
+        configured.unwrap_or(self.settings.consumer.assignment_interval)
+    }
+}
