@@ -93,3 +93,53 @@ fn batches(pending: Vec<Record>, batch_max: usize, now_ms: i64) -> Vec<BatchBuil
     }
     batches.into_iter().map(|(_, batch)| batch).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use vltava_coordinator::{Committed, OffsetKey};
+    use vltava_model::{Offset, PartitionIndex, ProducerEpoch, ProducerId};
+
+    use super::*;
+
+    fn key(partition: u32) -> OffsetKey {
+        OffsetKey { topic: "t".into(), partition: PartitionIndex::new(partition) }
+    }
+
+    fn tombstone(partition: u32) -> Record {
+        Record::Offset { group: "g".into(), key: key(partition), value: None }
+    }
+
+    fn pending(producer: u64, partition: u32) -> Record {
+        let producer = Producer { id: ProducerId::new(producer), epoch: ProducerEpoch::ZERO };
+        let value = Committed {
+            offset: Offset::ZERO,
+            leader_epoch: None,
+            metadata: "".into(),
+            at_ms: 0,
+            expires_ms: None,
+            topic_id: None,
+        };
+        Record::PendingOffset { group: "g".into(), key: key(partition), producer, value }
+    }
+
+    #[test]
+    fn transactional_offsets_go_last_unless_a_later_record_replaces_them() {
+        let records = vec![pending(1, 0), pending(1, 1), tombstone(0), tombstone(2), pending(2, 2)];
+        let (plain, transactional) = split(records);
+        assert_eq!(plain, [tombstone(0), tombstone(2)]);
+        assert_eq!(transactional, [pending(1, 1), pending(2, 2)]);
+    }
+
+    /// The producer id of each batch.
+    fn producers(records: Vec<Record>, batch_max: usize) -> Vec<u64> {
+        let batches = batches(records, batch_max, 0).into_iter().map(BatchBuilder::build_batch);
+        batches.map(|batch| batch.header().producer().expect("a transactional batch").id.get()).collect()
+    }
+
+    #[test]
+    fn a_batch_ends_at_another_producer_or_at_the_size_limit() {
+        let records = vec![pending(1, 0), pending(1, 1), pending(2, 0), pending(1, 2)];
+        assert_eq!(producers(records.clone(), usize::MAX), [1, 2, 1]);
+        assert_eq!(producers(records, 1), [1, 1, 2, 1]);
+    }
+}
