@@ -6,7 +6,6 @@
 pub mod cargo;
 pub mod cli;
 pub mod cluster;
-pub mod history;
 pub mod kafka;
 pub mod load;
 mod maker;

@@ -95,13 +95,10 @@ fn lacks(field: &mut Field, load: &Load, healed_at: vltava_history::At) -> Vec<S
     // What rots unread may rot on.
     let open = field.wounds.iter().filter(|wound| !matches!(wound, Wound::Rot { .. }));
     lacks.extend(open.map(|wound| format!("not made again: {wound:?}")));
-    let silent = load.pulse().silent_since(&load.topics, healed_at);
-    lacks.extend(silent.iter().map(|topic| format!("{topic} acknowledged nothing on some partition since")));
+    lacks.extend(load.stalled_since(healed_at));
     if load.moves.as_ref().is_some_and(|moves| !moves.is_over()) {
         lacks.push("replicas are still moved".to_owned());
     }
-    let silent = load.silent_committers(healed_at);
-    lacks.extend(silent.iter().map(|who| format!("{who} committed nothing since")));
     lacks
 }
 

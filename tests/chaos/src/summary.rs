@@ -9,7 +9,6 @@ use vltava_history::check::{Judgement, Recovery, Verdict};
 use crate::disk::DiskCounts;
 use crate::faults::Field;
 use crate::finale::Compared;
-use crate::load::transactions;
 use crate::nemesis::Tally;
 
 /// Everything that is told.
@@ -77,7 +76,7 @@ impl Summary<'_> {
     fn is_written_always(&self, recovery: &Recovery) -> bool {
         let name = self.verdict.liveness.names.get(&recovery.partition);
         let topic = name.and_then(|name| name.rsplit_once('-')).map(|(topic, _)| topic);
-        !topic.is_some_and(|topic| transactions::TOPICS.contains(&topic))
+        !topic.is_some_and(|topic| vltava_load::workload::kafka::TRANSACTION_TOPICS.contains(&topic))
     }
 
     /// The same without the time in which other faults let nobody write.

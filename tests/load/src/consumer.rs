@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use vltava_history::event::{ClientRef, Event, PartitionRef, Poll, Reading};
+use vltava_history::event::{At, ClientRef, PartitionRef, Poll, Reading};
 use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
 use vltava_kafka::messages::fetch_response::PartitionData;
 use vltava_kafka::messages::list_offsets_request::{
@@ -300,38 +300,12 @@ impl Place {
 }
 
 impl Read {
-    /// Records what `consumer` received beside the load, unless the partition was refused.
-    pub fn record(&self, run: &impl Run, consumer: ClientRef, invoked: vltava_history::At) {
-        self.record_as(run, (consumer, Reading::Along), invoked);
-    }
-
-    /// Records what `consumer` received, and why it read, unless the partition was refused.
-    pub fn record_as(
-        &self,
-        run: &impl Run,
-        (consumer, reading): (ClientRef, Reading),
-        invoked: vltava_history::At,
-    ) {
-        let Ok(records) = &self.records else { return };
-        let ends = records.iter().map(|record| record.offset.next()).chain(self.high_watermark);
-        if let Some(end) = ends.max() {
-            run.shown(self.partition, end);
-        }
-        let (recorder, completed) = (run.recorder(), run.now());
-        let mut poll = Poll {
-            consumer,
-            partition: self.partition,
-            reading,
-            invoked,
-            completed,
-            high_watermark: self.high_watermark,
-            log_start: self.log_start,
-            seen: Vec::new(),
-        };
-        let place = recorder.place(self.partition);
-        for record in records {
-            poll.saw(place, record.offset, record.key.as_deref(), record.value.as_deref());
-        }
-        recorder.record(Event::Poll(poll));
+    /// Records what `consumer` received, unless the partition has an error.
+    pub(crate) fn record(&self, run: &Run, consumer: ClientRef, reading: Reading, invoked: At) {
+        let Self { partition, records: Ok(ref records), high_watermark, log_start } = *self else { return };
+        run.record_poll(
+            Poll { invoked, high_watermark, log_start, ..run.empty_poll(consumer, partition, reading) },
+            records.iter().map(|record| (record.offset, record.key.as_deref(), record.value.as_deref())),
+        );
     }
 }

@@ -1,78 +1,68 @@
-//! Clients of the Kafka protocol that put a cluster under test under load, and an administrator who moves its replicas meanwhile; all
-//! record a history.
+//! The workloads of simulations, chaos runs and scenarios, and the Kafka protocol clients that some of them use.
 //!
-//! Clients do what Kafka's own clients do: follow leaders and coordinators, try again what may succeed later, number their batches so that
-//! none is written twice, and share partitions as members of groups. The program that runs the cluster implements [`Run`]. Knows neither
-//! the rules for histories nor the cluster's faults.
+//! The program that runs the cluster implements [`Harness`], creates a [`Run`] and spawns workloads, which
+//! record a history. The clients do what Kafka's own do: they follow leaders and coordinators, retry, number
+//! their batches so that none is written twice, and share partitions in groups. Knows nothing of faults.
 //!
 //! | module | what |
 //! |---|---|
-//! | [`connection`] | one connection with pipelined requests |
-//! | [`security`] | TLS and logins |
-//! | [`page()`] | pages of nodes, by HTTP |
+//! | [`workload`] | producers, consumers and administrators, by gRPC and by the Kafka protocol |
+//! | [`moves`] | the administrator that reassigns partitions |
+//! | `run` | what workloads share: addresses, topics, progress, the history |
+//! | `memory_history` | a history in memory, and its check |
+//! | [`connection`] | one Kafka connection with pipelined requests |
+//! | [`security`] | TLS and SASL |
 //! | [`cluster`] | leaders of partitions, coordinators of groups, connections to them |
 //! | [`producer`], [`consumer`] | records to and from partitions |
 //! | [`transactional`] | records and groups' offsets in transactions |
-//! | [`committed`] | leaves out aborted records |
+//! | [`committed`] | filters out aborted records |
 //! | [`member`] | a member of a group |
-//! | [`work`] | the workloads, which record the history |
-//! | [`moves`] | the administrator |
+//! | [`page()`] | an HTTP GET from a node |
 
 pub mod cluster;
 pub mod committed;
 pub mod connection;
 pub mod consumer;
 pub mod member;
+mod memory_history;
 pub mod moves;
 mod page;
 pub mod producer;
+mod run;
 pub mod security;
 pub mod transactional;
-pub mod work;
+pub mod workload;
 
-use rand::rngs::StdRng;
-use vltava_history::event::{At, PartitionRef};
-use vltava_history::recorder::Recorder;
-use vltava_model::{ErrorCode, Offset, TopicId};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use vltava_history::event::PartitionRef;
+use vltava_model::{ErrorCode, TopicId};
+
+pub use memory_history::{MemoryHistory, RealTimeHarness};
 pub use page::page;
+pub use run::{Endpoints, Harness, Run, TopicUse, random_stream};
 pub use security::Security;
 
-/// The run that clients are part of.
-pub trait Run: Clone + Send + Sync + 'static {
-    /// `HOST:PORT` of some brokers' listeners for the Kafka protocol, comma-separated.
-    fn servers(&self) -> String;
-    /// How clients connect to them.
-    fn security(&self) -> Security {
-        Security::default()
-    }
-    /// Takes the history's events.
-    fn recorder(&self) -> &Recorder;
-    /// Now, by the history's clock.
-    fn now(&self) -> At;
-    /// Whether clients should end.
-    fn is_over(&self) -> bool;
-    /// One of the topics that may be used now.
-    fn pick(&self, random: &mut StdRng) -> Option<Topic>;
-    /// A record was acknowledged.
-    fn acked(&self, partition: PartitionRef, records: u64);
-    /// A group or a transactional id committed something.
-    fn committed(&self, who: &str);
-    /// A response has shown that all records below `end` are committed.
-    fn shown(&self, partition: PartitionRef, end: Offset);
-    /// Reports a violation that the history can't show.
-    fn complain(&self, what: String);
-}
-
-/// A topic that clients use. Another one of its name has another id.
+/// One incarnation of a topic: a recreated one has another id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Topic {
-    /// Its name.
     pub name: String,
-    /// Its id.
     pub id: TopicId,
-    /// Its partitions, as the history calls them.
+    /// The history's reference to each partition, by index.
     pub partitions: Vec<PartitionRef>,
+}
+
+impl Topic {
+    /// With this id, gRPC clients address the topic by its name alone.
+    pub const UNKNOWN_ID: TopicId = TopicId::new(0);
+
+    fn known_id(&self) -> Option<TopicId> {
+        Some(self.id).filter(|id| *id != Self::UNKNOWN_ID)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Why a request failed.

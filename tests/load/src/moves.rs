@@ -1,10 +1,11 @@
-//! An administrator who moves replicas again and again, knows which ones must come of it, and waits for that in the end. Now and then a
-//! broker leaves the cluster, and comes back.
+//! An administrator that keeps reassigning partitions, tracks which replicas they must end up with, and waits
+//! for that in the end. Now and then it decommissions a broker and takes it back.
 //!
-//! It works by the client library, and only begins moves: each goes on by itself, whatever becomes of nodes and of this client. What the
-//! cluster has in the end is for the run to look up; [`Wishes::objection`] judges it.
+//! It uses the client library, and only starts reassignments: each must complete by itself, whatever happens
+//! to nodes and to this client. The harness looks up the final replicas and passes them to
+//! [`Wishes::objection`].
 
-mod wishes;
+mod expected_replicas;
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::Instant;
 use vltava_client::{Admin, Certainty, Client, ClientError};
-use vltava_history::event::{self, Action, ClientRef, Event, Outcome, Role};
+use vltava_history::event::{Action, ClientRef, Role};
 use vltava_model::configs::table::{CORDONED_LOG_DIRS, LEADER_REPLICATION_THROTTLED_RATE};
 use vltava_proto::v1::{
     AlterConfigsRequest, AwaitedReplica, ConfigResource, ConfigTarget, MetadataResponse, NamedPartition,
@@ -21,203 +22,222 @@ use vltava_proto::v1::{
 };
 
 use crate::Run;
-pub use wishes::Wishes;
-use wishes::{Told, Wish};
+use crate::workload::pause;
+pub use expected_replicas::Wishes;
+use expected_replicas::{Expectation, RequestOutcome};
 
-/// How much is moved.
 #[derive(Clone, Copy, Debug)]
-pub struct Habits {
-    /// How long the administrator rests between two requests at most.
-    pub rest_max: Duration,
-    /// How many replicas a partition may be left with.
-    pub fewest: usize,
-    /// What the names of topics begin with that are deleted and created anew. They are moved, too, but nobody can say which of them a
-    /// request has met.
-    pub passing: &'static str,
+pub struct MoveOptions {
+    /// The longest pause between two requests.
+    pub pause_max: Duration,
+    /// The fewest replicas that a partition is given.
+    pub replicas_min: usize,
+    /// The prefix of topics that are deleted and recreated. They are moved too, but not checked: it is
+    /// unknown which incarnation a request applied to.
+    pub temporary_prefix: &'static str,
+    /// How long reassignments may take to complete after the run is stopped.
+    pub completion_timeout: Duration,
 }
 
 /// How many replicas most partitions are given.
 const REPLICAS: usize = 3;
 
-/// How long one request is tried.
-const PATIENCE: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// After so long a client asks another server. The one before may yet do what it was asked for, later than what is asked for next.
-const LATE: Duration = Duration::from_secs(1);
+/// After this time the client tries another server. The first one may still execute the request, even after
+/// the next one.
+const FAILOVER_AFTER: Duration = Duration::from_secs(1);
 
-/// How soon the administrator looks again whether everything has arrived, or a broker is empty.
-const AGAIN: Duration = Duration::from_millis(500);
+/// How often it checks whether reassignments have completed, or a broker is empty.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a broker is waited for that is to leave, and how long it stays away at most.
-const LEAVING_MAX: Duration = Duration::from_secs(15);
-const AWAY_MAX: Duration = Duration::from_secs(5);
+/// How long it waits for a decommissioned broker to become empty.
+const DECOMMISSION_TIMEOUT: Duration = Duration::from_secs(15);
+/// The longest time that such a broker stays unregistered.
+const DOWNTIME_MAX: Duration = Duration::from_secs(5);
 
-/// Bounds for what is copied, in bytes a second: so few that moves are under way while much else happens.
+/// Replication throttles in bytes a second: low enough that moves overlap with many faults.
 const RATES: [&str; 3] = ["500", "5000", "50000"];
 
-/// Moves replicas until the run is over, and then waits until all have arrived. Complains when that takes longer than `limit`.
-pub async fn move_replicas(
-    run: impl Run,
-    client: Client,
-    random: StdRng,
-    habits: Habits,
-    wishes: Wishes,
-    limit: Duration,
-) {
-    let who = run.recorder().client("mover", Role::Administrator);
-    let admin = Admin::with_timeout(client.clone(), PATIENCE);
-    let mut mover = Mover { run, client, admin, random, habits, wishes, who, set: Vec::new() };
-    while !mover.run.is_over() {
-        let rest = mover.random.random_range(1..=mover.habits.rest_max.as_millis().max(1) as u64);
-        tokio::time::sleep(Duration::from_millis(rest)).await;
-        // Who sees nothing of the cluster tries again later.
-        let Ok(seen) = mover.client.refresh(&[]).await else { continue };
-        if mover.has_cordoned() && mover.clear().await.is_err() {
+/// Moves replicas until the run is stopped, and then waits for all moves to complete.
+pub async fn move_replicas(run: Run, client: Client, options: MoveOptions, expected: Wishes) {
+    let mut mover = Mover {
+        id: run.recorder().client("mover", Role::Administrator),
+        random: run.random("mover"),
+        admin: Admin::with_timeout(client.clone(), REQUEST_TIMEOUT),
+        run,
+        client,
+        options,
+        expected,
+        altered_configs: Vec::new(),
+    };
+    while !mover.run.is_stopped() {
+        pause(&mut mover.random, options.pause_max).await;
+        let Ok(metadata) = mover.client.refresh(&[]).await else { continue };
+        if mover.has_cordoned() && mover.clear_configs().await.is_err() {
             continue;
         }
-        // What fails may be tried again by a later act, and leaves a doubt that is noted.
+        // A later round may retry what fails; an unknown outcome is noted in the expectations.
         let _ = match mover.random.random_range(0..12) {
-            0 => mover.part_with_one(&seen).await,
-            1 => mover.bound_copies().await,
-            _ => mover.move_some(&seen).await,
+            0 => mover.decommission(&metadata).await,
+            1 => mover.change_throttle().await,
+            _ => mover.move_some(&metadata).await,
         };
     }
-    mover.settle(limit).await;
+    mover.await_completion().await;
 }
 
-struct Mover<R> {
-    run: R,
+struct Mover {
+    run: Run,
+    id: ClientRef,
     client: Client,
     admin: Admin,
     random: StdRng,
-    habits: Habits,
-    wishes: Wishes,
-    who: ClientRef,
-    /// Configs that were set, or may have been: they are to be cleared in the end.
-    set: Vec<(ConfigTarget, &'static str)>,
+    options: MoveOptions,
+    expected: Wishes,
+    /// Configs that were set, or may have been: they are cleared in the end.
+    altered_configs: Vec<(ConfigTarget, &'static str)>,
 }
 
 /// A partition as the metadata has it.
 #[derive(Clone)]
-struct Seen {
+struct Placement {
     name: NamedPartition,
     replicas: Vec<u32>,
-    /// Whether its topic is one of the cluster's own, to which the cluster itself gives the replicas that it lacks.
+    /// The cluster itself adds missing replicas to internal topics.
     is_internal: bool,
 }
 
-fn partitions(metadata: &MetadataResponse) -> Vec<Seen> {
+impl Placement {
+    fn key(&self) -> (String, u32) {
+        (self.name.topic.clone(), self.name.partition)
+    }
+}
+
+/// A partition with its target replicas; `None` cancels its move.
+type Move = (Placement, Option<Vec<u32>>);
+
+fn placements(metadata: &MetadataResponse) -> Vec<Placement> {
     let topics = metadata.topics.iter().filter(|topic| topic.error.is_none());
-    let partitions = topics.flat_map(|topic| {
-        topic.partitions.iter().map(|partition| Seen {
+    let placements = topics.flat_map(|topic| {
+        topic.partitions.iter().map(|partition| Placement {
             name: NamedPartition { topic: topic.name.clone(), partition: partition.partition },
             replicas: partition.replicas.clone(),
             is_internal: topic.internal,
         })
     });
-    partitions.collect()
+    placements.collect()
 }
 
-impl<R: Run> Mover<R> {
-    /// Begins, redirects or cancels moves of a few partitions, or of all.
+impl Mover {
+    /// Starts, redirects or cancels moves of a few partitions, or of all.
     async fn move_some(&mut self, metadata: &MetadataResponse) -> Result<(), ClientError> {
-        let open = metadata.brokers.iter().filter(|broker| !broker.is_cordoned);
-        let brokers: Vec<u32> = open.map(|broker| broker.node_id).collect();
-        let mut some = partitions(metadata);
-        some.shuffle(&mut self.random);
+        let uncordoned = metadata.brokers.iter().filter(|broker| !broker.is_cordoned);
+        let brokers: Vec<u32> = uncordoned.map(|broker| broker.node_id).collect();
+        let mut chosen = placements(metadata);
+        chosen.shuffle(&mut self.random);
         if self.random.random_range(0..4) > 0 {
-            some.truncate(self.random.random_range(1..=3));
+            chosen.truncate(self.random.random_range(1..=3));
         }
-        if some.is_empty() || brokers.is_empty() {
+        if chosen.is_empty() || brokers.is_empty() {
             return Ok(());
         }
-        let draw = |seen: Seen| {
-            let target = self.draw(&brokers, seen.is_internal);
-            (seen, target)
-        };
-        let wanted: Vec<_> = some.into_iter().map(draw).collect();
+        let moves = chosen.into_iter().map(|placement| {
+            let target = self.draw_target(&brokers, placement.is_internal);
+            (placement, target)
+        });
+        let moves: Vec<Move> = moves.collect();
         let alone = self.random.random_ratio(1, 5);
-        self.ask(&wanted, alone).await
+        self.reassign(&moves, alone).await
     }
 
-    /// Does what `vltava brokers decommission` does, as far as it comes to that in a while, and takes it back.
-    async fn part_with_one(&mut self, metadata: &MetadataResponse) -> Result<(), ClientError> {
+    /// Does what `vltava brokers decommission` does, as far as it gets in time, and then undoes it.
+    async fn decommission(&mut self, metadata: &MetadataResponse) -> Result<(), ClientError> {
         let mut brokers: Vec<u32> = metadata.brokers.iter().map(|broker| broker.node_id).collect();
-        let Some(&leaver) = brokers.choose(&mut self.random) else { return Ok(()) };
-        brokers.retain(|node| *node != leaver);
+        let Some(&leaving) = brokers.choose(&mut self.random) else { return Ok(()) };
+        brokers.retain(|node| *node != leaving);
         if brokers.len() < REPLICAS {
             return Ok(());
         }
-        let of = ConfigTarget { resource: ConfigResource::Broker.into(), name: leaver.to_string() };
-        self.set(of, CORDONED_LOG_DIRS.cluster_name, "*").await?;
-        let under_way = self.admin.list_reassignments(Vec::new()).await?;
-        let held = partitions(&self.client.refresh(&[]).await?).into_iter().map(|seen| {
-            let target = self.heads_for(&seen, &under_way);
-            (seen, target)
-        });
-        let held = held.filter(|(_, target)| target.contains(&leaver));
-        let wanted: Vec<_> = held.map(|(seen, target)| (seen, Some(on_brokers(&target, &brokers)))).collect();
-        self.ask(&wanted, false).await?;
-        let until = Instant::now() + LEAVING_MAX;
-        while Instant::now() < until && !self.run.is_over() {
-            tokio::time::sleep(AGAIN).await;
+        let broker = ConfigTarget { resource: ConfigResource::Broker.into(), name: leaving.to_string() };
+        self.set_config(broker, CORDONED_LOG_DIRS.cluster_name, "*").await?;
+        let ongoing = self.admin.list_reassignments(Vec::new()).await?;
+        let mut moves = Vec::new();
+        for placement in placements(&self.client.refresh(&[]).await?) {
+            let target = self.current_target(&placement, &ongoing);
+            if target.contains(&leaving) {
+                moves.push((placement, Some(replace_missing(&target, &brokers))));
+            }
+        }
+        self.reassign(&moves, false).await?;
+        let deadline = Instant::now() + DECOMMISSION_TIMEOUT;
+        while Instant::now() < deadline && !self.run.is_stopped() {
+            tokio::time::sleep(POLL_INTERVAL).await;
             let Ok(metadata) = self.client.refresh(&[]).await else { continue };
-            let holds = partitions(&metadata).iter().any(|seen| seen.replicas.contains(&leaver));
-            if !holds && self.admin.unregister_broker(leaver).await.is_ok() {
-                let away = self.random.random_range(0..=AWAY_MAX.as_millis() as u64);
-                tokio::time::sleep(Duration::from_millis(away)).await;
+            let has_replicas = placements(&metadata).iter().any(|known| known.replicas.contains(&leaving));
+            if !has_replicas && self.admin.unregister_broker(leaving).await.is_ok() {
+                let downtime = self.random.random_range(0..=DOWNTIME_MAX.as_millis() as u64);
+                tokio::time::sleep(Duration::from_millis(downtime)).await;
                 break;
             }
         }
-        self.clear().await
+        self.clear_configs().await
     }
 
-    /// Has copies made slowly, or as quickly as can be again.
-    async fn bound_copies(&mut self) -> Result<(), ClientError> {
+    /// Sets or removes the replication throttle.
+    async fn change_throttle(&mut self) -> Result<(), ClientError> {
         let cluster = ConfigTarget { resource: ConfigResource::Cluster.into(), name: String::new() };
+        let name = LEADER_REPLICATION_THROTTLED_RATE.cluster_name;
         match self.random.random_range(0..=RATES.len()) {
-            0 => self.clear().await,
-            rate => self.set(cluster, LEADER_REPLICATION_THROTTLED_RATE.cluster_name, RATES[rate - 1]).await,
+            0 => self.clear_configs().await,
+            rate => self.set_config(cluster, name, RATES[rate - 1]).await,
         }
     }
 
-    async fn set(&mut self, of: ConfigTarget, name: &'static str, value: &str) -> Result<(), ClientError> {
-        self.set.push((of.clone(), name));
+    async fn set_config(
+        &mut self,
+        target: ConfigTarget,
+        name: &'static str,
+        value: &str,
+    ) -> Result<(), ClientError> {
+        self.altered_configs.push((target.clone(), name));
         let set = [(name.to_owned(), value.to_owned())].into();
-        let request = AlterConfigsRequest { target: Some(of), set, ..AlterConfigsRequest::default() };
+        let request = AlterConfigsRequest { target: Some(target), set, ..AlterConfigsRequest::default() };
         self.admin.alter_configs(request).await.map(drop)
     }
 
-    /// Whether a broker is still kept out that was to be taken back.
+    /// Whether a decommissioned broker may still be cordoned.
     fn has_cordoned(&self) -> bool {
-        self.set.iter().any(|(_, name)| *name == CORDONED_LOG_DIRS.cluster_name)
+        self.altered_configs.iter().any(|(_, name)| *name == CORDONED_LOG_DIRS.cluster_name)
     }
 
-    /// Clears all configs that were set.
-    async fn clear(&mut self) -> Result<(), ClientError> {
-        while let Some((of, name)) = self.set.last().cloned() {
+    async fn clear_configs(&mut self) -> Result<(), ClientError> {
+        while let Some((target, name)) = self.altered_configs.last().cloned() {
             let clear = vec![name.to_owned()];
-            let request = AlterConfigsRequest { target: Some(of), clear, ..AlterConfigsRequest::default() };
+            let request =
+                AlterConfigsRequest { target: Some(target), clear, ..AlterConfigsRequest::default() };
             self.admin.alter_configs(request).await?;
-            self.set.pop();
+            self.altered_configs.pop();
         }
         Ok(())
     }
 
-    /// The replicas that a partition will have when what is under way has arrived.
-    fn heads_for(&self, seen: &Seen, under_way: &[Reassignment]) -> Vec<u32> {
-        let key = (seen.name.topic.clone(), seen.name.partition);
-        self.wishes.lock().get(&key).map_or_else(|| stays(seen, under_way), Wish::definite)
+    /// The replicas that a partition will have when its move, if any, has completed.
+    fn current_target(&self, placement: &Placement, ongoing: &[Reassignment]) -> Vec<u32> {
+        let expected = self.expected.lock();
+        expected
+            .get(&placement.key())
+            .map_or_else(|| remaining_replicas(placement, ongoing), Expectation::target)
     }
 
-    /// Some brokers, or a cancellation.
-    fn draw(&mut self, brokers: &[u32], is_internal: bool) -> Option<Vec<u32>> {
+    /// Random brokers, or `None` for a cancellation.
+    fn draw_target(&mut self, brokers: &[u32], is_internal: bool) -> Option<Vec<u32>> {
         if self.random.random_ratio(1, 5) && !is_internal {
             return None;
         }
-        let fewest = if is_internal { REPLICAS } else { self.habits.fewest };
+        let replicas_min = if is_internal { REPLICAS } else { self.options.replicas_min };
         let replicas = match self.random.random_range(0..5) {
-            0 => self.random.random_range(fewest..=REPLICAS + 1),
+            0 => self.random.random_range(replicas_min..=REPLICAS + 1),
             _ => REPLICAS,
         };
         let mut target = brokers.to_vec();
@@ -226,143 +246,122 @@ impl<R: Run> Mover<R> {
         Some(target)
     }
 
-    /// Asks for these replicas, and notes what must come of it.
-    async fn ask(&mut self, wanted: &[(Seen, Option<Vec<u32>>)], alone: bool) -> Result<(), ClientError> {
-        let reassign = |(seen, target): &(Seen, Option<Vec<u32>>)| PartitionReassignment {
-            partition: Some(seen.name.clone()),
+    /// Sends the request and updates the expectations.
+    async fn reassign(&mut self, moves: &[Move], alone: bool) -> Result<(), ClientError> {
+        let partitions = moves.iter().map(|(placement, target)| PartitionReassignment {
+            partition: Some(placement.name.clone()),
             target: target.clone().map(|brokers| ReplicaAssignment { brokers }),
-        };
+        });
         let request = ReassignPartitionsRequest {
-            partitions: wanted.iter().map(reassign).collect(),
+            partitions: partitions.collect(),
             allow_fewer_replicas: true,
             validate_only: false,
             alone,
         };
-        let (invoked, began) = (self.run.now(), Instant::now());
-        let answer = self.admin.reassign_partitions(request).await;
-        self.record(wanted, invoked, &answer.as_ref().map(|_| ()));
-        if let Err(error) = &answer
+        let action = Action::Other(moves.iter().map(describe_move).collect::<Vec<_>>().join(", "));
+        let started = Instant::now();
+        let response = self.run.record_admin(self.id, action, self.admin.reassign_partitions(request)).await;
+        if let Err(error) = &response
             && error.certainty() == Certainty::NotDone
         {
-            return answer.map(drop);
+            return response.map(drop);
         }
-        let results = answer.as_ref().map(|response| &response.results[..]).unwrap_or_default();
-        for (at, (seen, target)) in wanted.iter().enumerate() {
-            if seen.is_internal || seen.name.topic.starts_with(self.habits.passing) {
+        let results = response.as_ref().map(|response| &response.results[..]).unwrap_or_default();
+        for (at, (placement, target)) in moves.iter().enumerate() {
+            if placement.is_internal || placement.name.topic.starts_with(self.options.temporary_prefix) {
                 continue;
             }
             let is_accepted = results.get(at).is_some_and(|result| result.error.is_none());
-            let told = if is_accepted { Told::Accepted } else { Told::Unknown };
-            let mut wishes = self.wishes.lock();
-            let key = (seen.name.topic.clone(), seen.name.partition);
-            let wish = wishes.entry(key).or_insert_with(|| Wish::new(seen.replicas.clone()));
-            wish.ask(target.clone(), told);
-            wish.in_doubt |= began.elapsed() >= LATE;
+            let outcome = if is_accepted { RequestOutcome::Accepted } else { RequestOutcome::Unknown };
+            let mut expected = self.expected.lock();
+            let expectation = expected
+                .entry(placement.key())
+                .or_insert_with(|| Expectation::new(placement.replicas.clone()));
+            expectation.update(target.clone(), outcome);
+            expectation.is_uncertain |= started.elapsed() >= FAILOVER_AFTER;
         }
-        answer.map(drop)
+        response.map(drop)
     }
 
-    fn record(
-        &self,
-        wanted: &[(Seen, Option<Vec<u32>>)],
-        invoked: event::At,
-        answer: &Result<(), &ClientError>,
-    ) {
-        let words: Vec<String> = wanted.iter().map(|(seen, target)| words(&seen.name, target)).collect();
-        let outcome = match answer {
-            Ok(()) => Outcome::Ok(()),
-            Err(error) => Outcome::Unknown(error.to_string()),
-        };
-        let (client, completed) = (self.who, self.run.now());
-        let action = Action::Other(words.join(", "));
-        let event = event::Admin { client, action, invoked, completed, outcome };
-        self.run.recorder().record(Event::Admin(event));
-    }
-
-    /// Asks once more for what is in doubt, takes replicas from brokers that are gone for good, and waits until nothing is under way.
-    async fn settle(&mut self, limit: Duration) {
-        let until = Instant::now() + limit;
+    async fn await_completion(&mut self) {
+        let timeout = self.options.completion_timeout;
+        let deadline = Instant::now() + timeout;
         loop {
-            let awaited = match self.settle_once().await {
-                Ok(awaited) if awaited.is_empty() => return,
-                Ok(awaited) => awaited.join("; "),
+            let pending = match self.resolve_pending().await {
+                Ok(pending) if pending.is_empty() => return,
+                Ok(pending) => pending.join("; "),
                 Err(error) => error.to_string(),
             };
-            if Instant::now() >= until {
-                let what = format!("{limit:?} after the last request, replicas are still moved: {awaited}");
-                return self.run.complain(what);
+            if Instant::now() >= deadline {
+                let violation =
+                    format!("{timeout:?} after the last request, replicas are still moving: {pending}");
+                return self.run.report(violation);
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// What is still to be waited for, in words.
-    async fn settle_once(&mut self) -> Result<Vec<String>, ClientError> {
-        self.clear().await?;
-        let under_way = self.admin.list_reassignments(Vec::new()).await?;
+    /// Repeats requests with an uncertain outcome, and moves replicas off brokers that are gone for good.
+    /// Describes what is still pending.
+    async fn resolve_pending(&mut self) -> Result<Vec<String>, ClientError> {
+        self.clear_configs().await?;
+        let ongoing = self.admin.list_reassignments(Vec::new()).await?;
         let metadata = self.client.refresh(&[]).await?;
         let brokers: Vec<u32> = metadata.brokers.iter().map(|broker| broker.node_id).collect();
-        let mut wanted = Vec::new();
-        for seen in partitions(&metadata) {
-            let key = (seen.name.topic.clone(), seen.name.partition);
-            let in_doubt = self.wishes.lock().get(&key).is_some_and(|wish| wish.in_doubt);
-            let target = self.heads_for(&seen, &under_way);
-            if in_doubt || target.iter().any(|node| !brokers.contains(node)) {
-                wanted.push((seen, Some(on_brokers(&target, &brokers))));
+        let mut moves = Vec::new();
+        for placement in placements(&metadata) {
+            let target = self.current_target(&placement, &ongoing);
+            // The faults are over, so no earlier request can overtake the one that follows.
+            let mut expected = self.expected.lock();
+            let expectation = expected.get_mut(&placement.key());
+            let was_uncertain = expectation.is_some_and(|known| std::mem::take(&mut known.is_uncertain));
+            if was_uncertain || target.iter().any(|node| !brokers.contains(node)) {
+                moves.push((placement, Some(replace_missing(&target, &brokers))));
             }
         }
-        if !wanted.is_empty() {
-            wanted.iter().for_each(|(seen, _)| self.believe(&seen.name));
-            self.ask(&wanted, false).await?;
+        if !moves.is_empty() {
+            self.reassign(&moves, false).await?;
         }
-        let awaited = self.admin.list_reassignments(Vec::new()).await?;
-        let mut awaited: Vec<String> = awaited.iter().map(describe).collect();
-        let wishes = self.wishes.lock();
-        let in_doubt = wishes.iter().filter(|(_, wish)| wish.in_doubt);
-        awaited.extend(in_doubt.map(|((topic, index), wish)| format!("{topic}-{index}: {wish:?}")));
-        Ok(awaited)
-    }
-
-    /// What is asked for next leaves no doubt: nothing can be late any more.
-    fn believe(&self, name: &NamedPartition) {
-        if let Some(wish) = self.wishes.lock().get_mut(&(name.topic.clone(), name.partition)) {
-            wish.in_doubt = false;
-        }
+        let ongoing = self.admin.list_reassignments(Vec::new()).await?;
+        let mut pending: Vec<String> = ongoing.iter().map(describe_reassignment).collect();
+        let expected = self.expected.lock();
+        let uncertain = expected.iter().filter(|(_, expectation)| expectation.is_uncertain);
+        pending.extend(
+            uncertain.map(|((topic, index), expectation)| format!("{topic}-{index}: {expectation:?}")),
+        );
+        Ok(pending)
     }
 }
 
-/// The replicas of which none is to go.
-fn stays(seen: &Seen, under_way: &[Reassignment]) -> Vec<u32> {
-    let known = under_way.iter().find(|reassignment| reassignment.partition.as_ref() == Some(&seen.name));
-    let goes = known.map_or(&[][..], |reassignment| &reassignment.removing_replicas);
-    seen.replicas.iter().copied().filter(|node| !goes.contains(node)).collect()
+/// The replicas that no ongoing reassignment removes.
+fn remaining_replicas(placement: &Placement, ongoing: &[Reassignment]) -> Vec<u32> {
+    let own = ongoing.iter().find(|reassignment| reassignment.partition.as_ref() == Some(&placement.name));
+    let removing = own.map_or(&[][..], |reassignment| &reassignment.removing_replicas);
+    placement.replicas.iter().copied().filter(|node| !removing.contains(node)).collect()
 }
 
-/// The same brokers, with others in the place of those that are gone.
-fn on_brokers(target: &[u32], brokers: &[u32]) -> Vec<u32> {
-    let mut others = brokers.iter().copied().filter(|node| !target.contains(node));
-    let stay = |node: &u32| if brokers.contains(node) { Some(*node) } else { others.next() };
-    target.iter().filter_map(stay).collect()
+/// `target`, with unused brokers in the place of those that are not in `brokers`.
+fn replace_missing(target: &[u32], brokers: &[u32]) -> Vec<u32> {
+    let mut unused = brokers.iter().copied().filter(|node| !target.contains(node));
+    target
+        .iter()
+        .filter_map(|node| if brokers.contains(node) { Some(*node) } else { unused.next() })
+        .collect()
 }
 
-fn words(name: &NamedPartition, target: &Option<Vec<u32>>) -> String {
-    let NamedPartition { topic, partition } = name;
+fn describe_move((placement, target): &Move) -> String {
+    let NamedPartition { topic, partition } = &placement.name;
     match target {
         Some(target) => format!("move {topic}-{partition} to {target:?}"),
         None => format!("cancel the move of {topic}-{partition}"),
     }
 }
 
-/// A move and what it waits for.
-fn describe(reassignment: &Reassignment) -> String {
+fn describe_reassignment(reassignment: &Reassignment) -> String {
     let NamedPartition { topic, partition } = reassignment.partition.clone().unwrap_or_default();
-    let waits = |awaited: &AwaitedReplica| {
-        let obstacle = ReplicaObstacle::try_from(awaited.obstacle).unwrap_or_default();
-        format!("{} ({})", awaited.broker_id, obstacle.as_str_name())
-    };
-    let awaited: Vec<String> = reassignment.awaited_replicas.iter().map(waits).collect();
+    let awaited: Vec<String> = reassignment.awaited_replicas.iter().map(describe_awaited).collect();
     format!(
-        "{topic}-{partition} has {:?}, of them new {:?} and going {:?}, and waits for {}",
+        "{topic}-{partition} has {:?}, adding {:?} and removing {:?}, and waits for {}",
         reassignment.replicas,
         reassignment.adding_replicas,
         reassignment.removing_replicas,
@@ -370,13 +369,18 @@ fn describe(reassignment: &Reassignment) -> String {
     )
 }
 
+fn describe_awaited(awaited: &AwaitedReplica) -> String {
+    let obstacle = ReplicaObstacle::try_from(awaited.obstacle).unwrap_or_default();
+    format!("{} ({})", awaited.broker_id, obstacle.as_str_name())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn replicas_of_brokers_that_are_gone_go_to_others() {
-        assert_eq!(on_brokers(&[1, 2, 3], &[2, 3, 4]), [4, 2, 3]);
-        assert_eq!(on_brokers(&[1, 2, 3], &[2, 3]), [2, 3]);
+    fn replicas_of_missing_brokers_go_to_others() {
+        assert_eq!(replace_missing(&[1, 2, 3], &[2, 3, 4]), [4, 2, 3]);
+        assert_eq!(replace_missing(&[1, 2, 3], &[2, 3]), [2, 3]);
     }
 }

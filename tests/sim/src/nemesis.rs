@@ -223,7 +223,7 @@ impl Nemesis {
         let due: Vec<Lasting> = due;
         for Lasting { number, mut fault, .. } in due {
             fault.heal(&mut self.field(world, 0));
-            load.recorder().fault_ends(number, at());
+            load.run.recorder().fault_ends(number, at());
         }
     }
 
@@ -252,7 +252,7 @@ impl Nemesis {
             leads: Vec::new(),
             at: at(),
         };
-        let number = load.recorder().fault_begins(begins);
+        let number = load.run.recorder().fault_begins(begins);
         self.lasting.push(Lasting { until: clock::now() + length, number, fault });
     }
 }

@@ -2,21 +2,12 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use rand::RngExt;
 use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
+pub use vltava_load::random_stream as stream;
 
 /// A stream of random numbers.
 pub type Random = StdRng;
-
-/// The stream of a concern, for a seed.
-pub fn stream(seed: u64, concern: &str) -> Random {
-    let mut bytes = [0; 32];
-    bytes[..8].copy_from_slice(&seed.to_le_bytes());
-    for (index, byte) in concern.bytes().enumerate() {
-        bytes[8 + index % 24] ^= byte.rotate_left(index as u32 / 24);
-    }
-    StdRng::from_seed(bytes)
-}
 
 /// A stream that several parts of one process draw from. Only one thread runs at a time, so nobody ever waits.
 pub struct Shared(Mutex<Random>);

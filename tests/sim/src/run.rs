@@ -1,14 +1,16 @@
 //! One run: the cluster forms, clients work while things go wrong, everything heals, everything is read, and then what must
 //! hold is checked.
 
+use std::time::Duration;
+
 use rand::RngExt;
-use vltava_history::check::{self, Judgement};
-use vltava_history::format::Reader;
+use vltava_history::check::Verdict;
+use vltava_load::workload::BurstOptions;
 use vltava_model::TopicPartition;
 
 use crate::clock::{self, Millis};
-use crate::invariants::{LogAgreement, Watch};
-use crate::load::{self, Load, Moves};
+use crate::invariants::{LogAgreement, Shown, Watch};
+use crate::load::{Load, LoadOptions, Moves};
 use crate::nemesis::{self, Nemesis};
 use crate::programs;
 use crate::random;
@@ -62,33 +64,33 @@ pub fn run(plan: Plan) -> Outcome {
     let longest = if random.random_ratio(1, LONG_RUNS) { 180_000 } else { 40_000 };
     let drawn = random.random_range(10_000..longest);
     let duration = plan.duration.unwrap_or(drawn);
-    let clients = load::Habits {
-        topics: random.random_range(1..=3),
-        partitions: random.random_range(1..=4),
-        rest_max: random.random_range(100..=2000),
-        burst_max: random.random_range(1..=20),
-        admin_rest_max: random.random_range(2_000..=20_000),
-        delivery: random.random_range(10_000..=40_000),
-        delete_retention: 0,
-        moves: None,
-    };
+    let topics = random.random_range(1..=3);
+    let partitions = random.random_range(1..=4);
+    let pause_max = Duration::from_millis(random.random_range(100..=2000));
+    let records_max = random.random_range(1..=20_u64) as usize;
+    let admin_pause_max = Duration::from_millis(random.random_range(2_000..=20_000));
+    let delivery_timeout = Duration::from_millis(random.random_range(10_000..=40_000));
     let habits = nemesis::Habits::draw(&mut random);
     let only_clocks = random.random_ratio(1, ONLY_CLOCKS);
     let habits = if only_clocks { habits.only_clocks() } else { habits };
     let moves = Moves::draw(plan.seed).filter(|_| !only_clocks);
-    let habits = moves.map_or(habits, |moves| habits.sparing(moves.habits.fewest));
+    let habits = moves.map_or(habits, |moves| habits.sparing(moves.options.replicas_min));
     let brokers = moves.map_or(programs::BROKERS, |moves| moves.brokers);
     // Tombstones wait for replicas that are away, but not for disks of long ago.
     let delete_retention = if habits.rolls_back() { FOR_EVER } else { BRIEFLY };
-    let load = Load::new(plan.seed, load::Habits { delete_retention, moves, ..clients });
-    let mut world = World::new(plan.seed, brokers, Watch::new(load.shown()));
+    let bursts = BurstOptions { pause_max, records_max, delivery_timeout };
+    let options = LoadOptions { topics, partitions, bursts, admin_pause_max, delete_retention, moves };
+    let shown = Shown::default();
+    let load = Load::new(plan.seed, options, shown.clone());
+    let mut world = World::new(plan.seed, brokers, Watch::new(shown));
     let mut nemesis = Nemesis::new(plan.seed, habits);
     let mut outcome = Outcome::default();
     if let Err(problem) = course(&mut world, &load, &mut nemesis, duration, only_clocks) {
         outcome.problems.push(format!("{problem}\n{}", world.summary()));
     }
-    outcome.problems.extend(load.complaints());
-    let verdict = judge(&load, &mut outcome.problems);
+    let (verdict, problems) = load.check();
+    outcome.problems.extend(problems);
+    let verdict = summarize(&verdict);
     let wrongful = world.deaths.iter().filter(|death| death.excuses.is_empty());
     outcome.problems.extend(wrongful.map(|death| {
         format!("{} ended itself at {} ms, and no fault explains it: {}", death.host, death.at, death.why)
@@ -97,9 +99,9 @@ pub fn run(plan: Plan) -> Outcome {
     outcome.summary = format!(
         "{} acked, {} of them by the Kafka protocol; {verdict}; {} partitions moved; faults {:?}; processes that ended \
          themselves: {}{}",
-        load.acked(),
-        load.acked_by_kafka(),
-        load.wishes().count(),
+        load.run.acked(),
+        load.run.acked_by_kafka(),
+        load.expected_replicas.count(),
         nemesis.counts(),
         world.deaths.len(),
         deaths.collect::<String>()
@@ -117,7 +119,7 @@ fn course(
     world.start_all();
     nemesis.start_operator(world);
     world.run_on("a1", load.administrator());
-    wait(world, nemesis, WHOLE_MAX, |_, _| load.is_prepared(), |_, _| "the cluster did not form".to_owned())?;
+    wait(world, nemesis, WHOLE_MAX, |_, _| load.has_topics(), |_, _| "the cluster did not form".to_owned())?;
     world.run_on("w1", load.worker(1));
     world.run_on("w2", load.worker(2));
     let end = clock::now() + duration;
@@ -137,13 +139,15 @@ fn course(
         }
     }
     nemesis.heal_all(world, load);
-    let healed = clock::now();
+    let healed = load.run.now();
     wait(
         world,
         nemesis,
         WHOLE_MAX,
-        |_, _| load.silent_since(healed).is_empty(),
-        |_, _| format!("{WHOLE_MAX} ms after healing these take no writes: {:?}", load.silent_since(healed)),
+        |_, _| load.run.stalled_since(healed).is_empty(),
+        |_, _| {
+            format!("{WHOLE_MAX} ms after healing these take no writes: {:?}", load.run.stalled_since(healed))
+        },
     )?;
     wait(
         world,
@@ -152,11 +156,11 @@ fn course(
         |_, nemesis| nemesis.lacks().is_empty(),
         |_, nemesis| format!("{WHOLE_MAX} ms after that: {}", nemesis.lacks().join("; ")),
     )?;
-    load.stop();
+    load.run.stop();
     let ended = |_: &World, _: &Nemesis| load.has_ended();
     wait(world, nemesis, 3 * WHOLE_MAX, ended, |_, _| "clients do not end".to_owned())?;
     world.end(crate::host::find("a1").expect("it has its name"), crate::machine::End::Kill, None);
-    world.run_on("a1", load.last_reader(2 * WHOLE_MAX));
+    world.run_on("a1", load.final_reader(2 * WHOLE_MAX));
     wait(world, nemesis, 3 * WHOLE_MAX, ended, |_, _| "the last reading does not end".to_owned())?;
     wait(
         world,
@@ -176,7 +180,8 @@ fn course(
     let equal_by = clock::now() + QUIET;
     loop {
         let compared = world.watch.compare_logs(&world.machines, LogAgreement::Whole);
-        let settled = compared.and_then(|()| world.watch.have_arrived(&world.machines, load.wishes()));
+        let settled =
+            compared.and_then(|()| world.watch.have_arrived(&world.machines, &load.expected_replicas));
         if settled.is_ok() || clock::now() >= equal_by {
             return settled;
         }
@@ -215,38 +220,8 @@ fn wait(
     Ok(())
 }
 
-/// Checks the history.
-fn judge(load: &Load, problems: &mut Vec<String>) -> String {
-    let now = vltava_history::At::nanos(clock::now() * 1_000_000);
-    if let Err(error) = load.recorder().finish(now) {
-        problems.push(format!("the history can not be written: {error}"));
-    }
-    let bytes = load.history();
-    let mut events = Vec::new();
-    match Reader::new(&bytes[..]) {
-        Ok(reader) => {
-            for event in reader {
-                match event {
-                    Ok(event) => events.push(event),
-                    Err(error) => problems.push(format!("the history can not be read: {error}")),
-                }
-            }
-        }
-        Err(error) => problems.push(format!("the history can not be read: {error}")),
-    }
-    let verdict = check::check_events(&events, check::Options::default());
-    for violation in verdict.violations.told().iter().take(5) {
-        let kind = violation.kind;
-        problems
-            .push(format!("{kind:?} at {}: {}; {:?}", violation.place, violation.text, violation.operations));
-    }
+fn summarize(verdict: &Verdict) -> String {
     let counts = &verdict.counts;
-    if verdict.judgement() == Judgement::Inconclusive {
-        problems.push(format!(
-            "the last reading did not come to {} acknowledged records and {} of committed transactions",
-            counts.unread, counts.not_given_yet
-        ));
-    }
     format!(
         "{} commits, {} fetched; {} transactions committed, {} aborted; {:?}, {} events",
         counts.commits,

@@ -242,22 +242,10 @@ fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
     );
     fs::remove_file(filler).expect("it can be removed");
     progress(&cluster, &load, SOME);
-    let ledger = load.finish();
+    let finished = load.finish();
     cluster.assert_healthy();
-    let read = vltava_tests::load::read_back(&cluster, TOPIC, 1, &ledger.attempts, Duration::from_secs(60));
-    let mut read = read.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    // The appends of this test's own are no test's records.
-    if let Some(records) = read.get_mut(&0) {
-        assert!(records.iter().filter(|(_, id)| id.is_none()).count() < 10_000);
-        let lost = records.iter().filter_map(|(offset, id)| Some((*id.as_ref()?, *offset)));
-        let there: std::collections::HashMap<_, _> = lost.collect();
-        for attempt in &ledger.attempts {
-            if let vltava_tests::history::Outcome::Acked { offset } = attempt.outcome {
-                let at = there.get(&attempt.id).copied();
-                assert!(at.is_some() && offset.is_none_or(|told| at == Some(told)), "{} is lost", attempt.id);
-            }
-        }
-    }
+    // The test's own appends are foreign to the load, and are read twice.
+    finished.verify(&cluster, TOPIC, 1, 20_000);
     // And after a crash on the disk that was full.
     cluster.restart(1);
     cluster.wait_ready();

@@ -6,12 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use vltava_tests::history::{self, Attempt, Outcome, RecordId};
-use vltava_tests::load::{self, Load, LoadOptions};
+use vltava_tests::load::{Load, LoadOptions, ManualProducer};
 use vltava_tests::{Cluster, ClusterOptions, Network, Role};
 
 use crate::api::{Api, append};
-use crate::support::{RECOVERY, assert_replicas_agree, create, progress, wait_in_sync};
+use crate::support::{assert_replicas_agree, conclude, create, progress, wait_in_sync};
 
 const TOPIC: &str = "isolation";
 const SOME: u64 = 200;
@@ -25,35 +24,31 @@ const AFTER_AN_ELECTION: Duration = Duration::from_secs(11);
 /// Somebody who stands beside a broker, whatever happens to the network, and appends to it one record after the other.
 struct Bystander {
     stop: Arc<AtomicBool>,
-    thread: JoinHandle<Vec<Attempt>>,
+    thread: JoinHandle<Vec<bool>>,
 }
 
 impl Bystander {
-    fn start(port: u16, producer: u32) -> Self {
+    fn start(port: u16, mut producer: ManualProducer) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let thread = std::thread::spawn(move || {
-            let (api, run) = (Api::new(port), rand::random());
+            let api = Api::new(port);
             let mut attempts = Vec::new();
-            for seq in 0.. {
-                if stopped.load(Ordering::SeqCst) {
-                    break;
-                }
-                let id = RecordId { run, producer, seq };
-                let mut request = append(TOPIC, 0, &id.value(100));
-                request.timeout_ms = 500;
-                let outcome = match api.append(request) {
-                    Ok(answer) => Outcome::Acked { offset: answer.base_offset },
-                    Err(error) => Outcome::Unknown(error.to_string()),
-                };
-                attempts.push(Attempt { id, partition: 0, outcome });
+            while !stopped.load(Ordering::SeqCst) {
+                attempts.push(producer.produce(|value| {
+                    let mut request = append(TOPIC, 0, value);
+                    request.timeout_ms = 500;
+                    api.append(request)
+                        .map(|response| response.base_offset)
+                        .map_err(|error| error.to_string())
+                }));
             }
             attempts
         });
         Self { stop, thread }
     }
 
-    fn finish(self) -> Vec<Attempt> {
+    fn finish(self) -> Vec<bool> {
         self.stop.store(true, Ordering::SeqCst);
         self.thread.join().expect("it does not panic")
     }
@@ -67,18 +62,19 @@ fn isolate(nodes: Vec<Role>, scenario: &str, within: Duration) {
     create(&cluster, TOPIC, 1, 3, &["min.insync.replicas=2"]);
     wait_in_sync(&cluster, TOPIC, 1, 3);
     let load = Load::start(&cluster.servers(), &LoadOptions::new(TOPIC, 1));
-    let mut beside = Vec::new();
     for round in 0..2 {
         progress(&cluster, &load, SOME);
         let leader = cluster.leader(TOPIC, 0);
         load.longest_gap();
         cluster.wires().cut_off(leader);
-        let bystander = Bystander::start(cluster.node(leader).grpc_listens, 100 + round);
+        let bystander = Bystander::start(
+            cluster.node(leader).grpc_listens,
+            load.manual_producer(&format!("bystander {round}")),
+        );
         progress(&cluster, &load, SOME);
         let gap = load.longest_gap();
         let attempts = bystander.finish();
-        let acked =
-            attempts.iter().filter(|attempt| matches!(attempt.outcome, Outcome::Acked { .. })).count();
+        let acked = attempts.iter().filter(|is_acked| **is_acked).count();
         eprintln!(
             "{scenario}: leader {leader} was cut off: no acks for {gap:?}; it acknowledged {acked} of {} meanwhile",
             attempts.len()
@@ -86,23 +82,12 @@ fn isolate(nodes: Vec<Role>, scenario: &str, within: Duration) {
         assert!(!attempts.is_empty(), "nobody asked the one that was cut off");
         assert_eq!(acked, 0, "one that is cut off acknowledges\n{}", cluster.logs());
         assert!(gap < within, "{gap:?} without an ack\n{}", cluster.logs());
-        beside.extend(attempts);
         cluster.wires().mend(leader);
         cluster.wait_ready();
         wait_in_sync(&cluster, TOPIC, 1, 3);
     }
     progress(&cluster, &load, SOME);
-    let ledger = load.finish();
-    cluster.assert_healthy();
-    let attempts = [ledger.attempts, beside].concat();
-    let read = load::read_back(&cluster, TOPIC, 1, &attempts, RECOVERY);
-    let read = read.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    let checked = history::check(&attempts, &read).and_then(|verdict| {
-        history::check_watched(&ledger.watched, &read)?;
-        Ok(verdict)
-    });
-    let verdict = checked.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    eprintln!("{scenario}: {verdict:?}");
+    conclude(&mut cluster, load, scenario, TOPIC, 1);
     assert_replicas_agree(&mut cluster, scenario, TOPIC, 1);
 }
 

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use vltava_tests::history::{self, Verdict};
-use vltava_tests::load::{self, Load};
+use vltava_tests::load::{Counts, Load};
 use vltava_tests::{Cluster, ClusterOptions, replicas};
 
 /// How long a cluster may go without an ack after anything that leaves it a quorum, on a slow and busy machine.
@@ -54,18 +53,13 @@ pub fn progress(cluster: &Cluster, load: &Load, more: u64) {
 }
 
 /// Ends a load, reads everything back, and holds it against what the producers were told.
-pub fn conclude(cluster: &mut Cluster, load: Load, scenario: &str, topic: &str, partitions: u32) -> Verdict {
-    let ledger = load.finish();
+pub fn conclude(cluster: &mut Cluster, load: Load, scenario: &str, topic: &str, partitions: u32) -> Counts {
+    let finished = load.finish();
     cluster.assert_healthy();
-    let read = load::read_back(cluster, topic, partitions, &ledger.attempts, RECOVERY);
-    let read = read.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    let verdict =
-        history::check(&ledger.attempts, &read).unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    let watched = history::check_watched(&ledger.watched, &read);
-    let watched = watched.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    eprintln!("{scenario}: {verdict:?}, {watched} watched");
-    assert!(verdict.acked > 0, "nothing was written");
-    verdict
+    let counts = finished.verify(cluster, topic, partitions, 0);
+    eprintln!("{scenario}: {} acked, {} unknown, {} failed", counts.acked, counts.unknown, counts.failed);
+    assert!(counts.acked > 0, "nothing was written");
+    counts
 }
 
 /// Ends all nodes in order, and holds that their replicas agree batch by batch.

@@ -4,187 +4,107 @@
 mod broker;
 mod state;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use rand::SeedableRng;
-use rand::rngs::StdRng;
 use tokio::time::Instant;
-use vltava_history::event::{At, Begin, Outcome, PartitionRef, Retention, RunId};
-use vltava_history::format::Reader;
+use vltava_history::event::{Outcome, PartitionRef, Retention};
 use vltava_history::keys::Contents;
-use vltava_history::recorder::{Memory, Recorder};
-use vltava_history::{Event, Judgement, Kind, Options, Verdict, check_events};
+use vltava_history::{Judgement, Kind, Verdict};
 use vltava_kafka::ApiKey;
 use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_load::cluster::Cluster;
 use vltava_load::committed::Isolation;
 use vltava_load::connection::Connection;
-use vltava_load::member::Protocol;
 use vltava_load::transactional::{Part, TransactionalProducer, Version};
-use vltava_load::work::{Group, Habits, fetch_finally, process, read_finally, transact};
-use vltava_load::{Run, Security, Topic, Trouble};
-use vltava_model::{ErrorCode, Offset, PartitionIndex, TopicId};
+use vltava_load::workload::BurstOptions;
+use vltava_load::workload::kafka::{PROCESSORS, process, read_to_end, read_transactions_to_end, transact};
+use vltava_load::{Endpoints, RealTimeHarness, Run, Security, Topic, TopicUse, Trouble};
+use vltava_model::{ErrorCode, Offset, TopicId};
 
 use broker::{Broker, Fault};
 use state::{Bug, PARTITIONS, TOPICS};
 
-const HABITS: Habits =
-    Habits { rest_max: Duration::from_millis(3), burst_max: 5, delivery: Duration::from_secs(10) };
+const BURSTS: BurstOptions = BurstOptions {
+    pause_max: Duration::from_millis(3),
+    records_max: 5,
+    delivery_timeout: Duration::from_secs(10),
+};
 
-const GROUP: &str = "cashiers";
+/// With this seed the processor starts soon, before producers have written much.
+const SEED: u64 = 4;
 
-/// The run of clients against one broker.
-#[derive(Clone)]
-struct Seat(Arc<Shared>);
-
-struct Shared {
-    address: String,
-    recorder: Recorder,
-    memory: Memory,
-    began: Instant,
-    is_over: AtomicBool,
-    acked: AtomicU64,
-    commits: AtomicU64,
-    complaints: Mutex<Vec<String>>,
+/// A run against one broker, with both topics.
+struct Fixture {
+    harness: Arc<RealTimeHarness>,
+    run: Run,
 }
 
-impl Seat {
-    fn new(servers: &str) -> Self {
-        let begin = Begin {
-            run: RunId::new(7),
-            seed: 0,
-            title: String::new(),
-            version: String::new(),
-            started_unix_ms: 0,
-        };
-        let (recorder, memory) = Recorder::in_memory(begin);
-        Self(Arc::new(Shared {
-            address: servers.to_owned(),
-            recorder,
-            memory,
-            began: Instant::now(),
-            is_over: AtomicBool::new(false),
-            acked: AtomicU64::new(0),
-            commits: AtomicU64::new(0),
-            complaints: Mutex::default(),
-        }))
+impl Fixture {
+    fn new(servers: &str, ids: [TopicId; 2]) -> Self {
+        let harness = RealTimeHarness::new("transactions");
+        let endpoints = Endpoints { kafka: servers.to_owned(), ..Endpoints::default() };
+        let run = Run::new(harness.clone(), endpoints, SEED);
+        for ((name, _), id) in TOPICS.into_iter().zip(ids) {
+            run.add_topic(name, id, PARTITIONS as u32, Retention::Everything, TopicUse::Reserved);
+        }
+        Self { harness, run }
     }
 
-    /// The topics, declared in the history.
-    fn topics(&self, ids: [TopicId; 2]) -> [Topic; 2] {
-        let [payments, receipts] = [0, 1].map(|at| {
-            let (name, id) = (TOPICS[at].0, ids[at]);
-            let partition = |index| {
-                let index = PartitionIndex::new(index as u32);
-                self.0.recorder.partition(id, name, index, Retention::Everything)
-            };
-            Topic { name: name.to_owned(), id, partitions: (0..PARTITIONS).map(partition).collect() }
-        });
-        [payments, receipts]
+    fn with_mock(broker: &Broker) -> Self {
+        Self::new(&broker.address, TOPICS.map(|(_, id)| TopicId::new(id)))
     }
 
-    fn verdict(&self) -> Verdict {
-        self.0.recorder.finish(self.now()).expect("memory can be written");
-        let bytes = self.0.memory.bytes();
-        let events: Result<Vec<Event>, _> = Reader::new(&bytes[..]).expect("it is a history").collect();
-        check_events(&events.expect("it is whole"), Options::default())
-    }
-}
-
-impl Run for Seat {
-    fn servers(&self) -> String {
-        self.0.address.clone()
-    }
-
-    fn recorder(&self) -> &Recorder {
-        &self.0.recorder
-    }
-
-    fn now(&self) -> At {
-        At::new(self.0.began.elapsed())
-    }
-
-    fn is_over(&self) -> bool {
-        self.0.is_over.load(Ordering::Relaxed)
-    }
-
-    fn pick(&self, _: &mut StdRng) -> Option<Topic> {
-        None
+    /// Runs two producers, and optionally a processor, until `is_done`.
+    async fn run_until(&self, version: Version, has_processor: bool, is_done: impl Fn() -> bool) {
+        let run = self.run.with_own_stop();
+        let mut clients = tokio::task::JoinSet::new();
+        for number in 0..2 {
+            clients.spawn(transact(run.clone(), format!("producer {number} {version:?}"), version, BURSTS));
+        }
+        if has_processor {
+            clients.spawn(process(
+                run.clone(),
+                format!("loop {version:?}"),
+                version,
+                BURSTS.delivery_timeout,
+            ));
+        }
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !is_done() {
+            assert!(Instant::now() < deadline, "clients make no progress");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        run.stop();
+        clients.join_all().await;
     }
 
-    fn acked(&self, _: PartitionRef, records: u64) {
-        self.0.acked.fetch_add(records, Ordering::Relaxed);
+    /// Reads everything and checks the history. Also returns the violations that clients reported.
+    async fn read_and_check(&self) -> (Verdict, Vec<String>) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let topics = self.run.topics();
+        for topic in &topics {
+            read_to_end(&self.run, topic, Isolation::ReadUncommitted, deadline).await;
+        }
+        read_transactions_to_end(&self.run, &topics, deadline).await;
+        self.check()
     }
 
-    fn committed(&self, who: &str) {
-        self.0.commits.fetch_add(u64::from(who == GROUP), Ordering::Relaxed);
-    }
-
-    fn shown(&self, _: PartitionRef, _: Offset) {}
-
-    fn complain(&self, what: String) {
-        self.0.complaints.lock().unwrap_or_else(PoisonError::into_inner).push(what);
+    fn check(&self) -> (Verdict, Vec<String>) {
+        (self.harness.history.check(self.run.now()).0, self.harness.history.reported())
     }
 }
 
-/// Lets producers, and a loop if there is to be one, work on the topics until `is_done`.
-async fn work(
-    seat: &Seat,
-    [payments, receipts]: &[Topic; 2],
-    (version, has_loop): (Version, bool),
-    is_done: impl Fn() -> bool,
-) {
-    let mut clients = tokio::task::JoinSet::new();
-    for number in 0..2 {
-        let (topic, random) = (payments.clone(), StdRng::seed_from_u64(number));
-        let name = format!("producer {number} {version:?}");
-        clients.spawn(transact(seat.clone(), name, random, HABITS, version, move || Some(topic.clone())));
-    }
-    let (jobs, random) = ((group(payments), receipts.clone()), StdRng::seed_from_u64(9));
-    let name = format!("loop {version:?}");
-    if has_loop {
-        clients.spawn(process(seat.clone(), name, random, HABITS, version, move || Some(jobs.clone())));
-    }
-    let patience = Instant::now() + Duration::from_secs(60);
-    while !is_done() {
-        assert!(Instant::now() < patience, "clients stand still");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    seat.0.is_over.store(true, Ordering::Relaxed);
-    while let Some(ended) = clients.join_next().await {
-        ended.expect("clients don't panic");
-    }
-}
-
-fn group(payments: &Topic) -> Group {
-    Group { id: GROUP.to_owned(), topic: payments.clone(), protocol: Protocol::Consumer }
-}
-
-/// Reads everything, and checks what clients saw.
-async fn conclude(seat: &Seat, topics: &[Topic; 2]) -> (Verdict, Vec<String>) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    for topic in topics {
-        read_finally(seat, topic, Isolation::ReadUncommitted, deadline).await;
-        read_finally(seat, topic, Isolation::ReadCommitted, deadline).await;
-    }
-    fetch_finally(seat, &group(&topics[0]), deadline).await;
-    let complaints = seat.0.complaints.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    (seat.verdict(), complaints)
-}
-
-/// Both, with a broker that fails so.
+/// Runs producers and a processor against a broker with this bug and these faults.
 async fn run(version: Version, bug: Option<Bug>, faults: &[(ApiKey, Fault)]) -> (Verdict, Vec<String>) {
     let broker = Broker::start().await;
-    let seat = Seat::new(&broker.address);
-    let topics = seat.topics(TOPICS.map(|(_, id)| TopicId::new(id)));
-    broker.state.lock().expect("no other test has it").bug = bug;
+    let fixture = Fixture::with_mock(&broker);
+    broker.state.lock().expect("the lock is not poisoned").bug = bug;
     faults.iter().for_each(|(key, fault)| broker.fail(*key, *fault));
-    let is_done = || seat.0.commits.load(Ordering::Relaxed) >= 15 && broker.faults_left() == 0;
-    work(&seat, &topics, (version, true), is_done).await;
-    broker.state.lock().expect("no other test has it").abort_all();
-    conclude(&seat, &topics).await
+    let is_done = || fixture.run.commits(PROCESSORS.id) >= 15 && broker.faults_left() == 0;
+    fixture.run_until(version, true, is_done).await;
+    broker.state.lock().expect("the lock is not poisoned").abort_all();
+    fixture.read_and_check().await
 }
 
 /// Lets both versions work on a real broker. `VLTAVA_SERVERS` says where it is; it has the topics `payments` and `receipts`, with three
@@ -198,18 +118,15 @@ async fn run_for_real(has_loop: bool) {
         let found = answer.topics.iter().find(|topic| topic.name.as_deref() == Some(name));
         TopicId::from_slice(&found.expect("it has the topic").topic_id).expect("it is an id")
     });
-    let seat = Seat::new(&servers);
-    let topics = seat.topics(ids);
+    let fixture = Fixture::new(&servers, ids);
     for (version, round) in [(Version::V1, 1), (Version::V2, 2)] {
-        seat.0.is_over.store(false, Ordering::Relaxed);
-        let Shared { acked, commits, .. } = &*seat.0;
         let is_done = || {
-            let has_committed = !has_loop || commits.load(Ordering::Relaxed) >= 50 * round;
-            has_committed && acked.load(Ordering::Relaxed) >= 2_000 * round
+            let has_committed = !has_loop || fixture.run.commits(PROCESSORS.id) >= 50 * round;
+            has_committed && fixture.run.acked() >= 2_000 * round
         };
-        work(&seat, &topics, (version, has_loop), is_done).await;
+        fixture.run_until(version, has_loop, is_done).await;
     }
-    let (verdict, complaints) = conclude(&seat, &topics).await;
+    let (verdict, complaints) = fixture.read_and_check().await;
     println!("{}", vltava_history::report::summary(&verdict));
     assert_eq!((verdict.judgement(), complaints), (Judgement::Pass, Vec::new()));
 }
@@ -249,11 +166,10 @@ async fn histories_of_a_broker_that_keeps_its_promises_pass() {
 async fn answers_that_make_no_sense_are_reported() {
     for key in [ApiKey::FindCoordinator, ApiKey::InitProducerId, ApiKey::Produce, ApiKey::EndTxn] {
         let broker = Broker::start().await;
-        let seat = Seat::new(&broker.address);
-        let topics = seat.topics(TOPICS.map(|(_, id)| TopicId::new(id)));
+        let fixture = Fixture::with_mock(&broker);
         broker.fail(key, Fault::AnswerAnother);
-        work(&seat, &topics, (Version::V2, false), || broker.faults_left() == 0).await;
-        let complaints = seat.0.complaints.lock().expect("nobody has panicked").clone();
+        fixture.run_until(Version::V2, false, || broker.faults_left() == 0).await;
+        let complaints = fixture.harness.history.reported();
         assert!(complaints.iter().any(|what| what.contains(key.name())), "{key:?}: {complaints:?}");
     }
 }
@@ -274,17 +190,18 @@ async fn histories_show_a_brokers_bugs() {
 #[tokio::test]
 async fn a_transaction_that_never_ends_is_found() {
     let broker = Broker::start().await;
-    let seat = Seat::new(&broker.address);
-    let [payments, _] = seat.topics(TOPICS.map(|(_, id)| TopicId::new(id)));
+    let fixture = Fixture::with_mock(&broker);
+    let payments = fixture.run.topics().remove(0);
     let mut producer = begun(&broker, Version::V2).await;
     write(&mut producer).await.0.expect("it is written");
     assert_eq!(producer.end(true, soon()).await, Ok(()));
     producer.begin(soon()).await.expect("it goes on");
     write(&mut producer).await.0.expect("it is written");
-    read_finally(&seat, &payments, Isolation::ReadUncommitted, soon()).await;
-    read_finally(&seat, &payments, Isolation::ReadCommitted, Instant::now()).await;
-    assert_eq!(*seat.0.complaints.lock().expect("nobody has panicked"), [""; 0]);
-    assert_eq!(seat.verdict().violations.count(Kind::HeldUp), 1);
+    read_to_end(&fixture.run, &payments, Isolation::ReadUncommitted, soon()).await;
+    read_to_end(&fixture.run, &payments, Isolation::ReadCommitted, Instant::now()).await;
+    let (verdict, complaints) = fixture.check();
+    assert_eq!(complaints, [""; 0]);
+    assert_eq!(verdict.violations.count(Kind::HeldUp), 1);
 }
 
 /// A producer that has begun a transaction.

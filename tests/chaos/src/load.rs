@@ -1,0 +1,229 @@
+//! Which workloads of the crate `load` run during the faults, and on which topics.
+//!
+//! Everything is bounded: rates, records in flight, and the time that clients may take to end.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
+use vltava_history::Recorder;
+use vltava_history::event::At;
+pub use vltava_load::Topic;
+use vltava_load::member::Protocol;
+use vltava_load::moves::{self, MoveOptions, Wishes};
+use vltava_load::transactional::Version;
+use vltava_load::workload::grpc::PollErrors;
+use vltava_load::workload::kafka::{Group, TRANSACTION_TOPICS};
+use vltava_load::workload::{BurstOptions, grpc, kafka};
+use vltava_load::{Endpoints, Harness, Run};
+
+use crate::Fallible;
+use crate::cluster::Servers;
+use crate::scribe::Scribe;
+use crate::security::Security;
+
+/// Permanent topics: name, number of gRPC producers, `segment.bytes`.
+const TOPICS: [(&str, u32, Option<u32>); 3] =
+    [("orders", 2, None), ("events", 2, Some(262_144)), (TRIMMED_TOPIC, 1, Some(131_072))];
+const TRIMMED_TOPIC: &str = "trimmed";
+const RECREATED_TOPIC: &str = "churn";
+/// Those of the permanent topics, and the one of the recreated topic.
+const GRPC_PRODUCERS: u32 = 6;
+
+const GROUPS: [Group; 2] = [
+    Group { id: "billing", topic: "orders", protocol: Protocol::Classic },
+    Group { id: "audit", topic: "events", protocol: Protocol::Consumer },
+];
+
+const KAFKA_BURSTS: BurstOptions = BurstOptions {
+    pause_max: Duration::from_millis(100),
+    records_max: 40,
+    delivery_timeout: Duration::from_secs(20),
+};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// How long clients may take to end.
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
+
+#[derive(Clone, Debug)]
+pub struct LoadOptions {
+    pub servers: Servers,
+    pub security: Security,
+    /// The credentials of a super user.
+    pub administrator: vltava_client::Security,
+    /// How long moves of replicas may take to complete in the end; `None` if none are moved.
+    pub moved_within: Option<Duration>,
+    /// Records a second, of all gRPC producers together.
+    pub rate: u32,
+    /// Partitions of each permanent topic.
+    pub partitions: u32,
+    pub seed: u64,
+}
+
+impl Harness for Scribe {
+    fn recorder(&self) -> &Recorder {
+        &self.recorder
+    }
+
+    fn now(&self) -> At {
+        Self::now(self)
+    }
+
+    fn report(&self, violation: String) {
+        self.violation(&violation);
+    }
+
+    fn log(&self, line: &str) {
+        self.say(line);
+    }
+}
+
+fn new_run(options: &LoadOptions, harness: Arc<Scribe>) -> Run {
+    let endpoints = Endpoints {
+        grpc: options.servers.grpc.clone(),
+        grpc_security: options.security.grpc.clone(),
+        kafka: options.servers.kafka.clone(),
+        kafka_security: options.security.kafka.clone(),
+    };
+    Run::new(harness, endpoints, options.seed)
+}
+
+/// The running clients.
+pub struct Load {
+    run: Run,
+    tasks: JoinSet<()>,
+    pub moves: Option<Moves>,
+}
+
+impl Load {
+    /// Creates the topics and starts all clients.
+    pub async fn start(options: LoadOptions, harness: Arc<Scribe>) -> Fallible<Self> {
+        let run = new_run(&options, harness);
+        let administrator = grpc::Administrator::new(&run, "creator", None);
+        let rate = options.rate / GRPC_PRODUCERS;
+        let mut tasks = JoinSet::new();
+        for (name, producers, segment_bytes) in TOPICS {
+            let configs = segment_bytes.map(|bytes| ("segment.bytes", bytes.to_string()));
+            let topic = administrator.create_topic(name, options.partitions, configs.as_slice()).await?;
+            for number in 0..producers {
+                let producer = format!("{name} producer {number}");
+                tasks.spawn(grpc::produce_at_rate(run.clone(), producer, topic.clone(), rate));
+            }
+            tasks.spawn(grpc::tail(run.clone(), format!("{name} tail"), topic.clone(), PollErrors::Expected));
+            if name == TRIMMED_TOPIC {
+                tasks.spawn(grpc::trim(run.clone(), topic));
+            }
+        }
+        for name in TRANSACTION_TOPICS {
+            administrator.create_topic(name, options.partitions, &[]).await?;
+        }
+        tasks.spawn(grpc::recreate_topic(run.clone(), RECREATED_TOPIC, rate));
+        for number in 0..3 {
+            tasks.spawn(grpc::sample(run.clone(), format!("sampler {number}"), 60, true));
+            tasks.spawn(kafka::produce(run.clone(), format!("Kafka producer {number}"), KAFKA_BURSTS));
+            for group in GROUPS {
+                tasks.spawn(kafka::consume_in_group(
+                    run.clone(),
+                    format!("{} member {number}", group.id),
+                    group,
+                ));
+            }
+        }
+        let bursts = BurstOptions { records_max: 10, ..KAFKA_BURSTS };
+        for (number, version) in [Version::V1, Version::V2].into_iter().enumerate() {
+            tasks.spawn(kafka::follow(run.clone(), format!("Kafka follower {number}")));
+            for number in [number, number + 2] {
+                let name = format!("transactional producer {number}");
+                tasks.spawn(kafka::transact(run.clone(), name, version, bursts));
+            }
+            let name = format!("cashier {version:?}");
+            tasks.spawn(kafka::process(run.clone(), name, version, bursts.delivery_timeout));
+        }
+        tasks.spawn(log_progress(run.clone()));
+        let moves = options.moved_within.map(|timeout| Moves::start(&run, &options, timeout, &mut tasks));
+        Ok(Self { run, tasks, moves })
+    }
+
+    /// Describes the partitions without an ack, and the clients without a commit, after `since`.
+    pub fn stalled_since(&self, since: At) -> Vec<String> {
+        self.run.stalled_since(since)
+    }
+
+    /// Stops all clients and waits for every outcome. Returns the topics that exist.
+    pub async fn end(mut self) -> Vec<Topic> {
+        self.run.stop();
+        self.moves.iter().for_each(Moves::end);
+        let all = async {
+            while let Some(result) = self.tasks.join_next().await {
+                if let Err(error) = result {
+                    self.run.report(format!("a client of this program failed: {error}"));
+                }
+            }
+        };
+        if tokio::time::timeout(STOP_TIMEOUT, all).await.is_err() {
+            self.run.report(format!("clients did not end within {STOP_TIMEOUT:?} on a healthy cluster"));
+        }
+        self.run.topics()
+    }
+}
+
+async fn log_progress(run: Run) {
+    let mut before = 0;
+    while run.sleep(PROGRESS_INTERVAL).await {
+        let total = run.acked();
+        run.log(&format!(
+            "{total} records acknowledged, {} in the last {PROGRESS_INTERVAL:?}",
+            total - before
+        ));
+        before = total;
+    }
+}
+
+/// The administrator that moves replicas. It is stopped before the other clients, since the cluster only
+/// counts as recovered once nothing moves.
+pub struct Moves {
+    run: Run,
+    task: AbortHandle,
+    /// The replicas that moved partitions must end up with.
+    pub wishes: Wishes,
+}
+
+impl Moves {
+    fn start(run: &Run, load: &LoadOptions, completion_timeout: Duration, tasks: &mut JoinSet<()>) -> Self {
+        let run = run.with_own_stop();
+        let client = run.grpc_client_with(load.administrator.clone());
+        let options = MoveOptions {
+            pause_max: Duration::from_secs(8),
+            replicas_min: 2,
+            temporary_prefix: RECREATED_TOPIC,
+            completion_timeout,
+        };
+        let expected = Wishes::default();
+        let task = tasks.spawn(moves::move_replicas(run.clone(), client, options, expected.clone()));
+        Self { run, task, wishes: expected }
+    }
+
+    /// Starts no more moves.
+    pub fn end(&self) {
+        self.run.stop();
+    }
+
+    /// Whether all moves have completed or timed out.
+    pub fn is_over(&self) -> bool {
+        self.task.is_finished()
+    }
+}
+
+/// The final read. A partition that can't be read to its end within `timeout` is a violation.
+pub async fn read_everything(
+    options: &LoadOptions,
+    harness: &Arc<Scribe>,
+    topics: &[Topic],
+    timeout: Duration,
+) {
+    let run = new_run(options, harness.clone());
+    let deadline = Instant::now() + timeout;
+    grpc::read_to_end(&run, topics, Duration::from_secs(5), deadline).await;
+    kafka::read_transactions_to_end(&run, topics, deadline).await;
+}

@@ -1,0 +1,54 @@
+//! A producer that writes each burst to one random partition, with several batches in flight.
+
+use std::collections::BTreeMap;
+
+use rand::RngExt;
+use tokio::time::Instant;
+use vltava_history::event::{Acks, PartitionRef, Produce, Role};
+
+use crate::Run;
+use crate::producer::Producer;
+use crate::workload::{BurstOptions, pause};
+
+/// As many batches as brokers remember of an idempotent producer.
+const IN_FLIGHT_MAX: usize = 5;
+
+/// Writes until the run is stopped, and returns when every record has an outcome.
+pub async fn produce(run: Run, name: String, bursts: BurstOptions) {
+    let mut random = run.random(&name);
+    let client = run.recorder().client(&name, Role::IdempotentProducer);
+    let mut producer = Producer::new(run.kafka_cluster(&name));
+    let mut next_seq: BTreeMap<PartitionRef, u64> = BTreeMap::new();
+    while !run.is_stopped() {
+        pause(&mut random, bursts.pause_max).await;
+        let Some(topic) = run.pick_topic(&mut random) else { continue };
+        let index = random.random_range(0..topic.partitions.len());
+        let partition = topic.partitions[index];
+        let place = run.recorder().place(partition);
+        let next_seq = next_seq.entry(partition).or_default();
+        let mut ranges = Vec::new();
+        let mut batches = Vec::new();
+        for _ in 0..random.random_range(1..=IN_FLIGHT_MAX.min(bursts.records_max)) {
+            let count = random.random_range(1..=bursts.records_max.div_ceil(IN_FLIGHT_MAX));
+            ranges.push((*next_seq, count as u32));
+            let record = |seq| place.contents(client, seq, random.random_range(60..400));
+            batches.push((*next_seq..).take(count).map(record).collect());
+            *next_seq += count as u64;
+        }
+        let invoked = run.now();
+        let on_outcome = |batch: usize, outcome| {
+            let (seq, count) = ranges[batch];
+            run.record_kafka_produce(Produce {
+                producer: client,
+                partition,
+                seq,
+                count,
+                acks: Acks::All,
+                invoked,
+                completed: run.now(),
+                outcome,
+            });
+        };
+        producer.write((&topic, index), batches, Instant::now() + bursts.delivery_timeout, on_outcome).await;
+    }
+}

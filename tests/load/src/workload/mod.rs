@@ -1,0 +1,28 @@
+//! Workloads: clients that run until their [`Run`](crate::Run) is stopped and record every outcome.
+//!
+//! A client's name selects its random numbers, and all waiting is on tokio's timers, so that a simulation
+//! can replay it. Changing what a client draws, or in which order, changes the meaning of every kept seed.
+
+pub mod grpc;
+pub mod kafka;
+
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::rngs::StdRng;
+
+/// The pace of a producer that writes in bursts.
+#[derive(Clone, Copy, Debug)]
+pub struct BurstOptions {
+    /// The longest pause between two bursts.
+    pub pause_max: Duration,
+    /// The most records in a burst.
+    pub records_max: usize,
+    /// How long a record may take before its outcome is unknown.
+    pub delivery_timeout: Duration,
+}
+
+/// Sleeps between a millisecond and `max`.
+pub(crate) async fn pause(random: &mut StdRng, max: Duration) {
+    tokio::time::sleep(Duration::from_millis(random.random_range(1..=max.as_millis().max(1) as u64))).await;
+}

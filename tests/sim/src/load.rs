@@ -1,0 +1,224 @@
+//! Which workloads of the crate `load` run on which simulated host, and on which topics.
+//!
+//! The order in which they are spawned, and their names, are part of what a seed means.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::RngExt;
+use tokio::time::Instant;
+use vltava_history::Recorder;
+use vltava_history::check::Verdict;
+use vltava_history::event::At;
+use vltava_load::member::Protocol;
+use vltava_load::moves::{self, MoveOptions, Wishes};
+use vltava_load::transactional::Version;
+use vltava_load::workload::kafka::{Group, TRANSACTION_TOPICS};
+use vltava_load::workload::{BurstOptions, grpc, kafka};
+use vltava_load::{Endpoints, Harness, MemoryHistory, Run};
+use vltava_model::{Offset, TopicPartition};
+
+use crate::clock::{self, Millis};
+use crate::host::Program;
+use crate::invariants::Shown;
+use crate::programs;
+use crate::random::{self, Random};
+
+const GROUPS: [Group; 2] = [
+    Group { id: "billing", topic: "lasting-0", protocol: Protocol::Classic },
+    Group { id: "audit", topic: "lasting-0", protocol: Protocol::Consumer },
+];
+
+const COMPACTED_TOPIC: &str = "compacted";
+/// The prefix of topics that are created and deleted during the run.
+const TEMPORARY_PREFIX: &str = "passing";
+
+/// Drawn from the seed.
+#[derive(Clone, Copy, Debug)]
+pub struct LoadOptions {
+    /// The number of ordinary topics at the start.
+    pub topics: u32,
+    /// The partitions of each.
+    pub partitions: u32,
+    pub bursts: BurstOptions,
+    /// The longest pause between two changes to topics.
+    pub admin_pause_max: Duration,
+    /// `delete.retention.ms` of the compacted topic.
+    pub delete_retention: Millis,
+    pub moves: Option<Moves>,
+}
+
+/// The parameters of a run in which replicas are moved.
+#[derive(Clone, Copy, Debug)]
+pub struct Moves {
+    /// The size of the cluster.
+    pub brokers: u32,
+    pub options: MoveOptions,
+}
+
+impl Moves {
+    /// Half of all seeds move replicas. Drawn from a stream of its own, so that it does not affect the rest.
+    pub fn draw(seed: u64) -> Option<Self> {
+        let mut random = random::stream(seed, "moves");
+        if !random.random_ratio(1, 2) {
+            return None;
+        }
+        let options = MoveOptions {
+            pause_max: Duration::from_millis(random.random_range(500..=10_000)),
+            replicas_min: random.random_range(1..=3),
+            temporary_prefix: TEMPORARY_PREFIX,
+            completion_timeout: Duration::from_secs(60),
+        };
+        Some(Self { brokers: random.random_range(4..=5), options })
+    }
+}
+
+struct SimHarness {
+    history: MemoryHistory,
+    shown: Shown,
+}
+
+impl Harness for SimHarness {
+    fn recorder(&self) -> &Recorder {
+        &self.history.recorder
+    }
+
+    fn now(&self) -> At {
+        At::nanos(clock::now() * 1_000_000)
+    }
+
+    fn report(&self, violation: String) {
+        self.history.report(violation);
+    }
+
+    fn observe_committed(&self, partition: TopicPartition, end: Offset) {
+        self.shown.show(partition, end);
+    }
+}
+
+/// The clients of a run. Clones share everything.
+#[derive(Clone)]
+pub struct Load {
+    pub run: Run,
+    /// The replicas that moved partitions must end up with.
+    pub expected_replicas: Wishes,
+    options: LoadOptions,
+    harness: Arc<SimHarness>,
+    /// Each client holds a clone of the inner `Arc` until it ends.
+    running: Arc<Arc<()>>,
+}
+
+impl Load {
+    pub fn new(seed: u64, options: LoadOptions, shown: Shown) -> Self {
+        let harness = Arc::new(SimHarness { history: MemoryHistory::new("simulation", seed), shown });
+        let endpoints = Endpoints {
+            grpc: programs::servers(programs::BROKER_PORT),
+            kafka: programs::servers(programs::KAFKA_PORT),
+            ..Endpoints::default()
+        };
+        let run = Run::new(harness.clone(), endpoints, seed);
+        Self { run, expected_replicas: Wishes::default(), options, harness, running: Arc::default() }
+    }
+
+    /// Whether the initial topics exist. The compacted one is created last.
+    pub fn has_topics(&self) -> bool {
+        self.run.topic(COMPACTED_TOPIC).is_some()
+    }
+
+    /// Whether all clients have ended.
+    pub fn has_ended(&self) -> bool {
+        Arc::strong_count(&*self.running) == 1
+    }
+
+    /// Ends the history and checks it. Also returns all problems as text.
+    pub fn check(&self) -> (Verdict, Vec<String>) {
+        self.harness.history.check(self.run.now())
+    }
+
+    /// The program of a host with producers and consumers.
+    pub fn worker(&self, number: u32) -> Program {
+        let load = self.clone();
+        Box::pin(async move {
+            let run = || load.run.clone();
+            let bursts = load.options.bursts;
+            for which in 0..2 {
+                load.spawn(grpc::produce_bursts(run(), format!("producer {number}.{which}"), bursts));
+            }
+            load.spawn(grpc::follow(run(), format!("follower {number}")));
+            load.spawn(grpc::sample(run(), format!("wanderer {number}"), 6, false));
+            load.spawn(kafka::produce(run(), format!("Kafka producer {number}"), bursts));
+            load.spawn(kafka::follow(run(), format!("Kafka follower {number}")));
+            for group in GROUPS {
+                load.spawn(kafka::consume_in_group(run(), format!("{} member {number}", group.id), group));
+            }
+            let version = if number.is_multiple_of(2) { Version::V1 } else { Version::V2 };
+            load.spawn(kafka::transact(run(), format!("transactional producer {number}"), version, bursts));
+            load.spawn(kafka::process(run(), format!("cashier {number}"), version, bursts.delivery_timeout));
+        })
+    }
+
+    /// The program of the administrator's host: creates the initial topics, then keeps changing topics.
+    pub fn administrator(&self) -> Program {
+        let load = self.clone();
+        Box::pin(self.counted(async move {
+            let Self { run, options, .. } = &load;
+            if let Some(Moves { options, .. }) = options.moves {
+                let (run, expected) = (run.clone(), load.expected_replicas.clone());
+                load.spawn(async move {
+                    let client = run.grpc_client();
+                    moves::move_replicas(run, client, options, expected).await;
+                });
+            }
+            let administrator = grpc::Administrator::new(run, "administrator", None);
+            let mut random = run.random("administrator");
+            let names = (0..options.topics).map(|number| format!("lasting-{number}"));
+            let names =
+                names.chain(TRANSACTION_TOPICS.map(str::to_owned)).chain([COMPACTED_TOPIC.to_owned()]);
+            for name in names {
+                loop {
+                    let mut configs = draw_configs(&mut random);
+                    let mut partitions = options.partitions;
+                    if name == COMPACTED_TOPIC {
+                        partitions = 1;
+                        configs.push(("cleanup.policy", "compact".to_owned()));
+                        configs.push(("delete.retention.ms", options.delete_retention.to_string()));
+                    }
+                    let Err(error) = administrator.create_topic(&name, partitions, &configs).await else {
+                        break;
+                    };
+                    tracing::debug!(%error, "the topic is not created yet");
+                    tokio::time::sleep(Duration::from_millis(200)).await;
+                }
+            }
+            administrator.alter_topics(random, TEMPORARY_PREFIX, options.admin_pause_max, draw_configs).await;
+        }))
+    }
+
+    /// The program that reads everything in the end.
+    pub fn final_reader(&self, timeout: Millis) -> Program {
+        let run = self.run.clone();
+        let timeout = Duration::from_millis(timeout);
+        Box::pin(self.counted(async move {
+            grpc::read_to_end(&run, &run.topics(), Duration::from_secs(10), Instant::now() + timeout).await;
+            kafka::read_transactions_to_end(&run, &run.topics(), Instant::now() + timeout).await;
+        }))
+    }
+
+    fn spawn(&self, client: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn(self.counted(client));
+    }
+
+    /// Counts a client as running until its future completes or is dropped.
+    fn counted<F: Future<Output = ()>>(&self, client: F) -> impl Future<Output = ()> + use<F> {
+        let running = Arc::clone(&*self.running);
+        async move {
+            client.await;
+            drop(running);
+        }
+    }
+}
+
+fn draw_configs(random: &mut Random) -> Vec<(&'static str, String)> {
+    let segment_bytes = [16 << 10, 64 << 10, 1 << 30][random.random_range(0..3)];
+    vec![("min.insync.replicas", "2".to_owned()), ("segment.bytes", segment_bytes.to_string())]
+}
