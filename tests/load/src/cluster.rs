@@ -13,57 +13,50 @@ use crate::connection::Connection;
 use crate::security::Security;
 use crate::{Topic, Trouble};
 
-/// `request.timeout.ms`, but for requests that wait for others.
-pub const ANSWERS: Duration = Duration::from_secs(5);
+/// `request.timeout.ms`. Requests that wait on the broker add their wait to it.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 const METADATA: i16 = 12;
 const FIND_COORDINATOR: i16 = 6;
 
-/// The leader of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Leader {
-    /// Its node id.
     pub node: i32,
-    /// The leader epoch.
     pub epoch: i32,
 }
 
 /// What a coordinator is responsible for.
 #[derive(Clone, Copy, Debug)]
-pub enum Coordinated<'a> {
-    /// A consumer group.
+pub enum CoordinatorKey<'a> {
     Group(&'a str),
-    /// A transactional id.
     Transactions(&'a str),
 }
 
-/// See the module.
 pub struct Cluster {
-    client: String,
+    client_id: String,
     security: Security,
     bootstrap: Vec<String>,
     brokers: BTreeMap<i32, String>,
-    /// `true` where it has refused or not answered: its next use fetches metadata first.
+    /// `true` marks a leader as stale after an error: its next use fetches metadata first.
     leaders: BTreeMap<(TopicId, usize), (Leader, bool)>,
     connections: BTreeMap<String, Arc<Connection>>,
-    turn: usize,
+    next_broker: usize,
 }
 
 impl Cluster {
-    /// A client of that name, which knows no more than `HOST:PORT` of some brokers, comma-separated.
-    pub fn new(client: &str, servers: &str) -> Self {
+    /// `servers` is `HOST:PORT` of some brokers, comma-separated.
+    pub fn new(client_id: &str, servers: &str) -> Self {
         Self {
-            client: client.to_owned(),
+            client_id: client_id.to_owned(),
             security: Security::default(),
             bootstrap: servers.split(',').map(str::to_owned).collect(),
             brokers: BTreeMap::new(),
             leaders: BTreeMap::new(),
             connections: BTreeMap::new(),
-            turn: 0,
+            next_broker: 0,
         }
     }
 
-    /// Connects like this from now on.
     #[must_use]
     pub fn secured(self, security: Security) -> Self {
         Self { security, ..self }
@@ -73,74 +66,67 @@ impl Cluster {
         if let Some(known) = self.connections.get(&address).filter(|known| !known.is_closed()) {
             return Ok(known.clone());
         }
-        let connection = Arc::new(Connection::open(&address, &self.client, &self.security).await?);
+        let connection = Arc::new(Connection::open(&address, &self.client_id, &self.security).await?);
         self.connections.insert(address, connection.clone());
         Ok(connection)
     }
 
     /// A connection to the next broker in turn.
-    ///
-    /// # Errors
-    /// When that one can't be reached.
-    pub async fn anyone(&mut self) -> Result<Arc<Connection>, Trouble> {
+    pub async fn any_broker(&mut self) -> Result<Arc<Connection>, Trouble> {
         let mut addresses: Vec<&String> = self.brokers.values().chain(&self.bootstrap).collect();
         addresses.sort();
         addresses.dedup();
-        self.turn += 1;
-        let address = addresses[self.turn % addresses.len()].clone();
+        self.next_broker += 1;
+        let address = addresses[self.next_broker % addresses.len()].clone();
         self.connect(address).await
     }
 
-    /// Sends a request and waits for its response. A connection without a response in time is not used again.
-    ///
-    /// # Errors
-    /// When there is no response.
-    pub async fn ask<R: Call>(
+    /// Sends a request and waits for its response. After an error or a timeout the connection is not reused.
+    pub async fn call<R: Call>(
         &mut self,
         connection: &Arc<Connection>,
         version: i16,
         request: &R,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<R::Response, Trouble> {
-        let answer = tokio::time::timeout(limit, connection.call(version, request)).await;
-        let answer = answer.unwrap_or(Err(Trouble::Unanswered("there is no answer in time")));
-        if answer.is_err() {
-            self.forget(connection);
+        let response = tokio::time::timeout(timeout, connection.call(version, request)).await;
+        let response = response.unwrap_or(Err(Trouble::NoResponse("the request timed out")));
+        if response.is_err() {
+            self.discard_connection(connection);
         }
-        answer
+        response
     }
 
-    /// Does not use a connection again.
-    pub fn forget(&mut self, connection: &Arc<Connection>) {
+    pub fn discard_connection(&mut self, connection: &Arc<Connection>) {
         self.connections.retain(|_, known| !Arc::ptr_eq(known, connection));
     }
 
-    /// Fetches metadata of a topic.
-    ///
-    /// # Errors
-    /// When they can't be fetched, or the topic is gone.
+    /// Fetches the metadata of a topic. Fails if the topic was deleted or recreated.
     pub async fn refresh(&mut self, topic: &Topic) -> Result<(), Trouble> {
-        let connection = self.anyone().await?;
-        let named = MetadataRequestTopic { name: Some(topic.name.clone()), ..Default::default() };
+        let connection = self.any_broker().await?;
+        let requested = MetadataRequestTopic { name: Some(topic.name.clone()), ..Default::default() };
         let request = MetadataRequest {
-            topics: Some(vec![named]),
+            topics: Some(vec![requested]),
             allow_auto_topic_creation: false,
             ..MetadataRequest::default()
         };
-        let answer = self.ask(&connection, METADATA, &request, ANSWERS).await?;
-        self.brokers =
-            answer.brokers.iter().map(|of| (of.node_id, format!("{}:{}", of.host, of.port))).collect();
-        for told in answer.topics {
-            Trouble::check(told.error_code)?;
-            if TopicId::from_slice(&told.topic_id) != Some(topic.id) {
+        let response = self.call(&connection, METADATA, &request, REQUEST_TIMEOUT).await?;
+        self.brokers = response
+            .brokers
+            .iter()
+            .map(|broker| (broker.node_id, format!("{}:{}", broker.host, broker.port)))
+            .collect();
+        for metadata in response.topics {
+            Trouble::check(metadata.error_code)?;
+            if TopicId::from_slice(&metadata.topic_id) != Some(topic.id) {
                 return Err(Trouble::Refused(ErrorCode::UnknownTopicId));
             }
-            for partition in told.partitions {
+            for partition in metadata.partitions {
                 let leader = Leader { node: partition.leader_id, epoch: partition.leader_epoch };
                 let key = (topic.id, partition.partition_index as usize);
-                // That broker's metadata may be older than what is known.
-                let is_news = self.leaders.get(&key).is_none_or(|(known, _)| known.epoch <= leader.epoch);
-                if is_news && leader.node >= 0 {
+                // That broker's metadata may be older than ours.
+                let is_current = self.leaders.get(&key).is_none_or(|(known, _)| known.epoch <= leader.epoch);
+                if is_current && leader.node >= 0 {
                     self.leaders.insert(key, (leader, false));
                 }
             }
@@ -148,10 +134,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The leader of a partition. Fetches metadata where it is not known.
-    ///
-    /// # Errors
-    /// When there is none now, or the metadata can't be fetched.
+    /// The leader of a partition. Fetches metadata if it is unknown or stale.
     pub async fn leader(&mut self, topic: &Topic, index: usize) -> Result<Leader, Trouble> {
         if self.known_leader(topic.id, index).is_none() {
             self.refresh(topic).await?;
@@ -159,45 +142,39 @@ impl Cluster {
         self.known_leader(topic.id, index).ok_or(Trouble::Refused(ErrorCode::LeaderNotAvailable))
     }
 
-    /// The leader of a partition, if there is no doubt about it.
+    /// The leader of a partition, unless it is unknown or stale.
     pub fn known_leader(&self, topic: TopicId, index: usize) -> Option<Leader> {
-        let (leader, has_failed) = self.leaders.get(&(topic, index))?;
-        (!has_failed).then_some(*leader)
+        let (leader, is_stale) = self.leaders.get(&(topic, index))?;
+        (!is_stale).then_some(*leader)
     }
 
-    /// A connection to a broker by its number.
-    ///
-    /// # Errors
-    /// When it can't be reached.
+    /// A connection to the broker with this node id.
     pub async fn node(&mut self, node: i32) -> Result<Arc<Connection>, Trouble> {
         let address = self.brokers.get(&node).cloned();
         self.connect(address.ok_or(Trouble::Refused(ErrorCode::BrokerNotAvailable))?).await
     }
 
-    /// Marks the leader of a partition as stale.
-    pub fn doubt(&mut self, topic: TopicId, index: usize) {
-        if let Some((_, has_failed)) = self.leaders.get_mut(&(topic, index)) {
-            *has_failed = true;
+    pub fn invalidate_leader(&mut self, topic: TopicId, index: usize) {
+        if let Some((_, is_stale)) = self.leaders.get_mut(&(topic, index)) {
+            *is_stale = true;
         }
     }
 
-    /// A connection of its own to a coordinator: some requests to it wait for others.
-    ///
-    /// # Errors
-    /// When there is none now, or it can't be reached.
-    pub async fn coordinator(&mut self, of: Coordinated<'_>) -> Result<Arc<Connection>, Trouble> {
-        let (key_type, key) = match of {
-            Coordinated::Group(group) => (0, group),
-            Coordinated::Transactions(id) => (1, id),
+    /// A dedicated connection to a coordinator, since some of its requests block for long.
+    pub async fn coordinator(&mut self, subject: CoordinatorKey<'_>) -> Result<Arc<Connection>, Trouble> {
+        let (key_type, key) = match subject {
+            CoordinatorKey::Group(group) => (0, group),
+            CoordinatorKey::Transactions(id) => (1, id),
         };
-        let connection = self.anyone().await?;
+        let connection = self.any_broker().await?;
         let request =
             FindCoordinatorRequest { key_type, coordinator_keys: vec![key.to_owned()], ..Default::default() };
-        let answer = self.ask(&connection, FIND_COORDINATOR, &request, ANSWERS).await?;
-        let found = answer.coordinators.first();
-        let found = found.ok_or_else(|| Trouble::Nonsense("no word of the coordinator".to_owned()))?;
+        let response = self.call(&connection, FIND_COORDINATOR, &request, REQUEST_TIMEOUT).await?;
+        let found = response.coordinators.first();
+        let found =
+            found.ok_or_else(|| Trouble::InvalidResponse("FindCoordinator: no coordinator".to_owned()))?;
         Trouble::check(found.error_code)?;
         let address = format!("{}:{}", found.host, found.port);
-        Ok(Arc::new(Connection::open(&address, &self.client, &self.security).await?))
+        Ok(Arc::new(Connection::open(&address, &self.client_id, &self.security).await?))
     }
 }

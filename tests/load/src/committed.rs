@@ -1,4 +1,5 @@
-//! `isolation.level`: brokers send aborted records, too, and say which transactions they are of. The client leaves them out.
+//! `isolation.level`: brokers also send aborted records, with a list of their transactions. The client
+//! filters them out.
 
 use std::collections::BTreeSet;
 
@@ -6,36 +7,33 @@ use vltava_kafka::messages::fetch_response::AbortedTransaction;
 use vltava_model::ProducerId;
 use vltava_model::batch::{Author, Batch, TransactionResult};
 
-/// Which records a consumer gets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Isolation {
-    /// All of them.
     ReadUncommitted,
-    /// Those of transactions only when they are committed.
     ReadCommitted,
 }
 
 impl Isolation {
-    /// Its number in requests.
+    /// `isolation_level` in requests.
     pub(crate) fn number(self) -> i8 {
         i8::from(self == Self::ReadCommitted)
     }
 }
 
-/// Chooses the batches of one response whose records a consumer gets. They come in the order of the log.
-pub(crate) struct Filter {
+/// Filters the batches of one response, which must be passed in log order.
+pub(crate) struct AbortedFilter {
     /// Aborted transactions by their first offset, the next one last.
     aborted: Vec<(i64, ProducerId)>,
     /// Producers that are in an aborted transaction at this point of the log.
     open: BTreeSet<ProducerId>,
 }
 
-impl Filter {
-    /// For a response with these aborted transactions; there are none for a consumer that gets all records.
+impl AbortedFilter {
+    /// With `read_uncommitted` the list is empty.
     pub fn new(aborted: &[AbortedTransaction]) -> Self {
-        let aborted = aborted.iter().filter_map(|of| {
-            let producer = u64::try_from(of.producer_id).ok()?;
-            Some((of.first_offset, ProducerId::new(producer)))
+        let aborted = aborted.iter().filter_map(|transaction| {
+            let producer = u64::try_from(transaction.producer_id).ok()?;
+            Some((transaction.first_offset, ProducerId::new(producer)))
         });
         let mut aborted: Vec<_> = aborted.collect();
         aborted.sort_unstable_by_key(|(first, _)| std::cmp::Reverse(*first));
@@ -50,7 +48,9 @@ impl Filter {
             self.open.insert(producer);
         }
         if header.is_control {
-            if let Some(marker) = batch.end_marker().filter(|it| it.result == TransactionResult::Abort) {
+            if let Some(marker) =
+                batch.end_marker().filter(|marker| marker.result == TransactionResult::Abort)
+            {
                 self.open.remove(&marker.producer);
             }
             return false;
@@ -84,7 +84,8 @@ mod tests {
             let coordinator_epoch = LeaderEpoch::new(0);
             EndMarker { producer: ProducerId::new(producer), epoch, result, coordinator_epoch }.to_batch(0)
         };
-        let (commit, abort) = (TransactionResult::Commit, TransactionResult::Abort);
+        let commit = TransactionResult::Commit;
+        let abort = TransactionResult::Abort;
         let log = [
             (part(7, true), true),
             (part(8, true), false),
@@ -97,7 +98,7 @@ mod tests {
             (part(7, true), false),
         ];
         let aborted = |producer_id, first_offset| AbortedTransaction { producer_id, first_offset };
-        let mut filter = Filter::new(&[aborted(7, 8), aborted(8, 1)]);
+        let mut filter = AbortedFilter::new(&[aborted(7, 8), aborted(8, 1)]);
         for (offset, (batch, passes)) in (0..).zip(log) {
             let batch = batch.with_position(Offset::new(offset), LeaderEpoch::new(0));
             assert_eq!(filter.passes(&batch), passes, "at {offset}");

@@ -1,4 +1,5 @@
-//! The workloads of simulations, chaos runs and scenarios, and the Kafka protocol clients that some of them use.
+//! The workloads of simulations, chaos runs and scenarios, and the Kafka protocol clients that some of them
+//! use.
 //!
 //! The program that runs the cluster implements [`Harness`], creates a [`Run`] and spawns workloads, which
 //! record a history. The clients do what Kafka's own do: they follow leaders and coordinators, retry, number
@@ -70,27 +71,24 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub enum Trouble {
     /// There was no connection, or no response in time. The request may have been executed.
     #[error("{0}")]
-    Unanswered(&'static str),
+    NoResponse(&'static str),
     /// The broker refused it.
     #[error("{0}")]
     Refused(ErrorCode),
     /// The response violates the protocol.
-    #[error("an answer that makes no sense: {0}")]
-    Nonsense(String),
+    #[error("an invalid response: {0}")]
+    InvalidResponse(String),
 }
 
 impl Trouble {
-    /// Converts the error code of a response.
-    ///
-    /// # Errors
-    /// For every code but 0.
+    /// Converts the error code of a response; 0 is `Ok`.
     pub fn check(code: i16) -> Result<(), Self> {
         if code == 0 {
             return Ok(());
         }
         Err(match ErrorCode::from_number(code) {
             Some(code) => Self::Refused(code),
-            None => Self::Nonsense(format!("error {code}")),
+            None => Self::InvalidResponse(format!("error {code}")),
         })
     }
 }

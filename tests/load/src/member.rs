@@ -3,12 +3,12 @@
 //! | module | `group.protocol` |
 //! |---|---|
 //! | `classic` | a member assigns the partitions of each generation |
-//! | `epochs` | `consumer`: the coordinator assigns them (KIP-848) |
+//! | `consumer_protocol` | `consumer`: the coordinator assigns them (KIP-848) |
 //!
 //! `transactional` commits offsets in a transaction.
 
 mod classic;
-mod epochs;
+mod consumer_protocol;
 mod transactional;
 
 use std::collections::BTreeMap;
@@ -24,15 +24,15 @@ use vltava_kafka::messages::offset_fetch_request::{
 };
 use vltava_model::{ErrorCode, Offset, TopicId};
 
-use crate::cluster::{ANSWERS, Cluster, Coordinated};
+use crate::cluster::{Cluster, CoordinatorKey, REQUEST_TIMEOUT};
 use crate::connection::Connection;
 use crate::{Topic, Trouble};
 
-/// They name topics by id.
-const OFFSETS: i16 = 10;
+/// This version of `OffsetCommit` and `OffsetFetch` names topics by id.
+const OFFSETS_VERSION: i16 = 10;
 
-/// `max.poll.interval.ms`: how long a join waits for members at the most.
-const REBALANCE: Duration = Duration::from_secs(10);
+/// `max.poll.interval.ms`: the longest that a rebalance waits for members.
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `group.protocol`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,35 +43,36 @@ pub enum Protocol {
     Consumer,
 }
 
-/// See the module.
 pub struct Member {
     cluster: Cluster,
     protocol: Protocol,
     group: String,
-    /// `group.instance.id`: one that comes back under it has its partitions again.
-    instance: Option<String>,
+    /// `group.instance.id`: a member that comes back under it gets its partitions back.
+    instance_id: Option<String>,
     coordinator: Option<Arc<Connection>>,
     id: String,
-    /// The generation, or the member's epoch; below 0 when it is none.
+    /// The generation or the member epoch; negative while it is not a member.
     generation: i32,
-    /// Its assignment, and whether the next heartbeat has to confirm it.
-    owned: (Vec<usize>, bool),
-    /// The topic that it reads.
+    /// Its assignment by the `consumer` protocol.
+    owned: Vec<usize>,
+    /// Whether the next heartbeat has to confirm that.
+    is_unconfirmed: bool,
+    /// The subscribed topic.
     topic: TopicId,
 }
 
 impl Member {
-    /// One that has not joined yet.
-    pub fn new(cluster: Cluster, protocol: Protocol, group: &str, instance: Option<String>) -> Self {
+    pub fn new(cluster: Cluster, protocol: Protocol, group: &str, instance_id: Option<String>) -> Self {
         Self {
             cluster,
             protocol,
             group: group.to_owned(),
-            instance,
+            instance_id,
             coordinator: None,
             id: String::new(),
             generation: -1,
-            owned: (Vec::new(), false),
+            owned: Vec::new(),
+            is_unconfirmed: false,
             topic: TopicId::default(),
         }
     }
@@ -81,29 +82,28 @@ impl Member {
         self.generation >= 0
     }
 
-    /// The group's id.
     pub fn group(&self) -> &str {
         &self.group
     }
 
-    /// Sends a request to the coordinator, and keeps its membership in step with the error in the response, which `code` returns.
-    async fn ask<R: Call>(
+    /// Sends a request to the coordinator, and updates the membership by the error code that `code` extracts.
+    async fn call<R: Call>(
         &mut self,
         version: i16,
         request: &R,
-        limit: Duration,
+        timeout: Duration,
         code: impl FnOnce(&R::Response) -> i16,
     ) -> Result<R::Response, Trouble> {
         let connection = match self.coordinator.clone().filter(|known| !known.is_closed()) {
             Some(known) => known,
             None => self
                 .coordinator
-                .insert(self.cluster.coordinator(Coordinated::Group(&self.group)).await?)
+                .insert(self.cluster.coordinator(CoordinatorKey::Group(&self.group)).await?)
                 .clone(),
         };
-        let answer = self.cluster.ask(&connection, version, request, limit).await;
-        let answer = answer.and_then(|answer| Trouble::check(code(&answer)).map(|()| answer));
-        match &answer {
+        let response = self.cluster.call(&connection, version, request, timeout).await;
+        let response = response.and_then(|response| Trouble::check(code(&response)).map(|()| response));
+        match &response {
             Ok(_) | Err(Trouble::Refused(ErrorCode::CoordinatorLoadInProgress)) => {}
             Err(Trouble::Refused(
                 ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId | ErrorCode::FencedMemberEpoch,
@@ -114,49 +114,37 @@ impl Member {
                 self.generation = -1;
             }
             Err(Trouble::Refused(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable))
-            | Err(Trouble::Unanswered(_) | Trouble::Nonsense(_)) => self.coordinator = None,
+            | Err(Trouble::NoResponse(_) | Trouble::InvalidResponse(_)) => self.coordinator = None,
             Err(Trouble::Refused(_)) => {}
         }
-        answer
+        response
     }
 
-    /// Joins, and returns the partitions that it is to read. What it had is given back first.
-    ///
-    /// # Errors
-    /// When this attempt failed.
+    /// Releases its partitions, joins, and returns its new assignment. Does not retry.
     pub async fn join(&mut self, topic: &Topic) -> Result<Vec<usize>, Trouble> {
         match self.protocol {
-            Protocol::Classic => self.join_by_generation(topic).await,
-            Protocol::Consumer => self.join_by_heartbeat(topic).await,
+            Protocol::Classic => self.join_classic(topic).await,
+            Protocol::Consumer => self.join_consumer(topic).await,
         }
     }
 
-    /// Sends a heartbeat.
-    ///
-    /// # Errors
-    /// When it has to join again, or the coordinator does not answer.
+    /// Fails if it has to rejoin, or the coordinator does not respond.
     pub async fn heartbeat(&mut self) -> Result<(), Trouble> {
         match self.protocol {
-            Protocol::Classic => self.beat_in_generation().await,
-            Protocol::Consumer => self.beat_in_epoch().await,
+            Protocol::Classic => self.heartbeat_classic().await,
+            Protocol::Consumer => self.heartbeat_consumer().await,
         }
     }
 
-    /// Leaves, so that the others need not wait for its session to end.
-    ///
-    /// # Errors
-    /// When the coordinator refuses or does not answer.
+    /// Leaves, so that the others need not wait for its session to expire.
     pub async fn leave(&mut self) -> Result<(), Trouble> {
         match self.protocol {
-            Protocol::Classic => self.leave_generation().await,
-            Protocol::Consumer => self.leave_epoch().await,
+            Protocol::Classic => self.leave_classic().await,
+            Protocol::Consumer => self.leave_consumer().await,
         }
     }
 
-    /// Commits offsets of a topic's partitions: one outcome for each, in their order.
-    ///
-    /// # Errors
-    /// When the whole request failed.
+    /// Commits offsets of a topic's partitions. Returns one result for each, in order.
     pub async fn commit(
         &mut self,
         topic: &Topic,
@@ -176,58 +164,56 @@ impl Member {
             group_id: self.group.clone(),
             generation_id_or_member_epoch: self.generation,
             member_id: self.id.clone(),
-            group_instance_id: self.instance.clone(),
+            group_instance_id: self.instance_id.clone(),
             topics: vec![topic],
             ..OffsetCommitRequest::default()
         };
         // An error of the group is the same in all partitions.
-        let code = |answer: &vltava_kafka::messages::offset_commit_response::OffsetCommitResponse| {
-            let first = answer.topics.first().and_then(|topic| topic.partitions.first());
+        let code = |response: &vltava_kafka::messages::offset_commit_response::OffsetCommitResponse| {
+            let first = response.topics.first().and_then(|topic| topic.partitions.first());
             first.map_or(0, |first| first.error_code)
         };
-        let answer = self.ask(OFFSETS, &request, ANSWERS, code).await?;
-        let told = answer.topics.into_iter().flat_map(|topic| topic.partitions);
-        let told: BTreeMap<i32, i16> = told.map(|of| (of.partition_index, of.error_code)).collect();
-        let outcome = |(index, _): &(usize, Offset)| match told.get(&(*index as i32)) {
+        let response = self.call(OFFSETS_VERSION, &request, REQUEST_TIMEOUT, code).await?;
+        let results = response.topics.into_iter().flat_map(|topic| topic.partitions);
+        let results: BTreeMap<i32, i16> =
+            results.map(|entry| (entry.partition_index, entry.error_code)).collect();
+        let outcome = |(index, _): &(usize, Offset)| match results.get(&(*index as i32)) {
             Some(code) => Trouble::check(*code),
-            None => Err(Trouble::Nonsense("OffsetCommit: no word of a partition".to_owned())),
+            None => Err(Trouble::InvalidResponse("OffsetCommit: a partition is missing".to_owned())),
         };
         Ok(offsets.iter().map(outcome).collect())
     }
 
     /// The group's committed offsets of a topic's partitions; `None` where there is none.
-    ///
-    /// # Errors
-    /// When the coordinator refuses or does not answer.
     pub async fn committed(
         &mut self,
         topic: &Topic,
         indexes: &[usize],
     ) -> Result<Vec<Option<Offset>>, Trouble> {
-        let asked = OffsetFetchRequestTopics {
+        let requested = OffsetFetchRequestTopics {
             topic_id: topic.id.to_bytes(),
             partition_indexes: indexes.iter().map(|index| *index as i32).collect(),
             ..OffsetFetchRequestTopics::default()
         };
         let group = OffsetFetchRequestGroup {
             group_id: self.group.clone(),
-            topics: Some(vec![asked]),
+            topics: Some(vec![requested]),
             ..OffsetFetchRequestGroup::default()
         };
         let request = OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() };
-        let code = |answer: &vltava_kafka::messages::offset_fetch_response::OffsetFetchResponse| {
-            answer.groups.first().map_or(0, |group| group.error_code)
+        let code = |response: &vltava_kafka::messages::offset_fetch_response::OffsetFetchResponse| {
+            response.groups.first().map_or(0, |group| group.error_code)
         };
-        let answer = self.ask(OFFSETS, &request, ANSWERS, code).await?;
-        let told =
-            answer.groups.into_iter().flat_map(|group| group.topics).flat_map(|topic| topic.partitions);
-        let told: BTreeMap<i32, _> = told.map(|of| (of.partition_index, of)).collect();
+        let response = self.call(OFFSETS_VERSION, &request, REQUEST_TIMEOUT, code).await?;
+        let results =
+            response.groups.into_iter().flat_map(|group| group.topics).flat_map(|topic| topic.partitions);
+        let results: BTreeMap<i32, _> = results.map(|entry| (entry.partition_index, entry)).collect();
         let offset = |index: &usize| {
-            let told = told.get(&(*index as i32));
-            let told =
-                told.ok_or_else(|| Trouble::Nonsense("OffsetFetch: no word of a partition".to_owned()))?;
-            Trouble::check(told.error_code)?;
-            Ok(u64::try_from(told.committed_offset).ok().map(Offset::new))
+            let results = results.get(&(*index as i32));
+            let results = results
+                .ok_or_else(|| Trouble::InvalidResponse("OffsetFetch: a partition is missing".to_owned()))?;
+            Trouble::check(results.error_code)?;
+            Ok(u64::try_from(results.committed_offset).ok().map(Offset::new))
         };
         indexes.iter().map(offset).collect()
     }

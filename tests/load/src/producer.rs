@@ -1,7 +1,8 @@
-//! An idempotent producer: retries neither repeat nor reorder batches.
+//! An idempotent producer: retries neither duplicate nor reorder batches.
 //!
-//! Batches of one partition are pipelined. Those that were not acknowledged are sent again in order, with the same sequence numbers. When
-//! some are given up, the next ones have a newer producer epoch, which fences attempts that are still under way.
+//! Batches of one partition are pipelined. Unacknowledged ones are retried in order, with the same sequence
+//! numbers. After giving up on some it bumps the producer epoch, which fences attempts that are still in
+//! flight.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -15,166 +16,175 @@ use vltava_kafka::messages::produce_response::ProduceResponse;
 use vltava_model::batch::{Batch, BatchBuilder, Compression, ProducerStamp};
 use vltava_model::{ErrorClass, ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence};
 
-use crate::cluster::{ANSWERS, Cluster};
+use crate::cluster::{Cluster, REQUEST_TIMEOUT};
 use crate::{Topic, Trouble};
 
-/// Names topics by id: a name may come to be another topic's.
+/// This version names topics by id, so that a recreated topic is not written to.
 const PRODUCE: i16 = 13;
 const INIT_PRODUCER_ID: i16 = 5;
 
-/// How long to wait before trying again.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// What became of a batch: the offset of its first record, if the answer had it.
-pub type Written = Outcome<Option<Offset>>;
+/// The outcome of a batch, with its base offset if the response had one.
+pub type BatchOutcome = Outcome<Option<Offset>>;
 
-/// See the module.
 pub struct Producer {
     cluster: Cluster,
-    partitions: BTreeMap<PartitionRef, Identity>,
+    partitions: BTreeMap<PartitionRef, PartitionProducer>,
 }
 
-/// Under which numbers batches go to a partition. Each partition has an id of its own, so that giving up in one concerns no other.
-struct Identity {
+/// Each partition has a producer id of its own, so that an epoch bump in one affects no other.
+struct PartitionProducer {
     id: ProducerId,
     epoch: ProducerEpoch,
-    next: Sequence,
+    next_sequence: Sequence,
 }
 
-/// A batch on its way.
-struct Pending {
-    place: usize,
+/// A batch that is not acknowledged yet.
+struct PendingBatch {
+    batch_index: usize,
     batch: Batch,
-    is_numbered: bool,
-    /// Whether an attempt may have written it.
-    is_open: bool,
+    is_stamped: bool,
+    may_be_written: bool,
 }
 
 impl Producer {
-    /// One that has written nothing.
     pub fn new(cluster: Cluster) -> Self {
         Self { cluster, partitions: BTreeMap::new() }
     }
 
-    /// Writes batches of records to a partition, and calls `tell` with the place and outcome of each as soon as that is known.
+    /// Writes batches to a partition, and calls `on_outcome` with the index and outcome of each as soon as it
+    /// is known.
     pub async fn write(
         &mut self,
         (topic, index): (&Topic, usize),
         batches: Vec<Vec<Contents>>,
         deadline: Instant,
-        mut tell: impl FnMut(usize, Written),
+        mut on_outcome: impl FnMut(usize, BatchOutcome),
     ) {
-        let pending = |(place, records)| {
-            let batch = batch(BatchBuilder::new(Compression::None), records);
-            Pending { place, batch, is_numbered: false, is_open: false }
+        let pending = |(batch_index, records)| {
+            let batch = build_batch(BatchBuilder::new(Compression::None), records);
+            PendingBatch { batch_index, batch, is_stamped: false, may_be_written: false }
         };
-        let mut waiting: Vec<Pending> = (0..).zip(batches).map(pending).collect();
-        while !waiting.is_empty() {
-            let attempt = self.attempt(topic, index, &mut waiting, &mut tell);
-            let attempted = tokio::time::timeout_at(deadline, attempt).await;
-            let late = Err(Trouble::Unanswered("the time of the records is over"));
-            let Err(trouble) = attempted.unwrap_or(late) else { continue };
-            // A gap before a batch that was never written: it can have other numbers.
-            let is_gap = is_gap(&trouble) && waiting.first().is_some_and(|first| !first.is_open);
-            if is_gap && waiting.iter().all(|pending| !pending.is_open) {
-                self.begin_anew(topic.partitions[index]);
-                waiting.iter_mut().for_each(|pending| pending.is_numbered = false);
+        let mut pending_batches: Vec<PendingBatch> = (0..).zip(batches).map(pending).collect();
+        while !pending_batches.is_empty() {
+            let attempt = self.attempt(topic, index, &mut pending_batches, &mut on_outcome);
+            let result = tokio::time::timeout_at(deadline, attempt).await;
+            let timed_out = Err(Trouble::NoResponse("the delivery timeout has expired"));
+            let Err(error) = result.unwrap_or(timed_out) else { continue };
+            // After a sequence gap, batches that were never written can be renumbered.
+            let is_sequence_gap =
+                is_sequence_gap(&error) && pending_batches.first().is_some_and(|first| !first.may_be_written);
+            if is_sequence_gap && pending_batches.iter().all(|pending| !pending.may_be_written) {
+                self.bump_epoch(topic.partitions[index]);
+                pending_batches.iter_mut().for_each(|pending| pending.is_stamped = false);
             }
-            let is_final = match &trouble {
-                Trouble::Unanswered(_) => false,
-                Trouble::Refused(code) => code.class() == ErrorClass::GiveUp && !is_gap,
-                Trouble::Nonsense(_) => true,
+            let is_fatal = match &error {
+                Trouble::NoResponse(_) => false,
+                Trouble::Refused(code) => code.class() == ErrorClass::GiveUp && !is_sequence_gap,
+                Trouble::InvalidResponse(_) => true,
             };
-            let is_over = Instant::now() + RETRY >= deadline;
-            if is_final || is_over {
-                for Pending { place, is_open, .. } in waiting.drain(..) {
-                    let why = trouble.to_string();
-                    tell(place, if is_open { Outcome::Unknown(why) } else { Outcome::Failed(why) });
+            let is_expired = Instant::now() + RETRY_BACKOFF >= deadline;
+            if is_fatal || is_expired {
+                for PendingBatch { batch_index, may_be_written, .. } in pending_batches.drain(..) {
+                    let reason = error.to_string();
+                    on_outcome(
+                        batch_index,
+                        if may_be_written { Outcome::Unknown(reason) } else { Outcome::Failed(reason) },
+                    );
                 }
-                self.begin_anew(topic.partitions[index]);
+                self.bump_epoch(topic.partitions[index]);
                 return;
             }
-            self.cluster.doubt(topic.id, index);
-            tokio::time::sleep(RETRY).await;
+            self.cluster.invalidate_leader(topic.id, index);
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 
-    /// The next batch to a partition begins a newer producer epoch.
-    fn begin_anew(&mut self, partition: PartitionRef) {
-        if let Some(identity) = self.partitions.get_mut(&partition) {
-            identity.epoch = ProducerEpoch::new(identity.epoch.get() + 1);
-            identity.next = Sequence::ZERO;
+    fn bump_epoch(&mut self, partition: PartitionRef) {
+        if let Some(producer) = self.partitions.get_mut(&partition) {
+            producer.epoch = ProducerEpoch::new(producer.epoch.get() + 1);
+            producer.next_sequence = Sequence::ZERO;
         }
     }
 
-    /// Sends all waiting batches, and takes out those that were acknowledged. Fails with the error of the first other one.
+    /// Sends all pending batches and removes the acknowledged ones. Fails with the first error.
     async fn attempt(
         &mut self,
         topic: &Topic,
         index: usize,
-        waiting: &mut Vec<Pending>,
-        tell: &mut impl FnMut(usize, Written),
+        pending_batches: &mut Vec<PendingBatch>,
+        on_outcome: &mut impl FnMut(usize, BatchOutcome),
     ) -> Result<(), Trouble> {
         let leader = self.cluster.leader(topic, index).await?;
         let connection = self.cluster.node(leader.node).await?;
-        self.number(topic.partitions[index], waiting).await?;
-        let mut answers = Vec::with_capacity(waiting.len());
-        for pending in waiting.iter_mut() {
-            let request = request(topic, index, &pending.batch);
-            answers.push((connection.call(PRODUCE, &request), pending.is_open));
-            // Until an answer says otherwise, also if nobody waits for it any more.
-            pending.is_open = true;
+        self.stamp_batches(topic.partitions[index], pending_batches).await?;
+        let mut responses = Vec::with_capacity(pending_batches.len());
+        for pending in pending_batches.iter_mut() {
+            let request = produce_request(topic, index, &pending.batch);
+            responses.push((connection.call(PRODUCE, &request), pending.may_be_written));
+            // Until a response says otherwise, even if this future is cancelled.
+            pending.may_be_written = true;
         }
-        let (limit, mut trouble, mut place) = (Instant::now() + ANSWERS, None, 0);
-        for (answer, was_open) in answers {
-            let answer = tokio::time::timeout_at(limit, answer).await;
-            let answer = answer.unwrap_or(Err(Trouble::Unanswered("there is no answer in time")));
-            let is_broken = answer.is_err();
-            match answer.and_then(offset) {
+        let response_deadline = Instant::now() + REQUEST_TIMEOUT;
+        let mut error = None;
+        let mut at = 0;
+        for (response, was_maybe_written) in responses {
+            let response = tokio::time::timeout_at(response_deadline, response).await;
+            let response = response.unwrap_or(Err(Trouble::NoResponse("the request timed out")));
+            let is_broken = response.is_err();
+            match response.and_then(base_offset) {
                 Ok(offset) => {
-                    let written = waiting.remove(place);
-                    tell(written.place, Outcome::Ok(offset));
+                    let written = pending_batches.remove(at);
+                    on_outcome(written.batch_index, Outcome::Ok(offset));
                 }
-                Err(why) => {
-                    if writes_nothing(&why) {
-                        waiting[place].is_open = was_open;
+                Err(cause) => {
+                    if is_not_written(&cause) {
+                        pending_batches[at].may_be_written = was_maybe_written;
                     }
                     if is_broken {
-                        self.cluster.forget(&connection);
+                        self.cluster.discard_connection(&connection);
                     }
-                    trouble.get_or_insert(why);
-                    place += 1;
+                    error.get_or_insert(cause);
+                    at += 1;
                 }
             }
         }
-        trouble.map_or(Ok(()), Err)
+        error.map_or(Ok(()), Err)
     }
 
-    /// Gives batches their numbers, unless they have them.
-    async fn number(&mut self, partition: PartitionRef, waiting: &mut [Pending]) -> Result<(), Trouble> {
+    /// Stamps batches with producer id, epoch and sequence, unless they have them.
+    async fn stamp_batches(
+        &mut self,
+        partition: PartitionRef,
+        pending_batches: &mut [PendingBatch],
+    ) -> Result<(), Trouble> {
         if !self.partitions.contains_key(&partition) {
-            let connection = self.cluster.anyone().await?;
+            let connection = self.cluster.any_broker().await?;
             let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-            let answer = self.cluster.ask(&connection, INIT_PRODUCER_ID, &request, ANSWERS).await?;
-            Trouble::check(answer.error_code)?;
-            let id = ProducerId::new(answer.producer_id as u64);
-            let epoch = ProducerEpoch::new(answer.producer_epoch as u16);
-            self.partitions.insert(partition, Identity { id, epoch, next: Sequence::ZERO });
+            let response =
+                self.cluster.call(&connection, INIT_PRODUCER_ID, &request, REQUEST_TIMEOUT).await?;
+            Trouble::check(response.error_code)?;
+            let id = ProducerId::new(response.producer_id as u64);
+            let epoch = ProducerEpoch::new(response.producer_epoch as u16);
+            self.partitions.insert(partition, PartitionProducer { id, epoch, next_sequence: Sequence::ZERO });
         }
-        let Some(identity) = self.partitions.get_mut(&partition) else { return Ok(()) };
-        for pending in waiting.iter_mut().filter(|pending| !pending.is_numbered) {
-            let stamp =
-                ProducerStamp { id: identity.id, epoch: identity.epoch, base_sequence: identity.next };
-            identity.next = identity.next.advance(pending.batch.header().record_count);
+        let Some(producer) = self.partitions.get_mut(&partition) else { return Ok(()) };
+        for pending in pending_batches.iter_mut().filter(|pending| !pending.is_stamped) {
+            let stamp = ProducerStamp {
+                id: producer.id,
+                epoch: producer.epoch,
+                base_sequence: producer.next_sequence,
+            };
+            producer.next_sequence = producer.next_sequence.advance(pending.batch.header().record_count);
             pending.batch = pending.batch.clone().with_producer(stamp);
-            pending.is_numbered = true;
+            pending.is_stamped = true;
         }
         Ok(())
     }
 }
 
-/// Makes a batch of records.
-pub(crate) fn batch(mut builder: BatchBuilder, records: Vec<Contents>) -> Batch {
+pub(crate) fn build_batch(mut builder: BatchBuilder, records: Vec<Contents>) -> Batch {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     for Contents { key, value } in records {
         let appended = builder.append(now.as_millis() as i64, key.as_deref(), value.as_deref(), &[]);
@@ -183,7 +193,7 @@ pub(crate) fn batch(mut builder: BatchBuilder, records: Vec<Contents>) -> Batch 
     builder.build_batch()
 }
 
-fn request(topic: &Topic, index: usize, batch: &Batch) -> ProduceRequest {
+fn produce_request(topic: &Topic, index: usize, batch: &Batch) -> ProduceRequest {
     let data = PartitionProduceData { index: index as i32, records: Some(batch.bytes().clone()) };
     let topic = TopicProduceData {
         name: topic.name.clone(),
@@ -193,31 +203,32 @@ fn request(topic: &Topic, index: usize, batch: &Batch) -> ProduceRequest {
     ProduceRequest {
         transactional_id: None,
         acks: -1,
-        timeout_ms: ANSWERS.as_millis() as i32,
+        timeout_ms: REQUEST_TIMEOUT.as_millis() as i32,
         topic_data: vec![topic],
     }
 }
 
-/// Where the only batch of a request was written.
-pub(crate) fn offset(response: ProduceResponse) -> Result<Option<Offset>, Trouble> {
+/// The base offset of the only batch in a request.
+pub(crate) fn base_offset(response: ProduceResponse) -> Result<Option<Offset>, Trouble> {
     let partition = response.responses.first().and_then(|topic| topic.partition_responses.first());
-    let partition = partition.ok_or_else(|| Trouble::Nonsense("Produce: no word of the batch".to_owned()))?;
+    let partition =
+        partition.ok_or_else(|| Trouble::InvalidResponse("Produce: the partition is missing".to_owned()))?;
     match Trouble::check(partition.error_code) {
         Ok(()) => Ok(u64::try_from(partition.base_offset).ok().map(Offset::new)),
-        // Older than the broker remembers, and written.
+        // It was written, but too long ago for the broker to remember its offset.
         Err(Trouble::Refused(ErrorCode::DuplicateSequenceNumber)) => Ok(None),
-        Err(trouble) => Err(trouble),
+        Err(error) => Err(error),
     }
 }
 
-fn is_gap(trouble: &Trouble) -> bool {
-    let Trouble::Refused(code) = trouble else { return false };
+fn is_sequence_gap(error: &Trouble) -> bool {
+    let Trouble::Refused(code) = error else { return false };
     matches!(code, ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId)
 }
 
-/// Whether it is certain that an attempt which ended so has written nothing, and never will.
-pub(crate) fn writes_nothing(trouble: &Trouble) -> bool {
-    let Trouble::Refused(code) = trouble else { return false };
+/// Whether an attempt with this error has certainly written nothing, and never will.
+pub(crate) fn is_not_written(error: &Trouble) -> bool {
+    let Trouble::Refused(code) = error else { return false };
     matches!(
         code,
         ErrorCode::NotEnoughReplicas

@@ -1,4 +1,4 @@
-//! Encrypted connections and logins, for clusters that ask for them.
+//! TLS and SASL for the Kafka protocol clients.
 
 use std::io;
 use std::path::Path;
@@ -14,62 +14,51 @@ use vltava_security::sasl::{Login, Nonce};
 use vltava_transport::{ByteStream, ClientTls, ClientTlsOptions, Dialer, Pem, TlsError};
 
 use crate::Trouble;
-use crate::connection::{read_frame, response_in};
+use crate::connection::{parse_response, read_frame};
 
 const SASL_HANDSHAKE: i16 = 1;
 const SASL_AUTHENTICATE: i16 = 2;
 
-/// How clients connect, and who they log in as: by default plainly, and as nobody. Clones share what the login derives from its
-/// password.
+/// The default is plaintext without a login. Clones share the keys derived from the password.
 #[derive(Clone, Debug, Default)]
 pub struct Security {
     dialer: Dialer,
     login: Option<Login>,
 }
 
-/// Why nobody can connect like this.
 #[derive(Debug, thiserror::Error)]
 pub enum SecurityError {
-    /// The authorities can't be read.
+    /// The truststore can't be read.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// No user has such a name or such a password.
+    /// The user name or password is not valid in SASL.
     #[error(transparent)]
     Login(#[from] Unusable),
 }
 
 impl Security {
-    /// Connections by TLS to servers that an authority in this file vouches for. Blocks while it reads the file.
-    ///
-    /// # Errors
-    /// When the file holds no certificates.
+    /// TLS with the certificate authorities in this PEM file. Blocks while it reads the file.
     pub fn ssl(truststore: &Path) -> Result<Self, SecurityError> {
         let truststore = Some(Pem::File(truststore.to_owned()));
         let tls = ClientTls::new(ClientTlsOptions { keystore: None, truststore, check_name: true })?;
         Ok(Self { dialer: Dialer::tls(tls), login: None })
     }
 
-    /// The same with a login by SCRAM-SHA-512.
-    ///
-    /// # Errors
-    /// When nobody can have that name or password.
+    /// Adds a login by SCRAM-SHA-512.
     pub fn log_in(self, name: &str, password: &str) -> Result<Self, SecurityError> {
         let login = Login::scram(ScramMechanism::Sha512, name, password)?;
         Ok(Self { login: Some(login), ..self })
     }
 
-    /// A connection to `HOST:PORT` on which nobody has logged in, for other protocols.
-    ///
-    /// # Errors
-    /// When nobody listens there, or the TLS handshake fails.
+    /// A connection to `HOST:PORT` without a login, for other protocols.
     pub async fn dial(&self, address: &str) -> io::Result<Box<dyn ByteStream>> {
         self.dialer.dial(address).await
     }
 
-    /// One that takes requests.
+    /// A connection that is ready for requests.
     pub(crate) async fn connect(&self, address: &str) -> Result<Box<dyn ByteStream>, Trouble> {
         let dialled = self.dial(address).await;
-        let mut stream = dialled.map_err(|_| Trouble::Unanswered("the broker takes no connection"))?;
+        let mut stream = dialled.map_err(|_| Trouble::NoResponse("the connection failed"))?;
         if let Some(login) = &self.login {
             log_in(&mut stream, login).await?;
         }
@@ -77,43 +66,44 @@ impl Security {
     }
 }
 
-/// Logs in. Clients of Kafka end when that is refused, so a refusal is never a matter of time.
+/// Kafka's clients treat a refused login as fatal, so it is reported as an invalid response, which is not
+/// retried.
 async fn log_in(stream: &mut Box<dyn ByteStream>, login: &Login) -> Result<(), Trouble> {
     let handshake = SaslHandshakeRequest { mechanism: login.mechanism().name().to_owned() };
-    let answer = ask(stream, SASL_HANDSHAKE, &handshake).await?;
-    if answer.error_code != 0 {
-        return Err(refused(&format!("error {}, mechanisms {:?}", answer.error_code, answer.mechanisms)));
+    let response = call(stream, SASL_HANDSHAKE, &handshake).await?;
+    if response.error_code != 0 {
+        return Err(refused(&format!("error {}, mechanisms {:?}", response.error_code, response.mechanisms)));
     }
     let (mut client, mut message) = Client::begin(login, &Nonce::new(rand::random()));
     loop {
         let request = SaslAuthenticateRequest { auth_bytes: message.into() };
-        let answer = ask(stream, SASL_AUTHENTICATE, &request).await?;
-        if answer.error_code != 0 {
-            return Err(refused(answer.error_message.as_deref().unwrap_or("without a message")));
+        let response = call(stream, SASL_AUTHENTICATE, &request).await?;
+        if response.error_code != 0 {
+            return Err(refused(response.error_message.as_deref().unwrap_or("without a message")));
         }
-        match client.step(&answer.auth_bytes) {
+        match client.step(&response.auth_bytes) {
             Ok(ClientStep::Done) => return Ok(()),
             Ok(ClientStep::Continue { client: next, message: reply }) => (client, message) = (next, reply),
-            Err(error) => return Err(Trouble::Nonsense(error.to_string())),
+            Err(error) => return Err(Trouble::InvalidResponse(error.to_string())),
         }
     }
 }
 
-fn refused(how: &str) -> Trouble {
-    Trouble::Nonsense(format!("a login is refused: {how}"))
+fn refused(reason: &str) -> Trouble {
+    Trouble::InvalidResponse(format!("a login is refused: {reason}"))
 }
 
 /// Sends one request and reads its response.
-async fn ask<R: Call>(
+async fn call<R: Call>(
     stream: &mut Box<dyn ByteStream>,
     version: i16,
     request: &R,
 ) -> Result<R::Response, Trouble> {
-    let broken = |_| Trouble::Unanswered("the connection broke during a login");
+    let broken = |_| Trouble::NoResponse("the connection broke during a login");
     let frame: Vec<Bytes> = frame_request(version, 0, None, request).into_vec();
     stream.write_all(&frame.concat()).await.map_err(broken)?;
     stream.flush().await.map_err(broken)?;
-    response_in::<R>(version, 0, read_frame(stream).await.map_err(broken)?)
+    parse_response::<R>(version, 0, read_frame(stream).await.map_err(broken)?)
 }
 
 #[cfg(test)]
@@ -143,18 +133,20 @@ mod tests {
         }
     }
 
-    /// A broker with one connection, on which requests are answered after a login only.
+    /// A broker that accepts one connection, and serves requests only after a login.
     async fn serve(listener: TcpListener) {
         let salt = scram::salt(rand::random());
-        let users =
-            Alice(scram::credential(MECHANISM, "river", salt, scram::ITERATIONS).expect("it can be one"));
+        let users = Alice(
+            scram::credential(MECHANISM, "river", salt, scram::ITERATIONS).expect("the password is valid"),
+        );
         let passwords = Passwords::new(&[1; 32], &[2; 32]);
-        let (mut stream, _) = listener.accept().await.expect("somebody comes");
-        let (mut exchange, mut is_inside) = (None, false);
+        let (mut stream, _) = listener.accept().await.expect("the client connects");
+        let mut exchange = None;
+        let mut is_logged_in = false;
         while let Ok(mut frame) = read_frame(&mut stream).await {
             let header = decode_header(&mut frame).expect("clients send headers");
             let key = ApiKey::from_number(header.api_key).expect("it is known");
-            let answer: Box<dyn Encode + Send> = match Request::decode(key, header.api_version, frame) {
+            let response: Box<dyn Encode + Send> = match Request::decode(key, header.api_version, frame) {
                 Ok(Request::SaslHandshake(request)) => {
                     assert_eq!(request.mechanism, "SCRAM-SHA-512");
                     exchange = Some(Exchange::begin(Mechanism::Scram(MECHANISM), Nonce::new(rand::random())));
@@ -163,25 +155,25 @@ mod tests {
                 Ok(Request::SaslAuthenticate(request)) => {
                     let server =
                         Server { users: &users, passwords: &passwords, tokens: None, now: SystemTime::now() };
-                    let mut answer = SaslAuthenticateResponse::default();
+                    let mut response = SaslAuthenticateResponse::default();
                     match exchange.take().expect("it has begun").step(&request.auth_bytes, &server) {
-                        Step::Continue { exchange: next, response } => {
-                            (exchange, answer.auth_bytes) = (Some(next), response.into());
+                        Step::Continue { exchange: next, response: bytes } => {
+                            (exchange, response.auth_bytes) = (Some(next), bytes.into());
                         }
-                        Step::Done { response, .. } => {
-                            (is_inside, answer.auth_bytes) = (true, response.into())
+                        Step::Done { response: bytes, .. } => {
+                            (is_logged_in, response.auth_bytes) = (true, bytes.into())
                         }
                         Step::Refused(_) => {
-                            (answer.error_code, answer.error_message) = (58, Some("no".to_owned()))
+                            (response.error_code, response.error_message) = (58, Some("no".to_owned()))
                         }
                     }
-                    Box::new(answer)
+                    Box::new(response)
                 }
-                Ok(_) if is_inside => Box::new(MetadataResponse::default()),
+                Ok(_) if is_logged_in => Box::new(MetadataResponse::default()),
                 other => panic!("{other:?} before a login"),
             };
-            let answer = frame_response(key, header.api_version, header.correlation_id, &*answer);
-            stream.write_all(&answer.into_vec().concat()).await.expect("the client waits");
+            let response = frame_response(key, header.api_version, header.correlation_id, &*response);
+            stream.write_all(&response.into_vec().concat()).await.expect("the client waits");
         }
     }
 
@@ -189,15 +181,15 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let address = listener.local_addr().expect("it has one").to_string();
         tokio::spawn(serve(listener));
-        let security = Security::default().log_in("alice", password).expect("somebody can be called so");
+        let security = Security::default().log_in("alice", password).expect("the name is valid");
         Connection::open(&address, "test", &security).await
     }
 
     #[tokio::test]
     async fn requests_come_after_a_login_and_a_refusal_is_reported() {
         let connection = open("river").await.expect("the password is right");
-        connection.call(12, &MetadataRequest::default()).await.expect("it is answered");
+        connection.call(12, &MetadataRequest::default()).await.expect("the broker responds");
         let refused = open("lake").await.err().expect("the password is wrong");
-        assert_eq!(refused, Trouble::Nonsense("a login is refused: no".to_owned()));
+        assert_eq!(refused, Trouble::InvalidResponse("a login is refused: no".to_owned()));
     }
 }

@@ -1,10 +1,12 @@
-//! A producer that writes in transactions, by either version of Kafka's protocol for it.
+//! A transactional producer, for both versions of Kafka's transaction protocol.
 //!
-//! It retries what may succeed later, and returns an error where the transaction is to be aborted. Once [`TransactionalProducer::is_fenced`],
-//! another producer has its transactional id, and it can only be dropped.
+//! It retries retriable errors, and returns an error when the transaction must be aborted. Once
+//! [`TransactionalProducer::is_fenced`], another producer has its transactional id, and it can only be
+//! dropped.
 //!
-//! A request without an answer may arrive later. The epoch has to rise before the next transaction, so that it is refused then: with version
-//! 2 each end of a transaction does that, with version 1 the producer asks for another epoch.
+//! A request without a response may still arrive later. The epoch must be bumped before the next transaction,
+//! so that it is rejected then: with version 2 every `EndTxn` does that, with version 1 the producer sends
+//! `InitProducerId`.
 
 mod protocol;
 
@@ -26,66 +28,59 @@ use vltava_kafka::messages::produce_request::{PartitionProduceData, ProduceReque
 use vltava_model::batch::{Batch, BatchBuilder, Compression, ProducerStamp};
 use vltava_model::{ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence, TopicId};
 
-use crate::cluster::{ANSWERS, Cluster, Coordinated};
+use crate::cluster::{Cluster, CoordinatorKey, REQUEST_TIMEOUT};
 use crate::connection::Connection;
 use crate::member::Member;
-use crate::producer::{Written, batch, offset, writes_nothing};
+use crate::producer::{BatchOutcome, base_offset, build_batch, is_not_written};
 use crate::{Topic, Trouble};
 
-pub(crate) use protocol::Identity;
+pub(crate) use protocol::ProducerIdentity;
 pub use protocol::Version;
-use protocol::{changes_nothing, may_pass};
+use protocol::{is_not_executed, is_retriable};
 
 /// `transaction.timeout.ms`: after this time, the coordinator aborts a transaction.
 pub const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long to wait before trying again.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Of a partition that was not added, since another one was refused.
+/// The error of a partition that was not added because another one was refused.
 const OPERATION_NOT_ATTEMPTED: i16 = 55;
 
-/// Records for a partition.
-pub struct Part {
-    /// The topic.
+/// Records for one partition.
+pub struct PartitionRecords {
     pub topic: Topic,
-    /// Which of its partitions.
     pub index: usize,
-    /// The records.
     pub records: Vec<Contents>,
 }
 
-/// See the module.
 pub struct TransactionalProducer {
     cluster: Cluster,
     id: String,
     version: Version,
     coordinator: Option<Arc<Connection>>,
-    identity: Option<Identity>,
+    identity: Option<ProducerIdentity>,
     /// The next sequence number of each partition.
-    next: BTreeMap<(TopicId, usize), Sequence>,
-    /// With version 1: partitions and groups of the present transaction that its coordinator knows.
+    next_sequence: BTreeMap<(TopicId, usize), Sequence>,
+    /// With version 1: the partitions and groups that were added to the current transaction.
     added: BTreeSet<(TopicId, usize)>,
     added_groups: BTreeSet<String>,
-    /// Whether the present transaction may have something to end.
-    is_begun: bool,
-    /// Whether a request of this epoch may yet arrive.
-    is_unsure: bool,
+    /// Whether records or offsets may have been sent in the current transaction.
+    has_sent: bool,
+    /// Set while a request of this epoch may still arrive.
+    needs_epoch_bump: bool,
     is_fenced: bool,
 }
 
-/// A batch that is not acknowledged.
-struct Waiting {
-    place: usize,
+/// A batch that is not acknowledged yet.
+struct PendingBatch {
+    batch_index: usize,
     topic: Topic,
     index: usize,
     batch: Batch,
-    /// Whether an attempt may have written it.
-    is_open: bool,
+    may_be_written: bool,
 }
 
 impl TransactionalProducer {
-    /// One that has asked for nothing yet.
     pub fn new(cluster: Cluster, id: &str, version: Version) -> Self {
         Self {
             cluster,
@@ -93,11 +88,11 @@ impl TransactionalProducer {
             version,
             coordinator: None,
             identity: None,
-            next: BTreeMap::new(),
+            next_sequence: BTreeMap::new(),
             added: BTreeSet::new(),
             added_groups: BTreeSet::new(),
-            is_begun: false,
-            is_unsure: false,
+            has_sent: false,
+            needs_epoch_bump: false,
             is_fenced: false,
         }
     }
@@ -107,18 +102,16 @@ impl TransactionalProducer {
         self.is_fenced
     }
 
-    /// Begins a transaction. The first one fences all other producers with this transactional id, and aborts what they left open.
-    ///
-    /// # Errors
-    /// When it has no valid producer id by then.
+    /// Begins a transaction. The first one fences all other producers with this transactional id, and aborts
+    /// what they left open. Fails if it has no valid producer id by the deadline.
     pub async fn begin(&mut self, deadline: Instant) -> Result<(), Trouble> {
         self.added.clear();
         self.added_groups.clear();
-        self.is_begun = false;
-        if self.identity.is_some() && !self.is_unsure {
+        self.has_sent = false;
+        if self.identity.is_some() && !self.needs_epoch_bump {
             return Ok(());
         }
-        let current = self.identity.unwrap_or(Identity { id: -1, epoch: -1 });
+        let current = self.identity.unwrap_or(ProducerIdentity { id: -1, epoch: -1 });
         let request = InitProducerIdRequest {
             transactional_id: Some(self.id.clone()),
             transaction_timeout_ms: TIMEOUT.as_millis() as i32,
@@ -126,50 +119,52 @@ impl TransactionalProducer {
             producer_epoch: current.epoch,
             ..InitProducerIdRequest::default()
         };
-        let answer = self.ask(self.version.begin(), &request, deadline, |answer| answer.error_code).await;
-        let answer = answer.map_err(|(trouble, _)| trouble)?;
-        self.be(Identity { id: answer.producer_id, epoch: answer.producer_epoch });
-        self.is_unsure = false;
+        let response = self
+            .call(self.version.init_producer_id_version(), &request, deadline, |response| response.error_code)
+            .await;
+        let response = response.map_err(|(error, _)| error)?;
+        self.set_identity(ProducerIdentity { id: response.producer_id, epoch: response.producer_epoch });
+        self.needs_epoch_bump = false;
         Ok(())
     }
 
-    fn be(&mut self, identity: Identity) {
+    fn set_identity(&mut self, identity: ProducerIdentity) {
         if self.identity.replace(identity) != Some(identity) {
-            self.next.clear();
+            self.next_sequence.clear();
         }
     }
 
-    /// Notes an error that ends this producer.
-    fn notice(&mut self, trouble: &Trouble) {
+    fn check_fenced(&mut self, error: &Trouble) {
         self.is_fenced |= matches!(
-            trouble,
+            error,
             Trouble::Refused(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerIdMapping)
         );
     }
 
-    /// Asks the coordinator until it answers for good. An error comes with whether the request may have been executed all the same.
-    async fn ask<R: Call>(
+    /// Retries a request to the coordinator until the deadline. An error comes with whether the request may
+    /// have been executed nevertheless.
+    async fn call<R: Call>(
         &mut self,
         version: i16,
         request: &R,
         deadline: Instant,
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, (Trouble, bool)> {
-        let mut is_open = false;
+        let mut may_be_executed = false;
         loop {
-            let trouble = match self.attempt(version, request, &code).await {
-                Ok(answer) => return Ok(answer),
-                Err(trouble) => trouble,
+            let error = match self.attempt(version, request, &code).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
             };
-            is_open |= !changes_nothing(&trouble);
-            // Old versions have no other word for it.
-            self.is_fenced |= trouble == Trouble::Refused(ErrorCode::InvalidProducerEpoch);
-            self.notice(&trouble);
-            if !may_pass(&trouble) || Instant::now() + RETRY >= deadline {
-                self.is_unsure |= is_open;
-                return Err((trouble, is_open));
+            may_be_executed |= !is_not_executed(&error);
+            // Old versions have no `PRODUCER_FENCED`.
+            self.is_fenced |= error == Trouble::Refused(ErrorCode::InvalidProducerEpoch);
+            self.check_fenced(&error);
+            if !is_retriable(&error) || Instant::now() + RETRY_BACKOFF >= deadline {
+                self.needs_epoch_bump |= may_be_executed;
+                return Err((error, may_be_executed));
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 
@@ -182,118 +177,127 @@ impl TransactionalProducer {
         let connection = match self.coordinator.clone().filter(|known| !known.is_closed()) {
             Some(known) => known,
             None => {
-                let found = self.cluster.coordinator(Coordinated::Transactions(&self.id)).await;
-                let found = found.map_err(|trouble| match trouble {
-                    Trouble::Nonsense(_) => trouble,
-                    // Where it can't be asked, nothing happens.
+                let found = self.cluster.coordinator(CoordinatorKey::Transactions(&self.id)).await;
+                let found = found.map_err(|error| match error {
+                    Trouble::InvalidResponse(_) => error,
+                    // The request was not sent, so use an error that has no effect.
                     _ => Trouble::Refused(ErrorCode::CoordinatorLoadInProgress),
                 })?;
                 self.coordinator.insert(found).clone()
             }
         };
-        let answer = self.cluster.ask(&connection, version, request, ANSWERS).await;
-        let answer = answer.and_then(|answer| Trouble::check(code(&answer)).map(|()| answer));
-        match &answer {
+        let response = self.cluster.call(&connection, version, request, REQUEST_TIMEOUT).await;
+        let response = response.and_then(|response| Trouble::check(code(&response)).map(|()| response));
+        match &response {
             Ok(_) => {}
             Err(Trouble::Refused(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable)) => {
                 self.coordinator = None;
             }
             Err(Trouble::Refused(_)) => {}
-            Err(Trouble::Unanswered(_) | Trouble::Nonsense(_)) => {
+            Err(Trouble::NoResponse(_) | Trouble::InvalidResponse(_)) => {
                 self.coordinator = None;
-                self.is_unsure = true;
+                self.needs_epoch_bump = true;
             }
         }
-        answer
+        response
     }
 
-    /// Writes records in the transaction, at most once to each partition, and calls `tell` with the place and outcome of each part.
-    ///
-    /// # Errors
-    /// When some were not acknowledged: the transaction is to be aborted.
+    /// Writes one batch to each of some partitions, and calls `on_outcome` with the index and outcome of
+    /// each. After an error the transaction must be aborted.
     pub async fn write(
         &mut self,
-        parts: Vec<Part>,
+        parts: Vec<PartitionRecords>,
         deadline: Instant,
-        mut tell: impl FnMut(usize, Written),
+        mut on_outcome: impl FnMut(usize, BatchOutcome),
     ) -> Result<(), Trouble> {
-        self.is_begun = true;
-        let mut waiting: Vec<Waiting> =
-            (0..).zip(parts).map(|(place, part)| self.number(place, part)).collect();
-        while !waiting.is_empty() {
-            let attempted = tokio::time::timeout_at(deadline, self.send(&mut waiting, &mut tell)).await;
-            let late = Err(Trouble::Unanswered("the time of the records is over"));
-            let Err(trouble) = attempted.unwrap_or(late) else { continue };
-            self.notice(&trouble);
-            if !may_pass(&trouble) || Instant::now() + RETRY >= deadline {
-                for Waiting { place, is_open, .. } in waiting {
-                    // Also where nothing was written, there is a gap in the sequence now.
-                    self.is_unsure = true;
-                    let why = trouble.to_string();
-                    tell(place, if is_open { Outcome::Unknown(why) } else { Outcome::Failed(why) });
+        self.has_sent = true;
+        let mut pending_batches: Vec<PendingBatch> =
+            (0..).zip(parts).map(|(batch_index, part)| self.stamp(batch_index, part)).collect();
+        while !pending_batches.is_empty() {
+            let result =
+                tokio::time::timeout_at(deadline, self.send(&mut pending_batches, &mut on_outcome)).await;
+            let timed_out = Err(Trouble::NoResponse("the delivery timeout has expired"));
+            let Err(error) = result.unwrap_or(timed_out) else { continue };
+            self.check_fenced(&error);
+            if !is_retriable(&error) || Instant::now() + RETRY_BACKOFF >= deadline {
+                for PendingBatch { batch_index, may_be_written, .. } in pending_batches {
+                    // Even if nothing was written, the sequence has a gap now.
+                    self.needs_epoch_bump = true;
+                    let reason = error.to_string();
+                    on_outcome(
+                        batch_index,
+                        if may_be_written { Outcome::Unknown(reason) } else { Outcome::Failed(reason) },
+                    );
                 }
-                return Err(trouble);
+                return Err(error);
             }
-            waiting.iter().for_each(|part| self.cluster.doubt(part.topic.id, part.index));
-            tokio::time::sleep(RETRY).await;
+            pending_batches.iter().for_each(|part| self.cluster.invalidate_leader(part.topic.id, part.index));
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
         Ok(())
     }
 
-    fn number(&mut self, place: usize, Part { topic, index, records }: Part) -> Waiting {
-        let Identity { id, epoch } = self.identity.unwrap_or(Identity { id: 0, epoch: 0 });
-        let next = self.next.entry((topic.id, index)).or_insert(Sequence::ZERO);
-        let (id, epoch) = (ProducerId::new(id as u64), ProducerEpoch::new(epoch as u16));
-        let stamp = ProducerStamp { id, epoch, base_sequence: *next };
-        let batch = batch(BatchBuilder::new(Compression::None).transactional(stamp), records);
-        *next = next.advance(batch.header().record_count);
-        Waiting { place, topic, index, batch, is_open: false }
+    fn stamp(
+        &mut self,
+        batch_index: usize,
+        PartitionRecords { topic, index, records }: PartitionRecords,
+    ) -> PendingBatch {
+        let ProducerIdentity { id, epoch } = self.identity.unwrap_or(ProducerIdentity { id: 0, epoch: 0 });
+        let next_sequence = self.next_sequence.entry((topic.id, index)).or_insert(Sequence::ZERO);
+        let id = ProducerId::new(id as u64);
+        let epoch = ProducerEpoch::new(epoch as u16);
+        let stamp = ProducerStamp { id, epoch, base_sequence: *next_sequence };
+        let batch = build_batch(BatchBuilder::new(Compression::None).transactional(stamp), records);
+        *next_sequence = next_sequence.advance(batch.header().record_count);
+        PendingBatch { batch_index, topic, index, batch, may_be_written: false }
     }
 
-    /// Sends what waits, and takes out what was acknowledged. Fails with the worst error of the others.
+    /// Sends all pending batches and removes the acknowledged ones. Fails with the worst error.
     async fn send(
         &mut self,
-        waiting: &mut Vec<Waiting>,
-        tell: &mut impl FnMut(usize, Written),
+        pending_batches: &mut Vec<PendingBatch>,
+        on_outcome: &mut impl FnMut(usize, BatchOutcome),
     ) -> Result<(), Trouble> {
         if self.version == Version::V1 {
-            self.add(waiting).await?;
+            self.add_partitions(pending_batches).await?;
         }
-        let mut answers = Vec::with_capacity(waiting.len());
-        for part in waiting.iter_mut() {
+        let mut responses = Vec::with_capacity(pending_batches.len());
+        for part in pending_batches.iter_mut() {
             let leader = self.cluster.leader(&part.topic, part.index).await?;
             let connection = self.cluster.node(leader.node).await?;
-            let answer = connection.call(self.version.produce(), &request(&self.id, part));
-            answers.push((answer, part.is_open, connection));
-            // Until an answer says otherwise, also if nobody waits for it any more.
-            part.is_open = true;
+            let response = connection.call(self.version.produce_version(), &produce_request(&self.id, part));
+            responses.push((response, part.may_be_written, connection));
+            // Until a response says otherwise, even if this future is cancelled.
+            part.may_be_written = true;
         }
-        let (limit, mut worst, mut place) = (Instant::now() + ANSWERS, None, 0);
-        for (answer, was_open, connection) in answers {
-            let answer = tokio::time::timeout_at(limit, answer).await;
-            let answer = answer.unwrap_or(Err(Trouble::Unanswered("there is no answer in time")));
-            if answer.is_err() {
-                self.cluster.forget(&connection);
-                self.is_unsure = true;
+        let response_deadline = Instant::now() + REQUEST_TIMEOUT;
+        let mut worst = None;
+        let mut at = 0;
+        for (response, was_maybe_written, connection) in responses {
+            let response = tokio::time::timeout_at(response_deadline, response).await;
+            let response = response.unwrap_or(Err(Trouble::NoResponse("the request timed out")));
+            if response.is_err() {
+                self.cluster.discard_connection(&connection);
+                self.needs_epoch_bump = true;
             }
-            match answer.and_then(offset) {
-                Ok(offset) => tell(waiting.remove(place).place, Outcome::Ok(offset)),
-                Err(trouble) => {
-                    waiting[place].is_open = was_open || !writes_nothing(&trouble);
-                    if worst.as_ref().is_none_or(may_pass) {
-                        worst = Some(trouble);
+            match response.and_then(base_offset) {
+                Ok(offset) => on_outcome(pending_batches.remove(at).batch_index, Outcome::Ok(offset)),
+                Err(error) => {
+                    pending_batches[at].may_be_written = was_maybe_written || !is_not_written(&error);
+                    if worst.as_ref().is_none_or(is_retriable) {
+                        worst = Some(error);
                     }
-                    place += 1;
+                    at += 1;
                 }
             }
         }
         worst.map_or(Ok(()), Err)
     }
 
-    /// Tells the coordinator to which partitions the transaction will write.
-    async fn add(&mut self, parts: &[Waiting]) -> Result<(), Trouble> {
+    /// Sends `AddPartitionsToTxn` for the partitions that are new to the transaction.
+    async fn add_partitions(&mut self, parts: &[PendingBatch]) -> Result<(), Trouble> {
         let new = parts.iter().filter(|part| !self.added.contains(&(part.topic.id, part.index)));
-        let new: Vec<&Waiting> = new.collect();
+        let new: Vec<&PendingBatch> = new.collect();
         if new.is_empty() {
             return Ok(());
         }
@@ -302,7 +306,7 @@ impl TransactionalProducer {
             by_name.entry(part.topic.name.clone()).or_default().push(part.index as i32);
         }
         let topic = |(name, partitions)| AddPartitionsToTxnTopic { name, partitions };
-        let Identity { id, epoch } = self.identity.unwrap_or(Identity { id: -1, epoch: -1 });
+        let ProducerIdentity { id, epoch } = self.identity.unwrap_or(ProducerIdentity { id: -1, epoch: -1 });
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.id.clone(),
             v3_and_below_producer_id: id,
@@ -310,10 +314,11 @@ impl TransactionalProducer {
             v3_and_below_topics: by_name.into_iter().map(topic).collect(),
             ..AddPartitionsToTxnRequest::default()
         };
-        self.attempt(0, &request, |answer| {
-            let topics = answer.results_by_topic_v3_and_below.iter();
-            let mut codes =
-                topics.flat_map(|topic| &topic.results_by_partition).map(|of| of.partition_error_code);
+        self.attempt(0, &request, |response| {
+            let topics = response.results_by_topic_v3_and_below.iter();
+            let mut codes = topics
+                .flat_map(|topic| &topic.results_by_partition)
+                .map(|result| result.partition_error_code);
             codes.find(|code| ![0, OPERATION_NOT_ATTEMPTED].contains(code)).unwrap_or(0)
         })
         .await?;
@@ -321,10 +326,8 @@ impl TransactionalProducer {
         Ok(())
     }
 
-    /// Adds a group's offsets to the transaction: those of the next records to read.
-    ///
-    /// # Errors
-    /// When the group has no such member any more, or does not answer: the transaction is to be aborted.
+    /// Adds a group's offsets to the transaction. After an error, as when the member was fenced, the
+    /// transaction must be aborted.
     pub async fn send_offsets(
         &mut self,
         member: &mut Member,
@@ -332,8 +335,8 @@ impl TransactionalProducer {
         offsets: &[(usize, Offset)],
         deadline: Instant,
     ) -> Result<(), Trouble> {
-        self.is_begun = true;
-        let identity = self.identity.unwrap_or(Identity { id: -1, epoch: -1 });
+        self.has_sent = true;
+        let identity = self.identity.unwrap_or(ProducerIdentity { id: -1, epoch: -1 });
         if self.version == Version::V1 && !self.added_groups.contains(member.group()) {
             let request = AddOffsetsToTxnRequest {
                 transactional_id: self.id.clone(),
@@ -341,52 +344,52 @@ impl TransactionalProducer {
                 producer_epoch: identity.epoch,
                 group_id: member.group().to_owned(),
             };
-            let added = self.ask(0, &request, deadline, |answer| answer.error_code).await;
-            added.map_err(|(trouble, _)| trouble)?;
+            let added = self.call(0, &request, deadline, |response| response.error_code).await;
+            added.map_err(|(error, _)| error)?;
             self.added_groups.insert(member.group().to_owned());
         }
         loop {
             let sent = member.send_offsets((&self.id, identity, self.version), topic, offsets).await;
-            let Err(trouble) = sent else { return Ok(()) };
-            self.notice(&trouble);
-            self.is_unsure |= !matches!(trouble, Trouble::Refused(_));
-            if !may_pass(&trouble) || Instant::now() + RETRY >= deadline {
-                return Err(trouble);
+            let Err(error) = sent else { return Ok(()) };
+            self.check_fenced(&error);
+            self.needs_epoch_bump |= !matches!(error, Trouble::Refused(_));
+            if !is_retriable(&error) || Instant::now() + RETRY_BACKOFF >= deadline {
+                return Err(error);
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 
-    /// Ends the transaction.
-    ///
-    /// # Errors
-    /// When that is not known. They come with whether it may have ended so all the same; a commit that has not never takes effect.
-    pub async fn end(&mut self, commits: bool, deadline: Instant) -> Result<(), (Trouble, bool)> {
-        // A broker knows of no transaction without partitions. With version 2 its epoch has to rise all the same.
-        if !self.is_begun && (commits || self.version == Version::V1) {
+    /// Commits or aborts. An error comes with whether that may have taken effect; if not, it never will.
+    pub async fn end(&mut self, is_commit: bool, deadline: Instant) -> Result<(), (Trouble, bool)> {
+        // Brokers do not know of an empty transaction. With version 2 an abort is sent anyway, to bump the
+        // epoch.
+        if !self.has_sent && (is_commit || self.version == Version::V1) {
             return Ok(());
         }
-        let never = (Trouble::Unanswered("it never began"), false);
-        let identity = self.identity.ok_or(never)?;
+        let uninitialized = (Trouble::NoResponse("the producer was never initialized"), false);
+        let identity = self.identity.ok_or(uninitialized)?;
         let request = EndTxnRequest {
             transactional_id: self.id.clone(),
             producer_id: identity.id,
             producer_epoch: identity.epoch,
-            committed: commits,
+            committed: is_commit,
         };
-        let ended = self.ask(self.version.end(), &request, deadline, |answer| answer.error_code).await;
+        let ended = self
+            .call(self.version.end_txn_version(), &request, deadline, |response| response.error_code)
+            .await;
         // Whatever is still open is aborted with the next epoch.
-        self.is_unsure |= ended.is_err();
-        let answer = ended?;
+        self.needs_epoch_bump |= ended.is_err();
+        let response = ended?;
         if self.version == Version::V2 {
-            self.be(Identity { id: answer.producer_id, epoch: answer.producer_epoch });
-            self.is_unsure = false;
+            self.set_identity(ProducerIdentity { id: response.producer_id, epoch: response.producer_epoch });
+            self.needs_epoch_bump = false;
         }
         Ok(())
     }
 }
 
-fn request(id: &str, part: &Waiting) -> ProduceRequest {
+fn produce_request(id: &str, part: &PendingBatch) -> ProduceRequest {
     let records = Some(part.batch.bytes().clone());
     let topic = TopicProduceData {
         name: part.topic.name.clone(),
@@ -396,7 +399,7 @@ fn request(id: &str, part: &Waiting) -> ProduceRequest {
     ProduceRequest {
         transactional_id: Some(id.to_owned()),
         acks: -1,
-        timeout_ms: ANSWERS.as_millis() as i32,
+        timeout_ms: REQUEST_TIMEOUT.as_millis() as i32,
         topic_data: vec![topic],
     }
 }

@@ -1,32 +1,31 @@
-//! Simulated time: one line of milliseconds for all hosts, and what each host's wall clock makes of it.
+//! Simulated time: one count of milliseconds for all hosts, and each host's wall clock.
 //!
-//! Everything happens at whole milliseconds, which is what tokio's timers can tell apart. Knows no hosts: whoever runs one
-//! sets the clock first.
+//! Everything happens at whole milliseconds, the resolution of tokio's timers. Knows no hosts: the clock is
+//! set before one runs.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 /// Milliseconds since the simulation began.
 pub type Millis = u64;
 
-/// What the monotonic clock shows at the beginning, in seconds: some time after the machines were started.
+/// The monotonic clock at the start, in seconds: as if the machines had been up for a while.
 const MONOTONIC_START_S: u64 = 1_000_000;
-/// What the wall clock shows at the beginning, in seconds since 1970: the first of January 2026.
+/// The wall clock at the start, in seconds since 1970: 1 January 2026.
 const WALL_START_S: u64 = 1_767_225_600;
 
 static NOW: AtomicU64 = AtomicU64::new(0);
 static WALL_OFFSET: AtomicI64 = AtomicI64::new(0);
 
-/// The time.
 pub fn now() -> Millis {
     NOW.load(Ordering::Relaxed)
 }
 
-/// Moves the clock of whoever runs now.
+/// Sets the clock of the running host.
 pub fn set(now: Millis) {
     NOW.store(now, Ordering::Relaxed);
 }
 
-/// Sets by how many milliseconds the wall clock of whoever runs now is ahead.
+/// Sets how far the wall clock of the running host is ahead.
 pub fn set_wall_offset(offset_ms: i64) {
     WALL_OFFSET.store(offset_ms, Ordering::Relaxed);
 }

@@ -1,6 +1,6 @@
-//! A machine's disk: `MemoryStorage`, whose syncs take simulated time, and whose every change is noted in the trace.
+//! A machine's disk: a `MemoryStorage` whose syncs take simulated time, and whose changes are traced.
 //!
-//! It outlives processes: each start gets a new handle, and those of before fail from the crash on.
+//! It outlives processes: each start gets a new handle, and earlier handles fail after the crash.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -17,50 +17,45 @@ use crate::host::{self, HostId};
 use crate::random::{self, Random};
 use crate::trace;
 
-/// How long syncs take on a machine, by the seed and the faults of the moment.
+/// Depends on the seed and on the current faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Pace {
-    /// So many syncs out of a thousand take time that can be noticed.
+pub struct SyncLatency {
+    /// The probability that a sync takes simulated time.
     pub slow_permille: u64,
-    /// At most so much.
     pub slow_max: Millis,
 }
 
-/// Which calls of a disk do not return, until it is healed. Then they do, and did what they were to do.
+/// Which calls block until the disk is healed. Then they complete normally.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Hangs {
-    /// None.
+pub enum HangingCalls {
     Nothing,
-    /// Syncs.
     Syncs,
-    /// Syncs, and whatever else changes something.
+    /// Syncs and all other calls that change something.
     Changes,
 }
 
-/// What ails a disk until it is healed: processes that start meanwhile find it so.
+/// They last until the disk is healed, across restarts of the process.
 #[derive(Clone, Default, Debug)]
-pub struct Ailments {
-    /// Calls that fail.
+pub struct DiskFaults {
     pub faults: Vec<Fault>,
-    /// How many bytes fit on it, if not any number.
-    pub room: Option<u64>,
+    /// In bytes; `None` is unlimited.
+    pub capacity: Option<u64>,
 }
 
-/// The disk of one machine.
 #[derive(Clone)]
-pub struct SimDisk(Arc<Shared>);
+pub struct SimDisk(Arc<DiskHandle>);
 
-struct Shared {
+struct DiskHandle {
     host: HostId,
     memory: MemoryStorage,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<DiskState>>,
 }
 
-/// What stays when a process ends.
-struct State {
-    pace: Pace,
-    hangs: Hangs,
-    ailments: Ailments,
+/// What outlives a process.
+struct DiskState {
+    sync_latency: SyncLatency,
+    hanging: HangingCalls,
+    injected: DiskFaults,
     random: Random,
 }
 
@@ -72,28 +67,33 @@ struct SimFile {
 
 impl SimDisk {
     /// An empty disk.
-    pub fn new(seed: u64, host: HostId, pace: Pace) -> Self {
+    pub fn new(seed: u64, host: HostId, sync_latency: SyncLatency) -> Self {
         let random = random::stream(seed, &format!("disk {}", host.0));
-        let state = State { pace, hangs: Hangs::Nothing, ailments: Ailments::default(), random };
-        Self(Arc::new(Shared { host, memory: MemoryStorage::new(), state: Arc::new(Mutex::new(state)) }))
+        let state = DiskState {
+            sync_latency,
+            hanging: HangingCalls::Nothing,
+            injected: DiskFaults::default(),
+            random,
+        };
+        Self(Arc::new(DiskHandle { host, memory: MemoryStorage::new(), state: Arc::new(Mutex::new(state)) }))
     }
 
-    /// What a restart finds after a crash now. From now on this handle, and all files opened by it, fail.
+    /// The disk as a restart finds it after a crash. From now on this handle and its open files fail.
     pub fn crash(&self, random: &mut Random, mode: CrashMode) -> Self {
         trace::note("crash", &[self.0.host.0, mode as u64], format_args!("{} {mode:?}", self.0.host));
-        self.with(self.0.memory.crash(random, mode))
+        self.with_contents(self.0.memory.crash(random, mode))
     }
 
-    /// The same machine's disk with other contents. From now on this handle, and all files opened by it, fail.
+    /// The same machine's disk with other contents. From now on this handle and its open files fail.
     pub fn replaced(&self, random: &mut Random, contents: MemoryStorage) -> Self {
         trace::note("replace disk", &[self.0.host.0], format_args!("{}", self.0.host));
         self.0.memory.crash(random, CrashMode::Kill);
-        self.with(contents)
+        self.with_contents(contents)
     }
 
-    fn with(&self, memory: MemoryStorage) -> Self {
-        let disk = Self(Arc::new(Shared { host: self.0.host, memory, state: self.0.state.clone() }));
-        disk.suffer();
+    fn with_contents(&self, memory: MemoryStorage) -> Self {
+        let disk = Self(Arc::new(DiskHandle { host: self.0.host, memory, state: self.0.state.clone() }));
+        disk.apply_faults();
         disk
     }
 
@@ -107,93 +107,89 @@ impl SimDisk {
         self.0.memory.used()
     }
 
-    /// What its process sees: it may be looked at, whatever the disk ails from.
-    pub fn look(&self) -> &MemoryStorage {
+    /// The contents as its process sees them, for invariants.
+    pub fn contents(&self) -> &MemoryStorage {
         &self.0.memory
     }
 
-    /// Changes how long syncs take.
-    pub fn set_pace(&self, pace: Pace) {
-        self.state().pace = pace;
+    pub fn set_sync_latency(&self, sync_latency: SyncLatency) {
+        self.state().sync_latency = sync_latency;
     }
 
-    /// Has calls hang, or lets them return.
-    pub fn set_hangs(&self, hangs: Hangs) {
-        self.state().hangs = hangs;
+    pub fn set_hanging(&self, hanging: HangingCalls) {
+        self.state().hanging = hanging;
     }
 
-    /// Has it ail from something else, or nothing.
-    pub fn set_ailments(&self, ailments: Ailments) {
-        self.state().ailments = ailments;
-        self.suffer();
+    pub fn set_faults(&self, injected: DiskFaults) {
+        self.state().injected = injected;
+        self.apply_faults();
     }
 
-    /// Whether it ails from something.
-    pub fn ails(&self) -> bool {
-        let ailments = &self.state().ailments;
-        !ailments.faults.is_empty() || ailments.room.is_some()
+    pub fn has_faults(&self) -> bool {
+        let injected = &self.state().injected;
+        !injected.faults.is_empty() || injected.capacity.is_some()
     }
 
-    fn suffer(&self) {
-        let ailments = self.state().ailments.clone();
+    fn apply_faults(&self) {
+        let injected = self.state().injected.clone();
         self.0.memory.heal();
-        ailments.faults.into_iter().for_each(|fault| self.0.memory.inject(fault));
-        self.0.memory.set_capacity(ailments.room);
+        injected.faults.into_iter().for_each(|fault| self.0.memory.inject(fault));
+        self.0.memory.set_capacity(injected.capacity);
     }
 
-    /// Turns a bit of something that was synced, in a file that is wanted, if there is any.
-    pub fn rot(&self, random: &mut Random, wanted: &dyn Fn(&Path) -> bool) -> Option<Rot> {
+    /// Flips a bit of synced data in a file that `wanted` accepts, if there is one.
+    pub fn flip_bit(&self, random: &mut Random, wanted: &dyn Fn(&Path) -> bool) -> Option<Rot> {
         self.0.memory.rot(random, wanted)
     }
 
-    /// Whether what turned over still lies there.
-    pub fn has(&self, rot: &Rot) -> bool {
+    /// Whether a flipped bit is still on the disk.
+    pub fn has_flip(&self, rot: &Rot) -> bool {
         self.0.memory.has(rot)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, DiskState> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note<T>(&self, what: &'static str, path: &str, number: u64, result: &io::Result<T>) {
+    fn note<T>(&self, operation: &'static str, path: &str, number: u64, result: &io::Result<T>) {
         let failed = u64::from(result.is_err());
         let sum = u64::from(crc32c::crc32c(path.as_bytes()));
         trace::note(
-            what,
+            operation,
             &[self.0.host.0, sum, number, failed],
             format_args!("{} {path} {number}{}", self.0.host, if result.is_err() { " failed" } else { "" }),
         );
     }
 
-    /// Refuses what a process does after it ended itself; before, whatever hangs is waited for.
-    fn check(&self) -> io::Result<()> {
-        self.wait_while(Hangs::Changes);
+    /// Blocks while changes hang, and rejects calls of a process that has exited.
+    fn check_writable(&self) -> io::Result<()> {
+        self.wait_while(HangingCalls::Changes);
         if host::is_dying(self.0.host) { Err(io::Error::other("the process has ended")) } else { Ok(()) }
     }
 
-    /// Waits as long as calls hang that only hang when that many do. Only threads can wait: a runtime's own inline work does not.
-    fn wait_while(&self, hangs: Hangs) {
-        let is_over = || self.state().hangs < hangs;
+    /// Blocks while at least these calls hang. Only threads can block: inline work on a runtime does not.
+    fn wait_while(&self, hanging: HangingCalls) {
+        let is_over = || self.state().hanging < hanging;
         if !is_over()
             && let Some(simulator) = simulator()
-            && crate::baton::is_thread()
+            && crate::scheduler::is_simulated_thread()
         {
             noted(|| simulator.park(&is_over, None));
         }
     }
 
-    /// Lets the time pass that a sync takes, which only threads can wait for.
+    /// Simulates the latency of a sync, which only threads can wait for.
     fn wait_for_sync(&self) {
-        self.wait_while(Hangs::Syncs);
+        self.wait_while(HangingCalls::Syncs);
         let mut state = self.state();
-        let State { pace, random, .. } = &mut *state;
-        if pace.slow_permille == 0 || random.random_range(0..1000) >= pace.slow_permille {
+        let DiskState { sync_latency, random, .. } = &mut *state;
+        if sync_latency.slow_permille == 0 || random.random_range(0..1000) >= sync_latency.slow_permille {
             return;
         }
-        let millis = random.random_range(1..=pace.slow_max.max(1));
+        let millis = random.random_range(1..=sync_latency.slow_max.max(1));
         drop(state);
         if let Some(simulator) = simulator()
-            && crate::baton::is_thread()
+            && crate::scheduler::is_simulated_thread()
         {
             noted(|| simulator.park(&|| false, Some(Duration::from_millis(millis))));
         }
@@ -202,7 +198,7 @@ impl SimDisk {
 
 impl Storage for SimDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn StorageFile>> {
-        let file = self.check().and_then(|()| self.0.memory.create(path));
+        let file = self.check_writable().and_then(|()| self.0.memory.create(path));
         let path = path.to_string_lossy().into_owned();
         self.note("create", &path, 0, &file);
         Ok(Arc::new(SimFile { disk: self.clone(), file: file?, path }))
@@ -222,30 +218,30 @@ impl Storage for SimDisk {
     }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        self.check().and_then(|()| self.0.memory.create_dir_all(dir))
+        self.check_writable().and_then(|()| self.0.memory.create_dir_all(dir))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let result = self.check().and_then(|()| self.0.memory.rename(from, to));
+        let result = self.check_writable().and_then(|()| self.0.memory.rename(from, to));
         self.note("rename", &to.to_string_lossy(), 0, &result);
         result
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let result = self.check().and_then(|()| self.0.memory.remove(path));
+        let result = self.check_writable().and_then(|()| self.0.memory.remove(path));
         self.note("remove", &path.to_string_lossy(), 0, &result);
         result
     }
 
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
-        let result = self.check().and_then(|()| self.0.memory.remove_dir_all(dir));
+        let result = self.check_writable().and_then(|()| self.0.memory.remove_dir_all(dir));
         self.note("remove", &dir.to_string_lossy(), 1, &result);
         result
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.wait_for_sync();
-        let result = self.check().and_then(|()| self.0.memory.sync_dir(dir));
+        let result = self.check_writable().and_then(|()| self.0.memory.sync_dir(dir));
         self.note("sync", &dir.to_string_lossy(), 1, &result);
         result
     }
@@ -261,7 +257,7 @@ impl StorageFile for SimFile {
     }
 
     fn write_all_at(&self, pos: u64, slices: &[IoSlice<'_>]) -> io::Result<()> {
-        let result = self.disk.check().and_then(|()| self.file.write_all_at(pos, slices));
+        let result = self.disk.check_writable().and_then(|()| self.file.write_all_at(pos, slices));
         self.disk.note("write", &self.path, pos, &result);
         result
     }
@@ -271,26 +267,26 @@ impl StorageFile for SimFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let result = self.disk.check().and_then(|()| self.file.set_len(len));
+        let result = self.disk.check_writable().and_then(|()| self.file.set_len(len));
         self.disk.note("set-len", &self.path, len, &result);
         result
     }
 
     fn sync_data(&self) -> io::Result<()> {
         self.disk.wait_for_sync();
-        let result = self.disk.check().and_then(|()| self.file.sync_data());
+        let result = self.disk.check_writable().and_then(|()| self.file.sync_data());
         self.disk.note("sync", &self.path, 0, &result);
         result
     }
 
     fn allocate_zeroed(&self, len: u64) -> io::Result<()> {
-        let result = self.disk.check().and_then(|()| self.file.allocate_zeroed(len));
+        let result = self.disk.check_writable().and_then(|()| self.file.allocate_zeroed(len));
         self.disk.note("allocate", &self.path, len, &result);
         result
     }
 
     fn reserve(&self, len: u64) -> io::Result<()> {
-        let result = self.disk.check().and_then(|()| self.file.reserve(len));
+        let result = self.disk.check_writable().and_then(|()| self.file.reserve(len));
         self.disk.note("reserve", &self.path, len, &result);
         result
     }

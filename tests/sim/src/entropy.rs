@@ -1,28 +1,28 @@
-//! The symbols through which the standard library and all crates reach the system's randomness and clocks, defined anew:
-//! once taken over, both are functions of the seed and of simulated time. Before that they are the system's own.
+//! Overrides the libc symbols through which all crates reach the system's randomness and clocks. After
+//! [`intercept`], both are functions of the seed and of simulated time; before, they are the system's.
 //!
-//! The only place beside `baton.rs` that needs `unsafe`: it speaks C. What a host or a task is, is not known here.
+//! The only `unsafe` code besides `scheduler.rs`.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::clock;
 
-static TAKEN: AtomicBool = AtomicBool::new(false);
+static IS_INTERCEPTING: AtomicBool = AtomicBool::new(false);
 static STATE: AtomicU64 = AtomicU64::new(0);
 
-/// From here on randomness comes from `seed` and time from [`clock`]. Exactly one thread may run at a time.
-pub fn take_over(seed: u64) {
+/// From now on randomness comes from `seed` and time from [`clock`]. Exactly one thread may run at a time.
+pub fn intercept(seed: u64) {
     STATE.store(seed, Ordering::Relaxed);
-    TAKEN.store(true, Ordering::Release);
+    IS_INTERCEPTING.store(true, Ordering::Release);
 }
 
-/// How much was drawn so far: equal runs draw equally much.
+/// Changes with every draw, so equal runs end with equal states.
 pub fn state() -> u64 {
     STATE.load(Ordering::Relaxed)
 }
 
-/// Real time since some moment, for figures about the simulator itself.
+/// The real monotonic clock, for measuring the simulator itself.
 pub fn real_time() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the kernel writes one `timespec`, which `time` is.
@@ -40,12 +40,12 @@ pub fn children_cpu() -> Duration {
     duration(usage.ru_utime) + duration(usage.ru_stime)
 }
 
-/// Keeps this process on one processor: threads that hand on a baton are quicker on one. Runs with the numbers 0, 1 and so on spread over
-/// all processors that they may use; one without a number stays where it is. Where none can be had, it runs all the same.
-pub fn stay_on_one_processor(job: Option<usize>) {
+/// Pins this process to one processor, where handing off between threads is faster. Jobs 0, 1 and so on are
+/// spread over all allowed processors; without a job it stays where it is. Failure is ignored.
+pub fn pin_to_processor(job: Option<usize>) {
     // SAFETY: all zeroes is an empty set.
     let mut allowed: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: the kernel writes one set, of the size that is told.
+    // SAFETY: the kernel writes one set of the given size.
     unsafe { libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &raw mut allowed) };
     // SAFETY: the numbers lie within the set.
     let is_allowed = |processor: &usize| unsafe { libc::CPU_ISSET(*processor, &allowed) };
@@ -62,20 +62,20 @@ pub fn stay_on_one_processor(job: Option<usize>) {
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
     // SAFETY: as above.
     unsafe { libc::CPU_SET(processor, &mut set) };
-    // SAFETY: the kernel reads one set, of the size that is told.
+    // SAFETY: the kernel reads one set of the given size.
     let _: i32 = unsafe { libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const set) };
 }
 
-/// Has the C library keep the memory that is given back to it, in one place for all threads: a run is short, and only one of
-/// its threads runs at a time.
-pub fn keep_memory() {
+/// Makes malloc keep freed memory, in one arena for all threads: a run is short, and only one thread runs at
+/// a time.
+pub fn disable_malloc_trim() {
     for (parameter, value) in [
         (libc::M_ARENA_MAX, 1),
         (libc::M_TRIM_THRESHOLD, i32::MAX),
         (libc::M_MMAP_THRESHOLD, 1 << 30),
         (libc::M_TOP_PAD, 16 << 20),
     ] {
-        // SAFETY: takes no pointer. Where it is refused, memory comes and goes as before.
+        // SAFETY: takes no pointer. If it fails, malloc keeps its defaults.
         unsafe { libc::mallopt(parameter, value) };
     }
 }
@@ -95,14 +95,14 @@ fn next() -> u64 {
 /// `buffer` must be valid for writes of `length` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: u32) -> isize {
-    if !TAKEN.load(Ordering::Acquire) {
+    if !IS_INTERCEPTING.load(Ordering::Acquire) {
         // SAFETY: as for this function.
         return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as isize };
     }
     if length == 0 {
         return 0;
     }
-    // SAFETY: the caller vouches for `length` bytes at `buffer`, and nobody else uses them meanwhile.
+    // SAFETY: the caller guarantees exclusive access to `length` bytes at `buffer`.
     let bytes = unsafe { std::slice::from_raw_parts_mut(buffer, length) };
     for chunk in bytes.chunks_mut(8) {
         chunk.copy_from_slice(&next().to_le_bytes()[..chunk.len()]);
@@ -127,7 +127,7 @@ pub unsafe extern "C" fn getentropy(buffer: *mut u8, length: usize) -> i32 {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> i32 {
     let cpu = matches!(clock, libc::CLOCK_PROCESS_CPUTIME_ID | libc::CLOCK_THREAD_CPUTIME_ID);
-    if cpu || !TAKEN.load(Ordering::Acquire) {
+    if cpu || !IS_INTERCEPTING.load(Ordering::Acquire) {
         // SAFETY: as for this function.
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as i32 };
     }
@@ -135,7 +135,7 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
         libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => clock::wall(),
         _ => clock::monotonic(),
     };
-    // SAFETY: the caller vouches for one `timespec` at `time`.
+    // SAFETY: the caller guarantees one writable `timespec` at `time`.
     unsafe { time.write(libc::timespec { tv_sec, tv_nsec }) };
     0
 }

@@ -1,7 +1,7 @@
-//! One simulated machine with the process that runs on it: a runtime of its own whose clock only moves when nothing is
-//! left to do, stepped by the world; killed by dropping it.
+//! The process on a simulated machine: a runtime of its own, whose clock advances only when it is idle. The
+//! world steps it, and kills it by dropping it.
 //!
-//! What the process does, and where its bytes lie, is not known here.
+//! Knows neither what the process does nor where its data is.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 
-use crate::baton;
 use crate::clock::{self, Millis};
 use crate::net;
+use crate::scheduler;
 use crate::trace;
 
 /// A machine's number, from 1.
@@ -34,18 +34,18 @@ impl fmt::Display for HostId {
 /// The machine whose process runs now; zero between steps.
 static CURRENT: AtomicU64 = AtomicU64::new(0);
 
-/// How many machines are dying: mostly none.
+/// How many processes are dying: a fast path, since mostly none is.
 static DYING: AtomicU64 = AtomicU64::new(0);
 
-static TABLE: Mutex<Table> = Mutex::new(Table { names: Vec::new(), dying: Vec::new() });
+static TABLE: Mutex<HostTable> = Mutex::new(HostTable { names: Vec::new(), dying: Vec::new() });
 
-struct Table {
+struct HostTable {
     names: Vec<String>,
-    /// Machines whose process must not go on, and why.
+    /// Machines whose process must not continue, and why.
     dying: Vec<(HostId, String)>,
 }
 
-fn table() -> MutexGuard<'static, Table> {
+fn table() -> MutexGuard<'static, HostTable> {
     TABLE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -54,47 +54,44 @@ pub fn current() -> HostId {
     HostId(CURRENT.load(Ordering::Relaxed))
 }
 
-/// Gives machines their names.
-pub fn name(id: HostId, name: &str) {
+pub fn set_name(id: HostId, name: &str) {
     let mut table = table();
-    let place = id.0 as usize;
-    if table.names.len() <= place {
-        table.names.resize(place + 1, "nobody".to_owned());
+    let index = id.0 as usize;
+    if table.names.len() <= index {
+        table.names.resize(index + 1, "nobody".to_owned());
     }
-    table.names[place] = name.to_owned();
+    table.names[index] = name.to_owned();
 }
 
-/// The machine with that name.
 pub fn find(name: &str) -> Option<HostId> {
-    table().names.iter().position(|known| known == name).map(|place| HostId(place as u64))
+    table().names.iter().position(|known| known == name).map(|index| HostId(index as u64))
 }
 
-/// The process on a machine ends itself: nothing that it does from here on has any effect.
-pub fn die(id: HostId, why: String) {
+/// The process on a machine exits: nothing that it does from now on has any effect.
+pub fn die(id: HostId, reason: String) {
     let mut table = table();
     if !table.dying.iter().any(|(dying, _)| *dying == id) {
-        table.dying.push((id, why));
+        table.dying.push((id, reason));
         DYING.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// Whether the process on a machine has ended itself, or is being killed.
+/// Whether the process on a machine has exited, or is being killed.
 pub fn is_dying(id: HostId) -> bool {
     DYING.load(Ordering::Relaxed) > 0 && table().dying.iter().any(|(dying, _)| *dying == id)
 }
 
-/// Why the process on a machine ended itself, if it did.
-pub fn death(id: HostId) -> Option<String> {
+/// Why the process on a machine exited, if it did.
+pub fn exit_reason(id: HostId) -> Option<String> {
     if !is_dying(id) {
         return None;
     }
-    table().dying.iter().find(|(dying, _)| *dying == id).map(|(_, why)| why.clone())
+    table().dying.iter().find(|(dying, _)| *dying == id).map(|(_, reason)| reason.clone())
 }
 
-/// What a process is: the future that its runtime runs.
+/// The main future of a process.
 pub type Program = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A running process.
 pub struct Process {
     host: HostId,
     runtime: Runtime,
@@ -102,31 +99,32 @@ pub struct Process {
     wall_offset_ms: i64,
 }
 
-/// When the process has to be looked at next, and the way to tell it so.
+/// Wakes the step loop at the next delivery or thread deadline.
 #[derive(Default)]
 struct Alarm {
-    set_for: AtomicU64,
-    /// Whoever waits for it, unless it has rung.
-    waits: Mutex<Option<Waker>>,
+    deadline: AtomicU64,
+    /// Taken when the alarm rings.
+    waker: Mutex<Option<Waker>>,
 }
 
 impl Process {
-    /// Starts a process whose clock shows the time of now.
+    /// Starts a process at the current simulated time.
     pub fn start(host: HostId, wall_offset_ms: i64, program: Program) -> Self {
         let alarm = Arc::new(Alarm::default());
-        let (parking, waking) = (alarm.clone(), clock::now());
-        let _here = Here::enter(host, wall_offset_ms);
+        let park_alarm = alarm.clone();
+        let started_at = clock::now();
+        let _context = HostContext::enter(host, wall_offset_ms);
         let origin = std::time::Instant::now();
         let runtime = Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .on_thread_park(move || {
-                baton::run_threads(host);
-                parking.ring_if_earlier(host);
+                scheduler::run_threads(host);
+                park_alarm.ring_if_earlier(host);
             })
             .on_thread_unpark(move || {
                 let passed = tokio::time::Instant::now().into_std().duration_since(origin);
-                clock::set(waking + passed.as_millis() as Millis);
+                clock::set(started_at + passed.as_millis() as Millis);
             })
             .build()
             .expect("a runtime without I/O needs nothing of the system");
@@ -135,15 +133,16 @@ impl Process {
         Self { host, runtime, alarm, wall_offset_ms }
     }
 
-    /// Sets by how much the wall clock is ahead.
+    /// Sets how far the wall clock is ahead.
     pub fn set_wall_offset(&mut self, offset_ms: i64) {
         self.wall_offset_ms = offset_ms;
     }
 
-    /// Runs until `until`, or until the process ends itself.
+    /// Runs until `until`, or until the process exits.
     pub fn step(&mut self, until: Millis) {
-        let _here = Here::enter(self.host, self.wall_offset_ms);
-        let (host, alarm) = (self.host, &*self.alarm);
+        let _context = HostContext::enter(self.host, self.wall_offset_ms);
+        let host = self.host;
+        let alarm = &*self.alarm;
         self.runtime.block_on(async move {
             loop {
                 let now = clock::now();
@@ -151,31 +150,31 @@ impl Process {
                     return;
                 }
                 net::deliver(host, now);
-                // Those whose time has come; what others wake runs when the runtime has nothing else to do.
-                baton::run_threads(host);
+                // Runs the threads that are due. Those that tasks wake run when the runtime is idle.
+                scheduler::run_threads(host);
                 alarm.wait(next_event(host).unwrap_or(until).min(until)).await;
             }
         });
     }
 
-    /// Lets time pass in which the process did not run: all its timers find themselves late.
+    /// Skips time in which the process did not run: all its timers fire late.
     pub fn skip_to(&mut self, time: Millis) {
-        let _here = Here::enter(self.host, self.wall_offset_ms);
+        let _context = HostContext::enter(self.host, self.wall_offset_ms);
         let late = time.saturating_sub(clock::now());
         self.runtime.block_on(async move { tokio::time::advance(Duration::from_millis(late)).await });
     }
 
-    /// Ends the process as SIGKILL does. Its disk must not obey any more, and its connections must be cut, by now.
-    /// `forget` lets go of what others hold of it.
-    pub fn kill(self, forget: impl FnOnce()) {
-        let _here = Here::enter(self.host, self.wall_offset_ms);
+    /// Ends the process like SIGKILL. Its disk must have crashed and its connections must be closed by now.
+    /// `release` drops the handles that others have to it.
+    pub fn kill(self, release: impl FnOnce()) {
+        let _context = HostContext::enter(self.host, self.wall_offset_ms);
         die(self.host, "killed".into());
-        baton::doom(self.host);
+        scheduler::mark_dead(self.host);
         let guard = self.runtime.enter();
-        forget();
+        release();
         drop(guard);
         drop(self.runtime);
-        baton::kill(self.host);
+        scheduler::kill(self.host);
         table().dying.retain(|(dying, _)| *dying != self.host);
         DYING.fetch_sub(1, Ordering::Relaxed);
     }
@@ -183,13 +182,13 @@ impl Process {
 
 fn next_event(host: HostId) -> Option<Millis> {
     let delivery = net::next_delivery(host);
-    delivery.into_iter().chain(baton::next_deadline(host)).min()
+    delivery.into_iter().chain(scheduler::next_deadline(host)).min()
 }
 
 impl Alarm {
-    /// Waits until `time`, or until something earlier came up.
+    /// Waits until `time`, or until an earlier event is scheduled.
     async fn wait(&self, time: Millis) {
-        self.set_for.store(time, Ordering::Relaxed);
+        self.deadline.store(time, Ordering::Relaxed);
         let left = time.saturating_sub(clock::now());
         let mut sleep = pin!(tokio::time::sleep(Duration::from_millis(left)));
         let mut is_set = false;
@@ -197,32 +196,32 @@ impl Alarm {
             if sleep.as_mut().poll(context).is_ready() {
                 return Poll::Ready(());
             }
-            let mut waits = self.waits.lock().unwrap_or_else(PoisonError::into_inner);
-            if is_set && waits.is_none() {
+            let mut waker = self.waker.lock().unwrap_or_else(PoisonError::into_inner);
+            if is_set && waker.is_none() {
                 return Poll::Ready(());
             }
             is_set = true;
-            *waits = Some(context.waker().clone());
+            *waker = Some(context.waker().clone());
             Poll::Pending
         })
         .await;
     }
 
     fn ring_if_earlier(&self, host: HostId) {
-        let earlier = next_event(host).is_some_and(|next| next < self.set_for.load(Ordering::Relaxed));
+        let earlier = next_event(host).is_some_and(|next| next < self.deadline.load(Ordering::Relaxed));
         if earlier || is_dying(host) {
-            let waits = self.waits.lock().unwrap_or_else(PoisonError::into_inner).take();
-            waits.into_iter().for_each(Waker::wake);
+            let waker = self.waker.lock().unwrap_or_else(PoisonError::into_inner).take();
+            waker.into_iter().for_each(Waker::wake);
         }
     }
 }
 
-/// While a process runs, the clock and everybody who asks know it.
-struct Here {
+/// Sets the current host and its wall clock, and restores host and clocks when it is dropped.
+struct HostContext {
     before: (u64, Millis),
 }
 
-impl Here {
+impl HostContext {
     fn enter(host: HostId, wall_offset_ms: i64) -> Self {
         let before = (CURRENT.swap(host.0, Ordering::Relaxed), clock::now());
         clock::set_wall_offset(wall_offset_ms);
@@ -230,7 +229,7 @@ impl Here {
     }
 }
 
-impl Drop for Here {
+impl Drop for HostContext {
     fn drop(&mut self) {
         CURRENT.store(self.before.0, Ordering::Relaxed);
         clock::set(self.before.1);

@@ -20,7 +20,7 @@ use vltava_model::{Offset, TopicPartition};
 
 use crate::clock::{self, Millis};
 use crate::host::Program;
-use crate::invariants::Shown;
+use crate::invariants::ClientWatermarks;
 use crate::programs;
 use crate::random::{self, Random};
 
@@ -75,7 +75,7 @@ impl Moves {
 
 struct SimHarness {
     history: MemoryHistory,
-    shown: Shown,
+    client_watermarks: ClientWatermarks,
 }
 
 impl Harness for SimHarness {
@@ -92,7 +92,7 @@ impl Harness for SimHarness {
     }
 
     fn observe_committed(&self, partition: TopicPartition, end: Offset) {
-        self.shown.show(partition, end);
+        self.client_watermarks.observe(partition, end);
     }
 }
 
@@ -109,8 +109,9 @@ pub struct Load {
 }
 
 impl Load {
-    pub fn new(seed: u64, options: LoadOptions, shown: Shown) -> Self {
-        let harness = Arc::new(SimHarness { history: MemoryHistory::new("simulation", seed), shown });
+    pub fn new(seed: u64, options: LoadOptions, client_watermarks: ClientWatermarks) -> Self {
+        let harness =
+            Arc::new(SimHarness { history: MemoryHistory::new("simulation", seed), client_watermarks });
         let endpoints = Endpoints {
             grpc: programs::servers(programs::BROKER_PORT),
             kafka: programs::servers(programs::KAFKA_PORT),
@@ -163,7 +164,8 @@ impl Load {
         Box::pin(self.counted(async move {
             let Self { run, options, .. } = &load;
             if let Some(Moves { options, .. }) = options.moves {
-                let (run, expected) = (run.clone(), load.expected_replicas.clone());
+                let run = run.clone();
+                let expected = load.expected_replicas.clone();
                 load.spawn(async move {
                     let client = run.grpc_client();
                     moves::move_replicas(run, client, options, expected).await;

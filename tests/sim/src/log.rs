@@ -1,5 +1,4 @@
-//! The daemons' logs: printed when somebody wants to read them, and else not even put together. What is logged is not known
-//! here.
+//! The daemons' logs: printed if `VLTAVA_SIM_LOG` is set, and otherwise not even formatted.
 
 use std::fmt;
 
@@ -11,34 +10,33 @@ use tracing_subscriber::fmt::time::FormatTime;
 
 use crate::{clock, host};
 
-/// Says which logs are wanted.
+/// Holds a `tracing` filter.
 const VARIABLE: &str = "VLTAVA_SIM_LOG";
 
-/// From now on logs are printed, or dropped for good, as the environment says.
-pub fn begin() {
+pub fn init() {
     match std::env::var(VARIABLE) {
         Ok(filter) => {
             let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
-            subscriber.with_timer(Timer).with_writer(std::io::stderr).init();
+            subscriber.with_timer(SimTime).with_writer(std::io::stderr).init();
         }
-        // Without any subscriber, each span of each library would be put together for the crate `log`.
-        Err(_) => tracing::subscriber::set_global_default(Deaf).expect("nobody listens yet"),
+        // Without a subscriber, every span of every library would be formatted for the crate `log`.
+        Err(_) => tracing::subscriber::set_global_default(NullSubscriber).expect("no subscriber is set yet"),
     }
 }
 
-/// Puts simulated time and the machine before lines.
-struct Timer;
+/// Prefixes lines with the simulated time and the machine.
+struct SimTime;
 
-impl FormatTime for Timer {
+impl FormatTime for SimTime {
     fn format_time(&self, writer: &mut Writer<'_>) -> fmt::Result {
         write!(writer, "{:>9} {}", clock::now(), host::current())
     }
 }
 
-/// Listens to nothing, and says so before anybody asks.
-struct Deaf;
+/// Disables every call site.
+struct NullSubscriber;
 
-impl Subscriber for Deaf {
+impl Subscriber for NullSubscriber {
     fn register_callsite(&self, _: &'static Metadata<'static>) -> Interest {
         Interest::never()
     }

@@ -1,4 +1,4 @@
-//! One machine of the cluster: its disk, which stays, and the process on it, which comes and goes.
+//! One machine of the cluster: its disk, which persists, and its process, which is killed and restarted.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -11,268 +11,254 @@ use vltava_storage::{CrashMode, MemoryStorage};
 use crate::clock::{self, Millis};
 use crate::disk::SimDisk;
 use crate::host::{self, HostId, Process};
-use crate::net::{self, Farewell};
+use crate::net::{self, Disconnect};
 use crate::programs;
 use crate::random::Random;
 use crate::trace;
 
-/// What runs on a machine.
+/// What runs on a machine. Daemons have their node id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// A controller of that node number.
     Controller(u32),
-    /// A broker of that node number.
     Broker(u32),
-    /// A client.
     Client,
 }
 
-/// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum End {
-    /// SIGKILL: the system lives on.
+pub enum Termination {
+    /// SIGKILL: the operating system survives.
     Kill,
-    /// Power fails, with what that does to what was not synced.
+    /// The mode says what happens to unsynced data.
     PowerCut(CrashMode),
-    /// The same, and what was sent to it is never answered, not even when it is back: something between it and the others has
-    /// forgotten its connections, too.
+    /// A power cut after which its old connections never get a reset, as if a firewall had dropped their
+    /// state.
     Vanish(CrashMode),
 }
 
-/// Why a process may end by itself.
+/// A reason for which a process may exit by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Excuse {
-    /// It was told to.
-    Told,
-    /// Its disk refuses writes or syncs. The machine is started anew, too: whatever was not synced is gone.
+pub enum ExitCause {
+    Sigterm,
+    /// Its disk fails writes or syncs. The machine is rebooted, too: unsynced data is lost.
     DiskErrors,
-    /// Its disk refuses writes or syncs, and only the process is started anew: its page cache calls clean what a failed sync
-    /// did not write, and still shows it.
+    /// Its disk fails writes or syncs, and only the process is restarted: the page cache marks what a failed
+    /// sync did not write as clean, and still serves it.
     CachedErrors,
-    /// Its disk is full.
     DiskFull,
-    /// Its disk does not answer.
     DiskHangs,
-    /// Its disk does not give back what it holds.
+    /// Its disk fails reads.
     Unreadable,
-    /// Its disk holds other bytes than were written, or what it could not give back was given up.
+    /// Its disk is corrupt, or unreadable data was discarded.
     Damage,
 }
 
-/// An excuse, and for whom it counts.
 #[derive(Clone, Copy, Debug)]
-struct Excused {
-    excuse: Excuse,
-    /// The last process that lived under it, as counted by `starts`; none while it lasts.
-    last: Option<u32>,
+struct AllowedExit {
+    cause: ExitCause,
+    /// The last process that it applies to, as counted by `starts`; `None` while the fault lasts.
+    last_start: Option<u32>,
 }
 
-/// What a process shows to those who check it; nothing while it does not run.
+/// What invariants and faults can inspect of a process; empty while none runs.
 #[derive(Default)]
-pub struct Window {
-    /// The broker's state.
+pub struct ProcessHandles {
     pub broker: Option<Arc<BrokerState>>,
-    /// The controller, until it is told to end.
+    /// Until its shutdown begins.
     pub controller: Option<ControllerHandle>,
-    /// What it has applied, from then on: it goes on for a moment, and tells brokers.
-    pub ending: Option<Published>,
+    /// What it has applied, during its shutdown: it keeps running for a moment, and updates brokers.
+    pub stopping_controller: Option<Published>,
 }
 
-/// See the module.
 pub struct Machine {
-    /// Its number.
     pub id: HostId,
-    /// What runs on it.
     pub role: Role,
-    /// Its disk.
     pub disk: SimDisk,
-    window: Arc<Mutex<Window>>,
-    state: State,
+    handles: Arc<Mutex<ProcessHandles>>,
+    state: MachineState,
     wall_offset_ms: i64,
-    excused: Vec<Excused>,
+    allowed: Vec<AllowedExit>,
     stop: Arc<Notify>,
     /// How often a process was started on it.
     pub starts: u32,
 }
 
-enum State {
+enum MachineState {
     Up(Process),
     /// Not stepped until then.
     Paused(Process, Millis),
-    /// Started again at that time, if ever.
-    Down(Option<Millis>, Farewell),
-    /// Nothing is started on it any more.
+    /// Restarted at that time, if any.
+    Down(Option<Millis>, Disconnect),
+    /// Lost for good.
     Gone,
 }
 
 impl Machine {
     /// A machine that is off.
     pub fn new(id: HostId, name: &str, role: Role, disk: SimDisk) -> Self {
-        host::name(id, name);
+        host::set_name(id, name);
         Self {
             id,
             role,
             disk,
-            window: Arc::default(),
-            state: State::Down(None, Farewell::Told),
+            handles: Arc::default(),
+            state: MachineState::Down(None, Disconnect::Reset),
             wall_offset_ms: 0,
-            excused: Vec::new(),
+            allowed: Vec::new(),
             stop: Arc::default(),
             starts: 0,
         }
     }
 
-    /// Looks at what its process shows.
-    pub fn window(&self) -> MutexGuard<'_, Window> {
-        self.window.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn handles(&self) -> MutexGuard<'_, ProcessHandles> {
+        self.handles.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a process runs on it and is stepped.
+    /// Whether its process runs and is not paused.
     pub fn is_up(&self) -> bool {
-        matches!(self.state, State::Up(_))
+        matches!(self.state, MachineState::Up(_))
     }
 
-    /// The directory that its controller votes with, if one runs that is past its start.
+    /// The directory id that its controller votes with, if one has finished starting.
     pub fn directory(&self) -> Option<DirectoryId> {
-        self.window().controller.as_ref().map(ControllerHandle::directory_id)
+        self.handles().controller.as_ref().map(ControllerHandle::directory_id)
     }
 
-    /// Starts its process.
+    /// Starts its daemon.
     pub fn start(&mut self) {
         self.starts += 1;
         self.stop = Arc::default();
-        let program = programs::daemon(self, self.window.clone(), self.stop.clone());
-        self.state = State::Up(Process::start(self.id, self.wall_offset_ms, program));
+        let program = programs::daemon(self, self.handles.clone(), self.stop.clone());
+        self.state = MachineState::Up(Process::start(self.id, self.wall_offset_ms, program));
     }
 
-    /// Starts a program of the caller's on it.
+    /// Starts a client program.
     pub fn run(&mut self, program: host::Program) {
         self.starts += 1;
-        self.state = State::Up(Process::start(self.id, self.wall_offset_ms, program));
+        self.state = MachineState::Up(Process::start(self.id, self.wall_offset_ms, program));
     }
 
-    /// Ends its process, to be started again after `rest`, if ever. Nothing comes back to a machine that is gone.
-    pub fn end(&mut self, random: &mut Random, end: End, rest: Option<Millis>) {
-        let (farewell, mode) = match end {
-            End::Kill => (Farewell::Told, CrashMode::Kill),
-            End::PowerCut(mode) => (Farewell::Silent, mode),
-            End::Vanish(mode) => (Farewell::Forgotten, mode),
+    /// Ends its process, and restarts it after `downtime`, if given. Does nothing to a machine that is gone.
+    pub fn terminate(&mut self, random: &mut Random, termination: Termination, downtime: Option<Millis>) {
+        let (disconnect, mode) = match termination {
+            Termination::Kill => (Disconnect::Reset, CrashMode::Kill),
+            Termination::PowerCut(mode) => (Disconnect::Silent, mode),
+            Termination::Vanish(mode) => (Disconnect::Blackhole, mode),
         };
         if self.is_gone() {
             return;
         }
-        let back = rest.map(|rest| clock::now() + rest);
-        let before = std::mem::replace(&mut self.state, State::Down(back, farewell));
-        let (State::Up(process) | State::Paused(process, _)) = before else { return };
+        let resume_at = downtime.map(|downtime| clock::now() + downtime);
+        let before = std::mem::replace(&mut self.state, MachineState::Down(resume_at, disconnect));
+        let (MachineState::Up(process) | MachineState::Paused(process, _)) = before else { return };
         trace::note(
             "end",
-            &[self.id.0, back.unwrap_or(0)],
-            format_args!("{} {end:?}, back at {back:?}", self.id),
+            &[self.id.0, resume_at.unwrap_or(0)],
+            format_args!("{} {termination:?}, back at {resume_at:?}", self.id),
         );
         self.disk = self.disk.crash(random, mode);
-        net::leave(self.id, farewell);
-        process.kill(|| drop(std::mem::take(&mut *self.window())));
+        net::disconnect(self.id, disconnect);
+        process.kill(|| drop(std::mem::take(&mut *self.handles())));
     }
 
-    /// Its process is killed, and none comes after it.
-    pub fn leave(&mut self, random: &mut Random) {
-        self.end(random, End::Kill, None);
-        self.state = State::Gone;
+    /// Kills its process for good.
+    pub fn lose_for_good(&mut self, random: &mut Random) {
+        self.terminate(random, Termination::Kill, None);
+        self.state = MachineState::Gone;
     }
 
-    /// Whether it has left for good.
     pub fn is_gone(&self) -> bool {
-        matches!(self.state, State::Gone)
+        matches!(self.state, MachineState::Gone)
     }
 
-    /// SIGTERM: its process ends in order, in its own time.
-    pub fn ask_to_end(&mut self) {
-        trace::note("stop", &[self.id.0], format_args!("{} is told to end", self.id));
+    /// SIGTERM: its process shuts down cleanly, in its own time.
+    pub fn request_shutdown(&mut self) {
+        trace::note("stop", &[self.id.0], format_args!("{} gets SIGTERM", self.id));
         self.stop.notify_one();
     }
 
-    /// From now on its process may end by itself.
-    pub fn excuse(&mut self, excuse: Excuse) {
-        self.excused.push(Excused { excuse, last: None });
+    /// From now on its processes may exit for this reason.
+    pub fn allow_exit(&mut self, cause: ExitCause) {
+        self.allowed.push(AllowedExit { cause, last_start: None });
     }
 
-    /// From now on only the process that runs may still end by itself for that.
-    pub fn excuse_no_more(&mut self, excuse: Excuse) {
+    /// From now on only the current process may still exit for this reason.
+    pub fn disallow_exit(&mut self, cause: ExitCause) {
         let starts = self.starts;
-        let lasting = |excused: &&mut Excused| excused.excuse == excuse && excused.last.is_none();
-        self.excused.iter_mut().filter(lasting).for_each(|excused| excused.last = Some(starts));
+        let is_ongoing = |allowed: &&mut AllowedExit| allowed.cause == cause && allowed.last_start.is_none();
+        self.allowed.iter_mut().filter(is_ongoing).for_each(|allowed| allowed.last_start = Some(starts));
     }
 
-    /// Why its process may end by itself now, if it may.
-    pub fn excuses(&self) -> Vec<Excuse> {
-        let counts = |excused: &&Excused| excused.last.is_none_or(|last| self.starts <= last);
-        self.excused.iter().filter(counts).map(|excused| excused.excuse).collect()
+    /// The reasons for which its current process may exit.
+    pub fn allowed_exits(&self) -> Vec<ExitCause> {
+        let applies =
+            |allowed: &&AllowedExit| allowed.last_start.is_none_or(|last_start| self.starts <= last_start);
+        self.allowed.iter().filter(applies).map(|allowed| allowed.cause).collect()
     }
 
-    /// Gives it another disk. Its process must have ended.
+    /// Its process must have ended.
     pub fn replace_disk(&mut self, random: &mut Random, contents: MemoryStorage) {
         self.disk = self.disk.replaced(random, contents);
     }
 
     /// Stops stepping its process for a while.
-    pub fn pause(&mut self, rest: Millis) {
-        let before = std::mem::replace(&mut self.state, State::Down(None, Farewell::Told));
+    pub fn pause(&mut self, downtime: Millis) {
+        let before = std::mem::replace(&mut self.state, MachineState::Down(None, Disconnect::Reset));
         self.state = match before {
-            State::Up(process) => {
-                trace::note("pause", &[self.id.0, rest], format_args!("{} for {rest}", self.id));
-                State::Paused(process, clock::now() + rest)
+            MachineState::Up(process) => {
+                trace::note("pause", &[self.id.0, downtime], format_args!("{} for {downtime}", self.id));
+                MachineState::Paused(process, clock::now() + downtime)
             }
             other => other,
         };
     }
 
-    /// Has its process go on, or start, with the next step.
-    pub fn come_back(&mut self) {
+    /// Resumes or restarts its process with the next step.
+    pub fn resume(&mut self) {
         match &mut self.state {
-            State::Up(_) => {}
-            State::Paused(_, back) => *back = clock::now(),
-            State::Down(back, _) if self.role != Role::Client => *back = Some(clock::now()),
-            State::Down(..) | State::Gone => {}
+            MachineState::Up(_) => {}
+            MachineState::Paused(_, resume_at) => *resume_at = clock::now(),
+            MachineState::Down(resume_at, _) if self.role != Role::Client => *resume_at = Some(clock::now()),
+            MachineState::Down(..) | MachineState::Gone => {}
         }
     }
 
-    /// Puts its wall clock ahead by so much.
+    /// Sets how far its wall clock is ahead.
     pub fn set_wall_offset(&mut self, offset_ms: i64) {
         self.wall_offset_ms = offset_ms;
-        if let State::Up(process) | State::Paused(process, _) = &mut self.state {
+        if let MachineState::Up(process) | MachineState::Paused(process, _) = &mut self.state {
             process.set_wall_offset(offset_ms);
         }
     }
 
-    /// Lets it go on from now until `until`. Says why its process ended itself, if it did.
+    /// Runs it until `until`. Returns why its process exited, if it did.
     pub fn step(&mut self, until: Millis) -> Option<String> {
         let now = clock::now();
         match &mut self.state {
-            State::Up(process) => process.step(until),
-            State::Paused(_, back) if *back > now => return None,
-            State::Paused(..) => {
-                let before = std::mem::replace(&mut self.state, State::Down(None, Farewell::Told));
-                if let State::Paused(mut process, _) = before {
+            MachineState::Up(process) => process.step(until),
+            MachineState::Paused(_, resume_at) if *resume_at > now => return None,
+            MachineState::Paused(..) => {
+                let before = std::mem::replace(&mut self.state, MachineState::Down(None, Disconnect::Reset));
+                if let MachineState::Paused(mut process, _) = before {
                     process.skip_to(now);
                     process.step(until);
-                    self.state = State::Up(process);
+                    self.state = MachineState::Up(process);
                 }
             }
-            State::Gone => {
+            MachineState::Gone => {
                 net::deliver(self.id, now);
                 return None;
             }
-            State::Down(back, farewell) => {
-                match farewell {
-                    Farewell::Told => net::deliver(self.id, now),
-                    Farewell::Silent | Farewell::Forgotten => net::discard(self.id, now),
+            MachineState::Down(resume_at, disconnect) => {
+                match disconnect {
+                    Disconnect::Reset => net::deliver(self.id, now),
+                    Disconnect::Silent | Disconnect::Blackhole => net::discard(self.id, now),
                 }
-                if back.is_some_and(|back| back <= now) {
+                if resume_at.is_some_and(|resume_at| resume_at <= now) {
                     self.start();
                 }
                 return None;
             }
         }
-        host::death(self.id)
+        host::exit_reason(self.id)
     }
 }

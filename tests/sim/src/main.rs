@@ -1,8 +1,7 @@
-//! A whole cluster in one process: the real controllers, brokers and clients on simulated time, network and disk, all of
-//! it from one seed. The same seed gives the same run, to the byte.
+//! A whole cluster in one process: the real controllers, brokers and clients on simulated time, network and
+//! disk, all of it from one seed. The same seed gives the same run, byte for byte.
 
 mod args;
-mod baton;
 mod clock;
 mod disk;
 mod entropy;
@@ -17,6 +16,7 @@ mod net;
 mod programs;
 mod random;
 mod run;
+mod scheduler;
 mod search;
 mod trace;
 mod world;
@@ -26,7 +26,7 @@ use std::process::ExitCode;
 use args::Command;
 use vltava_model::seeded;
 
-/// Quicker than the system's: processes that last for a second have their memory fresh from the kernel.
+/// Faster than the system's for processes that live for a second and get all their memory from the kernel.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -49,20 +49,20 @@ fn run_one(plan: run::Plan) -> ExitCode {
     if plan.trace {
         trace::print();
     }
-    // On a thread of its own: the keys of this thread's hash maps are not to depend on whether there is a log.
-    if std::thread::spawn(log::begin).join().is_err() {
+    // On a thread of its own: the keys of this thread's hash maps must not depend on whether logging is on.
+    if std::thread::spawn(log::init).join().is_err() {
         return ExitCode::FAILURE;
     }
-    let before = std::panic::take_hook();
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        // The daemons are built so that a panic ends the process: nothing after it counts.
+        // A panic aborts a real daemon, so nothing after it counts.
         println!("PANIC on {} at {} ms, seed {}: {panic}", host::current(), clock::now(), plan.seed);
-        before(panic);
+        default_hook(panic);
         std::process::exit(101);
     }));
-    entropy::stay_on_one_processor(std::env::var(search::JOB).ok().and_then(|job| job.parse().ok()));
-    entropy::keep_memory();
-    entropy::take_over(plan.seed);
+    entropy::pin_to_processor(std::env::var(search::JOB).ok().and_then(|job| job.parse().ok()));
+    entropy::disable_malloc_trim();
+    entropy::intercept(plan.seed);
     let began = entropy::real_time();
     let outcome = run::run(plan);
     let took = (entropy::real_time() - began).as_secs_f64();
@@ -78,6 +78,6 @@ fn run_one(plan: run::Plan) -> ExitCode {
         trace::events()
     );
     eprintln!("{simulated} s simulated in {took:.2} s");
-    // What is left is not worth the time to drop it.
+    // Exits without spending time on destructors.
     std::process::exit(if outcome.problems.is_empty() { 0 } else { 1 })
 }

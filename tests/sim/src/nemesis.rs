@@ -1,6 +1,7 @@
-//! What goes wrong during a run: one fault after the other, several at once, each for a while, all by the seed.
+//! Schedules the faults of a run: their kinds, start times and durations come from the seed, and they
+//! overlap.
 //!
-//! When and how long is known here; what a fault does is its own business.
+//! What each fault does is in `faults`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use vltava_history::event::{At, FaultBegins, FaultRef};
 use vltava_model::NodeId;
 
 use crate::clock::{self, Millis};
-use crate::faults::{self, Fault, Field, KINDS, Kind, Operator, Wounds};
+use crate::faults::{self, DamageTracker, Fault, FaultContext, FaultKind, KINDS, Operator};
 use crate::host::HostId;
 use crate::load::Load;
 use crate::machine::Role;
@@ -17,246 +18,240 @@ use crate::programs;
 use crate::random::{self, Random};
 use crate::world::World;
 
-/// What goes wrong in a run, by the seed.
 #[derive(Clone, Copy, Debug)]
-pub struct Habits {
-    /// How long nothing new goes wrong at most.
-    pub rest_max: Millis,
-    /// How long a fault lasts at most.
-    pub last_max: Millis,
-    /// Which faults there are, as bits by [`KINDS`].
+pub struct NemesisOptions {
+    /// The longest time between the starts of two faults.
+    pub interval_max: Millis,
+    pub duration_max: Millis,
+    /// The enabled kinds, as bits by their index in [`KINDS`].
     pub kinds: u32,
-    /// Whom they find more often than others.
-    pub aim: Aim,
+    pub bias: Bias,
 }
 
-/// Whom most faults find.
+/// Which brokers most faults hit. The number selects a partition, modulo their count.
 #[derive(Clone, Copy, Debug)]
-pub enum Aim {
-    /// Anybody.
-    Anybody,
-    /// Whoever leads a partition: this one of those that there are.
+pub enum Bias {
+    Uniform,
     Leader(usize),
-    /// Those that follow in it.
     Followers(usize),
-    /// One of its replicas, whether or not it leads: one thing after the other happens to the same broker.
+    /// One fixed replica, leader or not, so that fault after fault hits the same broker.
     Replica(usize),
 }
 
-/// In one of so many seeds a broker may leave for good: after that no other broker's disk can be harmed.
-const LEAVES: u32 = 8;
+/// In one in this many seeds a broker may be lost for good. After that no other broker's disk can be damaged.
+const BROKER_LOSS_ODDS: u32 = 8;
 
-impl Habits {
-    /// Some seeds are calm, so that what goes wrong has its whole course before the next thing does; some are stormy.
+impl NemesisOptions {
+    /// Some seeds have few faults, so that each runs its full course before the next; some have many.
     pub fn draw(random: &mut Random) -> Self {
-        let any = |random: &mut Random| random.random::<u32>();
-        let (rest, kinds) = match random.random_range(0..10) {
-            0..3 => (3_000..=15_000, any(random) & any(random)),
-            3..8 => (500..=10_000, any(random) | any(random)),
-            _ => (200..=2_000, any(random) | any(random)),
+        let (interval, kinds) = match random.random_range(0..10) {
+            0..3 => (3_000..=15_000, random.random::<u32>() & random.random::<u32>()),
+            3..8 => (500..=10_000, random.random::<u32>() | random.random::<u32>()),
+            _ => (200..=2_000, random.random::<u32>() | random.random::<u32>()),
         };
-        let place = random.random_range(0..1_000);
-        let aim =
-            [Aim::Anybody, Aim::Anybody, Aim::Leader(place), Aim::Followers(place), Aim::Replica(place)];
-        let leaves = if random.random_ratio(1, LEAVES) { u32::MAX } else { !bit(faults::BROKER_LEAVES) };
+        let index = random.random_range(0..1_000);
+        let biases =
+            [Bias::Uniform, Bias::Uniform, Bias::Leader(index), Bias::Followers(index), Bias::Replica(index)];
+        let allowed =
+            if random.random_ratio(1, BROKER_LOSS_ODDS) { u32::MAX } else { !bit(faults::BROKER_LEAVES) };
         Self {
-            rest_max: random.random_range(rest),
-            last_max: random.random_range(2_000..=20_000),
-            kinds: kinds & leaves,
-            aim: aim[random.random_range(0..aim.len())],
+            interval_max: random.random_range(interval),
+            duration_max: random.random_range(2_000..=20_000),
+            kinds: kinds & allowed,
+            bias: biases[random.random_range(0..biases.len())],
         }
     }
 
-    /// Whether a broker may come back with what its disk held some time ago.
+    /// Whether a broker may come back with an old state of its disk.
     pub fn rolls_back(&self) -> bool {
         self.kinds & bit(faults::ROLLED_BACK) != 0
     }
 
-    /// Only what partitions can bear that are left with so few replicas.
-    pub fn sparing(self, fewest: usize) -> Self {
-        let harm: &[&str] = match fewest {
-            // Nobody else has what that disk holds.
+    /// Without the faults that partitions with so few replicas can't survive.
+    pub fn tolerable_with(self, replicas_min: usize) -> Self {
+        let excluded: &[&str] = match replicas_min {
+            // No other disk has a copy.
             0 | 1 => &faults::LOSE_REPLICAS,
-            // The other one alone takes no records.
+            // The remaining replica alone would accept no records.
             2 => &[faults::BROKER_LEAVES],
             _ => &[],
         };
-        let harm = harm.iter().fold(0, |bits, name| bits | bit(name));
-        Self { kinds: self.kinds & !harm, ..self }
+        let excluded = excluded.iter().fold(0, |bits, name| bits | bit(name));
+        Self { kinds: self.kinds & !excluded, ..self }
     }
 
-    /// Nothing but wall clocks that jump.
     pub fn only_clocks(self) -> Self {
         Self { kinds: bit(faults::CLOCK_STEP), ..self }
     }
 }
 
 fn bit(name: &str) -> u32 {
-    let place = KINDS.iter().position(|kind| kind.name == name).expect("all kinds are in it");
-    1 << place
+    let index = KINDS.iter().position(|kind| kind.name == name).expect("all kinds are in it");
+    1 << index
 }
 
-/// A fault that lasts.
-struct Lasting {
+struct ActiveFault {
     until: Millis,
     number: FaultRef,
     fault: Box<dyn Fault>,
 }
 
-/// See the module.
 pub struct Nemesis {
-    habits: Habits,
+    options: NemesisOptions,
     random: Random,
-    next: Millis,
-    lasting: Vec<Lasting>,
-    wounds: Wounds,
+    next_fault_at: Millis,
+    active: Vec<ActiveFault>,
+    damage: DamageTracker,
     operator: Operator,
     counts: BTreeMap<&'static str, u32>,
 }
 
 impl Nemesis {
-    /// It begins some time after now.
-    pub fn new(seed: u64, habits: Habits) -> Self {
+    pub fn new(seed: u64, options: NemesisOptions) -> Self {
         let mut random = random::stream(seed, "nemesis");
-        let next = clock::now() + random.random_range(1..=habits.rest_max);
+        let next_fault_at = clock::now() + random.random_range(1..=options.interval_max);
         Self {
-            habits,
+            options,
             random,
-            next,
-            lasting: Vec::new(),
-            wounds: Wounds::default(),
+            next_fault_at,
+            active: Vec::new(),
+            damage: DamageTracker::default(),
             operator: Operator::default(),
             counts: BTreeMap::new(),
         }
     }
 
-    /// How often what went wrong.
+    /// How many faults of each kind were injected.
     pub fn counts(&self) -> &BTreeMap<&'static str, u32> {
         &self.counts
     }
 
-    /// Starts the operator, whom it tells what to do.
+    /// Starts the operator, which faults give tasks to.
     pub fn start_operator(&self, world: &mut World) {
         world.run_on(programs::OPERATOR, self.operator.program());
     }
 
-    /// Breaks and heals what is due.
-    pub fn act(&mut self, world: &mut World, load: &Load) {
+    /// Injects and heals the faults that are due.
+    pub fn tick(&mut self, world: &mut World, load: &Load) {
         let now = clock::now();
         self.heal_due(world, load, now);
-        self.tend(world);
-        if now < self.next {
+        self.repair_disks(world);
+        if now < self.next_fault_at {
             return;
         }
-        self.next = now + self.random.random_range(1..=self.habits.rest_max);
-        let enabled = |(bit, kind)| (self.habits.kinds >> bit & 1 == 1).then_some(kind);
-        let kinds: Vec<&Kind> = KINDS.iter().enumerate().filter_map(enabled).collect();
+        self.next_fault_at = now + self.random.random_range(1..=self.options.interval_max);
+        let enabled = |(bit, kind)| (self.options.kinds >> bit & 1 == 1).then_some(kind);
+        let kinds: Vec<&FaultKind> = KINDS.iter().enumerate().filter_map(enabled).collect();
         if kinds.is_empty() {
             return;
         }
         let kind = kinds[self.random.random_range(0..kinds.len())];
-        self.strike(kind, world, load);
+        self.inject(kind, world, load);
     }
 
-    /// Looks after disks that were lost or damaged: what is whole again, and what has to be replaced.
-    pub fn tend(&mut self, world: &mut World) {
-        faults::tend(&mut self.field(world, 0));
+    /// Tracks the recovery of lost or damaged disks, and replaces those that need it.
+    pub fn repair_disks(&mut self, world: &mut World) {
+        faults::repair_disks(&mut self.context(world, 0));
     }
 
-    /// Undoes everything, and starts what is down.
+    /// Heals all faults, and restarts what is down.
     pub fn heal_all(&mut self, world: &mut World, load: &Load) {
         self.heal_due(world, load, Millis::MAX);
         for machine in &mut world.machines {
             machine.set_wall_offset(0);
-            machine.come_back();
+            machine.resume();
         }
     }
 
-    /// What was lost and is not made again yet, in words.
-    pub fn lacks(&self) -> Vec<String> {
-        self.wounds.lacks()
+    /// Describes the damage that is not repaired yet.
+    pub fn pending_repairs(&self) -> Vec<String> {
+        self.damage.pending_repairs()
     }
 
-    fn field<'a>(&'a mut self, world: &'a mut World, length: Millis) -> Field<'a> {
-        let aim = Vec::new();
-        Field {
+    fn context<'a>(&'a mut self, world: &'a mut World, duration: Millis) -> FaultContext<'a> {
+        let preferred = Vec::new();
+        FaultContext {
             world,
             random: &mut self.random,
-            wounds: &mut self.wounds,
+            damage: &mut self.damage,
             operator: &self.operator,
-            length,
-            aim,
+            duration,
+            preferred,
         }
     }
 
-    /// Whom the next fault finds more often than others.
-    fn aimed(&self, world: &World) -> Vec<HostId> {
-        let (Aim::Leader(place) | Aim::Followers(place) | Aim::Replica(place)) = self.habits.aim else {
+    /// The machines that the next fault prefers.
+    fn preferred_hosts(&self, world: &World) -> Vec<HostId> {
+        let (Bias::Leader(index) | Bias::Followers(index) | Bias::Replica(index)) = self.options.bias else {
             return Vec::new();
         };
-        let newest = world.watch.newest();
+        let newest = world.invariants.newest();
         let partitions: Vec<_> = newest.partitions().collect();
-        let Some((_, known)) = partitions.get(place % partitions.len().max(1)) else { return Vec::new() };
-        let is_aimed = |node: u32| {
-            let leads = known.leader == Some(NodeId::new(node));
+        let Some((_, known)) = partitions.get(index % partitions.len().max(1)) else { return Vec::new() };
+        let is_preferred = |node: u32| {
+            let is_leader = known.leader == Some(NodeId::new(node));
             let Some(at) = known.replicas.iter().position(|replica| *replica == NodeId::new(node)) else {
                 return false;
             };
-            match self.habits.aim {
-                Aim::Anybody => false,
-                Aim::Leader(_) => leads,
-                Aim::Followers(_) => !leads,
-                Aim::Replica(place) => at == place % known.replicas.len(),
+            match self.options.bias {
+                Bias::Uniform => false,
+                Bias::Leader(_) => is_leader,
+                Bias::Followers(_) => !is_leader,
+                Bias::Replica(index) => at == index % known.replicas.len(),
             }
         };
-        let aimed = world.machines.iter().filter(|machine| match machine.role {
-            Role::Broker(node) => is_aimed(node),
+        let preferred_hosts = world.machines.iter().filter(|machine| match machine.role {
+            Role::Broker(node) => is_preferred(node),
             Role::Controller(_) | Role::Client => false,
         });
-        aimed.map(|machine| machine.id).collect()
+        preferred_hosts.map(|machine| machine.id).collect()
     }
 
     fn heal_due(&mut self, world: &mut World, load: &Load, now: Millis) {
-        let (due, lasting) =
-            std::mem::take(&mut self.lasting).into_iter().partition(|lasting| lasting.until <= now);
-        self.lasting = lasting;
-        let due: Vec<Lasting> = due;
-        for Lasting { number, mut fault, .. } in due {
-            fault.heal(&mut self.field(world, 0));
-            load.run.recorder().fault_ends(number, at());
+        let (due, active) =
+            std::mem::take(&mut self.active).into_iter().partition(|active| active.until <= now);
+        self.active = active;
+        let due: Vec<ActiveFault> = due;
+        for ActiveFault { number, mut fault, .. } in due {
+            fault.heal(&mut self.context(world, 0));
+            load.run.recorder().fault_ends(number, history_time());
         }
     }
 
-    fn length(&mut self) -> Millis {
+    fn draw_duration(&mut self) -> Millis {
         // Many short ones, some long ones.
-        let max = if self.random.random_bool(0.7) { self.habits.last_max / 5 } else { self.habits.last_max };
+        let max = if self.random.random_bool(0.7) {
+            self.options.duration_max / 5
+        } else {
+            self.options.duration_max
+        };
         self.random.random_range(1..=max.max(1))
     }
 
-    fn strike(&mut self, kind: &Kind, world: &mut World, load: &Load) {
-        let length = self.length();
-        let aim = self.aimed(world);
+    fn inject(&mut self, kind: &FaultKind, world: &mut World, load: &Load) {
+        let duration = self.draw_duration();
+        let preferred = self.preferred_hosts(world);
         let mut fault = (kind.make)();
-        let mut field = Field { aim, ..self.field(world, length) };
-        let Some(struck) = fault.strike(&mut field) else { return };
+        let mut context = FaultContext { preferred, ..self.context(world, duration) };
+        let Some(injection) = fault.inject(&mut context) else { return };
         *self.counts.entry(kind.name).or_default() += 1;
-        let numbers: Vec<u64> = struck.hosts.iter().map(|host| host.0).chain([length]).collect();
-        let names: Vec<String> = struck.hosts.iter().map(ToString::to_string).collect();
-        let detail = format!("{} for {length} ms; {}", names.join(", "), struck.detail);
+        let numbers: Vec<u64> = injection.hosts.iter().map(|host| host.0).chain([duration]).collect();
+        let names: Vec<String> = injection.hosts.iter().map(ToString::to_string).collect();
+        let detail = format!("{} for {duration} ms; {}", names.join(", "), injection.detail);
         crate::trace::note("fault", &numbers, format_args!("{} {detail}", kind.name));
         let begins = FaultBegins {
             fault: FaultRef::new(0),
             kind: kind.name.to_owned(),
-            nodes: struck.hosts.iter().map(|host| NodeId::new(host.0 as u32)).collect(),
+            nodes: injection.hosts.iter().map(|host| NodeId::new(host.0 as u32)).collect(),
             detail,
             leads: Vec::new(),
-            at: at(),
+            at: history_time(),
         };
         let number = load.run.recorder().fault_begins(begins);
-        self.lasting.push(Lasting { until: clock::now() + length, number, fault });
+        self.active.push(ActiveFault { until: clock::now() + duration, number, fault });
     }
 }
 
-fn at() -> At {
+fn history_time() -> At {
     At::nanos(clock::now() * 1_000_000)
 }

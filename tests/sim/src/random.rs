@@ -1,4 +1,5 @@
-//! Streams of chance, one for each concern, all from one seed: drawing more in one leaves the others as they were.
+//! Streams of random numbers from one seed, one for each purpose: drawing more from one does not change the
+//! others.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -6,29 +7,26 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 pub use vltava_load::random_stream as stream;
 
-/// A stream of random numbers.
 pub type Random = StdRng;
 
-/// A stream that several parts of one process draw from. Only one thread runs at a time, so nobody ever waits.
-pub struct Shared(Mutex<Random>);
+/// A stream for several threads. Only one runs at a time, so the lock is never contended.
+pub struct SharedRandom(Mutex<Random>);
 
-impl Shared {
-    /// The stream of a concern.
-    pub fn new(seed: u64, concern: &str) -> Self {
-        Self(Mutex::new(stream(seed, concern)))
+impl SharedRandom {
+    pub fn new(seed: u64, purpose: &str) -> Self {
+        Self(Mutex::new(stream(seed, purpose)))
     }
 
-    /// To draw more than one number.
     pub fn lock(&self) -> MutexGuard<'_, Random> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A number below `bound`, which is above zero.
+    /// `bound` must not be zero.
     pub fn below(&self, bound: u64) -> u64 {
         self.lock().random_range(0..bound)
     }
 
-    /// True so many times out of a thousand.
+    /// True with a probability of `times` in a thousand.
     pub fn permille(&self, times: u64) -> bool {
         times > 0 && self.below(1000) < times
     }

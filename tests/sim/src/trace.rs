@@ -1,5 +1,5 @@
-//! What happened, in order: a running checksum that two runs of one seed must agree on, and the lines themselves when
-//! somebody wants to read them.
+//! The trace of all events: a running checksum on which two runs of one seed must agree, and optionally one
+//! printed line for each event.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,13 +15,12 @@ pub fn print() {
     PRINT.store(true, Ordering::Relaxed);
 }
 
-/// Whether events are printed.
-pub fn prints() -> bool {
+pub fn is_printing() -> bool {
     PRINT.load(Ordering::Relaxed)
 }
 
-/// Notes an event by its numbers; `words` are for a reader only.
-pub fn note(kind: &'static str, numbers: &[u64], words: fmt::Arguments<'_>) {
+/// Adds an event to the checksum. `description` is only printed.
+pub fn note(kind: &'static str, numbers: &[u64], description: fmt::Arguments<'_>) {
     let mut sum = SUM.load(Ordering::Relaxed);
     let mut mix = |number: u64| {
         sum = (sum ^ number).wrapping_mul(0x9E37_79B9_7F4A_7C15);
@@ -32,8 +31,8 @@ pub fn note(kind: &'static str, numbers: &[u64], words: fmt::Arguments<'_>) {
     numbers.iter().for_each(|number| mix(*number));
     SUM.store(sum, Ordering::Relaxed);
     EVENTS.fetch_add(1, Ordering::Relaxed);
-    if prints() {
-        println!("{:>9} {kind} {words} {sum:016x}", clock::now());
+    if is_printing() {
+        println!("{:>9} {kind} {description} {sum:016x}", clock::now());
     }
 }
 
@@ -42,7 +41,6 @@ pub fn sum() -> u64 {
     SUM.load(Ordering::Relaxed)
 }
 
-/// How many there were.
 pub fn events() -> u64 {
     EVENTS.load(Ordering::Relaxed)
 }

@@ -1,62 +1,61 @@
-//! All machines and the time that they share: step by step, each step in another order.
+//! All machines and their shared time. Each step runs every machine once, in random order.
 
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use vltava_model::NodeId;
 use vltava_storage::{CrashMode, MemoryStorage};
 
-use crate::baton;
 use crate::clock::{self, Millis};
-use crate::disk::{Pace, SimDisk};
+use crate::disk::{SimDisk, SyncLatency};
 use crate::host::{self, HostId, Program};
-use crate::invariants::{Violation, Watch};
-use crate::machine::{End, Excuse, Machine, Role};
+use crate::invariants::{Invariants, Violation};
+use crate::machine::{ExitCause, Machine, Role, Termination};
 use crate::net;
 use crate::programs;
 use crate::random::{self, Random};
+use crate::scheduler;
 use crate::trace;
 
-/// See the module.
 pub struct World {
-    /// The machines, by their numbers less one.
+    /// Indexed by host id minus one.
     pub machines: Vec<Machine>,
     random: Random,
     order: Vec<usize>,
     step: Millis,
-    /// How long syncs take where nothing is wrong.
-    pub pace: Pace,
-    /// Processes that ended themselves, other than when they were told to.
-    pub deaths: Vec<Death>,
-    /// What must hold all the time.
-    pub watch: Watch,
+    /// That of a disk without faults.
+    pub sync_latency: SyncLatency,
+    /// Processes that exited by themselves, other than cleanly after SIGTERM.
+    pub exits: Vec<UnexpectedExit>,
+    pub invariants: Invariants,
 }
 
-/// A process that ended itself.
 #[derive(Clone, Debug)]
-pub struct Death {
-    /// When.
+pub struct UnexpectedExit {
     pub at: Millis,
-    /// Where.
     pub host: HostId,
-    /// Why, in its own words.
-    pub why: String,
-    /// What faults explain it.
-    pub excuses: Vec<Excuse>,
+    /// The process's own message.
+    pub reason: String,
+    /// The faults that explain it; without any, the run fails.
+    pub causes: Vec<ExitCause>,
 }
 
 impl World {
-    /// Machines that are all off, with so many brokers. Once in a process.
-    pub fn new(seed: u64, brokers: u32, watch: Watch) -> Self {
+    /// All machines are off. Can be called only once in a process.
+    pub fn new(seed: u64, brokers: u32, invariants: Invariants) -> Self {
         let mut random = random::stream(seed, "world");
         let step = random.random_range(2..=10);
-        baton::install(seed, baton::Habits { hold_permille: 5, hold_max: 20 });
-        net::create(seed, net::Habits { latency_min: step, latency_max: step + random.random_range(0..=10) });
+        scheduler::install(seed, scheduler::SchedulerOptions { delay_permille: 5, delay_max: 20 });
+        net::create(
+            seed,
+            net::NetworkOptions { latency_min: step, latency_max: step + random.random_range(0..=10) },
+        );
         net::install();
-        let pace = Pace { slow_permille: random.random_range(0..300), slow_max: random.random_range(1..20) };
+        let sync_latency =
+            SyncLatency { slow_permille: random.random_range(0..300), slow_max: random.random_range(1..20) };
         let mut machines = Vec::new();
         let mut add = |name: String, role| {
             let id = HostId(machines.len() as u64 + 1);
-            machines.push(Machine::new(id, &name, role, SimDisk::new(seed, id, pace)));
+            machines.push(Machine::new(id, &name, role, SimDisk::new(seed, id, sync_latency)));
         };
         (1..=programs::CONTROLLERS)
             .for_each(|node| add(programs::controller_name(node), Role::Controller(node)));
@@ -66,16 +65,14 @@ impl World {
         add("a1".into(), Role::Client);
         add(programs::OPERATOR.into(), Role::Client);
         let order = (0..machines.len()).collect();
-        Self { machines, random, order, step, pace, deaths: Vec::new(), watch }
+        Self { machines, random, order, step, sync_latency, exits: Vec::new(), invariants }
     }
 
-    /// A machine by its number.
     pub fn machine(&mut self, id: HostId) -> &mut Machine {
         &mut self.machines[id.0 as usize - 1]
     }
 
-    /// All machines.
-    pub fn everybody(&self) -> Vec<HostId> {
+    pub fn all_hosts(&self) -> Vec<HostId> {
         self.machines.iter().map(|machine| machine.id).collect()
     }
 
@@ -85,30 +82,30 @@ impl World {
         cluster.map(|machine| machine.id).collect()
     }
 
-    /// How many processes ended themselves on a machine.
-    pub fn deaths_of(&self, id: HostId) -> usize {
-        self.deaths.iter().filter(|death| death.host == id).count()
+    /// How many processes exited by themselves on a machine.
+    pub fn exit_count(&self, id: HostId) -> usize {
+        self.exits.iter().filter(|exit| exit.host == id).count()
     }
 
     /// Runs a program on a client's machine.
     pub fn run_on(&mut self, name: &str, program: Program) {
-        let id = host::find(name).expect("the machines have their names from the beginning");
+        let id = host::find(name).expect("the machines are named when the world is created");
         self.machine(id).run(program);
     }
 
-    /// Ends a process, to be started again after `rest`, if ever.
-    pub fn end(&mut self, id: HostId, end: End, rest: Option<Millis>) {
+    /// Ends a process, and restarts it after `downtime`, if given.
+    pub fn terminate(&mut self, id: HostId, termination: Termination, downtime: Option<Millis>) {
         let random = &mut self.random;
-        self.machines[id.0 as usize - 1].end(random, end, rest);
+        self.machines[id.0 as usize - 1].terminate(random, termination, downtime);
     }
 
     /// Ends a process for good.
-    pub fn leave(&mut self, id: HostId) {
+    pub fn lose_for_good(&mut self, id: HostId) {
         let random = &mut self.random;
-        self.machines[id.0 as usize - 1].leave(random);
+        self.machines[id.0 as usize - 1].lose_for_good(random);
     }
 
-    /// Brokers that have left for good.
+    /// Brokers that are lost for good.
     pub fn gone(&self) -> Vec<NodeId> {
         let gone = self.machines.iter().filter(|machine| machine.is_gone());
         let nodes = gone.filter_map(|machine| match machine.role {
@@ -118,14 +115,14 @@ impl World {
         nodes.collect()
     }
 
-    /// Ends a process and gives its machine another disk, to be started again after `rest`.
-    pub fn replace_disk(&mut self, id: HostId, contents: MemoryStorage, rest: Millis) {
-        self.end(id, End::Kill, Some(rest));
+    /// Kills a process, replaces its machine's disk, and restarts it after `downtime`.
+    pub fn replace_disk(&mut self, id: HostId, contents: MemoryStorage, downtime: Millis) {
+        self.terminate(id, Termination::Kill, Some(downtime));
         let random = &mut self.random;
         let machine = &mut self.machines[id.0 as usize - 1];
         machine.replace_disk(random, contents);
         if let Role::Broker(node) = machine.role {
-            self.watch.forget_disk(NodeId::new(node));
+            self.invariants.forget_disk(NodeId::new(node));
         }
     }
 
@@ -136,33 +133,30 @@ impl World {
         }
     }
 
-    /// One step of every machine.
-    ///
-    /// # Errors
-    /// What does not hold after the step of one of them.
+    /// Steps every machine, and checks the invariants after each.
     pub fn step(&mut self) -> Result<(), Violation> {
         let until = clock::now() + self.step;
         self.order.shuffle(&mut self.random);
-        for place in self.order.clone() {
-            let machine = &mut self.machines[place];
-            let death = machine.step(until);
-            self.watch.look(machine)?;
-            if let Some(why) = death {
-                trace::note("death", &[machine.id.0], format_args!("{}: {why}", machine.id));
-                if let (programs::LET_GO, Role::Broker(node)) = (why.as_str(), machine.role) {
-                    self.watch.left(NodeId::new(node))?;
+        for index in self.order.clone() {
+            let machine = &mut self.machines[index];
+            let exit = machine.step(until);
+            self.invariants.check(machine)?;
+            if let Some(reason) = exit {
+                trace::note("death", &[machine.id.0], format_args!("{}: {reason}", machine.id));
+                if let (programs::CONTROLLED_SHUTDOWN, Role::Broker(node)) = (reason.as_str(), machine.role) {
+                    self.invariants.check_shutdown(NodeId::new(node))?;
                 }
-                let excuses = machine.excuses();
-                let rest = self.random.random_range(100..3000);
-                let end = match excuses.contains(&Excuse::DiskErrors) {
-                    true => End::PowerCut(CrashMode::LoseUnsynced),
-                    false => End::Kill,
+                let causes = machine.allowed_exits();
+                let downtime = self.random.random_range(100..3000);
+                let termination = match causes.contains(&ExitCause::DiskErrors) {
+                    true => Termination::PowerCut(CrashMode::LoseUnsynced),
+                    false => Termination::Kill,
                 };
-                machine.end(&mut self.random, end, Some(rest));
-                let (at, host) = (until, machine.id);
-                let in_order = [programs::ENDED_IN_ORDER, programs::LET_GO].contains(&why.as_str());
-                if !in_order || !excuses.contains(&Excuse::Told) {
-                    self.deaths.push(Death { at, host, why, excuses });
+                machine.terminate(&mut self.random, termination, Some(downtime));
+                let is_clean =
+                    [programs::CLEAN_SHUTDOWN, programs::CONTROLLED_SHUTDOWN].contains(&reason.as_str());
+                if !is_clean || !causes.contains(&ExitCause::Sigterm) {
+                    self.exits.push(UnexpectedExit { at: until, host: machine.id, reason, causes });
                 }
             }
         }
@@ -170,14 +164,14 @@ impl World {
         Ok(())
     }
 
-    /// What there is to see.
+    /// The state of nodes and partitions, for the report of a failure.
     pub fn summary(&self) -> String {
-        let mut words = format!("{:>6} ms", clock::now());
+        let mut text = format!("{:>6} ms", clock::now());
         for machine in &self.machines {
-            let window = machine.window();
-            if let Some(controller) = &window.controller {
+            let handles = machine.handles();
+            if let Some(controller) = &handles.controller {
                 let metrics = controller.metrics();
-                words += &format!(
+                text += &format!(
                     " {}[term {} leader {:?} brokers {}/{}]",
                     machine.id,
                     metrics.term,
@@ -186,18 +180,18 @@ impl World {
                     metrics.brokers
                 );
             }
-            if let Some(broker) = &window.broker {
-                words += &format!(" {}[{} at {}]", machine.id, broker.is_active(), broker.image().offset());
+            if let Some(broker) = &handles.broker {
+                text += &format!(" {}[{} at {}]", machine.id, broker.is_active(), broker.image().offset());
             }
         }
         let images = self
             .machines
             .iter()
-            .filter_map(|machine| Some(machine.window().controller.as_ref()?.published().image()));
-        let Some(image) = images.max_by_key(|image| image.offset()) else { return words };
+            .filter_map(|machine| Some(machine.handles().controller.as_ref()?.published().image()));
+        let Some(image) = images.max_by_key(|image| image.offset()) else { return text };
         for (partition, known) in image.partitions() {
-            words += &format!("\n{partition}: {known:?}");
+            text += &format!("\n{partition}: {known:?}");
         }
-        words
+        text
     }
 }

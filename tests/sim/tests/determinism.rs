@@ -1,4 +1,4 @@
-//! The same seed gives the same run, in two processes, to the byte.
+//! The same seed gives the same run, in two processes, byte for byte.
 
 use std::process::Command;
 
@@ -13,11 +13,12 @@ fn run(args: &[&str]) -> String {
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     let args = ["--seed", "7", "--seconds", "3", "--trace"];
-    let (one, other) = (run(&args), run(&args));
+    let one = run(&args);
+    let other = run(&args);
     let differs = one.lines().zip(other.lines()).position(|(one, other)| one != other);
-    assert_eq!(differs, None, "the runs of seed 7 part at line {differs:?} of their traces");
+    assert_eq!(differs, None, "the runs of seed 7 diverge at line {differs:?} of their traces");
     assert_eq!(one, other);
-    assert!(one.lines().count() > 5_000, "something happened in it: {}", one.lines().count());
+    assert!(one.lines().count() > 5_000, "the trace is too short: {}", one.lines().count());
 }
 
 #[test]

@@ -1,8 +1,8 @@
-//! Seeds that nobody has looked at: one with every test, more where `VLTAVA_SIM_SEEDS` says so.
+//! Consecutive seeds from 1: one by default, more if `VLTAVA_SIM_SEEDS` says so.
 
 use std::process::Command;
 
-/// How long things go wrong in each, in simulated seconds.
+/// How long faults are injected, in simulated seconds.
 const SECONDS: &str = "30";
 
 #[test]

@@ -1,4 +1,4 @@
-//! The seeds that are kept, run again.
+//! Runs the regression seeds in the file `seeds`.
 
 use std::process::Command;
 use std::sync::Mutex;
@@ -9,18 +9,18 @@ fn kept_seeds_pass() {
     let lines = kept.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty());
     let lines: Vec<&str> = lines.collect();
     assert!(!lines.is_empty(), "some seeds are kept");
-    // One processor for each run: the longest is no reason to wait with the others.
+    // One worker for each processor, so that the longest run does not delay the others.
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
     let left = Mutex::new(lines.into_iter());
-    let next = || left.lock().expect("nobody panics with the lock").next();
+    let next = || left.lock().expect("the lock is not poisoned").next();
     std::thread::scope(|scope| {
         for _ in 0..jobs {
-            scope.spawn(|| std::iter::from_fn(next).for_each(passes));
+            scope.spawn(|| std::iter::from_fn(next).for_each(assert_passes));
         }
     });
 }
 
-fn passes(line: &str) {
+fn assert_passes(line: &str) {
     let words: Vec<&str> = line.split_whitespace().take(2).collect();
     let [seed, seconds] = words[..] else { panic!("'{line}' is not SEED SECONDS and why") };
     let args = ["--seed", seed, "--seconds", seconds];

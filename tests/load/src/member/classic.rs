@@ -12,8 +12,8 @@ use vltava_kafka::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequ
 use vltava_kafka::{DecodeError, Versioned};
 use vltava_model::ErrorCode;
 
-use super::{Member, REBALANCE};
-use crate::cluster::ANSWERS;
+use super::{Member, REBALANCE_TIMEOUT};
+use crate::cluster::REQUEST_TIMEOUT;
 use crate::{Topic, Trouble};
 
 const JOIN_GROUP: i16 = 9;
@@ -21,93 +21,95 @@ const SYNC_GROUP: i16 = 5;
 const HEARTBEAT: i16 = 4;
 const LEAVE_GROUP: i16 = 5;
 
-/// `session.timeout.ms`: the least that brokers allow.
-const SESSION: Duration = Duration::from_secs(6);
+/// `session.timeout.ms`: the minimum that brokers allow.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
 const PROTOCOL: &str = "in-turn";
 
 impl Member {
-    /// Joins, and waits for the others. The group's leader assigns the partitions of `topic` in turn.
-    pub(super) async fn join_by_generation(&mut self, topic: &Topic) -> Result<Vec<usize>, Trouble> {
-        let joined = match self.ask_to_join(topic).await {
-            Err(Trouble::Refused(ErrorCode::MemberIdRequired)) => self.ask_to_join(topic).await?,
+    /// Joins, and waits for the others. The group's leader assigns the partitions of `topic` round-robin.
+    pub(super) async fn join_classic(&mut self, topic: &Topic) -> Result<Vec<usize>, Trouble> {
+        let joined = match self.send_join_group(topic).await {
+            Err(Trouble::Refused(ErrorCode::MemberIdRequired)) => self.send_join_group(topic).await?,
             other => other?,
         };
         self.generation = joined.generation_id;
         let is_leader = joined.leader == joined.member_id && !joined.skip_assignment;
-        let assignments = if is_leader { deal(topic, &joined) } else { Vec::new() };
+        let assignments = if is_leader { assign_round_robin(topic, &joined) } else { Vec::new() };
         let request = SyncGroupRequest {
             group_id: self.group.clone(),
             generation_id: self.generation,
             member_id: self.id.clone(),
-            group_instance_id: self.instance.clone(),
+            group_instance_id: self.instance_id.clone(),
             protocol_type: joined.protocol_type,
             protocol_name: joined.protocol_name,
             assignments,
         };
-        let synced = self.ask(SYNC_GROUP, &request, REBALANCE + ANSWERS, |answer| answer.error_code).await?;
+        let synced = self
+            .call(SYNC_GROUP, &request, REBALANCE_TIMEOUT + REQUEST_TIMEOUT, |response| response.error_code)
+            .await?;
         if synced.assignment.is_empty() {
             return Ok(Vec::new());
         }
-        let nonsense = |error: DecodeError| Trouble::Nonsense(format!("SyncGroup: {error}"));
-        let assigned = ConsumerProtocolAssignment::from_bytes(synced.assignment).map_err(nonsense)?;
-        let partitions = assigned.assigned_partitions.iter().flat_map(|of| &of.partitions);
+        let invalid = |error: DecodeError| Trouble::InvalidResponse(format!("SyncGroup: {error}"));
+        let assigned = ConsumerProtocolAssignment::from_bytes(synced.assignment).map_err(invalid)?;
+        let partitions = assigned.assigned_partitions.iter().flat_map(|entry| &entry.partitions);
         Ok(partitions.map(|index| *index as usize).collect())
     }
 
-    async fn ask_to_join(&mut self, topic: &Topic) -> Result<JoinGroupResponse, Trouble> {
+    async fn send_join_group(&mut self, topic: &Topic) -> Result<JoinGroupResponse, Trouble> {
         let topics = vec![topic.name.clone()];
         let subscription = ConsumerProtocolSubscription { topics, user_data: None, ..Default::default() };
         let protocol =
             JoinGroupRequestProtocol { name: PROTOCOL.to_owned(), metadata: subscription.to_bytes(3) };
         let request = JoinGroupRequest {
             group_id: self.group.clone(),
-            session_timeout_ms: SESSION.as_millis() as i32,
-            rebalance_timeout_ms: REBALANCE.as_millis() as i32,
+            session_timeout_ms: SESSION_TIMEOUT.as_millis() as i32,
+            rebalance_timeout_ms: REBALANCE_TIMEOUT.as_millis() as i32,
             member_id: self.id.clone(),
-            group_instance_id: self.instance.clone(),
+            group_instance_id: self.instance_id.clone(),
             protocol_type: "consumer".to_owned(),
             protocols: vec![protocol],
             reason: None,
         };
-        // Those of the generation before have so long to join, and an empty group waits for as long at the most.
-        let limit = 2 * REBALANCE + ANSWERS;
-        let mut given = String::new();
-        let joined = self.ask(JOIN_GROUP, &request, limit, |answer| {
-            given.clone_from(&answer.member_id);
-            answer.error_code
+        // One rebalance timeout for the previous generation to rejoin, and one for an empty group's initial
+        // delay.
+        let timeout = 2 * REBALANCE_TIMEOUT + REQUEST_TIMEOUT;
+        let mut member_id = String::new();
+        let joined = self.call(JOIN_GROUP, &request, timeout, |response| {
+            member_id.clone_from(&response.member_id);
+            response.error_code
         });
         let joined = joined.await;
         if matches!(joined, Ok(_) | Err(Trouble::Refused(ErrorCode::MemberIdRequired))) {
-            self.id = given;
+            self.id = member_id;
         }
         joined
     }
 
-    pub(super) async fn beat_in_generation(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn heartbeat_classic(&mut self) -> Result<(), Trouble> {
         let request = HeartbeatRequest {
             group_id: self.group.clone(),
             generation_id: self.generation,
             member_id: self.id.clone(),
-            group_instance_id: self.instance.clone(),
+            group_instance_id: self.instance_id.clone(),
         };
-        self.ask(HEARTBEAT, &request, ANSWERS, |answer| answer.error_code).await.map(drop)
+        self.call(HEARTBEAT, &request, REQUEST_TIMEOUT, |response| response.error_code).await.map(drop)
     }
 
-    pub(super) async fn leave_generation(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn leave_classic(&mut self) -> Result<(), Trouble> {
         let member = MemberIdentity {
             member_id: self.id.clone(),
-            group_instance_id: self.instance.clone(),
+            group_instance_id: self.instance_id.clone(),
             reason: None,
         };
         let request =
             LeaveGroupRequest { group_id: self.group.clone(), members: vec![member], ..Default::default() };
-        self.ask(LEAVE_GROUP, &request, ANSWERS, |answer| answer.error_code).await.map(drop)
+        self.call(LEAVE_GROUP, &request, REQUEST_TIMEOUT, |response| response.error_code).await.map(drop)
     }
 }
 
-/// Assigns the partitions of a topic to all members in turn.
-fn deal(topic: &Topic, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
+fn assign_round_robin(topic: &Topic, joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
     let mut members: Vec<&str> = joined.members.iter().map(|member| member.member_id.as_str()).collect();
     members.sort_unstable();
     let assignment = |(at, member): (usize, &str)| {
@@ -135,12 +137,12 @@ mod tests {
         let member = |id: &str| JoinGroupResponseMember { member_id: id.to_owned(), ..Default::default() };
         let members = vec![member("b"), member("a")];
         let joined = JoinGroupResponse { members, ..JoinGroupResponse::default() };
-        let dealt = deal(&topic, &joined).into_iter().map(|to| {
+        let assignments = assign_round_robin(&topic, &joined).into_iter().map(|to| {
             let assigned =
                 ConsumerProtocolAssignment::from_bytes(to.assignment).expect("it was written here");
             (to.member_id, assigned.assigned_partitions[0].partitions.clone())
         });
-        let dealt: Vec<(String, Vec<i32>)> = dealt.collect();
-        assert_eq!(dealt, [("a".to_owned(), vec![0, 2, 4]), ("b".to_owned(), vec![1, 3])]);
+        let assignments: Vec<(String, Vec<i32>)> = assignments.collect();
+        assert_eq!(assignments, [("a".to_owned(), vec![0, 2, 4]), ("b".to_owned(), vec![1, 3])]);
     }
 }

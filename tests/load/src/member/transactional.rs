@@ -6,18 +6,15 @@ use vltava_kafka::messages::txn_offset_commit_request::{
 use vltava_model::Offset;
 
 use super::Member;
-use crate::cluster::ANSWERS;
-use crate::transactional::{Identity, Version};
+use crate::cluster::REQUEST_TIMEOUT;
+use crate::transactional::{ProducerIdentity, Version};
 use crate::{Topic, Trouble};
 
 impl Member {
     /// Sends offsets of a topic's partitions, which take effect when the transaction is committed.
-    ///
-    /// # Errors
-    /// When the coordinator of the group refuses one or does not answer.
     pub(crate) async fn send_offsets(
         &mut self,
-        (id, producer, version): (&str, Identity, Version),
+        (id, producer, version): (&str, ProducerIdentity, Version),
         topic: &Topic,
         offsets: &[(usize, Offset)],
     ) -> Result<(), Trouble> {
@@ -38,17 +35,18 @@ impl Member {
             producer_epoch: producer.epoch,
             generation_id_or_member_epoch: self.generation,
             member_id: self.id.clone(),
-            group_instance_id: self.instance.clone(),
+            group_instance_id: self.instance_id.clone(),
             topics: vec![topic],
         };
-        let answer = self.ask(version.offsets(), &request, ANSWERS, |answer| {
-            let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-            partitions.map(|of| of.error_code).find(|code| *code != 0).unwrap_or(0)
-        });
-        let answer = answer.await?;
-        let told: usize = answer.topics.iter().map(|topic| topic.partitions.len()).sum();
-        if told < offsets.len() {
-            return Err(Trouble::Nonsense("TxnOffsetCommit: no word of a partition".to_owned()));
+        let response =
+            self.call(version.txn_offset_commit_version(), &request, REQUEST_TIMEOUT, |response| {
+                let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+                partitions.map(|result| result.error_code).find(|code| *code != 0).unwrap_or(0)
+            });
+        let response = response.await?;
+        let reported: usize = response.topics.iter().map(|topic| topic.partitions.len()).sum();
+        if reported < offsets.len() {
+            return Err(Trouble::InvalidResponse("TxnOffsetCommit: a partition is missing".to_owned()));
         }
         Ok(())
     }

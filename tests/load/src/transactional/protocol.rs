@@ -1,10 +1,9 @@
-//! What the versions of the protocol have, and what errors of brokers mean for a transaction.
+//! The versions of the transaction protocol, and what errors mean for a transaction.
 
 use vltava_model::{ErrorClass, ErrorCode};
 
 use crate::Trouble;
 
-/// The versions of the protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Version {
     /// Clients add partitions to a transaction before they write to them, as those built on librdkafka do.
@@ -14,32 +13,28 @@ pub enum Version {
 }
 
 impl Version {
-    /// Of `Produce`.
-    pub const fn produce(self) -> i16 {
+    pub const fn produce_version(self) -> i16 {
         match self {
             Self::V1 => 10,
             Self::V2 => 13,
         }
     }
 
-    /// Of `InitProducerId`.
-    pub const fn begin(self) -> i16 {
+    pub const fn init_producer_id_version(self) -> i16 {
         match self {
             Self::V1 => 4,
             Self::V2 => 5,
         }
     }
 
-    /// Of `EndTxn`.
-    pub const fn end(self) -> i16 {
+    pub const fn end_txn_version(self) -> i16 {
         match self {
             Self::V1 => 1,
             Self::V2 => 5,
         }
     }
 
-    /// Of `TxnOffsetCommit`.
-    pub const fn offsets(self) -> i16 {
+    pub const fn txn_offset_commit_version(self) -> i16 {
         match self {
             Self::V1 => 3,
             Self::V2 => 5,
@@ -49,25 +44,22 @@ impl Version {
 
 /// The producer's id and epoch, as requests have them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Identity {
-    /// The id.
+pub struct ProducerIdentity {
     pub id: i64,
-    /// Fences what was sent before.
     pub epoch: i16,
 }
 
-/// Whether the same request may succeed later.
-pub fn may_pass(trouble: &Trouble) -> bool {
-    match trouble {
-        Trouble::Unanswered(_) => true,
+pub fn is_retriable(error: &Trouble) -> bool {
+    match error {
+        Trouble::NoResponse(_) => true,
         Trouble::Refused(code) => code.class() != ErrorClass::GiveUp,
-        Trouble::Nonsense(_) => false,
+        Trouble::InvalidResponse(_) => false,
     }
 }
 
-/// Whether it is certain that a coordinator which answered so has stored nothing.
-pub fn changes_nothing(trouble: &Trouble) -> bool {
-    let Trouble::Refused(code) = trouble else { return false };
+/// Whether a coordinator that returned this error has certainly stored nothing.
+pub fn is_not_executed(error: &Trouble) -> bool {
+    let Trouble::Refused(code) = error else { return false };
     matches!(
         code,
         ErrorCode::ProducerFenced

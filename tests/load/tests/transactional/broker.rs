@@ -1,5 +1,5 @@
-//! A broker on loopback that has transactions, one topic, and one group at a time: all that clients of transactions need, and no more. On
-//! demand it refuses requests, loses answers, and has bugs.
+//! A mock broker on loopback with just enough for transactional clients: transactions, their topics and one
+//! group. On demand it refuses requests, loses responses, and has bugs.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,29 +11,28 @@ use tokio::net::{TcpListener, TcpStream};
 use vltava_kafka::{ApiKey, Encode, Request, decode_header, frame_response};
 use vltava_model::ErrorCode;
 
-use crate::state::State;
+use crate::state::BrokerState;
 
 /// What happens to a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
     /// It is refused.
     Refuse(ErrorCode),
-    /// It is executed, and the connection breaks before the answer.
-    LoseAnswer,
+    /// It is executed, and the connection breaks before the response.
+    LoseResponse,
     /// The connection breaks before it is executed.
     LoseRequest,
-    /// It is executed, and the answer is to another request.
-    AnswerAnother,
+    /// It is executed, and the response has the wrong correlation id.
+    WrongCorrelationId,
 }
 
-/// What all connections share.
 pub struct Broker {
     /// `HOST:PORT`.
     pub address: String,
-    pub state: Mutex<State>,
-    /// The next requests of these APIs suffer this.
+    pub state: Mutex<BrokerState>,
+    /// Each applies to the next request of its API.
     faults: Mutex<VecDeque<(ApiKey, Fault)>>,
-    /// All requests so far, with their versions.
+    /// The API key and version of every request so far.
     pub calls: Mutex<BTreeSet<(i16, i16)>>,
 }
 
@@ -48,7 +47,7 @@ impl Broker {
         let address = listener.local_addr().expect("it is bound");
         let broker = Arc::new(Self {
             address: address.to_string(),
-            state: Mutex::new(State::new(address.port())),
+            state: Mutex::new(BrokerState::new(address.port())),
             faults: Mutex::default(),
             calls: Mutex::default(),
         });
@@ -61,7 +60,7 @@ impl Broker {
         broker
     }
 
-    /// Lets the next request of an API suffer this.
+    /// Injects a fault into the next request of an API.
     pub fn fail(&self, key: ApiKey, fault: Fault) {
         lock(&self.faults).push_back((key, fault));
     }
@@ -73,7 +72,7 @@ impl Broker {
 
     fn fault(&self, key: ApiKey) -> Option<Fault> {
         let mut faults = lock(&self.faults);
-        let at = faults.iter().position(|(of, _)| *of == key)?;
+        let at = faults.iter().position(|(entry, _)| *entry == key)?;
         faults.remove(at).map(|(_, fault)| fault)
     }
 }
@@ -98,16 +97,17 @@ async fn serve(broker: Arc<Broker>, mut stream: TcpStream) {
             _ => None,
         };
         let is_fetch = key == ApiKey::Fetch;
-        let answer: Box<dyn Encode + Send> = lock(&broker.state).answer(request, header.api_version, refusal);
-        if fault == Some(Fault::LoseAnswer) {
+        let response: Box<dyn Encode + Send> =
+            lock(&broker.state).handle(request, header.api_version, refusal);
+        if fault == Some(Fault::LoseResponse) {
             return;
         }
         if is_fetch {
             // Consumers wait for records.
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        let correlation = header.correlation_id + i32::from(fault == Some(Fault::AnswerAnother));
-        let frame = frame_response(key, header.api_version, correlation, &*answer);
+        let correlation = header.correlation_id + i32::from(fault == Some(Fault::WrongCorrelationId));
+        let frame = frame_response(key, header.api_version, correlation, &*response);
         if stream.write_all(&frame.into_vec().concat()).await.is_err() {
             return;
         }

@@ -1,5 +1,5 @@
-//! Clients of transactions against a broker that fails on demand: what they retry, when they abort, and when they give up; and that their
-//! histories pass, or show the broker's bugs.
+//! Transactional clients against a mock broker with faults: what they retry, when they abort, and when they
+//! give up; and that their histories pass, or show the broker's bugs.
 
 mod broker;
 mod state;
@@ -16,7 +16,7 @@ use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_load::cluster::Cluster;
 use vltava_load::committed::Isolation;
 use vltava_load::connection::Connection;
-use vltava_load::transactional::{Part, TransactionalProducer, Version};
+use vltava_load::transactional::{PartitionRecords, TransactionalProducer, Version};
 use vltava_load::workload::BurstOptions;
 use vltava_load::workload::kafka::{PROCESSORS, process, read_to_end, read_transactions_to_end, transact};
 use vltava_load::{Endpoints, RealTimeHarness, Run, Security, Topic, TopicUse, Trouble};
@@ -107,77 +107,77 @@ async fn run(version: Version, bug: Option<Bug>, faults: &[(ApiKey, Fault)]) -> 
     fixture.read_and_check().await
 }
 
-/// Lets both versions work on a real broker. `VLTAVA_SERVERS` says where it is; it has the topics `payments` and `receipts`, with three
-/// partitions each and no records.
-async fn run_for_real(has_loop: bool) {
+/// Runs both versions against a real broker at `VLTAVA_SERVERS`. It must have the empty topics `payments` and
+/// `receipts`, with three partitions each.
+async fn run_against_real_broker(has_processor: bool) {
     let servers = std::env::var("VLTAVA_SERVERS").expect("HOST:PORT of a broker");
     let connection = Connection::open(&servers, "test", &Security::default()).await.expect("it listens");
     let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
-    let answer = connection.call(12, &request).await.expect("it answers");
+    let response = connection.call(12, &request).await.expect("the broker responds");
     let ids = TOPICS.map(|(name, _)| {
-        let found = answer.topics.iter().find(|topic| topic.name.as_deref() == Some(name));
+        let found = response.topics.iter().find(|topic| topic.name.as_deref() == Some(name));
         TopicId::from_slice(&found.expect("it has the topic").topic_id).expect("it is an id")
     });
     let fixture = Fixture::new(&servers, ids);
     for (version, round) in [(Version::V1, 1), (Version::V2, 2)] {
         let is_done = || {
-            let has_committed = !has_loop || fixture.run.commits(PROCESSORS.id) >= 50 * round;
+            let has_committed = !has_processor || fixture.run.commits(PROCESSORS.id) >= 50 * round;
             has_committed && fixture.run.acked() >= 2_000 * round
         };
-        fixture.run_until(version, has_loop, is_done).await;
+        fixture.run_until(version, has_processor, is_done).await;
     }
-    let (verdict, complaints) = fixture.read_and_check().await;
+    let (verdict, reported) = fixture.read_and_check().await;
     println!("{}", vltava_history::report::summary(&verdict));
-    assert_eq!((verdict.judgement(), complaints), (Judgement::Pass, Vec::new()));
+    assert_eq!((verdict.judgement(), reported), (Judgement::Pass, Vec::new()));
 }
 
 #[tokio::test]
 #[ignore = "needs a broker"]
-async fn a_real_broker_keeps_transactions_whole() {
-    run_for_real(false).await;
+async fn a_real_broker_keeps_transactions_atomic() {
+    run_against_real_broker(false).await;
 }
 
 #[tokio::test]
 #[ignore = "needs a broker"]
 async fn a_real_broker_keeps_offsets_with_results() {
-    run_for_real(true).await;
+    run_against_real_broker(true).await;
 }
 
 #[tokio::test]
-async fn histories_of_a_broker_that_keeps_its_promises_pass() {
+async fn histories_of_a_correct_broker_pass() {
     for version in [Version::V1, Version::V2] {
         let mut faults = Vec::new();
         for key in [ApiKey::Produce, ApiKey::EndTxn, ApiKey::TxnOffsetCommit, ApiKey::InitProducerId] {
-            faults.push((key, Fault::LoseAnswer));
+            faults.push((key, Fault::LoseResponse));
             faults.push((key, Fault::LoseRequest));
             faults.push((key, Fault::Refuse(ErrorCode::CoordinatorLoadInProgress)));
         }
         faults.push((ApiKey::Produce, Fault::Refuse(ErrorCode::TransactionAbortable)));
         faults.push((ApiKey::TxnOffsetCommit, Fault::Refuse(ErrorCode::IllegalGeneration)));
-        let (verdict, complaints) = run(version, None, &faults).await;
+        let (verdict, reported) = run(version, None, &faults).await;
         assert_eq!(verdict.judgement(), Judgement::Pass, "{version:?}: {:#?}", verdict.violations);
-        assert_eq!(complaints, [""; 0]);
+        assert_eq!(reported, [""; 0]);
         let counts = verdict.counts;
         assert!(counts.committed > 20 && counts.aborted > 3 && counts.given > 40, "{counts:?}");
     }
 }
 
 #[tokio::test]
-async fn answers_that_make_no_sense_are_reported() {
+async fn invalid_responses_are_reported() {
     for key in [ApiKey::FindCoordinator, ApiKey::InitProducerId, ApiKey::Produce, ApiKey::EndTxn] {
         let broker = Broker::start().await;
         let fixture = Fixture::with_mock(&broker);
-        broker.fail(key, Fault::AnswerAnother);
+        broker.fail(key, Fault::WrongCorrelationId);
         fixture.run_until(Version::V2, false, || broker.faults_left() == 0).await;
-        let complaints = fixture.harness.history.reported();
-        assert!(complaints.iter().any(|what| what.contains(key.name())), "{key:?}: {complaints:?}");
+        let reported = fixture.harness.history.reported();
+        assert!(reported.iter().any(|violation| violation.contains(key.name())), "{key:?}: {reported:?}");
     }
 }
 
 #[tokio::test]
 async fn histories_show_a_brokers_bugs() {
     let bugs = [
-        (Bug::Tears, Kind::TornTransaction),
+        (Bug::TearsCommits, Kind::TornTransaction),
         (Bug::HidesAborts, Kind::AbortedRead),
         (Bug::ForgetsOffsets, Kind::ResultsWithoutOffsets),
     ];
@@ -192,20 +192,20 @@ async fn a_transaction_that_never_ends_is_found() {
     let broker = Broker::start().await;
     let fixture = Fixture::with_mock(&broker);
     let payments = fixture.run.topics().remove(0);
-    let mut producer = begun(&broker, Version::V2).await;
+    let mut producer = producer_in_transaction(&broker, Version::V2).await;
     write(&mut producer).await.0.expect("it is written");
     assert_eq!(producer.end(true, soon()).await, Ok(()));
-    producer.begin(soon()).await.expect("it goes on");
+    producer.begin(soon()).await.expect("the next transaction begins");
     write(&mut producer).await.0.expect("it is written");
     read_to_end(&fixture.run, &payments, Isolation::ReadUncommitted, soon()).await;
     read_to_end(&fixture.run, &payments, Isolation::ReadCommitted, Instant::now()).await;
-    let (verdict, complaints) = fixture.check();
-    assert_eq!(complaints, [""; 0]);
+    let (verdict, reported) = fixture.check();
+    assert_eq!(reported, [""; 0]);
     assert_eq!(verdict.violations.count(Kind::HeldUp), 1);
 }
 
 /// A producer that has begun a transaction.
-async fn begun(broker: &Broker, version: Version) -> TransactionalProducer {
+async fn producer_in_transaction(broker: &Broker, version: Version) -> TransactionalProducer {
     let cluster = Cluster::new("me", &broker.address);
     let mut producer = TransactionalProducer::new(cluster, "billing", version);
     producer.begin(soon()).await.expect("it can begin");
@@ -218,61 +218,62 @@ fn soon() -> Instant {
 
 /// Writes a record to the first partition.
 async fn write(producer: &mut TransactionalProducer) -> (Result<(), Trouble>, Outcome<Option<Offset>>) {
-    let (name, id) = (TOPICS[0].0.to_owned(), TopicId::new(TOPICS[0].1));
+    let name = TOPICS[0].0.to_owned();
+    let id = TopicId::new(TOPICS[0].1);
     let topic = Topic { name, id, partitions: vec![PartitionRef::new(0)] };
     let records = vec![Contents { key: None, value: Some(b"x".to_vec()) }];
-    let mut told = Outcome::Unknown("nothing was told".to_owned());
-    let parts = vec![Part { topic, index: 0, records }];
-    let written = producer.write(parts, soon(), |_, outcome| told = outcome).await;
-    (written, told)
+    let mut recorded = Outcome::Unknown("no outcome".to_owned());
+    let parts = vec![PartitionRecords { topic, index: 0, records }];
+    let written = producer.write(parts, soon(), |_, outcome| recorded = outcome).await;
+    (written, recorded)
 }
 
 #[tokio::test]
-async fn what_may_pass_is_tried_again_and_done_once() {
+async fn retriable_errors_are_retried_without_duplicates() {
     for version in [Version::V1, Version::V2] {
         let broker = Broker::start().await;
-        let mut producer = begun(&broker, version).await;
-        let lost = [Fault::LoseAnswer, Fault::LoseRequest, Fault::Refuse(ErrorCode::NotLeaderOrFollower)];
+        let mut producer = producer_in_transaction(&broker, version).await;
+        let lost = [Fault::LoseResponse, Fault::LoseRequest, Fault::Refuse(ErrorCode::NotLeaderOrFollower)];
         lost.into_iter().for_each(|fault| broker.fail(ApiKey::Produce, fault));
         assert_eq!(write(&mut producer).await, (Ok(()), Outcome::Ok(Some(Offset::ZERO))), "{version:?}");
         assert_eq!(write(&mut producer).await.1, Outcome::Ok(Some(Offset::new(1))));
-        broker.fail(ApiKey::EndTxn, Fault::LoseAnswer);
+        broker.fail(ApiKey::EndTxn, Fault::LoseResponse);
         broker.fail(ApiKey::EndTxn, Fault::Refuse(ErrorCode::ConcurrentTransactions));
         assert_eq!(producer.end(true, soon()).await, Ok(()));
-        producer.begin(soon()).await.expect("it goes on");
-        // Behind two records and a marker.
+        producer.begin(soon()).await.expect("the next transaction begins");
+        // After two records and a marker.
         assert_eq!(write(&mut producer).await.1, Outcome::Ok(Some(Offset::new(3))));
         assert_eq!((producer.end(true, soon()).await, broker.faults_left()), (Ok(()), 0));
-        let calls = broker.calls.lock().expect("nobody has panicked").clone();
-        let adds = calls.iter().any(|(key, _)| *key == ApiKey::AddPartitionsToTxn.number());
-        assert_eq!(adds, version == Version::V1);
+        let calls = broker.calls.lock().expect("the lock is not poisoned").clone();
+        let adds_partition = calls.iter().any(|(key, _)| *key == ApiKey::AddPartitionsToTxn.number());
+        assert_eq!(adds_partition, version == Version::V1);
     }
 }
 
 #[tokio::test]
-async fn what_can_not_pass_is_aborted_and_the_next_transaction_works() {
+async fn a_fatal_error_aborts_and_the_next_transaction_works() {
     for version in [Version::V1, Version::V2] {
         let broker = Broker::start().await;
-        let mut producer = begun(&broker, version).await;
+        let mut producer = producer_in_transaction(&broker, version).await;
         write(&mut producer).await.0.expect("it is written");
         broker.fail(ApiKey::Produce, Fault::Refuse(ErrorCode::InvalidTxnState));
-        let (written, told) = write(&mut producer).await;
+        let (written, recorded) = write(&mut producer).await;
         assert_eq!(written, Err(Trouble::Refused(ErrorCode::InvalidTxnState)));
-        assert!(matches!(told, Outcome::Failed(_)), "{told:?}");
+        assert!(matches!(recorded, Outcome::Failed(_)), "{recorded:?}");
         assert_eq!((producer.end(false, soon()).await, producer.is_fenced()), (Ok(()), false));
-        producer.begin(soon()).await.expect("it goes on");
+        producer.begin(soon()).await.expect("the next transaction begins");
         assert_eq!(write(&mut producer).await.1, Outcome::Ok(Some(Offset::new(2))), "{version:?}");
         assert_eq!(producer.end(true, soon()).await, Ok(()));
     }
 }
 
 #[tokio::test]
-async fn a_producer_that_was_replaced_gives_up() {
+async fn a_fenced_producer_gives_up() {
     for version in [Version::V1, Version::V2] {
         let broker = Broker::start().await;
-        let mut old = begun(&broker, version).await;
+        let mut old = producer_in_transaction(&broker, version).await;
         write(&mut old).await.0.expect("it is written");
-        let mut new = begun(&broker, version).await;
+        let mut new = producer_in_transaction(&broker, version).await;
         assert!(matches!(old.end(true, soon()).await, Err((Trouble::Refused(_), false))));
         assert!(old.is_fenced());
         write(&mut new).await.0.expect("it is written");

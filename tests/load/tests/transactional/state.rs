@@ -1,9 +1,10 @@
-//! What the broker has: a log for each partition, transactional ids, and the offsets of groups.
+//! The mock broker's state: a log for each partition, transactional ids, and committed offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use vltava_kafka::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
+use vltava_kafka::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use vltava_kafka::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse, AddPartitionsToTxnTopicResult,
 };
@@ -11,19 +12,21 @@ use vltava_kafka::messages::consumer_group_heartbeat_response::{
     Assignment, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
 use vltava_kafka::messages::end_txn_response::EndTxnResponse;
-use vltava_kafka::messages::fetch_request::FetchRequest;
+use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest};
 use vltava_kafka::messages::fetch_response::{
     AbortedTransaction, FetchResponse, FetchableTopicResponse, PartitionData,
 };
 use vltava_kafka::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 use vltava_kafka::messages::init_producer_id_request::InitProducerIdRequest;
 use vltava_kafka::messages::init_producer_id_response::InitProducerIdResponse;
+use vltava_kafka::messages::list_offsets_request::ListOffsetsPartition;
 use vltava_kafka::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 use vltava_kafka::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
+use vltava_kafka::messages::offset_fetch_request::OffsetFetchRequestTopics;
 use vltava_kafka::messages::offset_fetch_response::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
@@ -38,7 +41,7 @@ use vltava_kafka::{Encode, Request};
 use vltava_model::batch::{Author, Batch, EndMarker, ProducerStamp, TransactionResult};
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
 
-/// The topics by name and id: the one that is written first, and the one for results. Each has so many partitions.
+/// Name and id of the input topic and of the output topic.
 pub const TOPICS: [(&str, u128); 2] = [("payments", 1), ("receipts", 2)];
 pub const PARTITIONS: i32 = 3;
 
@@ -48,15 +51,15 @@ const EPOCH: LeaderEpoch = LeaderEpoch::new(0);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Bug {
     /// Commits reach the first partition only; the others are aborted.
-    Tears,
+    TearsCommits,
     /// Offsets of transactions are forgotten.
     ForgetsOffsets,
     /// Aborted transactions are not reported with a fetch.
     HidesAborts,
 }
 
-/// A partition: its topic's id and its number.
-type Key = (u128, i32);
+/// A topic id and a partition index.
+type PartitionKey = (u128, i32);
 
 #[derive(Default)]
 struct Log {
@@ -66,31 +69,30 @@ struct Log {
     open: BTreeMap<ProducerId, u64>,
     /// With the offset of its marker.
     aborted: Vec<(AbortedTransaction, u64)>,
-    /// Of each producer the epoch, the next sequence number, and the last batch's first one and offset.
+    /// For each producer: the epoch, the next sequence number, and the last batch's base sequence and offset.
     producers: BTreeMap<ProducerId, (ProducerEpoch, u32, u32, u64)>,
 }
 
 #[derive(Default)]
-struct Transactional {
+struct TransactionState {
     id: i64,
     epoch: i16,
-    partitions: BTreeSet<Key>,
+    partitions: BTreeSet<PartitionKey>,
     has_group: bool,
-    offsets: BTreeMap<Key, i64>,
-    /// How the last transaction ended.
+    offsets: BTreeMap<PartitionKey, i64>,
+    /// Whether the last transaction was committed.
     last: Option<bool>,
 }
 
-/// See the module.
-pub struct State {
+pub struct BrokerState {
     port: u16,
-    logs: BTreeMap<Key, Log>,
-    ids: BTreeMap<String, Transactional>,
-    offsets: BTreeMap<Key, i64>,
+    logs: BTreeMap<PartitionKey, Log>,
+    ids: BTreeMap<String, TransactionState>,
+    offsets: BTreeMap<PartitionKey, i64>,
     pub bug: Option<Bug>,
 }
 
-type Answer = Box<dyn Encode + Send>;
+type Response = Box<dyn Encode + Send>;
 
 fn code(result: Result<(), ErrorCode>) -> i16 {
     result.map_or_else(ErrorCode::number, |()| 0)
@@ -104,7 +106,7 @@ fn id_from(bytes: &[u8]) -> u128 {
     TOPICS.iter().find(|(_, id)| TopicId::new(*id).to_bytes() == *bytes).map_or(0, |(_, id)| *id)
 }
 
-impl State {
+impl BrokerState {
     pub fn new(port: u16) -> Self {
         let keys = TOPICS.iter().flat_map(|(_, id)| (0..PARTITIONS).map(|index| (*id, index)));
         let logs = keys.map(|key| (key, Log::default())).collect();
@@ -112,8 +114,8 @@ impl State {
     }
 
     /// Executes a request, unless it is to be refused.
-    pub fn answer(&mut self, request: Request, version: i16, refusal: Option<ErrorCode>) -> Answer {
-        let may = || refusal.map_or(Ok(()), Err);
+    pub fn handle(&mut self, request: Request, version: i16, refusal: Option<ErrorCode>) -> Response {
+        let check_refusal = || refusal.map_or(Ok(()), Err);
         match request {
             Request::Metadata(request) => {
                 let names = request.topics.into_iter().flatten().filter_map(|topic| topic.name);
@@ -124,14 +126,14 @@ impl State {
                     key,
                     host: "127.0.0.1".to_owned(),
                     port: i32::from(self.port),
-                    error_code: code(may()),
+                    error_code: code(check_refusal()),
                     ..Coordinator::default()
                 };
                 let coordinators = request.coordinator_keys.into_iter().map(coordinator).collect();
                 Box::new(FindCoordinatorResponse { coordinators, ..Default::default() })
             }
             Request::InitProducerId(request) => {
-                let begun = may().and_then(|()| self.begin(&request));
+                let begun = check_refusal().and_then(|()| self.begin(&request));
                 let (producer_id, producer_epoch) = begun.unwrap_or((-1, -1));
                 let error_code = code(begun.map(drop));
                 Box::new(InitProducerIdResponse {
@@ -144,11 +146,11 @@ impl State {
             Request::AddPartitionsToTxn(request) => {
                 let id = &request.v3_and_below_transactional_id;
                 let producer = (request.v3_and_below_producer_id, request.v3_and_below_producer_epoch);
-                let known = may().and_then(|()| self.check(id, producer).map(|_| ()));
-                let topic = |topic: vltava_kafka::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic| {
+                let known = check_refusal().and_then(|()| self.check(id, producer).map(|_| ()));
+                let topic = |topic: AddPartitionsToTxnTopic| {
                     for index in topic.partitions.iter().filter(|_| known.is_ok()) {
-                        let of = self.ids.get_mut(id).expect("it was found");
-                        of.partitions.insert((id_of(&topic.name), *index));
+                        let entry = self.ids.get_mut(id).expect("it was found");
+                        entry.partitions.insert((id_of(&topic.name), *index));
                     }
                     let result = |index| AddPartitionsToTxnPartitionResult {
                         partition_index: index,
@@ -163,7 +165,7 @@ impl State {
             }
             Request::AddOffsetsToTxn(request) => {
                 let producer = (request.producer_id, request.producer_epoch);
-                let added = may().and_then(|()| {
+                let added = check_refusal().and_then(|()| {
                     self.check(&request.transactional_id, producer)?.has_group = true;
                     Ok(())
                 });
@@ -171,25 +173,27 @@ impl State {
             }
             Request::TxnOffsetCommit(request) => {
                 let producer = (request.producer_id, request.producer_epoch);
-                let checked = may().and_then(|()| {
-                    let of = self.check(&request.transactional_id, producer)?;
-                    of.has_group |= version >= 5;
-                    if of.has_group { Ok(of) } else { Err(ErrorCode::InvalidTxnState) }
+                let checked = check_refusal().and_then(|()| {
+                    let entry = self.check(&request.transactional_id, producer)?;
+                    entry.has_group |= version >= 5;
+                    if entry.has_group { Ok(entry) } else { Err(ErrorCode::InvalidTxnState) }
                 });
                 let outcome = checked.as_ref().map(|_| ()).map_err(|code| *code);
-                if let Ok(of) = checked {
+                if let Ok(entry) = checked {
                     for topic in &request.topics {
                         let keys = topic.partitions.iter();
                         let key = |index| (id_of(&topic.name), index);
-                        of.offsets.extend(keys.map(|it| (key(it.partition_index), it.committed_offset)));
+                        entry
+                            .offsets
+                            .extend(keys.map(|item| (key(item.partition_index), item.committed_offset)));
                     }
                 }
                 let topics = request.topics.into_iter().map(|topic| TxnOffsetCommitResponseTopic {
                     partitions: topic
                         .partitions
                         .iter()
-                        .map(|it| TxnOffsetCommitResponsePartition {
-                            partition_index: it.partition_index,
+                        .map(|item| TxnOffsetCommitResponsePartition {
+                            partition_index: item.partition_index,
                             error_code: code(outcome),
                         })
                         .collect(),
@@ -200,7 +204,7 @@ impl State {
             }
             Request::EndTxn(request) => {
                 let producer = (request.producer_id, request.producer_epoch);
-                let ended = may().and_then(|()| {
+                let ended = check_refusal().and_then(|()| {
                     self.end(&request.transactional_id, producer, request.committed, version >= 5)
                 });
                 // Old clients don't know of fenced producers.
@@ -217,17 +221,16 @@ impl State {
             Request::ListOffsets(request) => {
                 let is_committed = request.isolation_level == 1;
                 let topics = request.topics.into_iter().map(|topic| {
-                    let partition =
-                        |it: vltava_kafka::messages::list_offsets_request::ListOffsetsPartition| {
-                            let log = &self.logs[&(id_of(&topic.name), it.partition_index)];
-                            let end = if is_committed { log.stable_end() } else { log.end };
-                            let offset = if it.timestamp == -2 { 0 } else { end as i64 };
-                            ListOffsetsPartitionResponse {
-                                partition_index: it.partition_index,
-                                offset,
-                                ..Default::default()
-                            }
-                        };
+                    let partition = |item: ListOffsetsPartition| {
+                        let log = &self.logs[&(id_of(&topic.name), item.partition_index)];
+                        let end = if is_committed { log.stable_end() } else { log.end };
+                        let offset = if item.timestamp == -2 { 0 } else { end as i64 };
+                        ListOffsetsPartitionResponse {
+                            partition_index: item.partition_index,
+                            offset,
+                            ..Default::default()
+                        }
+                    };
                     let partitions = topic.partitions.into_iter().map(partition).collect();
                     ListOffsetsTopicResponse { name: topic.name.clone(), partitions }
                 });
@@ -245,23 +248,22 @@ impl State {
             }
             Request::OffsetFetch(request) => {
                 let groups = request.groups.into_iter().map(|group| {
-                    let topic =
-                        |topic: vltava_kafka::messages::offset_fetch_request::OffsetFetchRequestTopics| {
-                            let partition = |index: i32| OffsetFetchResponsePartitions {
-                                partition_index: index,
-                                committed_offset: *self
-                                    .offsets
-                                    .get(&(id_from(&topic.topic_id), index))
-                                    .unwrap_or(&-1),
-                                ..Default::default()
-                            };
-                            let partitions = topic.partition_indexes.iter().copied().map(partition).collect();
-                            OffsetFetchResponseTopics {
-                                topic_id: topic.topic_id,
-                                partitions,
-                                ..Default::default()
-                            }
+                    let topic = |topic: OffsetFetchRequestTopics| {
+                        let partition = |index: i32| OffsetFetchResponsePartitions {
+                            partition_index: index,
+                            committed_offset: *self
+                                .offsets
+                                .get(&(id_from(&topic.topic_id), index))
+                                .unwrap_or(&-1),
+                            ..Default::default()
                         };
+                        let partitions = topic.partition_indexes.iter().copied().map(partition).collect();
+                        OffsetFetchResponseTopics {
+                            topic_id: topic.topic_id,
+                            partitions,
+                            ..Default::default()
+                        }
+                    };
                     let topics = group.topics.unwrap_or_default().into_iter().map(topic).collect();
                     OffsetFetchResponseGroup { group_id: group.group_id, topics, ..Default::default() }
                 });
@@ -278,8 +280,8 @@ impl State {
             ..Default::default()
         };
         let partition = |partition_index| MetadataResponsePartition { partition_index, ..Default::default() };
-        let asked = TOPICS.iter().filter(|(name, _)| names.iter().any(|asked| asked == name));
-        let topics = asked.map(|(name, id)| MetadataResponseTopic {
+        let requested = TOPICS.iter().filter(|(name, _)| names.iter().any(|requested| requested == name));
+        let topics = requested.map(|(name, id)| MetadataResponseTopic {
             name: Some((*name).to_owned()),
             topic_id: TopicId::new(*id).to_bytes(),
             partitions: (0..PARTITIONS).map(partition).collect(),
@@ -288,89 +290,91 @@ impl State {
         MetadataResponse { brokers: vec![broker], topics: topics.collect(), ..Default::default() }
     }
 
-    /// Ends what clients have left open, as if its time were over.
+    /// Aborts what clients have left open, as if it had timed out.
     pub fn abort_all(&mut self) {
         let ids: Vec<String> = self.ids.keys().cloned().collect();
         for id in ids {
             self.complete(&id, false);
-            self.ids.get_mut(&id).expect("it is there").epoch += 1;
+            self.ids.get_mut(&id).expect("it exists").epoch += 1;
         }
     }
 
-    fn check(&mut self, id: &str, (producer, epoch): (i64, i16)) -> Result<&mut Transactional, ErrorCode> {
-        let of = self.ids.get_mut(id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
-        if (of.id, of.epoch) == (producer, epoch) { Ok(of) } else { Err(ErrorCode::ProducerFenced) }
+    fn check(&mut self, id: &str, (producer, epoch): (i64, i16)) -> Result<&mut TransactionState, ErrorCode> {
+        let entry = self.ids.get_mut(id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
+        if (entry.id, entry.epoch) == (producer, epoch) { Ok(entry) } else { Err(ErrorCode::ProducerFenced) }
     }
 
     fn begin(&mut self, request: &InitProducerIdRequest) -> Result<(i64, i16), ErrorCode> {
         let id = request.transactional_id.clone().expect("all are transactional");
         let fresh = 100 + self.ids.len() as i64;
-        let of = self.ids.entry(id.clone()).or_insert(Transactional {
+        let entry = self.ids.entry(id.clone()).or_insert(TransactionState {
             id: fresh,
             epoch: -1,
             ..Default::default()
         });
         let current = (request.producer_id, request.producer_epoch);
-        // One epoch behind is a producer whose transaction was ended for it.
-        let is_present = current.0 == of.id && [of.epoch, of.epoch - 1].contains(&current.1);
-        if current.0 >= 0 && !is_present {
+        // A producer whose transaction was aborted for it is one epoch behind.
+        let is_current = current.0 == entry.id && [entry.epoch, entry.epoch - 1].contains(&current.1);
+        if current.0 >= 0 && !is_current {
             return Err(ErrorCode::ProducerFenced);
         }
         self.complete(&id, false);
-        let of = self.ids.get_mut(&id).expect("it is there");
-        (of.epoch, of.last) = (of.epoch + 1, None);
-        Ok((of.id, of.epoch))
+        let entry = self.ids.get_mut(&id).expect("it exists");
+        (entry.epoch, entry.last) = (entry.epoch + 1, None);
+        Ok((entry.id, entry.epoch))
     }
 
     fn end(
         &mut self,
         id: &str,
         producer: (i64, i16),
-        commits: bool,
-        raises: bool,
+        is_commit: bool,
+        bumps_epoch: bool,
     ) -> Result<(i64, i16), ErrorCode> {
-        let of = self.ids.get(id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
-        let is_open = !of.partitions.is_empty() || of.has_group;
-        let is_repeated = of.last.is_some() && !is_open;
-        let before = if raises { of.epoch - 1 } else { of.epoch };
-        if is_repeated && producer == (of.id, before) {
-            return if of.last == Some(commits) {
-                Ok((of.id, of.epoch))
+        let entry = self.ids.get(id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
+        let is_open = !entry.partitions.is_empty() || entry.has_group;
+        let is_repeated = entry.last.is_some() && !is_open;
+        let before = if bumps_epoch { entry.epoch - 1 } else { entry.epoch };
+        if is_repeated && producer == (entry.id, before) {
+            return if entry.last == Some(is_commit) {
+                Ok((entry.id, entry.epoch))
             } else {
                 Err(ErrorCode::InvalidTxnState)
             };
         }
         self.check(id, producer)?;
-        if !is_open && (commits || !raises) {
+        if !is_open && (is_commit || !bumps_epoch) {
             return Err(ErrorCode::InvalidTxnState);
         }
-        self.complete(id, commits);
-        let of = self.ids.get_mut(id).expect("it is there");
-        of.epoch += i16::from(raises);
-        Ok((of.id, of.epoch))
+        self.complete(id, is_commit);
+        let entry = self.ids.get_mut(id).expect("it exists");
+        entry.epoch += i16::from(bumps_epoch);
+        Ok((entry.id, entry.epoch))
     }
 
-    /// Writes the markers, and takes the offsets over.
-    fn complete(&mut self, id: &str, commits: bool) {
-        let of = self.ids.get_mut(id).expect("it is there");
-        let partitions = std::mem::take(&mut of.partitions);
-        let offsets = std::mem::take(&mut of.offsets);
-        (of.has_group, of.last) = (false, Some(commits));
-        let (producer, epoch) = (ProducerId::new(of.id as u64), ProducerEpoch::new(of.epoch.max(0) as u16));
+    /// Writes the markers, and commits the offsets.
+    fn complete(&mut self, id: &str, is_commit: bool) {
+        let entry = self.ids.get_mut(id).expect("it exists");
+        let partitions = std::mem::take(&mut entry.partitions);
+        let offsets = std::mem::take(&mut entry.offsets);
+        (entry.has_group, entry.last) = (false, Some(is_commit));
+        let producer = ProducerId::new(entry.id as u64);
+        let epoch = ProducerEpoch::new(entry.epoch.max(0) as u16);
         for (at, key) in partitions.into_iter().enumerate() {
-            let is_torn = self.bug == Some(Bug::Tears) && at > 0;
+            let is_torn = self.bug == Some(Bug::TearsCommits) && at > 0;
             let result =
-                if commits && !is_torn { TransactionResult::Commit } else { TransactionResult::Abort };
-            let log = self.logs.get_mut(&key).expect("it is there");
+                if is_commit && !is_torn { TransactionResult::Commit } else { TransactionResult::Abort };
+            let log = self.logs.get_mut(&key).expect("it exists");
             let marker = EndMarker { producer, epoch, result, coordinator_epoch: EPOCH };
             let first = log.open.remove(&producer);
             if let Some(first) = first.filter(|_| result == TransactionResult::Abort) {
-                let (producer_id, first_offset) = (producer.get() as i64, first as i64);
+                let producer_id = producer.get() as i64;
+                let first_offset = first as i64;
                 log.aborted.push((AbortedTransaction { producer_id, first_offset }, log.end));
             }
             log.append(marker.to_batch(0));
         }
-        if commits && self.bug != Some(Bug::ForgetsOffsets) {
+        if is_commit && self.bug != Some(Bug::ForgetsOffsets) {
             self.offsets.extend(offsets);
         }
     }
@@ -385,10 +389,10 @@ impl State {
         let mut responses = Vec::new();
         for topic in request.topic_data {
             let mut partition_responses = Vec::new();
-            let of = if version >= 13 { id_from(&topic.topic_id) } else { id_of(&topic.name) };
+            let entry = if version >= 13 { id_from(&topic.topic_id) } else { id_of(&topic.name) };
             for data in topic.partition_data {
                 let written = refusal.map_or(Ok(()), Err).and_then(|()| {
-                    self.write(&id, (of, data.index), data.records.unwrap_or_default(), version >= 12)
+                    self.write(&id, (entry, data.index), data.records.unwrap_or_default(), version >= 12)
                 });
                 partition_responses.push(PartitionProduceResponse {
                     index: data.index,
@@ -397,13 +401,20 @@ impl State {
                     ..Default::default()
                 });
             }
-            let (name, topic_id) = (topic.name, topic.topic_id);
+            let name = topic.name;
+            let topic_id = topic.topic_id;
             responses.push(TopicProduceResponse { name, topic_id, partition_responses });
         }
         ProduceResponse { responses, ..Default::default() }
     }
 
-    fn write(&mut self, id: &str, key: Key, records: Bytes, adds: bool) -> Result<u64, ErrorCode> {
+    fn write(
+        &mut self,
+        id: &str,
+        key: PartitionKey,
+        records: Bytes,
+        adds_partition: bool,
+    ) -> Result<u64, ErrorCode> {
         let batch = Batch::parse(records).map_err(|_| ErrorCode::CorruptMessage)?;
         let Author::Producer(stamp) = batch.header().author else { return Err(ErrorCode::InvalidRecord) };
         let ProducerStamp { id: producer, epoch, base_sequence } = stamp;
@@ -413,17 +424,17 @@ impl State {
         if base_sequence.get() == last {
             return Ok(offset);
         }
-        let of = self.check(id, (producer.get() as i64, epoch.get() as i16))?;
-        if adds {
-            of.partitions.insert(key);
+        let entry = self.check(id, (producer.get() as i64, epoch.get() as i16))?;
+        if adds_partition {
+            entry.partitions.insert(key);
         }
-        if !of.partitions.contains(&key) {
+        if !entry.partitions.contains(&key) {
             return Err(ErrorCode::InvalidTxnState);
         }
         if base_sequence.get() != next {
             return Err(ErrorCode::OutOfOrderSequenceNumber);
         }
-        let log = self.logs.get_mut(&key).expect("it is there");
+        let log = self.logs.get_mut(&key).expect("it exists");
         let offset = log.end;
         log.open.entry(producer).or_insert(offset);
         let after = next + batch.header().record_count;
@@ -436,26 +447,27 @@ impl State {
         let is_committed = request.isolation_level == 1;
         let mut responses = Vec::new();
         for topic in &request.topics {
-            let partition = |asked: &vltava_kafka::messages::fetch_request::FetchPartition| {
-                let log = &self.logs[&(id_from(&topic.topic_id), asked.partition)];
+            let partition = |requested: &FetchPartition| {
+                let log = &self.logs[&(id_from(&topic.topic_id), requested.partition)];
                 let end = if is_committed { log.stable_end() } else { log.end };
-                let from = asked.fetch_offset as u64;
+                let from = requested.fetch_offset as u64;
                 let range = |batch: &&Batch| {
                     let end_offset = batch.header().end_offset().get();
                     end_offset > from && end_offset <= end
                 };
-                // A few at a time, so that transactions are cut.
+                // A few at a time, so that responses end within transactions.
                 let batches: Vec<&Batch> = log.batches.iter().filter(range).take(5).collect();
                 let last = batches.last().map_or(from, |batch| batch.header().end_offset().get());
-                // Only those that the records touch: a client does not see the markers of others.
-                let touches =
-                    |(it, end): &&(AbortedTransaction, u64)| (it.first_offset as u64) < last && *end >= from;
-                let aborted = log.aborted.iter().filter(touches).map(|(it, _)| it);
+                // Only those that overlap the records: a client does not see the markers of others.
+                let touches = |(item, end): &&(AbortedTransaction, u64)| {
+                    (item.first_offset as u64) < last && *end >= from
+                };
+                let aborted = log.aborted.iter().filter(touches).map(|(item, _)| item);
                 let is_hidden = self.bug == Some(Bug::HidesAborts);
                 let aborted: Vec<_> = aborted.filter(|_| !is_hidden).cloned().collect();
                 let bytes: Vec<u8> = batches.iter().flat_map(|batch| batch.bytes().to_vec()).collect();
                 PartitionData {
-                    partition_index: asked.partition,
+                    partition_index: requested.partition,
                     high_watermark: log.end as i64,
                     last_stable_offset: log.stable_end() as i64,
                     log_start_offset: 0,

@@ -1,21 +1,20 @@
-//! A wall clock jumps, and stays so.
+//! A wall clock jumps, and keeps its new offset.
 
 use rand::RngExt;
 
-use super::{Fault, Field, Struck};
+use super::{Fault, FaultContext, Injection};
 
-/// See the module.
-pub struct Step;
+pub struct ClockStep;
 
 const DAY_MS: i64 = 86_400_000;
 
-impl Fault for Step {
-    fn strike(&mut self, field: &mut Field<'_>) -> Option<Struck> {
-        let host = field.anybody()?;
-        let offset = field.random.random_range(-3650 * DAY_MS..3650 * DAY_MS);
-        field.world.machine(host).set_wall_offset(offset);
-        Some(Struck::one(host, format!("{} days", offset / DAY_MS)))
+impl Fault for ClockStep {
+    fn inject(&mut self, context: &mut FaultContext<'_>) -> Option<Injection> {
+        let host = context.any_node()?;
+        let offset = context.random.random_range(-3650 * DAY_MS..3650 * DAY_MS);
+        context.world.machine(host).set_wall_offset(offset);
+        Some(Injection::one(host, format!("{} days", offset / DAY_MS)))
     }
 
-    fn heal(&mut self, _: &mut Field<'_>) {}
+    fn heal(&mut self, _: &mut FaultContext<'_>) {}
 }

@@ -1,43 +1,44 @@
-//! Single connections that break or are stuck, while others between the same machines go on.
+//! Single connections that are reset or stuck, while others between the same machines work.
 
 use rand::RngExt;
 
-use super::{Fault, Field, Struck};
+use super::{Fault, FaultContext, Injection};
 use crate::net;
 
-/// Some connections of a machine break.
+/// Resets some connections of a machine.
 pub struct Reset;
 
 impl Fault for Reset {
-    fn strike(&mut self, field: &mut Field<'_>) -> Option<Struck> {
-        let host = field.anybody()?;
-        let permille = field.random.random_range(100..=1000);
-        for other in field.others(host) {
+    fn inject(&mut self, context: &mut FaultContext<'_>) -> Option<Injection> {
+        let host = context.any_node()?;
+        let permille = context.random.random_range(100..=1000);
+        for other in context.others(host) {
             net::reset_connections(host, other, permille);
         }
-        Some(Struck::one(host, format!("{permille} of 1000")))
+        Some(Injection::one(host, format!("{permille} of 1000")))
     }
 
-    fn heal(&mut self, _: &mut Field<'_>) {}
+    fn heal(&mut self, _: &mut FaultContext<'_>) {}
 }
 
-/// What is sent on some connections of a machine is held, and in the end delivered, or lost with its connection.
+/// Holds back the traffic of some connections of a machine. In the end it is delivered, or lost with its
+/// connection.
 #[derive(Default)]
-pub struct Stick {
+pub struct StuckConnections {
     conns: Vec<u64>,
 }
 
-impl Fault for Stick {
-    fn strike(&mut self, field: &mut Field<'_>) -> Option<Struck> {
-        let host = field.anybody()?;
-        let permille = field.random.random_range(100..=1000);
-        for other in field.others(host) {
+impl Fault for StuckConnections {
+    fn inject(&mut self, context: &mut FaultContext<'_>) -> Option<Injection> {
+        let host = context.any_node()?;
+        let permille = context.random.random_range(100..=1000);
+        for other in context.others(host) {
             self.conns.extend(net::stick_connections(host, other, permille));
         }
-        (!self.conns.is_empty()).then(|| Struck::one(host, format!("{} connections", self.conns.len())))
+        (!self.conns.is_empty()).then(|| Injection::one(host, format!("{} connections", self.conns.len())))
     }
 
-    fn heal(&mut self, field: &mut Field<'_>) {
-        net::unstick_connections(&self.conns, field.random.random_bool(0.5));
+    fn heal(&mut self, context: &mut FaultContext<'_>) {
+        net::unstick_connections(&self.conns, context.random.random_bool(0.5));
     }
 }

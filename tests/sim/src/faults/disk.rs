@@ -1,171 +1,176 @@
-//! Disks that are slow, refuse, can not be read or are full, while processes run on them.
+//! Disks that are slow, fail, can't be read or are full, while processes run on them.
 
 use std::io::ErrorKind;
 
 use rand::RngExt;
-use vltava_storage::{Fault as Refusal, FaultPoint};
+use vltava_storage::{Fault as StorageFault, FaultPoint};
 
-use super::wounds::{Harm, Side};
-use super::{Fault, Field, Struck};
+use super::damage::{DamageKind, Tier};
+use super::{Fault, FaultContext, Injection};
 use crate::clock::Millis;
-use crate::disk::{Ailments, Hangs, Pace};
+use crate::disk::{DiskFaults, HangingCalls, SyncLatency};
 use crate::host::HostId;
-use crate::machine::{End, Excuse, Machine};
+use crate::machine::{ExitCause, Machine, Termination};
 
-/// A slow disk that takes longer than this for a sync is one that hangs.
+/// A drawn sync latency above this makes the disk hang instead.
 const SLOW_MAX: Millis = 2_000;
 
-/// Syncs take long; or they do not return at all until the fault is over, and perhaps writes neither.
+/// Syncs are slow; or they, and perhaps writes too, hang until the fault is healed.
 #[derive(Default)]
 pub struct Slow {
     host: Option<HostId>,
 }
 
 impl Fault for Slow {
-    fn strike(&mut self, field: &mut Field<'_>) -> Option<Struck> {
-        let host = field.anybody()?;
-        let slow_max = field.random.random_range(20..3000);
-        let machine = field.world.machine(host);
+    fn inject(&mut self, context: &mut FaultContext<'_>) -> Option<Injection> {
+        let host = context.any_node()?;
+        let slow_max = context.random.random_range(20..3000);
+        let machine = context.world.machine(host);
         self.host = Some(host);
         if slow_max <= SLOW_MAX {
-            machine.disk.set_pace(Pace { slow_permille: 900, slow_max });
-            return Some(Struck::one(host, format!("up to {slow_max} ms")));
+            machine.disk.set_sync_latency(SyncLatency { slow_permille: 900, slow_max });
+            return Some(Injection::one(host, format!("up to {slow_max} ms")));
         }
-        let hangs = if slow_max % 2 == 0 { Hangs::Syncs } else { Hangs::Changes };
-        machine.excuse(Excuse::DiskHangs);
-        machine.disk.set_hangs(hangs);
-        Some(Struck::one(host, format!("{hangs:?} hang")))
+        let hanging = if slow_max % 2 == 0 { HangingCalls::Syncs } else { HangingCalls::Changes };
+        machine.allow_exit(ExitCause::DiskHangs);
+        machine.disk.set_hanging(hanging);
+        Some(Injection::one(host, format!("{hanging:?} hang")))
     }
 
-    fn heal(&mut self, field: &mut Field<'_>) {
+    fn heal(&mut self, context: &mut FaultContext<'_>) {
         if let Some(host) = self.host {
-            let pace = field.world.pace;
-            let machine = field.world.machine(host);
-            machine.excuse_no_more(Excuse::DiskHangs);
-            machine.disk.set_pace(pace);
-            machine.disk.set_hangs(Hangs::Nothing);
+            let sync_latency = context.world.sync_latency;
+            let machine = context.world.machine(host);
+            machine.disallow_exit(ExitCause::DiskHangs);
+            machine.disk.set_sync_latency(sync_latency);
+            machine.disk.set_hanging(HangingCalls::Nothing);
         }
     }
 }
 
-/// Nothing ails its disk so far.
-fn is_well(machine: &Machine) -> bool {
-    let excuses = machine.excuses();
-    let sick = [Excuse::DiskErrors, Excuse::CachedErrors, Excuse::DiskFull];
-    !machine.disk.ails() && !excuses.iter().any(|excuse| sick.contains(excuse))
+fn has_healthy_disk(machine: &Machine) -> bool {
+    let causes = machine.allowed_exits();
+    let disk_faults = [ExitCause::DiskErrors, ExitCause::CachedErrors, ExitCause::DiskFull];
+    !machine.disk.has_faults() && !causes.iter().any(|cause| disk_faults.contains(cause))
 }
 
-/// Writes, syncs or changes of names fail, once, some times or always. Then either the machine is started anew, and what
-/// could not be synced is gone; or only the process is, as a service manager does, on a page cache that still shows it: until
-/// some other fault cuts the power. Syncs of directories fail in the first case only: a file system that can't write
-/// its own journal takes no more writes before it is mounted again.
+/// Writes, syncs or renames fail: once, a few times or always. Then either the machine is rebooted and loses
+/// unsynced data; or only the process is restarted, as by a service manager, on a page cache that still has
+/// that data until another fault cuts the power. Directory syncs fail only in the first case: a file system
+/// that can't write its journal accepts no writes until it is remounted.
 #[derive(Default)]
 pub struct Errors {
-    struck: Option<(HostId, Excuse)>,
+    injection: Option<(HostId, ExitCause)>,
 }
 
 impl Fault for Errors {
-    fn strike(&mut self, field: &mut Field<'_>) -> Option<Struck> {
-        let host = field.victim(is_well)?;
-        let points: &[FaultPoint] = match field.random.random_range(0..4) {
+    fn inject(&mut self, context: &mut FaultContext<'_>) -> Option<Injection> {
+        let host = context.pick_node(has_healthy_disk)?;
+        let points: &[FaultPoint] = match context.random.random_range(0..4) {
             0 => &[FaultPoint::SyncData],
             1 => &[FaultPoint::Write],
             2 => &[FaultPoint::SyncDir, FaultPoint::Name],
             _ => &[FaultPoint::SyncData, FaultPoint::SyncDir, FaultPoint::Write, FaultPoint::Name],
         };
-        let reboots = points.contains(&FaultPoint::SyncDir) || field.random.random_bool(0.3);
-        let excuse = if reboots { Excuse::DiskErrors } else { Excuse::CachedErrors };
-        let times = [1, field.random.random_range(2..6), u64::MAX][field.random.random_range(0..3)];
-        let after = field.random.random_range(0..20);
-        let refusal =
-            |at: &FaultPoint| Refusal { at: *at, path: String::new(), after, times, error: ErrorKind::Other };
-        let faults = points.iter().map(refusal).collect();
-        let machine = field.world.machine(host);
-        machine.excuse(excuse);
-        machine.disk.set_ailments(Ailments { faults, room: None });
-        self.struck = Some((host, excuse));
-        Some(Struck::one(host, format!("{points:?} fail {times} times after {after}, {excuse:?}")))
+        let reboots = points.contains(&FaultPoint::SyncDir) || context.random.random_bool(0.3);
+        let cause = if reboots { ExitCause::DiskErrors } else { ExitCause::CachedErrors };
+        let times = [1, context.random.random_range(2..6), u64::MAX][context.random.random_range(0..3)];
+        let after = context.random.random_range(0..20);
+        let fault = |at: &FaultPoint| StorageFault {
+            at: *at,
+            path: String::new(),
+            after,
+            times,
+            error: ErrorKind::Other,
+        };
+        let faults = points.iter().map(fault).collect();
+        let machine = context.world.machine(host);
+        machine.allow_exit(cause);
+        machine.disk.set_faults(DiskFaults { faults, capacity: None });
+        self.injection = Some((host, cause));
+        Some(Injection::one(host, format!("{points:?} fail {times} times after {after}, {cause:?}")))
     }
 
-    fn heal(&mut self, field: &mut Field<'_>) {
-        let Some((host, excuse)) = self.struck else { return };
-        let mode = field.crash_mode();
-        let rest = field.random.random_range(1..2000);
-        let machine = field.world.machine(host);
-        machine.excuse_no_more(excuse);
-        machine.disk.set_ailments(Ailments::default());
-        let end = if excuse == Excuse::DiskErrors { End::PowerCut(mode) } else { End::Kill };
-        field.world.end(host, end, Some(rest));
+    fn heal(&mut self, context: &mut FaultContext<'_>) {
+        let Some((host, cause)) = self.injection else { return };
+        let mode = context.crash_mode();
+        let downtime = context.random.random_range(1..2000);
+        let machine = context.world.machine(host);
+        machine.disallow_exit(cause);
+        machine.disk.set_faults(DiskFaults::default());
+        let termination =
+            if cause == ExitCause::DiskErrors { Termination::PowerCut(mode) } else { Termination::Kill };
+        context.world.terminate(host, termination, Some(downtime));
     }
 }
 
-/// Reads fail with EIO, once, some times or always: of segments, or of anything.
+/// Reads of segments, or of all files, fail with EIO: once, a few times or always.
 ///
-/// A replica that can not be read is given up and copied from a peer, so of all brokers' disks just one may be so, and of all
-/// controllers'.
+/// An unreadable replica is discarded and copied from a peer, so only one broker and one controller may have
+/// this fault at a time.
 #[derive(Default)]
 pub struct Unreadable {
     host: Option<HostId>,
 }
 
 impl Fault for Unreadable {
-    fn strike(&mut self, field: &mut Field<'_>) -> Option<Struck> {
-        let side = if field.random.random_bool(0.7) { Side::Brokers } else { Side::Controllers };
-        // What else is wrong with a disk would be forgotten when it can be read again.
-        if !field.wounds.is_free(side) {
+    fn inject(&mut self, context: &mut FaultContext<'_>) -> Option<Injection> {
+        let tier = if context.random.random_bool(0.7) { Tier::Brokers } else { Tier::Controllers };
+        // Healing this fault would hide other damage of the same disk.
+        if !context.damage.is_intact(tier) {
             return None;
         }
-        let may = field.wounds.harmable(field.world, side);
-        let host = field.victim(|machine| {
-            // Without the directory's id nobody could replace a controller's that it gives up.
-            let is_known = side == Side::Brokers || machine.directory().is_some();
-            may.contains(&machine.id) && is_well(machine) && is_known
+        let candidates = context.damage.damageable(context.world, tier);
+        let host = context.pick_node(|machine| {
+            // Replacing a controller needs the id of its old directory.
+            let is_known = tier == Tier::Brokers || machine.directory().is_some();
+            candidates.contains(&machine.id) && has_healthy_disk(machine) && is_known
         })?;
-        let path = if field.random.random_bool(0.5) { ".log" } else { "" };
-        let times = [1, field.random.random_range(2..6), u64::MAX][field.random.random_range(0..3)];
-        let after = field.random.random_range(0..20);
-        let refusal =
-            Refusal { at: FaultPoint::Read, path: path.into(), after, times, error: ErrorKind::Other };
-        let machine = field.world.machine(host);
-        machine.excuse(Excuse::Unreadable);
-        machine.disk.set_ailments(Ailments { faults: vec![refusal], room: None });
-        field.wounds.note(field.world, host, Harm::Unreadable);
+        let path = if context.random.random_bool(0.5) { ".log" } else { "" };
+        let times = [1, context.random.random_range(2..6), u64::MAX][context.random.random_range(0..3)];
+        let after = context.random.random_range(0..20);
+        let fault =
+            StorageFault { at: FaultPoint::Read, path: path.into(), after, times, error: ErrorKind::Other };
+        let machine = context.world.machine(host);
+        machine.allow_exit(ExitCause::Unreadable);
+        machine.disk.set_faults(DiskFaults { faults: vec![fault], capacity: None });
+        context.damage.record(context.world, host, DamageKind::Unreadable);
         self.host = Some(host);
-        Some(Struck::one(host, format!("{times} times after {after}, of files like '*{path}*'")))
+        Some(Injection::one(host, format!("{times} times after {after}, of files like '*{path}*'")))
     }
 
-    fn heal(&mut self, field: &mut Field<'_>) {
+    fn heal(&mut self, context: &mut FaultContext<'_>) {
         let Some(host) = self.host else { return };
-        let machine = field.world.machine(host);
-        machine.excuse_no_more(Excuse::Unreadable);
-        machine.disk.set_ailments(Ailments::default());
-        field.wounds.can_be_read(host);
+        let machine = context.world.machine(host);
+        machine.disallow_exit(ExitCause::Unreadable);
+        machine.disk.set_faults(DiskFaults::default());
+        context.damage.mark_readable(host);
     }
 }
 
-/// There is no more room than a little; later there is again.
+/// The disk has very little free space until it is healed.
 #[derive(Default)]
 pub struct Full {
     host: Option<HostId>,
 }
 
 impl Fault for Full {
-    fn strike(&mut self, field: &mut Field<'_>) -> Option<Struck> {
-        let host = field.victim(is_well)?;
-        let left_max = [1 << 10, 16 << 10, 256 << 10][field.random.random_range(0..3)];
-        let left = field.random.random_range(0..left_max);
-        let machine = field.world.machine(host);
-        machine.excuse(Excuse::DiskFull);
-        let room = Some(machine.disk.used() + left);
-        machine.disk.set_ailments(Ailments { faults: Vec::new(), room });
+    fn inject(&mut self, context: &mut FaultContext<'_>) -> Option<Injection> {
+        let host = context.pick_node(has_healthy_disk)?;
+        let left_max = [1 << 10, 16 << 10, 256 << 10][context.random.random_range(0..3)];
+        let left = context.random.random_range(0..left_max);
+        let machine = context.world.machine(host);
+        machine.allow_exit(ExitCause::DiskFull);
+        let capacity = Some(machine.disk.used() + left);
+        machine.disk.set_faults(DiskFaults { faults: Vec::new(), capacity });
         self.host = Some(host);
-        Some(Struck::one(host, format!("{left} bytes left")))
+        Some(Injection::one(host, format!("{left} bytes left")))
     }
 
-    fn heal(&mut self, field: &mut Field<'_>) {
+    fn heal(&mut self, context: &mut FaultContext<'_>) {
         let Some(host) = self.host else { return };
-        let machine = field.world.machine(host);
-        machine.excuse_no_more(Excuse::DiskFull);
-        machine.disk.set_ailments(Ailments::default());
+        let machine = context.world.machine(host);
+        machine.disallow_exit(ExitCause::DiskFull);
+        machine.disk.set_faults(DiskFaults::default());
     }
 }

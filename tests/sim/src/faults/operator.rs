@@ -1,6 +1,7 @@
-//! The operator: does what `vltava quorum remove`, `vltava quorum add` and `vltava brokers unregister` do, until it is so.
+//! The operator: does what `vltava quorum remove`, `vltava quorum add` and `vltava brokers unregister` do,
+//! and retries until it succeeds.
 //!
-//! It works through the client library, over the same network as everybody. Why it is to be done is not known here.
+//! It uses the client library, over the simulated network.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,51 +14,47 @@ use vltava_proto::v1::RemoveVoterRequest;
 use crate::host::Program;
 use crate::programs;
 
-/// How long it waits before it looks again.
-const PATIENCE: Duration = Duration::from_millis(500);
-/// How long one step may take.
-const STEP_MAX: Duration = Duration::from_secs(20);
-/// How long a vote may yet be taken after the last request to take it was sent: a controller goes on with a change whose caller has
-/// given up. Before that time is over, a vote that is there has not been given back.
-const LATE_MAX: Duration = Duration::from_secs(45);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const STEP_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a removal may still take effect after its last request was sent: a controller continues a change
+/// whose caller has given up. Until then, a node that is a voter can't count as restored.
+const REMOVAL_DELAY_MAX: Duration = Duration::from_secs(45);
 
-/// What is to be so.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Goal {
-    /// The node has no vote, for the time being.
-    NoVote,
-    /// The node votes, and not with that directory.
-    Votes { not: Option<DirectoryId> },
+    /// The node is not a voter, for the time being.
+    NotVoter,
+    /// The node is a voter, with a directory other than `not`.
+    Voter {
+        not: Option<DirectoryId>,
+    },
     /// The broker is not registered.
-    Forgotten,
-    /// It is so.
+    Unregistered,
     Done,
 }
 
-/// Something that it was told to do.
 #[derive(Clone, Debug)]
 pub struct Task {
     node: u32,
     goal: Arc<Mutex<Goal>>,
-    /// When the vote was last asked to be taken.
-    taken: Arc<Mutex<Option<Instant>>>,
+    /// When the node's removal from the voters was last requested.
+    removal_requested_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Task {
-    /// Whether it is done.
     pub fn is_done(&self) -> bool {
         *self.goal() == Goal::Done
     }
 
-    /// The vote that was taken is to be given back.
-    pub fn give_back(&self) {
-        *self.goal() = Goal::Votes { not: None };
+    /// Makes the removed node a voter again.
+    pub fn restore_voter(&self) {
+        *self.goal() = Goal::Voter { not: None };
     }
 
-    /// Whether a request to take the vote may still be under way.
-    fn may_be_taken(&self) -> bool {
-        let taken = *self.taken.lock().unwrap_or_else(PoisonError::into_inner);
-        taken.is_some_and(|at| at.elapsed() < LATE_MAX)
+    /// Whether a request to remove the voter may still take effect.
+    fn is_removal_pending(&self) -> bool {
+        let removal_requested_at = *self.removal_requested_at.lock().unwrap_or_else(PoisonError::into_inner);
+        removal_requested_at.is_some_and(|at| at.elapsed() < REMOVAL_DELAY_MAX)
     }
 
     fn goal(&self) -> MutexGuard<'_, Goal> {
@@ -65,30 +62,30 @@ impl Task {
     }
 }
 
-/// See the module. Cloning it shares what it was told.
+/// Clones share the tasks.
 #[derive(Clone, Default)]
 pub struct Operator {
     tasks: Arc<Mutex<Vec<Task>>>,
 }
 
 impl Operator {
-    /// Has a controller that lost its directory vote under its new one.
+    /// Makes a controller that lost its directory a voter with its new one.
     pub fn replace(&self, node: u32, lost: Option<DirectoryId>) -> Task {
-        self.tell(node, Goal::Votes { not: lost })
+        self.add_task(node, Goal::Voter { not: lost })
     }
 
-    /// Takes a controller's vote.
+    /// Removes a controller from the voters.
     pub fn remove(&self, node: u32) -> Task {
-        self.tell(node, Goal::NoVote)
+        self.add_task(node, Goal::NotVoter)
     }
 
-    /// Has a broker forgotten that left for good.
+    /// Unregisters a broker that is lost for good.
     pub fn unregister(&self, node: u32) -> Task {
-        self.tell(node, Goal::Forgotten)
+        self.add_task(node, Goal::Unregistered)
     }
 
-    fn tell(&self, node: u32, goal: Goal) -> Task {
-        let task = Task { node, goal: Arc::new(Mutex::new(goal)), taken: Arc::default() };
+    fn add_task(&self, node: u32, goal: Goal) -> Task {
+        let task = Task { node, goal: Arc::new(Mutex::new(goal)), removal_requested_at: Arc::default() };
         self.tasks().push(task.clone());
         task
     }
@@ -97,7 +94,6 @@ impl Operator {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What runs on its machine.
     pub fn program(&self) -> Program {
         let operator = self.clone();
         Box::pin(async move {
@@ -107,20 +103,23 @@ impl Operator {
             };
             let admin = Admin::new(client);
             loop {
-                tokio::time::sleep(PATIENCE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 operator.tasks().retain(|task| !task.is_done());
                 let tasks = operator.tasks().clone();
                 for task in tasks {
                     let goal = *task.goal();
-                    if goal == Goal::NoVote {
-                        *task.taken.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+                    if goal == Goal::NotVoter {
+                        *task.removal_requested_at.lock().unwrap_or_else(PoisonError::into_inner) =
+                            Some(Instant::now());
                     }
-                    match tokio::time::timeout(STEP_MAX, approach(&admin, task.node, goal)).await {
-                        Ok(Ok(true)) if goal != Goal::NoVote && !task.may_be_taken() => finish(&task, goal),
+                    match tokio::time::timeout(STEP_TIMEOUT, step_towards(&admin, task.node, goal)).await {
+                        Ok(Ok(true)) if goal != Goal::NotVoter && !task.is_removal_pending() => {
+                            finish(&task, goal)
+                        }
                         Ok(Ok(_)) => {}
-                        // Between two leaders nothing can be decided: try again.
-                        Ok(Err(error)) => tracing::debug!(%error, ?goal, node = task.node, "not yet"),
-                        Err(_) => tracing::debug!(?goal, node = task.node, "no answer"),
+                        // Nothing can be decided without a leader: the next round retries.
+                        Ok(Err(error)) => tracing::debug!(%error, ?goal, node = task.node, "will retry"),
+                        Err(_) => tracing::debug!(?goal, node = task.node, "timed out"),
                     }
                 }
             }
@@ -128,7 +127,7 @@ impl Operator {
     }
 }
 
-/// It may have been told something else meanwhile.
+/// The goal may have changed meanwhile.
 fn finish(task: &Task, reached: Goal) {
     let mut goal = task.goal();
     if *goal == reached {
@@ -136,27 +135,29 @@ fn finish(task: &Task, reached: Goal) {
     }
 }
 
-/// The next step; whether there was none left.
-async fn approach(admin: &Admin, node: u32, goal: Goal) -> Result<bool, ClientError> {
-    if goal == Goal::Forgotten {
-        // While its session lasts, it is refused.
+/// Takes one step towards the goal. Returns whether it was reached already.
+async fn step_towards(admin: &Admin, node: u32, goal: Goal) -> Result<bool, ClientError> {
+    if goal == Goal::Unregistered {
+        // This is refused until the broker's session has expired.
         return match admin.unregister_broker(node).await {
             Err(error) if error.code() != ErrorCode::BrokerIdNotRegistered => Err(error),
             _ => Ok(true),
         };
     }
-    let Goal::Votes { not } = goal else {
-        let Some(directory_id) = vote(admin, node, None).await? else { return Ok(goal == Goal::NoVote) };
+    let Goal::Voter { not } = goal else {
+        let Some(directory_id) = voter_directory(admin, node, None).await? else {
+            return Ok(goal == Goal::NotVoter);
+        };
         admin.remove_voter(RemoveVoterRequest { node_id: node, directory_id }).await?;
         return Ok(false);
     };
     let lost = not.map(|lost| lost.to_bytes());
-    match vote(admin, node, lost).await? {
+    match voter_directory(admin, node, lost).await? {
         Some(directory_id) if lost.is_some_and(|lost| lost == directory_id[..]) => {
             admin.remove_voter(RemoveVoterRequest { node_id: node, directory_id }).await?;
             Ok(false)
         }
-        // It counts when the change is complete, which only the refusal of another one says.
+        // The change must be complete, which only the rejection of another one shows.
         Some(_) => match admin.add_voter(node, &programs::controller_address(node)).await {
             Err(error) if error.code() == ErrorCode::DuplicateVoter => Ok(true),
             added => added.map(|_| false),
@@ -165,8 +166,8 @@ async fn approach(admin: &Admin, node: u32, goal: Goal) -> Result<bool, ClientEr
     }
 }
 
-/// The directory that a node votes with: `preferred` if that is among them.
-async fn vote(
+/// The directory id that a node votes with; `preferred` if it has several.
+async fn voter_directory(
     admin: &Admin,
     node: u32,
     preferred: Option<[u8; 16]>,

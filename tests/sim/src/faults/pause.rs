@@ -1,16 +1,15 @@
-//! SIGSTOP and SIGCONT: a process that thinks no time has passed.
+//! SIGSTOP and SIGCONT.
 
-use super::{Fault, Field, Struck};
+use super::{Fault, FaultContext, Injection};
 
-/// See the module.
 pub struct Pause;
 
 impl Fault for Pause {
-    fn strike(&mut self, field: &mut Field<'_>) -> Option<Struck> {
-        let host = field.anybody()?;
-        field.world.machine(host).pause(field.length);
-        Some(Struck::one(host, ""))
+    fn inject(&mut self, context: &mut FaultContext<'_>) -> Option<Injection> {
+        let host = context.any_node()?;
+        context.world.machine(host).pause(context.duration);
+        Some(Injection::one(host, ""))
     }
 
-    fn heal(&mut self, _: &mut Field<'_>) {}
+    fn heal(&mut self, _: &mut FaultContext<'_>) {}
 }

@@ -1,33 +1,32 @@
-//! A controller's vote is taken, and given back later, while all its processes go on.
+//! A running controller is removed from the voters, and added again later.
 
+use super::damage::{DamageKind, Tier};
 use super::operator::Task;
-use super::wounds::{Harm, Side};
-use super::{Fault, Field, Struck};
+use super::{Fault, FaultContext, Injection};
 use crate::machine::Role;
 
-/// See the module.
 #[derive(Default)]
-pub struct TakeVote {
+pub struct RemoveVoter {
     task: Option<Task>,
 }
 
-impl Fault for TakeVote {
-    fn strike(&mut self, field: &mut Field<'_>) -> Option<Struck> {
-        // Two votes are left: neither of them may be lost.
-        if !field.wounds.is_free(Side::Controllers) {
+impl Fault for RemoveVoter {
+    fn inject(&mut self, context: &mut FaultContext<'_>) -> Option<Injection> {
+        // Two voters are left: neither may be lost.
+        if !context.damage.is_intact(Tier::Controllers) {
             return None;
         }
-        let host = field.victim(|machine| Side::of(machine) == Some(Side::Controllers))?;
-        let Role::Controller(node) = field.world.machine(host).role else { return None };
-        let task = field.operator.remove(node);
-        field.wounds.note(field.world, host, Harm::Vote(task.clone()));
+        let host = context.pick_node(|machine| Tier::of(machine) == Some(Tier::Controllers))?;
+        let Role::Controller(node) = context.world.machine(host).role else { return None };
+        let task = context.operator.remove(node);
+        context.damage.record(context.world, host, DamageKind::NotVoter(task.clone()));
         self.task = Some(task);
-        Some(Struck::one(host, ""))
+        Some(Injection::one(host, ""))
     }
 
-    fn heal(&mut self, _: &mut Field<'_>) {
+    fn heal(&mut self, _: &mut FaultContext<'_>) {
         if let Some(task) = &self.task {
-            task.give_back();
+            task.restore_voter();
         }
     }
 }

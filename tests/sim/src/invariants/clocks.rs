@@ -6,26 +6,25 @@ use std::sync::Arc;
 
 use vltava_metadata::Image;
 
-use super::Verdict;
+use super::CheckResult;
 
-/// How the cluster was when it had come to rest.
-pub struct Calm {
+/// A snapshot of the cluster in a steady state.
+pub struct SteadyState {
     image: Arc<Image>,
     term: u64,
 }
 
-impl Calm {
-    /// The cluster as it is; `None` while it has not come to rest: brokers are fenced, or leaderships about to be moved.
+impl SteadyState {
+    /// `None` while brokers are fenced, replicas are out of sync, or leaders are about to be moved.
     pub fn of(image: &Arc<Image>, term: u64) -> Option<Self> {
-        let rests = image.brokers().count() == image.active_brokers().count()
+        let is_steady = image.brokers().count() == image.active_brokers().count()
             && image.displaced_partitions().next().is_none()
             && image.leaderless_partitions().next().is_none()
             && image.under_replicated_partitions().next().is_none();
-        rests.then(|| Self { image: image.clone(), term })
+        is_steady.then(|| Self { image: image.clone(), term })
     }
 
-    /// Whether everything that was there is as it was.
-    pub fn lasts(&self, image: &Image, term: u64) -> Verdict {
+    pub fn check_unchanged(&self, image: &Image, term: u64) -> CheckResult {
         if term != self.term {
             return Err(format!(
                 "wall clock: term {} was followed by {term}, though only clocks jumped",
@@ -41,11 +40,11 @@ impl Calm {
                 ));
             }
         }
-        for (of, before) in self.image.partitions() {
-            let Some(now) = image.partition(of) else { continue };
+        for (partition, before) in self.image.partitions() {
+            let Some(now) = image.partition(partition) else { continue };
             if (now.leader_epoch, &now.isr) != (before.leader_epoch, &before.isr) {
                 return Err(format!(
-                    "wall clock: {of} changed from {before:?} to {now:?}, though only clocks jumped"
+                    "wall clock: {partition} changed from {before:?} to {now:?}, though only clocks jumped"
                 ));
             }
         }
@@ -61,8 +60,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_election_and_a_new_term_are_told() {
-        let of = TopicPartition::new(TopicId::new(7), PartitionIndex::new(0));
+    fn an_election_and_a_new_term_are_reported() {
+        let partition = TopicPartition::new(TopicId::new(7), PartitionIndex::new(0));
         let state = PartitionImage {
             replicas: vec![NodeId::new(1), NodeId::new(2)],
             isr: vec![NodeId::new(1), NodeId::new(2)],
@@ -70,17 +69,17 @@ mod tests {
             directories: vec![None, None],
             ..PartitionImage::default()
         };
-        let records = [record::partition(of, &state), record::topic(of.topic, "t")];
+        let records = [record::partition(partition, &state), record::topic(partition.topic, "t")];
         let image = Arc::new(Image::empty().replayed(Image::empty().offset(), &records).unwrap());
-        let calm = Calm::of(&image, 3).unwrap();
-        calm.lasts(&image, 3).unwrap();
-        assert!(calm.lasts(&image, 4).unwrap_err().contains("wall clock"));
+        let steady = SteadyState::of(&image, 3).unwrap();
+        steady.check_unchanged(&image, 3).unwrap();
+        assert!(steady.check_unchanged(&image, 4).unwrap_err().contains("wall clock"));
         let mut elected = state.clone();
         elected.leader = Some(NodeId::new(2));
         elected.leader_epoch = elected.leader_epoch.next();
         elected.partition_epoch = PartitionEpoch::new(1);
-        let elected = image.replayed(image.offset(), &[record::partition(of, &elected)]).unwrap();
-        assert!(calm.lasts(&elected, 3).unwrap_err().contains("wall clock"));
-        assert!(Calm::of(&Arc::new(elected), 3).is_none(), "its leader is not the preferred one");
+        let elected = image.replayed(image.offset(), &[record::partition(partition, &elected)]).unwrap();
+        assert!(steady.check_unchanged(&elected, 3).unwrap_err().contains("wall clock"));
+        assert!(SteadyState::of(&Arc::new(elected), 3).is_none(), "its leader is not the preferred one");
     }
 }

@@ -1,7 +1,8 @@
-//! Invariants of the cluster, which hold at every moment of a run: one file for each, listed in `docs/reliability.md`.
+//! Invariants of the cluster, which hold at every moment of a run: one file for each, listed in
+//! `docs/reliability.md`.
 //!
-//! After each step of a machine, changes in its process's visible state are compared with all earlier observations. Reads
-//! only the state that daemons show; never changes or delays them, and knows nothing of the run's faults.
+//! After each step of a machine, changes in its process's published state are compared with all earlier
+//! observations. The checks never change or delay daemons, and know nothing of the run's faults.
 
 mod clocks;
 mod images;
@@ -22,10 +23,10 @@ use vltava_load::moves::Wishes;
 use vltava_metadata::{Delta, Image};
 use vltava_model::{BrokerEpoch, NodeId, Offset, TopicPartition};
 
-use crate::baton;
 use crate::host::HostId;
-use crate::machine::{Excuse, Machine};
-pub use clocks::Calm;
+use crate::machine::{ExitCause, Machine};
+use crate::scheduler;
+pub use clocks::SteadyState;
 use images::Images;
 pub use logs::Agreement as LogAgreement;
 use partitions::Partitions;
@@ -34,43 +35,38 @@ use registrations::Registrations;
 use replicas::Replicas;
 use topics::Topics;
 
-/// What does not hold, in words.
 pub type Violation = String;
 
-/// What an invariant says.
-type Verdict = Result<(), Violation>;
+type CheckResult = Result<(), Violation>;
 
-/// One life of the process on a machine.
+/// One start of the process on a machine.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Life {
+struct ProcessId {
     host: HostId,
     start: u32,
 }
 
-/// Whether a disk holds what was written to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Trust {
-    /// It does.
-    Whole,
-    /// A fault has turned bits of it.
+enum DiskHealth {
+    Intact,
+    /// A fault has corrupted it.
     Damaged,
 }
 
-impl Trust {
+impl DiskHealth {
     fn of(machine: &Machine) -> Self {
-        if machine.excuses().contains(&Excuse::Damage) { Self::Damaged } else { Self::Whole }
+        if machine.allowed_exits().contains(&ExitCause::Damage) { Self::Damaged } else { Self::Intact }
     }
 }
 
-/// Up to where clients were told that records are committed, by partition. Clones share it.
+/// For each partition, the highest offset below which clients saw records as committed. Clones share it.
 #[derive(Clone, Default)]
-pub struct Shown(Arc<Mutex<BTreeMap<TopicPartition, Offset>>>);
+pub struct ClientWatermarks(Arc<Mutex<BTreeMap<TopicPartition, Offset>>>);
 
-impl Shown {
-    /// A client was told that everything below `end` is committed.
-    pub fn show(&self, partition: TopicPartition, end: Offset) {
-        let mut shown = self.lock();
-        let known = shown.entry(partition).or_insert(end);
+impl ClientWatermarks {
+    pub fn observe(&self, partition: TopicPartition, end: Offset) {
+        let mut client_watermarks = self.lock();
+        let known = client_watermarks.entry(partition).or_insert(end);
         *known = end.max(*known);
     }
 
@@ -83,27 +79,27 @@ impl Shown {
     }
 }
 
-/// All invariants, and what they remember.
-pub struct Watch {
+/// All invariants, with their observations so far.
+pub struct Invariants {
     images: Images,
     quorum: Quorum,
     partitions: Partitions,
     registrations: Registrations,
     topics: Topics,
     replicas: Replicas,
-    /// What each machine showed when it was looked at last, by its number.
-    last: Vec<Option<Glimpse>>,
+    /// By host id: what was observed last.
+    last: Vec<Option<Fingerprint>>,
 }
 
-/// What a process shows that tells whether anything that it shows has changed.
+/// Changes whenever anything changes that invariants read of a process.
 #[derive(Clone, PartialEq, Debug)]
-struct Glimpse {
-    life: Life,
+struct Fingerprint {
+    process: ProcessId,
     image: ImageId,
-    said: Said,
+    status: ProcessStatus,
 }
 
-/// A state of the metadata, kept so that no other one can come to lie where it does.
+/// Compared by address. Holding the image keeps another one from getting that address.
 #[derive(Clone, Debug)]
 struct ImageId(Arc<Image>);
 
@@ -113,11 +109,10 @@ impl PartialEq for ImageId {
     }
 }
 
-/// What a process says beside its metadata.
 #[derive(Clone, Copy, PartialEq, Debug)]
-enum Said {
+enum ProcessStatus {
     Controller(QuorumView),
-    /// How often its threads had run: partitions change on threads only.
+    /// `activity` counts how often its threads ran: partitions change only on threads.
     Broker {
         epoch: BrokerEpoch,
         is_active: bool,
@@ -125,73 +120,64 @@ enum Said {
     },
 }
 
-impl Watch {
-    /// Nothing was seen yet.
-    pub fn new(shown: Shown) -> Self {
+impl Invariants {
+    pub fn new(client_watermarks: ClientWatermarks) -> Self {
         Self {
             images: Images::default(),
             quorum: Quorum::default(),
             partitions: Partitions::default(),
             registrations: Registrations::default(),
             topics: Topics::default(),
-            replicas: Replicas::new(shown),
+            replicas: Replicas::new(client_watermarks),
             last: Vec::new(),
         }
     }
 
-    /// Looks at a machine after its step.
-    ///
-    /// # Errors
-    /// What does not hold.
-    pub fn look(&mut self, machine: &Machine) -> Verdict {
-        let window = machine.window();
-        let life = Life { host: machine.id, start: machine.starts };
-        if let Some(controller) = &window.controller {
-            let (view, image) = (controller.quorum(), controller.published().image());
-            let glimpse = Glimpse { life, image: ImageId(image.clone()), said: Said::Controller(view) };
-            if self.is_news(&glimpse) {
-                self.quorum.look(life, controller.directory_id(), view)?;
-                self.see_image(life, image, images::Source::Controller)?;
-                self.keep(glimpse);
+    /// Checks a machine after its step.
+    pub fn check(&mut self, machine: &Machine) -> CheckResult {
+        let handles = machine.handles();
+        let process = ProcessId { host: machine.id, start: machine.starts };
+        if let Some(controller) = &handles.controller {
+            let view = controller.quorum();
+            let image = controller.published().image();
+            let fingerprint = Fingerprint {
+                process,
+                image: ImageId(image.clone()),
+                status: ProcessStatus::Controller(view),
+            };
+            if self.has_changed(&fingerprint) {
+                self.quorum.check(process, controller.directory_id(), view)?;
+                self.check_image(process, image, images::Source::Controller)?;
+                self.store_fingerprint(fingerprint);
             }
         }
-        if let Some(applied) = &window.ending {
-            self.see_image(life, applied.image(), images::Source::Controller)?;
+        if let Some(applied) = &handles.stopping_controller {
+            self.check_image(process, applied.image(), images::Source::Controller)?;
         }
-        if let Some(broker) = &window.broker {
-            self.look_at_broker(life, broker, machine)?;
+        if let Some(broker) = &handles.broker {
+            self.check_broker(process, broker, machine)?;
         }
         Ok(())
     }
 
-    /// Compares the logs of all replicas on the disks of brokers that run: what is committed, and all below what agrees.
-    /// With [`LogAgreement::Whole`] nothing may be under way, and they must be equal to their ends.
-    ///
-    /// # Errors
-    /// Where they differ.
-    pub fn compare_logs(&self, machines: &[Machine], agreement: LogAgreement) -> Verdict {
+    /// Compares the logs of all replicas on the disks of running brokers.
+    pub fn compare_logs(&self, machines: &[Machine], agreement: LogAgreement) -> CheckResult {
         logs::compare(machines, agreement)
     }
 
-    /// Whether all moves of replicas have ended as they were to, with nothing left behind; for a cluster that was left alone.
-    ///
-    /// # Errors
-    /// What is still to be moved or deleted, or lies where nobody wanted it.
-    pub fn have_arrived(&self, machines: &[Machine], wishes: &Wishes) -> Verdict {
-        moves::have_arrived(self.newest(), machines, wishes)
+    /// Checks that all reassignments have completed as requested and left nothing behind. For an idle
+    /// cluster.
+    pub fn check_moves_completed(&self, machines: &[Machine], expected: &Wishes) -> CheckResult {
+        moves::check_moves_completed(self.newest(), machines, expected)
     }
 
-    /// The cluster at rest, if it is.
-    pub fn calm(&self) -> Option<Calm> {
-        Calm::of(self.images.newest(), self.quorum.term())
+    pub fn steady_state(&self) -> Option<SteadyState> {
+        SteadyState::of(self.images.newest(), self.quorum.term())
     }
 
-    /// Whether the cluster is as it was; for runs in which nothing but clocks goes wrong.
-    ///
-    /// # Errors
-    /// What has changed.
-    pub fn is_still(&self, calm: &Calm) -> Verdict {
-        calm.lasts(self.images.newest(), self.quorum.term())
+    /// For runs with no faults but clock steps.
+    pub fn check_unchanged(&self, steady: &SteadyState) -> CheckResult {
+        steady.check_unchanged(self.images.newest(), self.quorum.term())
     }
 
     /// The newest metadata that any controller had applied.
@@ -199,61 +185,65 @@ impl Watch {
         self.images.newest()
     }
 
-    /// A broker has ended that was let go by the controller.
-    ///
-    /// # Errors
-    /// What it still has.
-    pub fn left(&self, node: NodeId) -> Verdict {
-        partitions::are_without(self.images.newest(), node)
+    /// Checks a broker whose controlled shutdown the controller has confirmed.
+    pub fn check_shutdown(&self, node: NodeId) -> CheckResult {
+        partitions::check_shutdown(self.images.newest(), node)
     }
 
-    /// Another disk was put in the place of a broker's: what the old one kept does not count.
+    /// A broker's disk was replaced: what the old one stored no longer counts.
     pub fn forget_disk(&mut self, node: NodeId) {
         self.replicas.forget_disk(node);
     }
 
-    fn look_at_broker(&mut self, life: Life, broker: &BrokerState, machine: &Machine) -> Verdict {
-        let (image, activity) = (broker.image(), baton::resumed(life.host));
-        let said = Said::Broker { epoch: broker.broker_epoch(), is_active: broker.is_active(), activity };
-        let glimpse = Glimpse { life, image: ImageId(image.clone()), said };
-        if !self.is_news(&glimpse) {
+    fn check_broker(&mut self, process: ProcessId, broker: &BrokerState, machine: &Machine) -> CheckResult {
+        let image = broker.image();
+        let activity = scheduler::resume_count(process.host);
+        let status =
+            ProcessStatus::Broker { epoch: broker.broker_epoch(), is_active: broker.is_active(), activity };
+        let fingerprint = Fingerprint { process, image: ImageId(image.clone()), status };
+        if !self.has_changed(&fingerprint) {
             return Ok(());
         }
-        self.registrations.look(life, broker, &image)?;
-        self.see_image(life, image, images::Source::Broker)?;
-        if self.keep(glimpse) == Some(activity) {
+        self.registrations.check_broker(process, broker, &image)?;
+        self.check_image(process, image, images::Source::Broker)?;
+        if self.store_fingerprint(fingerprint) == Some(activity) {
             return Ok(());
         }
-        self.topics.look(broker)?;
-        self.replicas.look((life, Trust::of(machine)), broker, self.images.newest(), &mut self.partitions)
+        self.topics.check_broker(broker)?;
+        self.replicas.check_broker(
+            (process, DiskHealth::of(machine)),
+            broker,
+            self.images.newest(),
+            &mut self.partitions,
+        )
     }
 
-    fn is_news(&self, glimpse: &Glimpse) -> bool {
-        self.last.get(glimpse.life.host.0 as usize).and_then(Option::as_ref) != Some(glimpse)
+    fn has_changed(&self, fingerprint: &Fingerprint) -> bool {
+        self.last.get(fingerprint.process.host.0 as usize).and_then(Option::as_ref) != Some(fingerprint)
     }
 
-    /// Keeps what was seen; gives back how often the machine's threads had run when a broker on it was looked at before.
-    fn keep(&mut self, glimpse: Glimpse) -> Option<u64> {
-        let place = glimpse.life.host.0 as usize;
-        if self.last.len() <= place {
-            self.last.resize(place + 1, None);
+    /// Stores a fingerprint. Returns the `activity` of the previous one, if that was a broker's.
+    fn store_fingerprint(&mut self, fingerprint: Fingerprint) -> Option<u64> {
+        let index = fingerprint.process.host.0 as usize;
+        if self.last.len() <= index {
+            self.last.resize(index + 1, None);
         }
-        match self.last[place].replace(glimpse)?.said {
-            Said::Broker { activity, .. } => Some(activity),
-            Said::Controller(_) => None,
+        match self.last[index].replace(fingerprint)?.status {
+            ProcessStatus::Broker { activity, .. } => Some(activity),
+            ProcessStatus::Controller(_) => None,
         }
     }
 
-    fn see_image(&mut self, life: Life, image: Arc<Image>, source: images::Source) -> Verdict {
-        let Some(place) = self.images.see(life, image, source)? else { return Ok(()) };
-        for (before, after) in place.steps() {
+    fn check_image(&mut self, process: ProcessId, image: Arc<Image>, source: images::Source) -> CheckResult {
+        let Some(new_image) = self.images.observe(process, image, source)? else { return Ok(()) };
+        for (before, after) in new_image.transitions() {
             let delta = Delta::between((**before).clone(), (**after).clone());
-            self.partitions.step(&delta)?;
-            self.registrations.step(&delta)?;
+            self.partitions.check_delta(&delta)?;
+            self.registrations.check_delta(&delta)?;
             if Arc::ptr_eq(after, self.images.newest()) {
-                self.replicas.step(&delta)?;
+                self.replicas.check_delta(&delta)?;
             }
         }
-        self.topics.state(&place.image)
+        self.topics.check_image(&new_image.image)
     }
 }

@@ -1,4 +1,5 @@
-//! When nothing is under way any more, partitions have the replicas that were asked for last, and brokers hold nothing else.
+//! After all reassignments, partitions have the replicas that were requested last, and brokers store no
+//! others.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,38 +9,45 @@ use vltava_metadata::Image;
 use vltava_model::NodeId;
 use vltava_storage::Storage;
 
-use super::Verdict;
+use super::CheckResult;
 use crate::machine::Machine;
 use crate::programs;
 
-/// See [`super::Watch::have_arrived`].
-pub fn have_arrived(image: &Image, machines: &[Machine], wishes: &Wishes) -> Verdict {
-    if let Some(of) = image.reassigned_partitions().next() {
-        return Err(format!("end of moves: {of} is still on its way: {:?}", image.partition(of)));
+/// See [`super::Invariants::check_moves_completed`].
+pub fn check_moves_completed(image: &Image, machines: &[Machine], expected: &Wishes) -> CheckResult {
+    if let Some(topic_partition) = image.reassigned_partitions().next() {
+        return Err(format!(
+            "end of moves: {topic_partition} is still being reassigned: {:?}",
+            image.partition(topic_partition)
+        ));
     }
     for topic in image.topics() {
         for (index, partition) in topic.partitions() {
             let replicas: Vec<u32> = partition.replicas.iter().map(|node| node.get()).collect();
-            if let Some(objection) = wishes.objection(&topic.name, index.get(), &replicas) {
-                return Err(format!("wanted replicas: {objection}"));
+            if let Some(mismatch) = expected.objection(&topic.name, index.get(), &replicas) {
+                return Err(format!("wanted replicas: {mismatch}"));
             }
         }
     }
     machines.iter().filter(|machine| machine.is_up()).try_for_each(|machine| {
-        let Some(node) = machine.window().broker.as_ref().map(|broker| broker.node_id) else { return Ok(()) };
-        let names = machine.disk.look().list(Path::new(programs::DATA)).map_err(|error| error.to_string())?;
-        holds_nothing_else(image, node, &names)
+        let Some(node) = machine.handles().broker.as_ref().map(|broker| broker.node_id) else {
+            return Ok(());
+        };
+        let names =
+            machine.disk.contents().list(Path::new(programs::LOG_DIR)).map_err(|error| error.to_string())?;
+        check_no_strays(image, node, &names)
     })
 }
 
-/// Looks at the names in a broker's log directory.
-fn holds_nothing_else(image: &Image, node: NodeId, names: &[String]) -> Verdict {
-    let held: BTreeSet<String> = image.partitions_on(node).map(|of| of.to_string()).collect();
+/// `names` are the entries of a broker's log directory.
+fn check_no_strays(image: &Image, node: NodeId, names: &[String]) -> CheckResult {
+    let assigned: BTreeSet<String> =
+        image.partitions_on(node).map(|topic_partition| topic_partition.to_string()).collect();
     let is_replica = |name: &&String| {
         let id = name.split_once('-').map_or("", |(id, _)| id);
         id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit())
     };
-    match names.iter().filter(is_replica).find(|name| !held.contains(*name)) {
+    match names.iter().filter(is_replica).find(|name| !assigned.contains(*name)) {
         Some(stray) => Err(format!("deleted replicas: broker {node} still has {stray}")),
         None => Ok(()),
     }
@@ -53,8 +61,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_that_was_left_behind_is_told() {
-        let of = TopicPartition::new(TopicId::new(7), PartitionIndex::new(0));
+    fn a_replica_that_was_left_behind_is_reported() {
+        let topic_partition = TopicPartition::new(TopicId::new(7), PartitionIndex::new(0));
         let state = PartitionImage {
             replicas: vec![NodeId::new(1)],
             isr: vec![NodeId::new(1)],
@@ -62,13 +70,13 @@ mod tests {
             directories: vec![None],
             ..PartitionImage::default()
         };
-        let records = [record::partition(of, &state), record::topic(of.topic, "t")];
+        let records = [record::partition(topic_partition, &state), record::topic(topic_partition.topic, "t")];
         let image = Image::empty().replayed(Image::empty().offset(), &records).unwrap();
         let holds = |node, name: String| {
-            holds_nothing_else(&image, NodeId::new(node), &["journal".into(), "clean-shutdown".into(), name])
+            check_no_strays(&image, NodeId::new(node), &["journal".into(), "clean-shutdown".into(), name])
         };
-        holds(1, of.to_string()).unwrap();
-        assert!(holds(2, of.to_string()).unwrap_err().contains("deleted replicas"));
-        assert!(holds(1, format!("{of}.deleted")).is_err(), "it is only half deleted");
+        holds(1, topic_partition.to_string()).unwrap();
+        assert!(holds(2, topic_partition.to_string()).unwrap_err().contains("deleted replicas"));
+        assert!(holds(1, format!("{topic_partition}.deleted")).is_err(), "it is only half deleted");
     }
 }

@@ -1,6 +1,7 @@
-//! A partition has one leader in a leader epoch and one state in a partition epoch; neither epoch ever goes back, and each
-//! change of the metadata raises them by one at most. The leader is in sync, or eligible, and leads on in another epoch once a replica
-//! was dropped. After a controlled shutdown a broker leads nothing and is in no ISR.
+//! A partition has one leader in a leader epoch and one state in a partition epoch. Neither epoch ever
+//! decreases, and each metadata record raises them by one at most. The leader is in sync or eligible, and
+//! dropping a replica starts a new leader epoch. After a controlled shutdown a broker leads nothing and is in
+//! no ISR.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,26 +9,27 @@ use std::sync::Arc;
 use vltava_metadata::{Change, Delta, Image, LeaderRecovery, PartitionImage};
 use vltava_model::{LeaderEpoch, NodeId, PartitionEpoch, TopicPartition};
 
-use super::Verdict;
+use super::CheckResult;
 
-/// Whether a broker that has been let go left nothing behind that needs it.
-pub fn are_without(image: &Image, node: NodeId) -> Verdict {
-    image.partitions().try_for_each(|(of, known)| is_without(of, known, node))
+pub fn check_shutdown(image: &Image, node: NodeId) -> CheckResult {
+    image.partitions().try_for_each(|(partition, known)| check_handed_over(partition, known, node))
 }
 
-fn is_without(of: TopicPartition, known: &PartitionImage, node: NodeId) -> Verdict {
+fn check_handed_over(partition: TopicPartition, known: &PartitionImage, node: NodeId) -> CheckResult {
     if known.leader == Some(node) {
-        return Err(format!("controlled shutdown: broker {node} was let go and still leads {of}: {known:?}"));
+        return Err(format!(
+            "controlled shutdown: broker {node} has shut down and still leads {partition}: {known:?}"
+        ));
     }
     if known.isr.contains(&node) {
         return Err(format!(
-            "controlled shutdown: broker {node} was let go and is still in the ISR of {of}: {known:?}"
+            "controlled shutdown: broker {node} has shut down and is still in the ISR of {partition}: \
+             {known:?}"
         ));
     }
     Ok(())
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct Partitions {
     leaders: BTreeMap<(TopicPartition, LeaderEpoch), Option<NodeId>>,
@@ -35,82 +37,101 @@ pub struct Partitions {
 }
 
 impl Partitions {
-    /// What changed from one committed state to a later one.
-    pub fn step(&mut self, delta: &Delta) -> Verdict {
+    /// Checks the change from one committed image to a later one.
+    pub fn check_delta(&mut self, delta: &Delta) -> CheckResult {
         let records = delta.after().offset().get() - delta.before().offset().get();
-        for (of, change) in delta.partitions() {
+        for (partition, change) in delta.partitions() {
             if let Change::Changed { before, after } = change {
-                Self::follows(*of, before, after, records)?;
+                Self::check_transition(*partition, before, after, records)?;
             }
             if let Some(after) = change.after() {
-                self.state(*of, after)?;
+                self.check_state(*partition, after)?;
             }
         }
         Ok(())
     }
 
-    /// A broker says that it leads.
-    pub fn leads(&mut self, of: TopicPartition, epoch: LeaderEpoch, node: NodeId) -> Verdict {
-        self.claim(of, epoch, Some(node))
+    /// A broker acts as the leader.
+    pub fn check_leader(
+        &mut self,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+        node: NodeId,
+    ) -> CheckResult {
+        self.claim(partition, epoch, Some(node))
     }
 
-    fn claim(&mut self, of: TopicPartition, epoch: LeaderEpoch, leader: Option<NodeId>) -> Verdict {
-        let known = *self.leaders.entry((of, epoch)).or_insert(leader);
+    fn claim(
+        &mut self,
+        partition: TopicPartition,
+        epoch: LeaderEpoch,
+        leader: Option<NodeId>,
+    ) -> CheckResult {
+        let known = *self.leaders.entry((partition, epoch)).or_insert(leader);
         match known == leader {
             true => Ok(()),
             false => Err(format!(
-                "one leader an epoch: {of} is led by {leader:?} in epoch {epoch}, in which {known:?} led"
+                "one leader an epoch: {partition} is led by {leader:?} in epoch {epoch}, in which {known:?} \
+                 led"
             )),
         }
     }
 
-    fn follows(of: TopicPartition, before: &PartitionImage, after: &PartitionImage, records: u64) -> Verdict {
+    fn check_transition(
+        partition: TopicPartition,
+        before: &PartitionImage,
+        after: &PartitionImage,
+        records: u64,
+    ) -> CheckResult {
         let raised = i64::from(after.partition_epoch.get()) - i64::from(before.partition_epoch.get());
         let elections = i64::from(after.leader_epoch.get()) - i64::from(before.leader_epoch.get());
-        let (from, to) = (before.partition_epoch, after.partition_epoch);
+        let from = before.partition_epoch;
+        let to = after.partition_epoch;
         if raised < 1 || raised > records as i64 {
             return Err(format!(
-                "partition epoch: {of} went from partition epoch {from} to {to} by {records} records"
+                "partition epoch: {partition} went from partition epoch {from} to {to} by {records} records"
             ));
         }
         if elections < 0 || elections > raised {
             return Err(format!(
-                "one leader an epoch: {of} went from leader epoch {} to {} while its partition epoch went from {from} to {to}",
+                "one leader an epoch: {partition} went from leader epoch {} to {} while its partition epoch \
+                 went from {from} to {to}",
                 before.leader_epoch, after.leader_epoch
             ));
         }
         if elections == 0
             && let Some(dropped) = before.replicas.iter().find(|node| !after.has_replica(**node))
         {
-            // What the same broker copies from the beginning would be taken for what it had.
+            // If that broker got the replica back, its new copy would be mistaken for the old one.
             return Err(format!(
-                "dropped replica: {of} was taken from {dropped} and kept its leader epoch {}",
+                "dropped replica: {partition} was taken from {dropped} and kept its leader epoch {}",
                 after.leader_epoch
             ));
         }
         Ok(())
     }
 
-    fn state(&mut self, of: TopicPartition, state: &Arc<PartitionImage>) -> Verdict {
-        let key = (of, state.partition_epoch);
+    fn check_state(&mut self, partition: TopicPartition, state: &Arc<PartitionImage>) -> CheckResult {
+        let key = (partition, state.partition_epoch);
         let known = self.states.entry(key).or_insert_with(|| state.clone());
         if *known != *state {
             return Err(format!(
-                "partition epoch: {of} has two states in partition epoch {}",
+                "partition epoch: {partition} has two states in partition epoch {}",
                 state.partition_epoch
             ));
         }
-        let recovering = state.leader_recovery == LeaderRecovery::Recovering;
+        let is_recovering = state.leader_recovery == LeaderRecovery::Recovering;
         if let Some(leader) = state.leader
             && !state.isr.contains(&leader)
             && !state.elr.contains(&leader)
-            && !recovering
+            && !is_recovering
         {
             return Err(format!(
-                "one leader an epoch: {of} is led by {leader}, who is neither in sync nor eligible: {state:?}"
+                "one leader an epoch: {partition} is led by {leader}, who is neither in sync nor eligible: \
+                 {state:?}"
             ));
         }
-        self.claim(of, state.leader_epoch, state.leader)
+        self.claim(partition, state.leader_epoch, state.leader)
     }
 }
 
@@ -120,7 +141,8 @@ mod tests {
 
     use super::*;
 
-    const OF: TopicPartition = TopicPartition { topic: TopicId::new(7), partition: PartitionIndex::new(0) };
+    const PARTITION: TopicPartition =
+        TopicPartition { topic: TopicId::new(7), partition: PartitionIndex::new(0) };
 
     fn state(leader: u32, leader_epoch: u32, partition_epoch: u32) -> Arc<PartitionImage> {
         let isr = vec![NodeId::new(1), NodeId::new(2)];
@@ -134,54 +156,59 @@ mod tests {
         })
     }
 
-    fn told(verdict: Verdict, words: &str) {
-        let violation = verdict.unwrap_err();
+    fn assert_violation(result: CheckResult, words: &str) {
+        let violation = result.unwrap_err();
         assert!(violation.contains(words), "{violation}");
     }
 
     #[test]
-    fn a_second_leader_in_an_epoch_is_told() {
+    fn a_second_leader_in_an_epoch_is_reported() {
         let mut partitions = Partitions::default();
-        partitions.state(OF, &state(1, 5, 9)).unwrap();
-        partitions.leads(OF, LeaderEpoch::new(5), NodeId::new(1)).unwrap();
-        told(partitions.leads(OF, LeaderEpoch::new(5), NodeId::new(2)), "one leader an epoch");
-        partitions.leads(OF, LeaderEpoch::new(6), NodeId::new(2)).unwrap();
-        told(partitions.state(OF, &state(1, 6, 10)), "one leader an epoch");
-        told(partitions.state(OF, &state(3, 7, 11)), "neither in sync");
+        partitions.check_state(PARTITION, &state(1, 5, 9)).unwrap();
+        partitions.check_leader(PARTITION, LeaderEpoch::new(5), NodeId::new(1)).unwrap();
+        assert_violation(
+            partitions.check_leader(PARTITION, LeaderEpoch::new(5), NodeId::new(2)),
+            "one leader an epoch",
+        );
+        partitions.check_leader(PARTITION, LeaderEpoch::new(6), NodeId::new(2)).unwrap();
+        assert_violation(partitions.check_state(PARTITION, &state(1, 6, 10)), "one leader an epoch");
+        assert_violation(partitions.check_state(PARTITION, &state(3, 7, 11)), "neither in sync");
     }
 
     #[test]
-    fn a_broker_that_was_let_go_and_still_counts_is_told() {
-        let is_without = |state: &PartitionImage, node| is_without(OF, state, NodeId::new(node));
+    fn a_broker_that_leads_or_is_in_sync_after_its_shutdown_is_reported() {
+        let check_handed_over =
+            |state: &PartitionImage, node| check_handed_over(PARTITION, state, NodeId::new(node));
         let led = state(1, 5, 9);
-        told(is_without(&led, 1), "still leads");
-        told(is_without(&led, 2), "in the ISR");
-        is_without(&led, 3).unwrap();
+        assert_violation(check_handed_over(&led, 1), "still leads");
+        assert_violation(check_handed_over(&led, 2), "in the ISR");
+        check_handed_over(&led, 3).unwrap();
     }
 
     #[test]
-    fn a_replica_that_is_dropped_within_an_epoch_is_told() {
-        let (before, mut after) = (state(1, 5, 9), state(1, 5, 10));
-        Partitions::follows(OF, &before, &after, 1).unwrap();
+    fn a_replica_that_is_dropped_within_an_epoch_is_reported() {
+        let before = state(1, 5, 9);
+        let mut after = state(1, 5, 10);
+        Partitions::check_transition(PARTITION, &before, &after, 1).unwrap();
         Arc::make_mut(&mut after).replicas.pop();
-        told(Partitions::follows(OF, &before, &after, 1), "dropped replica");
+        assert_violation(Partitions::check_transition(PARTITION, &before, &after, 1), "dropped replica");
         Arc::make_mut(&mut after).leader_epoch = LeaderEpoch::new(6);
-        Partitions::follows(OF, &before, &after, 1).unwrap();
+        Partitions::check_transition(PARTITION, &before, &after, 1).unwrap();
     }
 
     #[test]
-    fn a_second_state_in_an_epoch_and_epochs_that_jump_are_told() {
+    fn a_second_state_in_an_epoch_and_epochs_that_jump_are_reported() {
         let mut partitions = Partitions::default();
-        partitions.state(OF, &state(1, 5, 9)).unwrap();
-        told(partitions.state(OF, &state(2, 6, 9)), "partition epoch");
-        let follows = |from: (u32, u32), to: (u32, u32), records| {
-            Partitions::follows(OF, &state(1, from.0, from.1), &state(1, to.0, to.1), records)
+        partitions.check_state(PARTITION, &state(1, 5, 9)).unwrap();
+        assert_violation(partitions.check_state(PARTITION, &state(2, 6, 9)), "partition epoch");
+        let check_transition = |from: (u32, u32), to: (u32, u32), records| {
+            Partitions::check_transition(PARTITION, &state(1, from.0, from.1), &state(1, to.0, to.1), records)
         };
-        follows((5, 9), (6, 10), 1).unwrap();
-        follows((5, 9), (5, 12), 3).unwrap();
-        told(follows((5, 9), (5, 9), 1), "partition epoch");
-        told(follows((5, 9), (5, 11), 1), "partition epoch");
-        told(follows((5, 9), (4, 10), 1), "one leader an epoch");
-        told(follows((5, 9), (7, 10), 1), "one leader an epoch");
+        check_transition((5, 9), (6, 10), 1).unwrap();
+        check_transition((5, 9), (5, 12), 3).unwrap();
+        assert_violation(check_transition((5, 9), (5, 9), 1), "partition epoch");
+        assert_violation(check_transition((5, 9), (5, 11), 1), "partition epoch");
+        assert_violation(check_transition((5, 9), (4, 10), 1), "one leader an epoch");
+        assert_violation(check_transition((5, 9), (7, 10), 1), "one leader an epoch");
     }
 }

@@ -1,40 +1,38 @@
-//! A term has one leader. An index has one entry once it was applied anywhere, and every later leader has it. No controller
-//! applies an entry that it does not have, or goes back.
+//! A term has one leader. An index has one entry once it was applied anywhere, and every later leader has it.
+//! No controller applies an entry that it does not have, or goes back.
 
 use std::collections::BTreeMap;
 
 use vltava_controller::{Position, QuorumView};
 use vltava_model::DirectoryId;
 
-use super::{Life, Verdict};
+use super::{CheckResult, ProcessId};
 use crate::host::HostId;
 
-/// See the module.
 #[derive(Default)]
 pub struct Quorum {
-    /// Who led in a term: which machine, with which disk.
+    /// The machine and directory of each term's leader.
     leaders: BTreeMap<u64, (HostId, DirectoryId)>,
     /// The term of an entry that was applied, by its index.
     applied: BTreeMap<u64, u64>,
     /// The last index that was applied of each term.
     ends: BTreeMap<u64, u64>,
-    last: BTreeMap<Life, QuorumView>,
+    last: BTreeMap<ProcessId, QuorumView>,
     term: u64,
 }
 
 impl Quorum {
-    /// The newest term that a controller was in.
+    /// The highest term of any controller.
     pub fn term(&self) -> u64 {
         self.term
     }
 
-    /// What a controller says of itself.
-    pub fn look(&mut self, life: Life, directory: DirectoryId, view: QuorumView) -> Verdict {
-        let before = self.last.insert(life, view);
+    pub fn check(&mut self, process: ProcessId, directory: DirectoryId, view: QuorumView) -> CheckResult {
+        let before = self.last.insert(process, view);
         if before == Some(view) {
             return Ok(());
         }
-        let host = life.host;
+        let host = process.host;
         self.term = self.term.max(view.term);
         if let Some(before) = before {
             if view.term < before.term {
@@ -46,12 +44,17 @@ impl Quorum {
             }
         }
         if let Some(position) = view.applied {
-            self.apply(host, position, view.last_index)?;
+            self.check_applied(host, position, view.last_index)?;
         }
-        if view.leads { self.lead(host, directory, view) } else { Ok(()) }
+        if view.leads { self.check_leader(host, directory, view) } else { Ok(()) }
     }
 
-    fn apply(&mut self, host: HostId, Position { term, index }: Position, last: Option<u64>) -> Verdict {
+    fn check_applied(
+        &mut self,
+        host: HostId,
+        Position { term, index }: Position,
+        last: Option<u64>,
+    ) -> CheckResult {
         if last.is_none_or(|last| last < index) {
             return Err(format!("Raft: {host} applied entry {index}, its log ends at {last:?}"));
         }
@@ -64,7 +67,7 @@ impl Quorum {
         Ok(())
     }
 
-    fn lead(&mut self, host: HostId, directory: DirectoryId, view: QuorumView) -> Verdict {
+    fn check_leader(&mut self, host: HostId, directory: DirectoryId, view: QuorumView) -> CheckResult {
         let term = view.term;
         let known = *self.leaders.entry(term).or_insert((host, directory));
         if known != (host, directory) {
@@ -85,7 +88,7 @@ impl Quorum {
 mod tests {
     use super::*;
 
-    fn look(
+    fn check(
         quorum: &mut Quorum,
         host: u64,
         start: u32,
@@ -93,28 +96,28 @@ mod tests {
         leads: bool,
         last: u64,
         applied: (u64, u64),
-    ) -> Verdict {
+    ) -> CheckResult {
         let applied = Some(Position { term: applied.0, index: applied.1 });
         let view = QuorumView { term, leads, last_index: Some(last), applied };
-        quorum.look(Life { host: HostId(host), start }, DirectoryId::new(host.into()), view)
+        quorum.check(ProcessId { host: HostId(host), start }, DirectoryId::new(host.into()), view)
     }
 
     #[test]
-    fn each_rule_is_told_when_it_is_broken() {
+    fn each_rule_is_reported_when_it_is_broken() {
         let mut quorum = Quorum::default();
-        look(&mut quorum, 1, 1, 1, true, 5, (1, 4)).unwrap();
-        look(&mut quorum, 2, 1, 1, false, 5, (1, 3)).unwrap();
-        let told = |verdict: Verdict, words: &str| {
-            let violation = verdict.unwrap_err();
+        check(&mut quorum, 1, 1, 1, true, 5, (1, 4)).unwrap();
+        check(&mut quorum, 2, 1, 1, false, 5, (1, 3)).unwrap();
+        let assert_violation = |result: CheckResult, words: &str| {
+            let violation = result.unwrap_err();
             assert!(violation.contains(words), "{violation}");
         };
-        told(look(&mut quorum, 2, 2, 1, true, 5, (1, 4)), "in which");
-        told(look(&mut quorum, 2, 3, 2, true, 3, (1, 3)), "was applied");
-        told(look(&mut quorum, 2, 4, 2, false, 5, (2, 4)), "it was of term 1");
-        told(look(&mut quorum, 2, 5, 2, false, 3, (1, 4)), "its log ends");
-        look(&mut quorum, 3, 1, 3, false, 5, (1, 4)).unwrap();
-        told(look(&mut quorum, 3, 1, 2, false, 5, (1, 4)), "went back from term");
-        told(look(&mut quorum, 3, 1, 3, false, 5, (1, 3)), "had applied");
-        look(&mut quorum, 3, 2, 3, true, 5, (1, 3)).unwrap();
+        assert_violation(check(&mut quorum, 2, 2, 1, true, 5, (1, 4)), "in which");
+        assert_violation(check(&mut quorum, 2, 3, 2, true, 3, (1, 3)), "was applied");
+        assert_violation(check(&mut quorum, 2, 4, 2, false, 5, (2, 4)), "it was of term 1");
+        assert_violation(check(&mut quorum, 2, 5, 2, false, 3, (1, 4)), "its log ends");
+        check(&mut quorum, 3, 1, 3, false, 5, (1, 4)).unwrap();
+        assert_violation(check(&mut quorum, 3, 1, 2, false, 5, (1, 4)), "went back from term");
+        assert_violation(check(&mut quorum, 3, 1, 3, false, 5, (1, 3)), "had applied");
+        check(&mut quorum, 3, 2, 3, true, 5, (1, 3)).unwrap();
     }
 }

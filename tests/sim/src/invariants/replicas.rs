@@ -1,23 +1,23 @@
-//! Records are committed when they are on the stable storage of every in-sync replica. They stay there over crashes, and no
-//! later leader lacks them.
+//! Records are committed when they are on the stable storage of every in-sync replica. They survive crashes,
+//! and no later leader lacks them.
 //!
-//! Reads the offsets that brokers show to their own requests. `logs.rs` compares the records.
+//! Reads the offsets that brokers use for their own requests. `logs.rs` compares the records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vltava_broker::shard::handle::PartitionHandle;
 use vltava_broker::shard::shared::{PartitionShared, Standing};
-use vltava_broker::state::{BrokerState, Partitions as Held};
+use vltava_broker::state::{BrokerState, Partitions as HostedPartitions};
 use vltava_metadata::{Change, Delta, Image, PartitionImage};
 use vltava_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 
 use super::partitions::Partitions;
-use super::{Life, Shown, Trust, Verdict, Violation};
+use super::{CheckResult, ClientWatermarks, DiskHealth, ProcessId, Violation};
 
-/// What a broker shows of a replica.
+/// What a broker publishes of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct View {
+struct ReplicaState {
     role: Role,
     log_start: Offset,
     high_watermark: Offset,
@@ -27,70 +27,69 @@ struct View {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Role {
-    Leads { epoch: LeaderEpoch, start: Offset },
-    Follows,
+    Leader { epoch: LeaderEpoch, start: Offset },
+    Follower,
 }
 
-/// What the disk of a machine was said to keep of a replica, whether or not its process runs.
+/// The last known state of a replica on a disk, whether or not its process runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Kept {
-    life: Life,
-    view: View,
+struct StoredReplica {
+    process: ProcessId,
+    view: ReplicaState,
 }
 
-/// See the module.
 pub struct Replicas {
-    shown: Shown,
-    kept: BTreeMap<(NodeId, TopicPartition), Kept>,
-    /// What each broker held when it was looked at last.
-    held: BTreeMap<NodeId, Arc<Held>>,
-    /// Up to where disks kept replicas that were lost or given up since.
+    client_watermarks: ClientWatermarks,
+    stored: BTreeMap<(NodeId, TopicPartition), StoredReplica>,
+    /// The replicas of each broker at its last check.
+    hosted: BTreeMap<NodeId, Arc<HostedPartitions>>,
+    /// The durable ends of replicas that were lost or discarded since.
     lost: BTreeMap<(NodeId, TopicPartition), Offset>,
-    /// The highest watermark that a leader had, since it knew it, and in which epoch.
+    /// The highest established high watermark of any leader, and its epoch.
     exposed: BTreeMap<TopicPartition, (Offset, LeaderEpoch)>,
 }
 
-/// A replica that is looked at.
-struct Look<'a> {
-    life: Life,
-    trust: Trust,
+struct Observation<'a> {
+    process: ProcessId,
+    disk_health: DiskHealth,
     node: NodeId,
-    of: TopicPartition,
-    view: View,
-    /// The newest committed metadata of it; `None` when its topic is gone.
+    partition: TopicPartition,
+    view: ReplicaState,
+    /// The newest committed metadata of the partition; `None` if its topic is deleted.
     image: Option<&'a PartitionImage>,
     /// How many replicas must have a record before it is acknowledged.
     min_isr: usize,
 }
 
 impl Replicas {
-    /// Nothing was seen yet; `shown` is what clients were told.
-    pub fn new(shown: Shown) -> Self {
+    pub fn new(client_watermarks: ClientWatermarks) -> Self {
         Self {
-            shown,
-            kept: BTreeMap::new(),
-            held: BTreeMap::new(),
+            client_watermarks,
+            stored: BTreeMap::new(),
+            hosted: BTreeMap::new(),
             lost: BTreeMap::new(),
             exposed: BTreeMap::new(),
         }
     }
 
-    /// Another disk was put in the place of a broker's.
+    /// A broker's disk was replaced.
     pub fn forget_disk(&mut self, node: NodeId) {
-        for (replica, kept) in self.kept.extract_if(.., |(of, _), _| *of == node) {
-            lose(&mut self.lost, replica, &kept);
+        for (replica, stored) in self.stored.extract_if(.., |(partition, _), _| *partition == node) {
+            mark_lost(&mut self.lost, replica, &stored);
         }
     }
 
-    /// What changed to the newest committed state: who joins an ISR has on stable storage all that a leader had committed.
-    pub fn step(&mut self, delta: &Delta) -> Verdict {
-        for (of, change) in delta.partitions() {
+    /// Checks a change to the newest committed image: a replica that joins an ISR has all committed records
+    /// on stable storage.
+    pub fn check_delta(&mut self, delta: &Delta) -> CheckResult {
+        for (partition, change) in delta.partitions() {
             if let Change::Changed { before, after } = change {
-                self.joins(*of, before, after)?;
-                // A broker that gets a replica anew deletes what it had, and may show nothing of the new one before that is in sync.
+                self.check_isr_joins(*partition, before, after)?;
+                // A broker that is assigned a replica again deletes its old copy, and may publish nothing of
+                // the new one before that is in sync.
                 for node in after.replicas.iter().filter(|node| !before.has_replica(**node)) {
-                    if let Some(kept) = self.kept.remove(&(*node, *of)) {
-                        lose(&mut self.lost, (*node, *of), &kept);
+                    if let Some(stored) = self.stored.remove(&(*node, *partition)) {
+                        mark_lost(&mut self.lost, (*node, *partition), &stored);
                     }
                 }
             }
@@ -98,157 +97,177 @@ impl Replicas {
         Ok(())
     }
 
-    fn joins(&self, of: TopicPartition, before: &PartitionImage, after: &PartitionImage) -> Verdict {
-        let Some((exposed, _)) = self.exposed.get(&of) else { return Ok(()) };
+    fn check_isr_joins(
+        &self,
+        partition: TopicPartition,
+        before: &PartitionImage,
+        after: &PartitionImage,
+    ) -> CheckResult {
+        let Some((exposed, _)) = self.exposed.get(&partition) else { return Ok(()) };
         for member in after.isr.iter().filter(|member| !before.isr.contains(member)) {
-            let end = self.kept.get(&(*member, of)).map(|kept| kept.view.durable_end);
+            let end = self.stored.get(&(*member, partition)).map(|stored| stored.view.durable_end);
             if end.is_some_and(|end| end < *exposed) {
                 return Err(format!(
-                    "new member: {member} joins the ISR of {of}, which is committed up to {exposed}; on {member} it is on stable \
-                     storage up to {end:?}; {before:?} became {after:?}"
+                    "new member: {member} joins the ISR of {partition}, which is committed up to {exposed}; \
+                     on {member} it is on stable storage up to {end:?}; {before:?} became {after:?}"
                 ));
             }
         }
         Ok(())
     }
 
-    /// All replicas of a broker.
-    pub fn look(
+    /// Checks all replicas of a broker.
+    pub fn check_broker(
         &mut self,
-        (life, trust): (Life, Trust),
+        (process, disk_health): (ProcessId, DiskHealth),
         broker: &BrokerState,
         newest: &Image,
         partitions: &mut Partitions,
-    ) -> Verdict {
+    ) -> CheckResult {
         let node = broker.node_id;
         if broker.metrics.alarms.get() > 0 {
             return Err(format!("agreement: broker {node} met a contradiction between replicas"));
         }
-        let held = broker.partitions();
-        self.note_moved(node, &held);
-        for handle in held.values() {
-            let of = handle.partition();
-            let Some(view) = View::of(handle.shared()) else {
-                // Not served: its disk keeps what it has, and it is opened anew when it is served again.
-                if let Some(kept) = self.kept.get_mut(&(node, of)) {
-                    kept.life.start = 0;
-                    // It may have told its leader more since it was looked at last.
+        let hosted = broker.partitions();
+        self.note_reopened(node, &hosted);
+        for handle in hosted.values() {
+            let partition = handle.partition();
+            let Some(view) = ReplicaState::of(handle.shared()) else {
+                // Offline: its disk keeps the data, and it is reopened when it is served again.
+                if let Some(stored) = self.stored.get_mut(&(node, partition)) {
+                    stored.process.start = 0;
+                    // It may have reported more to its leader since the last check.
                     let durable = handle.shared().durable_end();
-                    kept.view.durable_end = kept.view.durable_end.max(durable);
+                    stored.view.durable_end = stored.view.durable_end.max(durable);
                 }
                 continue;
             };
-            if self.kept.get(&(node, of)) == Some(&Kept { life, view }) {
+            if self.stored.get(&(node, partition)) == Some(&StoredReplica { process, view }) {
                 continue;
             }
-            if let Role::Leads { epoch, .. } = view.role {
-                partitions.leads(of, epoch, node)?;
+            if let Role::Leader { epoch, .. } = view.role {
+                partitions.check_leader(partition, epoch, node)?;
             }
-            let image = newest.partition(of).map(|image| &**image);
-            let min_isr =
-                image.map_or(0, |image| broker.topic_config(of.topic).min_in_sync(image.settled_replicas()));
-            self.see(&Look { life, trust, node, of, view, image, min_isr })?;
+            let image = newest.partition(partition).map(|image| &**image);
+            let min_isr = image.map_or(0, |image| {
+                broker.topic_config(partition.topic).min_in_sync(image.settled_replicas())
+            });
+            self.check_replica(&Observation { process, disk_health, node, partition, view, image, min_isr })?;
         }
         Ok(())
     }
 
-    /// A replica that was deleted may come back to the same process: what it shows then does not go on from what it showed before.
-    fn note_moved(&mut self, node: NodeId, held: &Arc<Held>) {
-        let Some(before) = self.held.insert(node, held.clone()) else { return };
-        if Arc::ptr_eq(&before, held) {
+    /// A deleted replica may return to the same process: its offsets then do not continue the earlier ones.
+    fn note_reopened(&mut self, node: NodeId, hosted: &Arc<HostedPartitions>) {
+        let Some(before) = self.hosted.insert(node, hosted.clone()) else { return };
+        if Arc::ptr_eq(&before, hosted) {
             return;
         }
-        for (of, replica) in before.iter() {
+        for (partition, replica) in before.iter() {
             let is_same = |now: &PartitionHandle| Arc::ptr_eq(now.shared(), replica.shared());
-            if !held.get(of).is_some_and(is_same)
-                && let Some(kept) = self.kept.get_mut(&(node, *of))
+            if !hosted.get(partition).is_some_and(is_same)
+                && let Some(stored) = self.stored.get_mut(&(node, *partition))
             {
-                kept.life.start = 0;
+                stored.process.start = 0;
             }
         }
     }
 
-    fn see(&mut self, look: &Look<'_>) -> Verdict {
-        let Look { life, node, of, view, .. } = look;
-        let fail = |rule: &str, what: String| Err(format!("{rule}: {of} on broker {node}: {what}; {view:?}"));
+    fn check_replica(&mut self, observation: &Observation<'_>) -> CheckResult {
+        let Observation { process, node, partition, view, .. } = observation;
+        let fail = |rule: &str, problem: String| {
+            Err(format!("{rule}: {partition} on broker {node}: {problem}; {view:?}"))
+        };
         if !view.is_ordered() {
             return fail("watermark", "its offsets are out of order".into());
         }
-        let before = self.kept.insert((*node, *of), Kept { life: *life, view: *view });
+        let before =
+            self.stored.insert((*node, *partition), StoredReplica { process: *process, view: *view });
         if let Some(before) = before {
-            let verdict = match before.life == *life {
-                true => view.goes_on(&before.view),
-                false => look.comes_back(&before.view),
+            let result = match before.process == *process {
+                true => view.check_monotonic(&before.view),
+                false => observation.check_recovered(&before.view),
             };
-            if let Err((rule, what)) = verdict {
-                return fail(rule, format!("{what}, after {:?}", before.view));
+            if let Err((rule, problem)) = result {
+                return fail(rule, format!("{problem}, after {:?}", before.view));
             }
-            // Its leader may still be about to hear what it had.
-            if view.durable_end < before.view.durable_end && look.is_set_aside() {
-                lose(&mut self.lost, (*node, *of), &before);
+            // Its leader may still receive its earlier progress.
+            if view.durable_end < before.view.durable_end && observation.is_discarded() {
+                mark_lost(&mut self.lost, (*node, *partition), &before);
             }
         }
-        let Role::Leads { epoch, start } = view.role else { return Ok(()) };
-        let moved = before.is_none_or(|before| {
-            before.life != *life
+        let Role::Leader { epoch, start } = view.role else { return Ok(()) };
+        let has_advanced = before.is_none_or(|before| {
+            before.process != *process
                 || before.view.role != view.role
                 || before.view.high_watermark < view.high_watermark
         });
-        if moved && view.high_watermark >= start {
-            self.commits(look, epoch)?;
+        if has_advanced && view.high_watermark >= start {
+            self.check_committed(observation, epoch)?;
         }
-        self.keeps_what_was_shown(look, epoch, start)
+        self.check_leader_completeness(observation, epoch, start)
     }
 
-    /// What a leader counts as committed lies on the stable storage of all that are in sync.
-    fn commits(&mut self, look: &Look<'_>, epoch: LeaderEpoch) -> Verdict {
-        let Look { node, of, view, image, min_isr, .. } = look;
+    /// What a leader counts as committed is on the stable storage of all in-sync replicas.
+    fn check_committed(&mut self, observation: &Observation<'_>, epoch: LeaderEpoch) -> CheckResult {
+        let Observation { node, partition, view, image, min_isr, .. } = observation;
         let Some(image) = image.filter(|image| image.leader_epoch == epoch) else { return Ok(()) };
-        let hw = view.high_watermark;
-        let durable = |member: &NodeId| self.kept.get(&(*member, *of)).map(|kept| kept.view.durable_end);
+        let high_watermark = view.high_watermark;
+        let durable =
+            |member: &NodeId| self.stored.get(&(*member, *partition)).map(|stored| stored.view.durable_end);
         for member in &image.isr {
             let end = durable(member);
-            if end.is_some_and(|end| end < hw) {
+            if end.is_some_and(|end| end < high_watermark) {
                 return Err(format!(
-                    "committed on every member: {of} is committed up to {hw} by broker {node} in epoch {epoch}; on {member}, which is in sync, \
-                     it is on stable storage up to {end:?}"
+                    "committed on every member: {partition} is committed up to {high_watermark} by broker \
+                     {node} in epoch {epoch}; on {member}, which is in sync, it is on stable storage up to \
+                     {end:?}"
                 ));
             }
         }
         // What was acknowledged may have been on a disk that was lost since.
-        let had = |member: &NodeId| self.lost.get(&(*member, *of)).is_some_and(|end| *end >= hw);
+        let had =
+            |member: &NodeId| self.lost.get(&(*member, *partition)).is_some_and(|end| *end >= high_watermark);
         let copies = image
             .replicas
             .iter()
-            .filter(|member| durable(member).is_some_and(|end| end >= hw) || had(member))
+            .filter(|member| durable(member).is_some_and(|end| end >= high_watermark) || had(member))
             .count();
-        // A broker that opens many replicas shows none of them before all are open; who is in sync has what its leader counts.
+        // A broker that opens many replicas publishes none before all are open; an in-sync one is assumed to
+        // have the records.
         let unseen = image.isr.iter().filter(|member| durable(member).is_none()).count();
-        // What was committed before was counted then; a replica that had it may have been given up as damaged since.
-        let committed = self.exposed.get(of).map_or(view.log_start, |(before, _)| *before);
-        if hw > committed.max(view.log_start) && copies + unseen < *min_isr {
+        // Earlier commits were counted then; a replica that had them may have been discarded as damaged
+        // since.
+        let committed = self.exposed.get(partition).map_or(view.log_start, |(before, _)| *before);
+        if high_watermark > committed.max(view.log_start) && copies + unseen < *min_isr {
             let ends: Vec<_> = image.replicas.iter().map(|member| (*member, durable(member))).collect();
             return Err(format!(
-                "stable storage: {of} is committed up to {hw} by broker {node} in epoch {epoch}, on stable storage of {copies} of {min_isr}: \
-                 {ends:?}; before, it was committed up to {committed}"
+                "stable storage: {partition} is committed up to {high_watermark} by broker {node} in epoch \
+                 {epoch}, on stable storage of {copies} of {min_isr}: {ends:?}; before, it was committed up \
+                 to {committed}"
             ));
         }
         Ok(())
     }
 
-    /// Who leads in the newest epoch has all that anybody was shown before.
-    fn keeps_what_was_shown(&mut self, look: &Look<'_>, epoch: LeaderEpoch, start: Offset) -> Verdict {
-        let Look { node, of, view, image, .. } = look;
+    /// The leader of the newest epoch has everything that was ever exposed as committed.
+    fn check_leader_completeness(
+        &mut self,
+        observation: &Observation<'_>,
+        epoch: LeaderEpoch,
+        start: Offset,
+    ) -> CheckResult {
+        let Observation { node, partition, view, image, .. } = observation;
         if image.is_none_or(|image| image.leader_epoch != epoch) {
             return Ok(());
         }
-        let (exposed, exposed_in) = self.exposed.get(of).copied().unwrap_or_default();
-        let told = self.shown.end(*of);
-        let known = exposed.max(told);
+        let (exposed, exposed_in) = self.exposed.get(partition).copied().unwrap_or_default();
+        let seen_by_clients = self.client_watermarks.end(*partition);
+        let known = exposed.max(seen_by_clients);
         if view.log_end < known {
             return Err(format!(
-                "committed records: {of}: broker {node} leads in epoch {epoch} up to {}, committed was {exposed} (epoch {exposed_in}), clients \
-                 were told {told}",
+                "committed records: {partition}: broker {node} leads in epoch {epoch} up to {}, committed \
+                 was {exposed} (epoch {exposed_in}), clients saw {seen_by_clients}",
                 view.log_end
             ));
         }
@@ -257,33 +276,33 @@ impl Replicas {
         }
         if view.high_watermark < known {
             return Err(format!(
-                "watermark: {of}: broker {node} has its watermark at {} in epoch {epoch}, it was at {exposed} (epoch {exposed_in}), \
-                 clients were told {told}",
+                "watermark: {partition}: broker {node} has its watermark at {} in epoch {epoch}, it was at \
+                 {exposed} (epoch {exposed_in}), clients saw {seen_by_clients}",
                 view.high_watermark
             ));
         }
-        self.exposed.insert(*of, (view.high_watermark, epoch));
+        self.exposed.insert(*partition, (view.high_watermark, epoch));
         Ok(())
     }
 }
 
-/// What was kept of a replica is gone.
-fn lose(
+/// Notes that a stored replica is gone.
+fn mark_lost(
     lost: &mut BTreeMap<(NodeId, TopicPartition), Offset>,
     replica: (NodeId, TopicPartition),
-    kept: &Kept,
+    stored: &StoredReplica,
 ) {
     let end = lost.entry(replica).or_default();
-    *end = kept.view.durable_end.max(*end);
+    *end = stored.view.durable_end.max(*end);
 }
 
-impl View {
+impl ReplicaState {
     fn of(shared: &PartitionShared) -> Option<Self> {
         let role = match &*shared.standing() {
             Standing::Leading { epoch, epoch_start, .. } => {
-                Role::Leads { epoch: *epoch, start: *epoch_start }
+                Role::Leader { epoch: *epoch, start: *epoch_start }
             }
-            Standing::Following { .. } => Role::Follows,
+            Standing::Following { .. } => Role::Follower,
             Standing::Offline => return None,
         };
         Some(Self {
@@ -301,39 +320,40 @@ impl View {
             && self.durable_end <= self.log_end
     }
 
-    /// Within a process.
-    fn goes_on(&self, before: &Self) -> Result<(), (&'static str, Violation)> {
+    /// Compares two observations of the same process.
+    fn check_monotonic(&self, before: &Self) -> Result<(), (&'static str, Violation)> {
         if self.high_watermark < before.high_watermark {
             return Err(("watermark kept", "its watermark went back".into()));
         }
         if self.log_start < before.log_start {
             return Err(("log start kept", "its log start went back".into()));
         }
-        if self.role == before.role && self.role != Role::Follows && self.log_end < before.log_end {
+        if self.role == before.role && self.role != Role::Follower && self.log_end < before.log_end {
             return Err(("leader's log end", "a leader's log end went back".into()));
         }
         Ok(())
     }
 }
 
-impl Look<'_> {
-    /// Whether it was given up as damaged, or is not wanted here any more: its log may have begun anew.
-    fn is_set_aside(&self) -> bool {
+impl Observation<'_> {
+    /// Whether it was discarded as damaged, or is no longer assigned here: its log may have been reset.
+    fn is_discarded(&self) -> bool {
         let node = self.node;
         self.image.is_none_or(|image| {
             !image.has_replica(node) || image.is_damaged(node) || image.emptied.contains(&node)
         })
     }
 
-    /// In another process, after the one before was killed or lost its power. A follower may have been cutting its log, but
-    /// never below what is committed.
-    fn comes_back(&self, before: &View) -> Result<(), (&'static str, Violation)> {
+    /// Compares with the last observation before a kill or a power cut. A follower may have been truncating
+    /// its log, but never below what is committed.
+    fn check_recovered(&self, before: &ReplicaState) -> Result<(), (&'static str, Violation)> {
         let must_have = match before.role {
-            Role::Leads { .. } => before.durable_end,
-            Role::Follows => before.durable_end.min(before.high_watermark),
+            Role::Leader { .. } => before.durable_end,
+            Role::Follower => before.durable_end.min(before.high_watermark),
         };
-        // What bits have turned in has to be noticed, and need not be there.
-        match self.is_set_aside() || self.trust == Trust::Damaged || self.view.log_end >= must_have {
+        // Corrupt data must be detected, but need not survive.
+        match self.is_discarded() || self.disk_health == DiskHealth::Damaged || self.view.log_end >= must_have
+        {
             true => Ok(()),
             false => Err((
                 "stable storage",

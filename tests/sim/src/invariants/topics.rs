@@ -1,5 +1,5 @@
-//! A topic id belongs to one name, and is never used again after its topic is gone; a broker holds partitions under the
-//! name that belongs to their id.
+//! A topic id belongs to one name, and is never reused after its topic is deleted. A broker stores partitions
+//! under the name that belongs to their id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,73 +8,74 @@ use vltava_broker::state::{BrokerState, Partitions};
 use vltava_metadata::Image;
 use vltava_model::{MetadataOffset, NodeId, TopicId};
 
-use super::Verdict;
+use super::CheckResult;
 
-/// A topic as all committed states that were seen have it.
-struct Life {
+/// A topic across all observed images.
+struct TopicHistory {
     name: Arc<str>,
-    /// The first and the last state that has it.
+    /// The first and the last image that has it.
     seen: (MetadataOffset, MetadataOffset),
-    /// The first state behind one that has it in which it is gone.
-    gone: Option<MetadataOffset>,
+    /// The first image without it after one with it.
+    deleted: Option<MetadataOffset>,
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct Topics {
-    lives: BTreeMap<TopicId, Life>,
-    held: BTreeMap<NodeId, Arc<Partitions>>,
+    histories: BTreeMap<TopicId, TopicHistory>,
+    hosted: BTreeMap<NodeId, Arc<Partitions>>,
 }
 
 impl Topics {
-    /// A committed state that was not seen before, in whatever order.
-    pub fn state(&mut self, image: &Image) -> Verdict {
+    /// Checks a committed image that was not observed before. They may come in any order.
+    pub fn check_image(&mut self, image: &Image) -> CheckResult {
         let at = image.offset();
         for topic in image.topics() {
-            let new = || Life { name: topic.name.clone(), seen: (at, at), gone: None };
-            let life = self.lives.entry(topic.id).or_insert_with(new);
-            if life.name != topic.name {
+            let new = || TopicHistory { name: topic.name.clone(), seen: (at, at), deleted: None };
+            let history = self.histories.entry(topic.id).or_insert_with(new);
+            if history.name != topic.name {
                 return Err(format!(
                     "topic id: topic id {} is '{}' and '{}'",
-                    topic.id, life.name, topic.name
+                    topic.id, history.name, topic.name
                 ));
             }
-            life.seen = (life.seen.0.min(at), life.seen.1.max(at));
+            history.seen = (history.seen.0.min(at), history.seen.1.max(at));
         }
-        for (id, life) in self.lives.iter_mut().filter(|(id, _)| image.topic(**id).is_none()) {
-            if life.seen.0 < at {
-                life.gone = Some(life.gone.map_or(at, |gone| gone.min(at)));
+        for (id, history) in self.histories.iter_mut().filter(|(id, _)| image.topic(**id).is_none()) {
+            if history.seen.0 < at {
+                history.deleted = Some(history.deleted.map_or(at, |deleted| deleted.min(at)));
             }
-            if let Some(gone) = life.gone
-                && gone < life.seen.1
+            if let Some(deleted) = history.deleted
+                && deleted < history.seen.1
             {
                 return Err(format!(
-                    "topic id: topic {id} is there again at {}, it was gone at {gone}",
-                    life.seen.1
+                    "topic id: topic {id} is there again at {}, it was gone at {deleted}",
+                    history.seen.1
                 ));
             }
         }
-        let back = image.topics().find(|topic| {
-            let life = &self.lives[&topic.id];
-            life.gone.is_some_and(|gone| gone < life.seen.1)
+        let reused = image.topics().find(|topic| {
+            let history = &self.histories[&topic.id];
+            history.deleted.is_some_and(|deleted| deleted < history.seen.1)
         });
-        back.map_or(Ok(()), |topic| Err(format!("topic id: topic {} is there again at {at}", topic.id)))
+        reused.map_or(Ok(()), |topic| Err(format!("topic id: topic {} is there again at {at}", topic.id)))
     }
 
-    /// The partitions that a broker holds.
-    pub fn look(&mut self, broker: &BrokerState) -> Verdict {
-        let (node, held) = (broker.node_id, broker.partitions());
-        if self.held.get(&node).is_some_and(|known| Arc::ptr_eq(known, &held)) {
+    /// Checks the partitions of a broker.
+    pub fn check_broker(&mut self, broker: &BrokerState) -> CheckResult {
+        let node = broker.node_id;
+        let hosted = broker.partitions();
+        if self.hosted.get(&node).is_some_and(|known| Arc::ptr_eq(known, &hosted)) {
             return Ok(());
         }
-        for handle in held.values() {
-            let (of, name) = (handle.partition(), handle.shared().topic_name());
-            let life = self.lives.get(&of.topic);
-            if life.is_some_and(|life| life.name != *name) {
-                return Err(format!("topic id: broker {node} holds {of} as '{name}'"));
+        for handle in hosted.values() {
+            let topic_partition = handle.partition();
+            let name = handle.shared().topic_name();
+            let history = self.histories.get(&topic_partition.topic);
+            if history.is_some_and(|history| history.name != *name) {
+                return Err(format!("topic id: broker {node} holds {topic_partition} as '{name}'"));
             }
         }
-        self.held.insert(node, held);
+        self.hosted.insert(node, hosted);
         Ok(())
     }
 }
@@ -95,8 +96,8 @@ mod tests {
             directories: vec![None],
             ..PartitionImage::default()
         };
-        let of = TopicPartition::new(id, PartitionIndex::new(0));
-        let records = [record::partition(of, &partition), record::topic(id, name)];
+        let topic_partition = TopicPartition::new(id, PartitionIndex::new(0));
+        let records = [record::partition(topic_partition, &partition), record::topic(id, name)];
         image.replayed(image.offset(), &records).unwrap()
     }
 
@@ -105,21 +106,24 @@ mod tests {
     }
 
     #[test]
-    fn an_id_that_comes_back_or_changes_its_name_is_told() {
-        let (one, other) = (TopicId::new(1), TopicId::new(2));
+    fn an_id_that_comes_back_or_changes_its_name_is_reported() {
+        let one = TopicId::new(1);
+        let other = TopicId::new(2);
         let first = create(&Image::empty(), one, "a");
-        let gone = delete(&first, one);
-        let again = create(&gone, one, "a");
-        for order in [[&first, &gone, &again], [&first, &again, &gone], [&gone, &again, &first]] {
+        let deleted = delete(&first, one);
+        let again = create(&deleted, one, "a");
+        for order in [[&first, &deleted, &again], [&first, &again, &deleted], [&deleted, &again, &first]] {
             let mut topics = Topics::default();
-            let verdicts: Vec<Verdict> = order.iter().map(|image| topics.state(image)).collect();
-            let told: Vec<_> = verdicts.into_iter().filter_map(Result::err).collect();
-            assert_eq!(told.len(), usize::from(!std::ptr::eq(order[0], &gone)), "{told:?}");
+            let results: Vec<CheckResult> = order.iter().map(|image| topics.check_image(image)).collect();
+            let violations: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+            assert_eq!(violations.len(), usize::from(!std::ptr::eq(order[0], &deleted)), "{violations:?}");
         }
         let mut topics = Topics::default();
-        topics.state(&first).unwrap();
-        topics.state(&gone).unwrap();
-        topics.state(&create(&gone, other, "a")).unwrap();
-        assert!(topics.state(&create(&delete(&first, one), one, "b")).unwrap_err().contains("topic id"));
+        topics.check_image(&first).unwrap();
+        topics.check_image(&deleted).unwrap();
+        topics.check_image(&create(&deleted, other, "a")).unwrap();
+        assert!(
+            topics.check_image(&create(&delete(&first, one), one, "b")).unwrap_err().contains("topic id")
+        );
     }
 }

@@ -1,7 +1,8 @@
-//! The network between simulated machines: connections as ordered pipes of bytes, over links that are slow, stall or cut.
+//! The network between simulated machines: connections are ordered byte streams, over links that can be slow
+//! or stall.
 //!
-//! Whatever one machine does reaches another as an event that is due at a time of the other's clock, at least one step
-//! later; so the order in which machines are stepped decides nothing. What is said over connections is not known here.
+//! Whatever one machine sends reaches another as an event that is due at least one step later, so the order
+//! in which machines are stepped does not matter.
 
 mod link;
 mod stream;
@@ -25,36 +26,34 @@ pub use stream::{SimListener, install};
 use stuck::Stuck;
 pub use stuck::{stick_connections, unstick_connections};
 
-/// Bytes that a connection holds in one direction before its writer has to wait.
+/// Unread bytes in one direction of a connection before its writer blocks.
 const WINDOW: usize = 1 << 20;
 
-static NET: OnceLock<Mutex<Net>> = OnceLock::new();
+static NET: OnceLock<Mutex<SimNetwork>> = OnceLock::new();
 
-/// A connection's number.
 type ConnId = u64;
 
 /// One of the two ends of a connection: 0 dialled, 1 accepted.
 type Side = usize;
 
-/// Whom to wake once the network's lock is given back: a waker may drop what it wakes, and that may own connections.
+/// Woken after the network's lock is released: a waker may drop its task, which may own connections.
 type Wakers = Vec<Waker>;
 
-/// The whole network.
-struct Net {
+struct SimNetwork {
     random: Random,
-    habits: Habits,
+    options: NetworkOptions,
     links: BTreeMap<(HostId, HostId), Link>,
     conns: BTreeMap<ConnId, Conn>,
     last_conn: ConnId,
     last_event: u64,
-    /// What is under way to each machine, by its number.
+    /// By host id.
     inboxes: Vec<Inbox>,
     listeners: BTreeMap<(HostId, u16), Backlog>,
     stuck: Stuck,
 }
 
-/// What is under way to a machine, by when it is due and the order in which it was sent.
-type Inbox = BTreeMap<(Millis, u64), Event>;
+/// The events in flight to a machine, by due time and sending order.
+type Inbox = BTreeMap<(Millis, u64), NetEvent>;
 
 /// Connections that wait to be accepted.
 #[derive(Default)]
@@ -65,70 +64,63 @@ struct Backlog {
 
 struct Conn {
     port: u16,
-    /// Once an end is gone, its system says nothing when something arrives for it.
-    mute: bool,
-    ends: [End; 2],
+    /// If set, a dropped end sends no reset when something arrives for it.
+    is_blackholed: bool,
+    ends: [Endpoint; 2],
 }
 
-struct End {
+struct Endpoint {
     host: HostId,
-    stage: Stage,
+    state: EndpointState,
     /// Arrived and not yet read.
-    arrived: VecDeque<Bytes>,
-    /// The other end has said all.
-    finished: bool,
-    /// This end has said all.
-    shut: bool,
+    unread: VecDeque<Bytes>,
+    /// The peer has sent its FIN.
+    has_peer_finished: bool,
+    /// This end has sent its FIN.
+    is_shut_down: bool,
     /// Sent by this end and not yet read by the other.
-    outstanding: usize,
+    unacked: usize,
     reader: Option<Waker>,
     writer: Option<Waker>,
-    /// When the last thing that this end sent is due.
+    /// When the last event that this end sent is due.
     last_due: Millis,
-    /// How many things this end sent, and how many of the other's came to pass here.
+    /// The numbers of events that this end has sent and received.
     sent: u64,
-    came: u64,
+    received: u64,
 }
 
-/// How far one end of a connection has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
-    /// Being connected.
+enum EndpointState {
     Opening,
     Open,
-    /// It can not be used any more.
     Broken(ErrorKind),
-    /// Its process has let go of it.
+    /// Its process has closed it, or was killed.
     Dropped,
 }
 
-/// What reaches an end.
 #[derive(Debug)]
-struct Event {
+struct NetEvent {
     conn: ConnId,
     /// The end that it reaches.
     side: Side,
-    /// How many the other end had sent before: a connection never changes their order.
+    /// Its sequence number, for asserting that a connection never reorders.
     number: u64,
-    what: What,
+    packet: Packet,
 }
 
 #[derive(Debug)]
-enum What {
-    /// Somebody dials.
+enum Packet {
     Dial,
-    /// The other side accepted.
     Accepted,
-    /// Nobody listens.
+    /// Nothing listens on the port.
     Refused,
     Bytes(Bytes),
     /// No more bytes will come.
     Finish,
-    /// The other end is gone.
     Reset,
 }
 
-impl What {
+impl Packet {
     fn number(&self) -> u64 {
         match self {
             Self::Dial => 1,
@@ -141,7 +133,7 @@ impl What {
     }
 }
 
-impl std::fmt::Display for What {
+impl std::fmt::Display for Packet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Bytes(bytes) => write!(f, "{} bytes", bytes.len()),
@@ -150,20 +142,17 @@ impl std::fmt::Display for What {
     }
 }
 
-/// How the network behaves, by the seed.
 #[derive(Clone, Copy, Debug)]
-pub struct Habits {
-    /// The quickest link's latency; no step may be longer.
+pub struct NetworkOptions {
+    /// The lowest latency of a link; no step may be longer.
     pub latency_min: Millis,
-    /// The slowest link's.
     pub latency_max: Millis,
 }
 
-/// Makes the network of this process.
-pub fn create(seed: u64, habits: Habits) {
-    let net = Net {
+pub fn create(seed: u64, options: NetworkOptions) {
+    let net = SimNetwork {
         random: random::stream(seed, "network"),
-        habits,
+        options,
         links: BTreeMap::new(),
         conns: BTreeMap::new(),
         last_conn: 0,
@@ -175,16 +164,16 @@ pub fn create(seed: u64, habits: Habits) {
     assert!(NET.set(Mutex::new(net)).is_ok(), "there is one network");
 }
 
-fn net() -> MutexGuard<'static, Net> {
+fn net() -> MutexGuard<'static, SimNetwork> {
     NET.get().expect("created before any machine runs").lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// When something is due for a machine.
+/// When the next event is due for a machine.
 pub fn next_delivery(host: HostId) -> Option<Millis> {
     net().inboxes.get(host.0 as usize)?.first_key_value().map(|((due, _), _)| *due)
 }
 
-/// Hands a machine all that is due for it by `now`.
+/// Delivers the events that are due by `now`.
 pub fn deliver(host: HostId, now: Millis) {
     loop {
         let wakers = {
@@ -196,34 +185,33 @@ pub fn deliver(host: HostId, now: Millis) {
     }
 }
 
-/// Loses what is due by `now` for a machine that has no power.
+/// Drops the events that are due by `now`, for a machine without power.
 pub fn discard(host: HostId, now: Millis) {
     let mut net = net();
     while net.take_due(host, now).is_some() {}
 }
 
-/// Changes the link from one machine to another.
 pub fn change_link(from: HostId, to: HostId, change: impl FnOnce(&mut Link)) {
     let mut net = net();
     let link = net.link(from, to);
     change(link);
-    let passing = link.release();
+    let released = link.release();
     trace::note(
         "link",
-        &[from.0, to.0, passing.len() as u64],
-        format_args!("{from} to {to}: {:?}, {} held", link.traffic, passing.len()),
+        &[from.0, to.0, released.len() as u64],
+        format_args!("{from} to {to}: {:?}, {} held", link.traffic, released.len()),
     );
-    for event in passing {
+    for event in released {
         net.transmit(from, to, event);
     }
 }
 
-/// Breaks each connection between two machines with some chance; what was under way on it is lost.
+/// Resets each connection between two machines with this probability; data in flight is lost.
 pub fn reset_connections(one: HostId, other: HostId, permille: u64) {
     let mut wakers = Wakers::new();
     {
         let mut net = net();
-        for id in net.some_between(one, other, permille) {
+        for id in net.pick_between(one, other, permille) {
             trace::note("reset", &[id], format_args!("connection {id} between {one} and {other}"));
             wakers.extend(net.break_both(id));
         }
@@ -231,19 +219,19 @@ pub fn reset_connections(one: HostId, other: HostId, permille: u64) {
     wakers.into_iter().for_each(Waker::wake);
 }
 
-/// How a process leaves its connections behind.
+/// What happens to the connections of a process that has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Farewell {
-    /// The system lives on and tells the other ends.
-    Told,
-    /// The machine lost its power: nobody is told before somebody asks it, when it is back.
+pub enum Disconnect {
+    /// Its operating system resets them.
+    Reset,
+    /// After a power cut: a peer gets a reset only when it sends something after the reboot.
     Silent,
-    /// Nobody is ever told: what is sent on its connections goes nowhere.
-    Forgotten,
+    /// Peers never get a reset: what they send is dropped.
+    Blackhole,
 }
 
-/// The process of a machine is gone, and with it its ends and listeners.
-pub fn leave(host: HostId, farewell: Farewell) {
+/// Closes the connections and listeners of a process that has ended.
+pub fn disconnect(host: HostId, disconnect: Disconnect) {
     let mut dropped = Vec::new();
     {
         let mut net = net();
@@ -255,159 +243,157 @@ pub fn leave(host: HostId, farewell: Farewell) {
         };
         let own: Vec<(ConnId, Side, bool)> = net.conns.iter().flat_map(sides).collect();
         for (id, side, _) in own {
-            if !net.conns.contains_key(&id) || net.end(id, side).stage == Stage::Dropped {
+            if !net.conns.contains_key(&id) || net.end(id, side).state == EndpointState::Dropped {
                 continue;
             }
-            net.end(id, side).stage = Stage::Dropped;
-            match farewell {
-                Farewell::Told => net.send(id, side, What::Reset),
-                Farewell::Silent => {}
-                Farewell::Forgotten => net.mute(id),
+            net.end(id, side).state = EndpointState::Dropped;
+            match disconnect {
+                Disconnect::Reset => net.send(id, side, Packet::Reset),
+                Disconnect::Silent => {}
+                Disconnect::Blackhole => net.blackhole(id),
             }
-            net.tidy(id);
+            net.remove_if_closed(id);
         }
-        if farewell != Farewell::Told {
+        if disconnect != Disconnect::Reset {
             net.inbox(host).clear();
         }
     }
 }
 
-impl Net {
+impl SimNetwork {
     fn inbox(&mut self, host: HostId) -> &mut Inbox {
-        let place = host.0 as usize;
-        if self.inboxes.len() <= place {
-            self.inboxes.resize_with(place + 1, Inbox::new);
+        let slot = host.0 as usize;
+        if self.inboxes.len() <= slot {
+            self.inboxes.resize_with(slot + 1, Inbox::new);
         }
-        &mut self.inboxes[place]
+        &mut self.inboxes[slot]
     }
 
-    fn take_due(&mut self, host: HostId, now: Millis) -> Option<Event> {
+    fn take_due(&mut self, host: HostId, now: Millis) -> Option<NetEvent> {
         let first = self.inbox(host).first_entry()?;
         (first.key().0 <= now).then(|| first.remove())
     }
 
-    fn end(&mut self, id: ConnId, side: Side) -> &mut End {
+    fn end(&mut self, id: ConnId, side: Side) -> &mut Endpoint {
         let conn = self.conns.get_mut(&id).expect("a connection is kept as long as one of its ends");
         &mut conn.ends[side]
     }
 
-    fn mute(&mut self, id: ConnId) {
+    fn blackhole(&mut self, id: ConnId) {
         if let Some(conn) = self.conns.get_mut(&id) {
-            conn.mute = true;
+            conn.is_blackholed = true;
         }
     }
 
     fn link(&mut self, from: HostId, to: HostId) -> &mut Link {
-        let (random, habits) = (&mut self.random, self.habits);
-        self.links.entry((from, to)).or_insert_with(|| Link::new(random, habits))
+        self.links.entry((from, to)).or_insert_with(|| Link::new(&mut self.random, self.options))
     }
 
     /// Sends from one end to the other.
-    fn send(&mut self, id: ConnId, from: Side, what: What) {
+    fn send(&mut self, id: ConnId, from: Side, packet: Packet) {
         let sender = self.end(id, from).host;
         let receiver = self.end(id, 1 - from).host;
-        // What a process does after it ended itself has no effect, but its system says goodbye for it.
-        if host::is_dying(sender) && !matches!(what, What::Reset | What::Refused) {
+        // A process that has exited sends nothing, but its operating system still sends resets.
+        if host::is_dying(sender) && !matches!(packet, Packet::Reset | Packet::Refused) {
             return;
         }
         let end = self.end(id, from);
         let number = end.sent;
         end.sent += 1;
-        self.transmit(sender, receiver, Event { conn: id, side: 1 - from, number, what });
+        self.transmit(sender, receiver, NetEvent { conn: id, side: 1 - from, number, packet });
     }
 
-    fn transmit(&mut self, from: HostId, to: HostId, event: Event) {
-        // The link first: what it holds was sent before what it lets through to a connection that is stuck.
+    fn transmit(&mut self, from: HostId, to: HostId, event: NetEvent) {
+        // The link comes first: its held events were sent before any that it passes on to a stuck connection.
         let Some(event) = self.link(from, to).hold(event) else { return };
-        let Some(event) = self.stuck.pass(event) else { return };
-        let (random, habits) = (&mut self.random, self.habits);
-        let link = self.links.entry((from, to)).or_insert_with(|| Link::new(random, habits));
+        let Some(event) = self.stuck.hold(event) else { return };
+        let link = self.links.entry((from, to)).or_insert_with(|| Link::new(&mut self.random, self.options));
         let delay = link.delay(&mut self.random);
         let Some(conn) = self.conns.get_mut(&event.conn) else { return };
         let sender = &mut conn.ends[1 - event.side];
         sender.last_due = sender.last_due.max(clock::now() + delay);
         self.last_event += 1;
-        let place = (sender.last_due, self.last_event);
-        self.inbox(to).insert(place, event);
+        let slot = (sender.last_due, self.last_event);
+        self.inbox(to).insert(slot, event);
     }
 
-    /// Lets an event happen; gives back whom to wake.
-    fn arrive(&mut self, host: HostId, event: Event) -> Wakers {
-        let Event { conn: id, side, number, what } = event;
+    /// Applies an event, and returns the tasks to wake.
+    fn arrive(&mut self, host: HostId, event: NetEvent) -> Wakers {
+        let NetEvent { conn: id, side, number, packet } = event;
         trace::note(
             "arrive",
-            &[host.0, id, side as u64, what.number()],
-            format_args!("{host} connection {id}.{side} {what}"),
+            &[host.0, id, side as u64, packet.number()],
+            format_args!("{host} connection {id}.{side} {packet}"),
         );
         if !self.conns.contains_key(&id) {
             return Wakers::new();
         }
         let end = self.end(id, side);
         assert!(
-            number >= end.came,
-            "connection {id} gave {side} what was sent as {number} after {}",
-            end.came
+            number >= end.received,
+            "connection {id} delivered event {number} to side {side} after {}",
+            end.received
         );
-        end.came = number + 1;
-        if end.stage == Stage::Dropped {
-            let mute = self.conns.get(&id).is_some_and(|conn| conn.mute);
-            if matches!(what, What::Bytes(_) | What::Accepted) && !mute {
-                self.send(id, side, What::Reset);
+        end.received = number + 1;
+        if end.state == EndpointState::Dropped {
+            let is_blackholed = self.conns.get(&id).is_some_and(|conn| conn.is_blackholed);
+            if matches!(packet, Packet::Bytes(_) | Packet::Accepted) && !is_blackholed {
+                self.send(id, side, Packet::Reset);
             }
             return Wakers::new();
         }
-        match what {
-            What::Dial => return self.admit(host, id),
-            What::Accepted => end.stage = Stage::Open,
-            What::Refused => return self.break_end(id, side, ErrorKind::ConnectionRefused),
-            What::Reset => return self.break_end(id, side, ErrorKind::ConnectionReset),
-            What::Bytes(bytes) => end.arrived.push_back(bytes),
-            What::Finish => end.finished = true,
+        match packet {
+            Packet::Dial => return self.admit(host, id),
+            Packet::Accepted => end.state = EndpointState::Open,
+            Packet::Refused => return self.break_end(id, side, ErrorKind::ConnectionRefused),
+            Packet::Reset => return self.break_end(id, side, ErrorKind::ConnectionReset),
+            Packet::Bytes(bytes) => end.unread.push_back(bytes),
+            Packet::Finish => end.has_peer_finished = true,
         }
         end.reader.take().into_iter().collect()
     }
 
-    /// Puts a new connection into its listener's queue.
+    /// Puts a new connection into its listener's backlog.
     fn admit(&mut self, host: HostId, id: ConnId) -> Wakers {
         let port = self.conns.get(&id).map_or(0, |conn| conn.port);
         let Some(backlog) = self.listeners.get_mut(&(host, port)) else {
-            self.send(id, 1, What::Refused);
-            self.end(id, 1).stage = Stage::Dropped;
-            self.tidy(id);
+            self.send(id, 1, Packet::Refused);
+            self.end(id, 1).state = EndpointState::Dropped;
+            self.remove_if_closed(id);
             return Wakers::new();
         };
         backlog.waiting.push_back(id);
         let waker = backlog.waker.take();
-        self.end(id, 1).stage = Stage::Open;
-        self.send(id, 1, What::Accepted);
+        self.end(id, 1).state = EndpointState::Open;
+        self.send(id, 1, Packet::Accepted);
         waker.into_iter().collect()
     }
 
     fn break_end(&mut self, id: ConnId, side: Side, kind: ErrorKind) -> Wakers {
         let end = self.end(id, side);
-        if end.stage == Stage::Dropped {
+        if end.state == EndpointState::Dropped {
             return Wakers::new();
         }
-        end.stage = Stage::Broken(kind);
-        end.arrived.clear();
+        end.state = EndpointState::Broken(kind);
+        end.unread.clear();
         end.reader.take().into_iter().chain(end.writer.take()).collect()
     }
 
-    /// Connections between two machines, each with some chance.
-    fn some_between(&mut self, one: HostId, other: HostId, permille: u64) -> Vec<ConnId> {
-        let joins = |conn: &Conn| {
+    /// Picks each connection between two machines with this probability.
+    fn pick_between(&mut self, one: HostId, other: HostId, permille: u64) -> Vec<ConnId> {
+        let connects = |conn: &Conn| {
             let hosts = [conn.ends[0].host, conn.ends[1].host];
             hosts == [one, other] || hosts == [other, one]
         };
         let mut between: Vec<ConnId> =
-            self.conns.iter().filter(|(_, conn)| joins(conn)).map(|(id, _)| *id).collect();
+            self.conns.iter().filter(|(_, conn)| connects(conn)).map(|(id, _)| *id).collect();
         between.retain(|_| self.random.random_range(0..1000) < permille);
         between
     }
 
-    /// Breaks a connection for both ends; what was under way is lost.
+    /// Breaks a connection at both ends; data in flight is lost.
     fn break_both(&mut self, id: ConnId) -> Wakers {
-        self.forget_events(id);
+        self.drop_events(id);
         if !self.conns.contains_key(&id) {
             return Wakers::new();
         }
@@ -415,44 +401,44 @@ impl Net {
         one.into_iter().chain(other).collect()
     }
 
-    fn forget_events(&mut self, id: ConnId) {
+    fn drop_events(&mut self, id: ConnId) {
         for inbox in &mut self.inboxes {
             inbox.retain(|_, event| event.conn != id);
         }
         for link in self.links.values_mut() {
-            link.forget(id);
+            link.drop_events(id);
         }
-        self.stuck.forget(id);
+        self.stuck.drop_events(id);
     }
 
-    /// Forgets a connection when both ends are gone. The wakers that may be left in it are those of processes that were
-    /// killed: they are dropped with their runtimes, not here.
-    fn tidy(&mut self, id: ConnId) {
+    /// Removes a connection when both ends are dropped. Any wakers left in it belong to killed processes, and
+    /// are dropped with their runtimes, not here.
+    fn remove_if_closed(&mut self, id: ConnId) {
         let Some(conn) = self.conns.get(&id) else { return };
         if conn
             .ends
             .iter()
-            .all(|end| end.stage == Stage::Dropped && end.reader.is_none() && end.writer.is_none())
+            .all(|end| end.state == EndpointState::Dropped && end.reader.is_none() && end.writer.is_none())
         {
             self.conns.remove(&id);
         }
     }
 }
 
-impl End {
+impl Endpoint {
     fn new(host: HostId) -> Self {
         Self {
             host,
-            stage: Stage::Opening,
-            arrived: VecDeque::new(),
-            finished: false,
-            shut: false,
-            outstanding: 0,
+            state: EndpointState::Opening,
+            unread: VecDeque::new(),
+            has_peer_finished: false,
+            is_shut_down: false,
+            unacked: 0,
             reader: None,
             writer: None,
             last_due: 0,
             sent: 0,
-            came: 0,
+            received: 0,
         }
     }
 }

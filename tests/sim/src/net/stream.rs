@@ -1,4 +1,4 @@
-//! What a process holds of the network: connections and listeners, in the forms that `vltava_transport` wants.
+//! Streams and listeners on the simulated network, for `vltava_transport`.
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
@@ -9,10 +9,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use vltava_transport::{Accept, ByteStream, Dialing, Network};
 
-use super::{Backlog, Conn, ConnId, End, Net, Side, Stage, WINDOW, What, net};
+use super::{Backlog, Conn, ConnId, Endpoint, EndpointState, Packet, Side, SimNetwork, WINDOW, net};
 use crate::host::{self, HostId};
 
-/// Has all connections of this process go over the simulated network.
+/// Routes all connections of this process over the simulated network.
 pub fn install() {
     vltava_transport::install(Box::new(Simulated));
 }
@@ -39,8 +39,8 @@ fn open(from: HostId, to: HostId, port: u16) -> ConnId {
     let mut net = net();
     net.last_conn += 1;
     let id = net.last_conn;
-    net.conns.insert(id, Conn { port, mute: false, ends: [End::new(from), End::new(to)] });
-    net.send(id, 0, What::Dial);
+    net.conns.insert(id, Conn { port, is_blackholed: false, ends: [Endpoint::new(from), Endpoint::new(to)] });
+    net.send(id, 0, Packet::Dial);
     id
 }
 
@@ -51,8 +51,8 @@ struct SimStream {
 }
 
 impl SimStream {
-    /// Looks at this end, and drops the wakers that `act` gives back only when the network's lock is free.
-    fn with<R>(&self, act: impl FnOnce(&mut Net, ConnId, Side) -> (R, Option<Waker>)) -> R {
+    /// Calls `act` on this end, and drops the waker that it returns after the network's lock is released.
+    fn with<R>(&self, act: impl FnOnce(&mut SimNetwork, ConnId, Side) -> (R, Option<Waker>)) -> R {
         let (result, waker) = act(&mut net(), self.conn, self.side);
         drop(waker);
         result
@@ -61,15 +61,15 @@ impl SimStream {
     fn poll_opened(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.with(|net, conn, side| {
             let end = net.end(conn, side);
-            match end.stage {
-                Stage::Opening => (Poll::Pending, end.reader.replace(context.waker().clone())),
-                Stage::Broken(kind) => (Poll::Ready(Err(kind.into())), None),
-                Stage::Open | Stage::Dropped => (Poll::Ready(Ok(())), None),
+            match end.state {
+                EndpointState::Opening => (Poll::Pending, end.reader.replace(context.waker().clone())),
+                EndpointState::Broken(kind) => (Poll::Ready(Err(kind.into())), None),
+                EndpointState::Open | EndpointState::Dropped => (Poll::Ready(Ok(())), None),
             }
         })
     }
 
-    /// Takes as much of `len` bytes as the window has room for; `copy` gives that many.
+    /// Sends as much of `len` bytes as the window allows; `copy` supplies them.
     fn poll_send(
         &self,
         context: &mut Context<'_>,
@@ -78,19 +78,19 @@ impl SimStream {
     ) -> Poll<io::Result<usize>> {
         self.with(|net, conn, side| {
             let end = net.end(conn, side);
-            if let Stage::Broken(kind) = end.stage {
+            if let EndpointState::Broken(kind) = end.state {
                 return (Poll::Ready(Err(kind.into())), None);
             }
-            if end.shut {
+            if end.is_shut_down {
                 return (Poll::Ready(Err(ErrorKind::BrokenPipe.into())), None);
             }
-            let room = WINDOW.saturating_sub(end.outstanding).min(len);
+            let room = WINDOW.saturating_sub(end.unacked).min(len);
             if room == 0 && len > 0 {
                 return (Poll::Pending, end.writer.replace(context.waker().clone()));
             }
-            end.outstanding += room;
+            end.unacked += room;
             if room > 0 {
-                net.send(conn, side, What::Bytes(copy(room)));
+                net.send(conn, side, Packet::Bytes(copy(room)));
             }
             (Poll::Ready(Ok(room)), None)
         })
@@ -107,14 +107,14 @@ impl AsyncRead for SimStream {
             let end = net.end(conn, side);
             let read = end.take(buffer);
             if read == 0 && buffer.remaining() > 0 {
-                return match end.stage {
-                    Stage::Broken(kind) => ((Poll::Ready(Err(kind.into())), None), None),
-                    _ if end.finished => ((Poll::Ready(Ok(())), None), None),
+                return match end.state {
+                    EndpointState::Broken(kind) => ((Poll::Ready(Err(kind.into())), None), None),
+                    _ if end.has_peer_finished => ((Poll::Ready(Ok(())), None), None),
                     _ => ((Poll::Pending, None), end.reader.replace(context.waker().clone())),
                 };
             }
             let other = net.end(conn, 1 - side);
-            other.outstanding = other.outstanding.saturating_sub(read);
+            other.unacked = other.unacked.saturating_sub(read);
             ((Poll::Ready(Ok(())), other.writer.take()), None)
         });
         if let Some(writer) = writer {
@@ -124,19 +124,19 @@ impl AsyncRead for SimStream {
     }
 }
 
-impl End {
-    /// Moves what has arrived into `buffer`; says how much.
+impl Endpoint {
+    /// Moves received bytes into `buffer`, and returns their number.
     fn take(&mut self, buffer: &mut ReadBuf<'_>) -> usize {
         let mut read = 0;
         while buffer.remaining() > 0
-            && let Some(front) = self.arrived.front_mut()
+            && let Some(front) = self.unread.front_mut()
         {
             let taken = front.len().min(buffer.remaining());
             buffer.put_slice(&front[..taken]);
             front.advance(taken);
             read += taken;
             if front.is_empty() {
-                self.arrived.pop_front();
+                self.unread.pop_front();
             }
         }
         read
@@ -174,9 +174,9 @@ impl AsyncWrite for SimStream {
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.with(|net, conn, side| {
             let end = net.end(conn, side);
-            if !end.shut && end.stage == Stage::Open {
-                end.shut = true;
-                net.send(conn, side, What::Finish);
+            if !end.is_shut_down && end.state == EndpointState::Open {
+                end.is_shut_down = true;
+                net.send(conn, side, Packet::Finish);
             }
             (Poll::Ready(Ok(())), None)
         })
@@ -187,38 +187,38 @@ impl Drop for SimStream {
     fn drop(&mut self) {
         let wakers = {
             let mut net = net();
-            // A process that was killed has left before it is dropped.
+            // The connections of a killed process are closed before it is dropped.
             if !net.conns.contains_key(&self.conn) {
                 return;
             }
             let end = net.end(self.conn, self.side);
-            let (stage, shut, unread) = (end.stage, end.shut, !end.arrived.is_empty());
-            end.stage = Stage::Dropped;
-            end.arrived.clear();
+            let Endpoint { state, is_shut_down, .. } = *end;
+            let has_unread = !end.unread.is_empty();
+            end.state = EndpointState::Dropped;
+            end.unread.clear();
             let wakers = (end.reader.take(), end.writer.take());
-            match stage {
-                Stage::Open if unread => net.send(self.conn, self.side, What::Reset),
-                Stage::Open if !shut => net.send(self.conn, self.side, What::Finish),
-                Stage::Open | Stage::Opening | Stage::Broken(_) | Stage::Dropped => {}
+            match state {
+                EndpointState::Open if has_unread => net.send(self.conn, self.side, Packet::Reset),
+                EndpointState::Open if !is_shut_down => net.send(self.conn, self.side, Packet::Finish),
+                EndpointState::Open
+                | EndpointState::Opening
+                | EndpointState::Broken(_)
+                | EndpointState::Dropped => {}
             }
-            net.tidy(self.conn);
+            net.remove_if_closed(self.conn);
             wakers
         };
         drop(wakers);
     }
 }
 
-/// A listener of the process that runs now.
 pub struct SimListener {
     host: HostId,
     port: u16,
 }
 
 impl SimListener {
-    /// Listens on a port of the machine whose process runs now.
-    ///
-    /// # Panics
-    /// When somebody does so already.
+    /// Listens on a port of the current machine. Panics if the port is in use.
     pub fn bind(port: u16) -> Self {
         let host = host::current();
         let before = net().listeners.insert((host, port), Backlog::default());

@@ -35,9 +35,9 @@ pub async fn read_to_end(run: &Run, topic: &Topic, isolation: Isolation, deadlin
         let name = format!("last reader of {}-{index}, {isolation:?}", topic.name);
         // Kept across retries: new ones would try the same broker first, which may be gone for good.
         let mut consumers = [isolation, Isolation::ReadUncommitted]
-            .map(|isolation| Consumer::with(run.kafka_cluster(&name), isolation));
+            .map(|isolation| Consumer::with_isolation(run.kafka_cluster(&name), isolation));
         while let Err(error) = read(run, &name, role, topic, index, &mut consumers, deadline).await {
-            if Instant::now() >= deadline || matches!(error, Trouble::Nonsense(_)) {
+            if Instant::now() >= deadline || matches!(error, Trouble::InvalidResponse(_)) {
                 run.report(format!("{}-{index} can't be read to its end: {error}", topic.name));
                 break;
             }
@@ -67,7 +67,7 @@ async fn read(
     run.record_assign(client, topic.partitions[index], start);
     while consumer.places().any(|(_, _, next)| next < end) {
         if Instant::now() >= deadline {
-            return Err(Trouble::Unanswered("the deadline has passed"));
+            return Err(Trouble::NoResponse("the deadline has passed"));
         }
         let invoked = run.now();
         for fetched in consumer.poll(FETCH_WAIT).await? {

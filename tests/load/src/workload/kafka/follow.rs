@@ -42,7 +42,7 @@ async fn poll(run: &Run, client: ClientRef, consumer: &mut Consumer, topic: &Top
     for fetched in consumer.poll(FETCH_WAIT).await? {
         fetched.record(run, client, Reading::Along, invoked);
         let Err(error) = fetched.records else { continue };
-        if let Trouble::Nonsense(reason) = &error {
+        if let Trouble::InvalidResponse(reason) = &error {
             run.report(format!("partition {}: {reason}", fetched.partition));
         }
         if error == Trouble::Refused(ErrorCode::OffsetOutOfRange) {

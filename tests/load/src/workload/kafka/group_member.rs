@@ -69,7 +69,7 @@ impl GroupConsumer<'_> {
     }
 
     fn report_invalid(&self, error: &Trouble) {
-        if let Trouble::Nonsense(reason) = error {
+        if let Trouble::InvalidResponse(reason) = error {
             self.run.report(format!("a group member: {reason}"));
         }
     }

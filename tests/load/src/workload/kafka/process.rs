@@ -38,7 +38,7 @@ pub async fn process(run: Run, name: String, version: Version, delivery_timeout:
             run: &run,
             client: PROCESSORS.declare_member(&run, &reader, Role::CommittedConsumer),
             member: Member::new(run.kafka_cluster(&name), PROCESSORS.protocol, PROCESSORS.id, None),
-            consumer: Consumer::with(run.kafka_cluster(&name), Isolation::ReadCommitted),
+            consumer: Consumer::with_isolation(run.kafka_cluster(&name), Isolation::ReadCommitted),
             writer: RecordingProducer::new(&run, &name, incarnation, version, delivery_timeout),
             payments,
             receipts,
@@ -101,7 +101,7 @@ impl Processor<'_> {
         let invoked = self.run.now();
         let partitions = match self.consumer.poll(FETCH_WAIT).await {
             Ok(partitions) => partitions,
-            Err(error @ Trouble::Nonsense(_)) => return Err(error),
+            Err(error @ Trouble::InvalidResponse(_)) => return Err(error),
             // A partition without a leader is no reason to leave the group.
             Err(_) => {
                 tokio::time::sleep(FETCH_WAIT).await;
@@ -113,7 +113,7 @@ impl Processor<'_> {
             fetched.record(self.run, self.client, Reading::Along, invoked);
             match &fetched.records {
                 Ok(records) => total += records.len() as u64,
-                Err(error @ Trouble::Nonsense(_)) => return Err(error.clone()),
+                Err(error @ Trouble::InvalidResponse(_)) => return Err(error.clone()),
                 Err(error @ Trouble::Refused(ErrorCode::OffsetOutOfRange)) => {
                     let partition = fetched.partition;
                     self.run.report(format!("a group's offset of partition {partition} is out of range"));

@@ -12,7 +12,7 @@ use vltava_history::event::{
 };
 
 use super::PAYMENTS;
-use crate::transactional::{Part, TransactionalProducer, Version};
+use crate::transactional::{PartitionRecords, TransactionalProducer, Version};
 use crate::workload::{BurstOptions, pause};
 use crate::{Run, Topic, Trouble};
 
@@ -110,7 +110,7 @@ impl<'a> RecordingProducer<'a> {
     }
 
     pub fn report_invalid(&self, error: &Trouble) {
-        if let Trouble::Nonsense(reason) = error {
+        if let Trouble::InvalidResponse(reason) = error {
             self.run.report(format!("a transactional producer: {reason}"));
         }
     }
@@ -135,7 +135,7 @@ impl<'a> RecordingProducer<'a> {
             let records = (*next_seq..*next_seq + count).map(|seq| place.contents(client, seq, 80)).collect();
             ranges.push((partition, *next_seq, count as u32));
             *next_seq += count;
-            batches.push(Part { topic: topic.clone(), index, records });
+            batches.push(PartitionRecords { topic: topic.clone(), index, records });
         }
         let on_outcome = |batch: usize, outcome| {
             let (partition, seq, count) = ranges[batch];

@@ -5,10 +5,11 @@ use vltava_model::{PartitionIndex, TopicId};
 use super::*;
 use crate::host::HostId;
 
-const OF: TopicPartition = TopicPartition { topic: TopicId::new(7), partition: PartitionIndex::new(0) };
+const PARTITION: TopicPartition =
+    TopicPartition { topic: TopicId::new(7), partition: PartitionIndex::new(0) };
 
-fn view(role: Role, high_watermark: u64, log_end: u64, durable_end: u64) -> View {
-    View {
+fn view(role: Role, high_watermark: u64, log_end: u64, durable_end: u64) -> ReplicaState {
+    ReplicaState {
         role,
         log_start: Offset::ZERO,
         high_watermark: Offset::new(high_watermark),
@@ -18,7 +19,7 @@ fn view(role: Role, high_watermark: u64, log_end: u64, durable_end: u64) -> View
 }
 
 fn leads(epoch: u32, start: u64) -> Role {
-    Role::Leads { epoch: LeaderEpoch::new(epoch), start: Offset::new(start) }
+    Role::Leader { epoch: LeaderEpoch::new(epoch), start: Offset::new(start) }
 }
 
 fn image(leader: u32, epoch: u32, isr: &[u32]) -> PartitionImage {
@@ -40,19 +41,31 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        let mut cluster =
-            Self { replicas: Replicas::new(Shown::default()), image: image(1, 1, &[1, 2, 3]), starts: 1 };
+        let mut cluster = Self {
+            replicas: Replicas::new(ClientWatermarks::default()),
+            image: image(1, 1, &[1, 2, 3]),
+            starts: 1,
+        };
         for node in [2, 3] {
-            cluster.see(node, view(Role::Follows, 8, 10, 10)).unwrap();
+            cluster.check_replica(node, view(Role::Follower, 8, 10, 10)).unwrap();
         }
-        cluster.see(1, view(leads(1, 0), 10, 10, 10)).unwrap();
+        cluster.check_replica(1, view(leads(1, 0), 10, 10, 10)).unwrap();
         cluster
     }
 
-    fn see(&mut self, node: u32, view: View) -> Verdict {
-        let life = Life { host: HostId(node.into()), start: self.starts };
-        let (node, image) = (NodeId::new(node), Some(&self.image));
-        self.replicas.see(&Look { life, trust: Trust::Whole, node, of: OF, view, image, min_isr: 2 })
+    fn check_replica(&mut self, node: u32, view: ReplicaState) -> CheckResult {
+        let process = ProcessId { host: HostId(node.into()), start: self.starts };
+        let node = NodeId::new(node);
+        let image = Some(&self.image);
+        self.replicas.check_replica(&Observation {
+            process,
+            disk_health: DiskHealth::Intact,
+            node,
+            partition: PARTITION,
+            view,
+            image,
+            min_isr: 2,
+        })
     }
 
     fn elect(&mut self, leader: u32, epoch: u32, isr: &[u32]) {
@@ -60,116 +73,117 @@ impl Cluster {
     }
 }
 
-fn told(verdict: Verdict, rule: &str) {
-    let violation = verdict.unwrap_err();
+fn assert_violation(result: CheckResult, rule: &str) {
+    let violation = result.unwrap_err();
     assert!(violation.starts_with(rule), "{violation}");
 }
 
 #[test]
-fn a_watermark_above_the_storage_of_a_member_is_told() {
+fn a_watermark_above_the_storage_of_a_member_is_reported() {
     let mut cluster = Cluster::new();
-    cluster.see(1, view(leads(1, 0), 10, 15, 15)).unwrap();
-    cluster.see(2, view(Role::Follows, 8, 15, 12)).unwrap();
-    cluster.see(3, view(Role::Follows, 8, 15, 15)).unwrap();
-    told(cluster.see(1, view(leads(1, 0), 13, 15, 15)), "committed on every member");
-    cluster.see(1, view(leads(1, 0), 15, 15, 15)).unwrap_err();
+    cluster.check_replica(1, view(leads(1, 0), 10, 15, 15)).unwrap();
+    cluster.check_replica(2, view(Role::Follower, 8, 15, 12)).unwrap();
+    cluster.check_replica(3, view(Role::Follower, 8, 15, 15)).unwrap();
+    assert_violation(cluster.check_replica(1, view(leads(1, 0), 13, 15, 15)), "committed on every member");
+    cluster.check_replica(1, view(leads(1, 0), 15, 15, 15)).unwrap_err();
     cluster.elect(1, 1, &[1, 3]);
-    cluster.see(1, view(leads(1, 0), 15, 16, 15)).unwrap();
+    cluster.check_replica(1, view(leads(1, 0), 15, 16, 15)).unwrap();
 }
 
 #[test]
-fn a_watermark_above_the_leader_s_own_storage_or_that_of_too_few_is_told() {
+fn a_watermark_above_the_leader_s_own_storage_or_that_of_too_few_is_reported() {
     let mut cluster = Cluster::new();
-    cluster.see(1, view(leads(1, 0), 10, 15, 12)).unwrap();
+    cluster.check_replica(1, view(leads(1, 0), 10, 15, 12)).unwrap();
     for node in [2, 3] {
-        cluster.see(node, view(Role::Follows, 8, 15, 15)).unwrap();
+        cluster.check_replica(node, view(Role::Follower, 8, 15, 15)).unwrap();
     }
-    told(cluster.see(1, view(leads(1, 0), 13, 15, 12)), "committed on every member");
+    assert_violation(cluster.check_replica(1, view(leads(1, 0), 13, 15, 12)), "committed on every member");
     let mut cluster = Cluster::new();
     cluster.elect(1, 1, &[1]);
-    told(cluster.see(1, view(leads(1, 0), 12, 12, 12)), "stable storage");
+    assert_violation(cluster.check_replica(1, view(leads(1, 0), 12, 12, 12)), "stable storage");
 }
 
 #[test]
-fn what_goes_back_within_a_process_is_told() {
-    told(Cluster::new().see(2, view(Role::Follows, 7, 10, 10)), "watermark kept");
-    told(Cluster::new().see(1, view(leads(1, 0), 9, 10, 10)), "watermark kept");
-    told(Cluster::new().see(2, view(Role::Follows, 8, 10, 11)), "watermark");
+fn offsets_that_decrease_within_a_process_are_reported() {
+    assert_violation(Cluster::new().check_replica(2, view(Role::Follower, 7, 10, 10)), "watermark kept");
+    assert_violation(Cluster::new().check_replica(1, view(leads(1, 0), 9, 10, 10)), "watermark kept");
+    assert_violation(Cluster::new().check_replica(2, view(Role::Follower, 8, 10, 11)), "watermark");
     let mut cluster = Cluster::new();
-    cluster.see(1, view(leads(1, 0), 10, 12, 12)).unwrap();
-    told(cluster.see(1, view(leads(1, 0), 10, 11, 11)), "leader's log end");
-    cluster.see(2, view(Role::Follows, 8, 9, 9)).unwrap();
+    cluster.check_replica(1, view(leads(1, 0), 10, 12, 12)).unwrap();
+    assert_violation(cluster.check_replica(1, view(leads(1, 0), 10, 11, 11)), "leader's log end");
+    cluster.check_replica(2, view(Role::Follower, 8, 9, 9)).unwrap();
 }
 
 #[test]
-fn what_was_durable_and_is_gone_after_a_crash_is_told() {
+fn what_was_durable_and_is_gone_after_a_crash_is_reported() {
     let mut cluster = Cluster::new();
     cluster.starts = 2;
-    told(cluster.see(1, view(Role::Follows, 0, 9, 9)), "stable storage");
+    assert_violation(cluster.check_replica(1, view(Role::Follower, 0, 9, 9)), "stable storage");
     let mut cluster = Cluster::new();
     cluster.starts = 2;
-    cluster.see(2, view(Role::Follows, 0, 8, 8)).unwrap();
-    told(cluster.see(3, view(Role::Follows, 0, 7, 7)), "stable storage");
+    cluster.check_replica(2, view(Role::Follower, 0, 8, 8)).unwrap();
+    assert_violation(cluster.check_replica(3, view(Role::Follower, 0, 7, 7)), "stable storage");
     let mut cluster = Cluster::new();
     cluster.starts = 2;
     cluster.image.emptied = vec![NodeId::new(3)];
-    cluster.see(3, view(Role::Follows, 0, 0, 0)).unwrap();
+    cluster.check_replica(3, view(Role::Follower, 0, 0, 0)).unwrap();
 }
 
 #[test]
-fn a_leader_without_what_was_committed_or_told_to_clients_is_told() {
+fn a_leader_without_what_was_committed_or_seen_by_clients_is_reported() {
     let mut cluster = Cluster::new();
     cluster.elect(2, 2, &[2, 3]);
-    cluster.see(2, view(leads(2, 10), 8, 10, 10)).unwrap();
-    told(cluster.see(2, view(leads(2, 8), 9, 10, 10)), "watermark");
+    cluster.check_replica(2, view(leads(2, 10), 8, 10, 10)).unwrap();
+    assert_violation(cluster.check_replica(2, view(leads(2, 8), 9, 10, 10)), "watermark");
     let mut cluster = Cluster::new();
     cluster.elect(2, 2, &[2, 3]);
-    told(cluster.see(2, view(leads(2, 9), 8, 9, 9)), "committed records");
+    assert_violation(cluster.check_replica(2, view(leads(2, 9), 8, 9, 9)), "committed records");
     let mut cluster = Cluster::new();
-    cluster.replicas.shown.show(OF, Offset::new(11));
+    cluster.replicas.client_watermarks.observe(PARTITION, Offset::new(11));
     cluster.elect(2, 2, &[2, 3]);
-    told(cluster.see(2, view(leads(2, 10), 10, 10, 10)), "committed records");
+    assert_violation(cluster.check_replica(2, view(leads(2, 10), 10, 10, 10)), "committed records");
     let mut zombie = Cluster::new();
     zombie.elect(2, 2, &[2, 3]);
-    zombie.replicas.shown.show(OF, Offset::new(11));
-    zombie.see(1, view(leads(1, 0), 10, 11, 11)).unwrap();
+    zombie.replicas.client_watermarks.observe(PARTITION, Offset::new(11));
+    zombie.check_replica(1, view(leads(1, 0), 10, 11, 11)).unwrap();
 }
 
 #[test]
 fn what_was_committed_before_need_not_be_counted_again_and_what_comes_after_is() {
     let mut cluster = Cluster::new();
-    cluster.see(2, view(Role::Follows, 10, 10, 10)).unwrap();
+    cluster.check_replica(2, view(Role::Follower, 10, 10, 10)).unwrap();
     cluster.starts = 2;
     cluster.image.emptied = vec![NodeId::new(1), NodeId::new(3)];
-    for given_up in [1, 3] {
-        cluster.see(given_up, view(Role::Follows, 0, 0, 0)).unwrap();
+    for discarded in [1, 3] {
+        cluster.check_replica(discarded, view(Role::Follower, 0, 0, 0)).unwrap();
     }
     cluster.elect(2, 2, &[2]);
-    cluster.see(2, view(leads(2, 10), 10, 12, 12)).unwrap();
-    told(cluster.see(2, view(leads(2, 10), 12, 12, 12)), "stable storage");
+    cluster.check_replica(2, view(leads(2, 10), 10, 12, 12)).unwrap();
+    assert_violation(cluster.check_replica(2, view(leads(2, 10), 12, 12, 12)), "stable storage");
 }
 
 #[test]
-fn who_joins_with_less_than_is_committed_is_told() {
+fn a_new_isr_member_with_less_than_is_committed_is_reported() {
     let mut cluster = Cluster::new();
-    cluster.see(3, view(Role::Follows, 8, 10, 9)).unwrap();
-    let joins =
-        |cluster: &Cluster, isr: &[u32]| cluster.replicas.joins(OF, &image(1, 1, &[1, 2]), &image(1, 1, isr));
-    told(joins(&cluster, &[1, 2, 3]), "new member");
-    joins(&cluster, &[1, 2]).unwrap();
-    cluster.see(3, view(Role::Follows, 8, 10, 10)).unwrap();
-    joins(&cluster, &[1, 2, 3]).unwrap();
+    cluster.check_replica(3, view(Role::Follower, 8, 10, 9)).unwrap();
+    let check_isr_joins = |cluster: &Cluster, isr: &[u32]| {
+        cluster.replicas.check_isr_joins(PARTITION, &image(1, 1, &[1, 2]), &image(1, 1, isr))
+    };
+    assert_violation(check_isr_joins(&cluster, &[1, 2, 3]), "new member");
+    check_isr_joins(&cluster, &[1, 2]).unwrap();
+    cluster.check_replica(3, view(Role::Follower, 8, 10, 10)).unwrap();
+    check_isr_joins(&cluster, &[1, 2, 3]).unwrap();
 }
 
 #[test]
-fn what_a_replica_acknowledged_counts_after_it_was_given_up() {
+fn what_a_replica_acknowledged_counts_after_it_was_discarded() {
     let mut cluster = Cluster::new();
-    cluster.see(1, view(leads(1, 0), 10, 15, 15)).unwrap();
-    cluster.see(2, view(Role::Follows, 10, 15, 15)).unwrap();
+    cluster.check_replica(1, view(leads(1, 0), 10, 15, 15)).unwrap();
+    cluster.check_replica(2, view(Role::Follower, 10, 15, 15)).unwrap();
     cluster.elect(1, 1, &[1]);
     cluster.starts = 2;
     cluster.image.emptied = vec![NodeId::new(2)];
-    cluster.see(2, view(Role::Follows, 0, 0, 0)).unwrap();
-    cluster.see(1, view(leads(1, 0), 15, 16, 16)).unwrap();
-    told(cluster.see(1, view(leads(1, 0), 16, 16, 16)), "stable storage");
+    cluster.check_replica(2, view(Role::Follower, 0, 0, 0)).unwrap();
+    cluster.check_replica(1, view(leads(1, 0), 15, 16, 16)).unwrap();
+    assert_violation(cluster.check_replica(1, view(leads(1, 0), 16, 16, 16)), "stable storage");
 }
