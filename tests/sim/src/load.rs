@@ -76,6 +76,8 @@ impl Moves {
 struct SimHarness {
     history: MemoryHistory,
     client_watermarks: ClientWatermarks,
+    /// Each client holds a clone until it ends.
+    running: Arc<()>,
 }
 
 impl Harness for SimHarness {
@@ -104,21 +106,22 @@ pub struct Load {
     pub expected_replicas: Wishes,
     options: LoadOptions,
     harness: Arc<SimHarness>,
-    /// Each client holds a clone of the inner `Arc` until it ends.
-    running: Arc<Arc<()>>,
 }
 
 impl Load {
     pub fn new(seed: u64, options: LoadOptions, client_watermarks: ClientWatermarks) -> Self {
-        let harness =
-            Arc::new(SimHarness { history: MemoryHistory::new("simulation", seed), client_watermarks });
+        let harness = Arc::new(SimHarness {
+            history: MemoryHistory::new("simulation", seed),
+            client_watermarks,
+            running: Arc::default(),
+        });
         let endpoints = Endpoints {
             grpc: programs::servers(programs::BROKER_PORT),
             kafka: programs::servers(programs::KAFKA_PORT),
             ..Endpoints::default()
         };
         let run = Run::new(harness.clone(), endpoints, seed);
-        Self { run, expected_replicas: Wishes::default(), options, harness, running: Arc::default() }
+        Self { run, expected_replicas: Wishes::default(), options, harness }
     }
 
     /// Whether the initial topics exist. The compacted one is created last.
@@ -128,7 +131,7 @@ impl Load {
 
     /// Whether all clients have ended.
     pub fn has_ended(&self) -> bool {
-        Arc::strong_count(&*self.running) == 1
+        Arc::strong_count(&self.harness.running) == 1
     }
 
     /// Ends the history and checks it. Also returns all problems as text.
@@ -212,7 +215,7 @@ impl Load {
 
     /// Counts a client as running until its future completes or is dropped.
     fn counted<F: Future<Output = ()>>(&self, client: F) -> impl Future<Output = ()> + use<F> {
-        let running = Arc::clone(&*self.running);
+        let running = Arc::clone(&self.harness.running);
         async move {
             client.await;
             drop(running);
