@@ -1,267 +1,183 @@
-//! Clients of transactions against a broker that fails on demand: what they retry, when they abort, and when they give up; and that their
-//! histories pass, or show the broker's bugs.
+//! Transactional clients against a mock broker with faults: what they retry, when they abort, and when they
+//! give up; and that their histories pass, or show the broker's bugs.
 
 mod broker;
 mod state;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use rand::SeedableRng;
-use rand::rngs::StdRng;
 use tokio::time::Instant;
-use vltava_history::event::{At, Begin, Outcome, PartitionRef, Retention, RunId};
-use vltava_history::format::Reader;
+use vltava_history::event::{Outcome, PartitionRef, Retention};
 use vltava_history::keys::Contents;
-use vltava_history::recorder::{Memory, Recorder};
-use vltava_history::{Event, Judgement, Kind, Options, Verdict, check_events};
+use vltava_history::{Judgement, Kind, Verdict};
 use vltava_kafka::ApiKey;
 use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_load::cluster::Cluster;
 use vltava_load::committed::Isolation;
 use vltava_load::connection::Connection;
-use vltava_load::member::Protocol;
-use vltava_load::transactional::{Part, TransactionalProducer, Version};
-use vltava_load::work::{Group, Habits, fetch_finally, process, read_finally, transact};
-use vltava_load::{Run, Security, Topic, Trouble};
-use vltava_model::{ErrorCode, Offset, PartitionIndex, TopicId};
+use vltava_load::transactional::{PartitionRecords, TransactionalProducer, Version};
+use vltava_load::workload::BurstOptions;
+use vltava_load::workload::kafka::{PROCESSORS, process, read_to_end, read_transactions_to_end, transact};
+use vltava_load::{Endpoints, RealTimeHarness, Run, Security, Topic, TopicUse, Trouble};
+use vltava_model::{ErrorCode, Offset, TopicId};
 
 use broker::{Broker, Fault};
 use state::{Bug, PARTITIONS, TOPICS};
 
-const HABITS: Habits =
-    Habits { rest_max: Duration::from_millis(3), burst_max: 5, delivery: Duration::from_secs(10) };
+const BURSTS: BurstOptions = BurstOptions {
+    pause_max: Duration::from_millis(3),
+    records_max: 5,
+    delivery_timeout: Duration::from_secs(10),
+};
 
-const GROUP: &str = "cashiers";
+/// With this seed the processor starts soon, before producers have written much.
+const SEED: u64 = 4;
 
-/// The run of clients against one broker.
-#[derive(Clone)]
-struct Seat(Arc<Shared>);
-
-struct Shared {
-    address: String,
-    recorder: Recorder,
-    memory: Memory,
-    began: Instant,
-    is_over: AtomicBool,
-    acked: AtomicU64,
-    commits: AtomicU64,
-    complaints: Mutex<Vec<String>>,
+/// A run against one broker, with both topics.
+struct Fixture {
+    harness: Arc<RealTimeHarness>,
+    run: Run,
 }
 
-impl Seat {
-    fn new(servers: &str) -> Self {
-        let begin = Begin {
-            run: RunId::new(7),
-            seed: 0,
-            title: String::new(),
-            version: String::new(),
-            started_unix_ms: 0,
-        };
-        let (recorder, memory) = Recorder::in_memory(begin);
-        Self(Arc::new(Shared {
-            address: servers.to_owned(),
-            recorder,
-            memory,
-            began: Instant::now(),
-            is_over: AtomicBool::new(false),
-            acked: AtomicU64::new(0),
-            commits: AtomicU64::new(0),
-            complaints: Mutex::default(),
-        }))
+impl Fixture {
+    fn new(servers: &str, ids: [TopicId; 2]) -> Self {
+        let harness = RealTimeHarness::new("transactions");
+        let endpoints = Endpoints { kafka: servers.to_owned(), ..Endpoints::default() };
+        let run = Run::new(harness.clone(), endpoints, SEED);
+        for ((name, _), id) in TOPICS.into_iter().zip(ids) {
+            run.add_topic(name, id, PARTITIONS as u32, Retention::Everything, TopicUse::Reserved);
+        }
+        Self { harness, run }
     }
 
-    /// The topics, declared in the history.
-    fn topics(&self, ids: [TopicId; 2]) -> [Topic; 2] {
-        let [payments, receipts] = [0, 1].map(|at| {
-            let (name, id) = (TOPICS[at].0, ids[at]);
-            let partition = |index| {
-                let index = PartitionIndex::new(index as u32);
-                self.0.recorder.partition(id, name, index, Retention::Everything)
-            };
-            Topic { name: name.to_owned(), id, partitions: (0..PARTITIONS).map(partition).collect() }
-        });
-        [payments, receipts]
+    fn with_mock(broker: &Broker) -> Self {
+        Self::new(&broker.address, TOPICS.map(|(_, id)| TopicId::new(id)))
     }
 
-    fn verdict(&self) -> Verdict {
-        self.0.recorder.finish(self.now()).expect("memory can be written");
-        let bytes = self.0.memory.bytes();
-        let events: Result<Vec<Event>, _> = Reader::new(&bytes[..]).expect("it is a history").collect();
-        check_events(&events.expect("it is whole"), Options::default())
-    }
-}
-
-impl Run for Seat {
-    fn servers(&self) -> String {
-        self.0.address.clone()
-    }
-
-    fn recorder(&self) -> &Recorder {
-        &self.0.recorder
-    }
-
-    fn now(&self) -> At {
-        At::new(self.0.began.elapsed())
-    }
-
-    fn is_over(&self) -> bool {
-        self.0.is_over.load(Ordering::Relaxed)
-    }
-
-    fn pick(&self, _: &mut StdRng) -> Option<Topic> {
-        None
+    /// Runs two producers, and optionally a processor, until `is_done`.
+    async fn run_until(&self, version: Version, has_processor: bool, is_done: impl Fn() -> bool) {
+        let run = self.run.with_own_stop();
+        let mut clients = tokio::task::JoinSet::new();
+        for number in 0..2 {
+            clients.spawn(transact(run.clone(), format!("producer {number} {version:?}"), version, BURSTS));
+        }
+        if has_processor {
+            clients.spawn(process(
+                run.clone(),
+                format!("loop {version:?}"),
+                version,
+                BURSTS.delivery_timeout,
+            ));
+        }
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !is_done() {
+            assert!(Instant::now() < deadline, "clients make no progress");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        run.stop();
+        clients.join_all().await;
     }
 
-    fn acked(&self, _: PartitionRef, records: u64) {
-        self.0.acked.fetch_add(records, Ordering::Relaxed);
+    /// Reads everything and checks the history. Also returns the violations that clients reported.
+    async fn read_and_check(&self) -> (Verdict, Vec<String>) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let topics = self.run.topics();
+        for topic in &topics {
+            read_to_end(&self.run, topic, Isolation::ReadUncommitted, deadline).await;
+        }
+        read_transactions_to_end(&self.run, &topics, deadline).await;
+        self.check()
     }
 
-    fn committed(&self, who: &str) {
-        self.0.commits.fetch_add(u64::from(who == GROUP), Ordering::Relaxed);
-    }
-
-    fn shown(&self, _: PartitionRef, _: Offset) {}
-
-    fn complain(&self, what: String) {
-        self.0.complaints.lock().unwrap_or_else(PoisonError::into_inner).push(what);
+    fn check(&self) -> (Verdict, Vec<String>) {
+        (self.harness.history.check(self.run.now()).0, self.harness.history.reported())
     }
 }
 
-/// Lets producers, and a loop if there is to be one, work on the topics until `is_done`.
-async fn work(
-    seat: &Seat,
-    [payments, receipts]: &[Topic; 2],
-    (version, has_loop): (Version, bool),
-    is_done: impl Fn() -> bool,
-) {
-    let mut clients = tokio::task::JoinSet::new();
-    for number in 0..2 {
-        let (topic, random) = (payments.clone(), StdRng::seed_from_u64(number));
-        let name = format!("producer {number} {version:?}");
-        clients.spawn(transact(seat.clone(), name, random, HABITS, version, move || Some(topic.clone())));
-    }
-    let (jobs, random) = ((group(payments), receipts.clone()), StdRng::seed_from_u64(9));
-    let name = format!("loop {version:?}");
-    if has_loop {
-        clients.spawn(process(seat.clone(), name, random, HABITS, version, move || Some(jobs.clone())));
-    }
-    let patience = Instant::now() + Duration::from_secs(60);
-    while !is_done() {
-        assert!(Instant::now() < patience, "clients stand still");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    seat.0.is_over.store(true, Ordering::Relaxed);
-    while let Some(ended) = clients.join_next().await {
-        ended.expect("clients don't panic");
-    }
-}
-
-fn group(payments: &Topic) -> Group {
-    Group { id: GROUP.to_owned(), topic: payments.clone(), protocol: Protocol::Consumer }
-}
-
-/// Reads everything, and checks what clients saw.
-async fn conclude(seat: &Seat, topics: &[Topic; 2]) -> (Verdict, Vec<String>) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    for topic in topics {
-        read_finally(seat, topic, Isolation::ReadUncommitted, deadline).await;
-        read_finally(seat, topic, Isolation::ReadCommitted, deadline).await;
-    }
-    fetch_finally(seat, &group(&topics[0]), deadline).await;
-    let complaints = seat.0.complaints.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    (seat.verdict(), complaints)
-}
-
-/// Both, with a broker that fails so.
+/// Runs producers and a processor against a broker with this bug and these faults.
 async fn run(version: Version, bug: Option<Bug>, faults: &[(ApiKey, Fault)]) -> (Verdict, Vec<String>) {
     let broker = Broker::start().await;
-    let seat = Seat::new(&broker.address);
-    let topics = seat.topics(TOPICS.map(|(_, id)| TopicId::new(id)));
-    broker.state.lock().expect("no other test has it").bug = bug;
+    let fixture = Fixture::with_mock(&broker);
+    broker.state.lock().expect("the lock is not poisoned").bug = bug;
     faults.iter().for_each(|(key, fault)| broker.fail(*key, *fault));
-    let is_done = || seat.0.commits.load(Ordering::Relaxed) >= 15 && broker.faults_left() == 0;
-    work(&seat, &topics, (version, true), is_done).await;
-    broker.state.lock().expect("no other test has it").abort_all();
-    conclude(&seat, &topics).await
+    let is_done = || fixture.run.commits(PROCESSORS.id) >= 15 && broker.faults_left() == 0;
+    fixture.run_until(version, true, is_done).await;
+    broker.state.lock().expect("the lock is not poisoned").abort_all();
+    fixture.read_and_check().await
 }
 
-/// Lets both versions work on a real broker. `VLTAVA_SERVERS` says where it is; it has the topics `payments` and `receipts`, with three
-/// partitions each and no records.
-async fn run_for_real(has_loop: bool) {
+/// Runs both versions against a real broker at `VLTAVA_SERVERS`. It must have the empty topics `payments` and
+/// `receipts`, with three partitions each.
+async fn run_against_real_broker(has_processor: bool) {
     let servers = std::env::var("VLTAVA_SERVERS").expect("HOST:PORT of a broker");
     let connection = Connection::open(&servers, "test", &Security::default()).await.expect("it listens");
     let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
-    let answer = connection.call(12, &request).await.expect("it answers");
+    let response = connection.call(12, &request).await.expect("the broker responds");
     let ids = TOPICS.map(|(name, _)| {
-        let found = answer.topics.iter().find(|topic| topic.name.as_deref() == Some(name));
+        let found = response.topics.iter().find(|topic| topic.name.as_deref() == Some(name));
         TopicId::from_slice(&found.expect("it has the topic").topic_id).expect("it is an id")
     });
-    let seat = Seat::new(&servers);
-    let topics = seat.topics(ids);
+    let fixture = Fixture::new(&servers, ids);
     for (version, round) in [(Version::V1, 1), (Version::V2, 2)] {
-        seat.0.is_over.store(false, Ordering::Relaxed);
-        let Shared { acked, commits, .. } = &*seat.0;
         let is_done = || {
-            let has_committed = !has_loop || commits.load(Ordering::Relaxed) >= 50 * round;
-            has_committed && acked.load(Ordering::Relaxed) >= 2_000 * round
+            let has_committed = !has_processor || fixture.run.commits(PROCESSORS.id) >= 50 * round;
+            has_committed && fixture.run.acked() >= 2_000 * round
         };
-        work(&seat, &topics, (version, has_loop), is_done).await;
+        fixture.run_until(version, has_processor, is_done).await;
     }
-    let (verdict, complaints) = conclude(&seat, &topics).await;
+    let (verdict, reported) = fixture.read_and_check().await;
     println!("{}", vltava_history::report::summary(&verdict));
-    assert_eq!((verdict.judgement(), complaints), (Judgement::Pass, Vec::new()));
+    assert_eq!((verdict.judgement(), reported), (Judgement::Pass, Vec::new()));
 }
 
 #[tokio::test]
 #[ignore = "needs a broker"]
-async fn a_real_broker_keeps_transactions_whole() {
-    run_for_real(false).await;
+async fn a_real_broker_keeps_transactions_atomic() {
+    run_against_real_broker(false).await;
 }
 
 #[tokio::test]
 #[ignore = "needs a broker"]
 async fn a_real_broker_keeps_offsets_with_results() {
-    run_for_real(true).await;
+    run_against_real_broker(true).await;
 }
 
 #[tokio::test]
-async fn histories_of_a_broker_that_keeps_its_promises_pass() {
+async fn histories_of_a_correct_broker_pass() {
     for version in [Version::V1, Version::V2] {
         let mut faults = Vec::new();
         for key in [ApiKey::Produce, ApiKey::EndTxn, ApiKey::TxnOffsetCommit, ApiKey::InitProducerId] {
-            faults.push((key, Fault::LoseAnswer));
+            faults.push((key, Fault::LoseResponse));
             faults.push((key, Fault::LoseRequest));
             faults.push((key, Fault::Refuse(ErrorCode::CoordinatorLoadInProgress)));
         }
         faults.push((ApiKey::Produce, Fault::Refuse(ErrorCode::TransactionAbortable)));
         faults.push((ApiKey::TxnOffsetCommit, Fault::Refuse(ErrorCode::IllegalGeneration)));
-        let (verdict, complaints) = run(version, None, &faults).await;
+        let (verdict, reported) = run(version, None, &faults).await;
         assert_eq!(verdict.judgement(), Judgement::Pass, "{version:?}: {:#?}", verdict.violations);
-        assert_eq!(complaints, [""; 0]);
+        assert_eq!(reported, [""; 0]);
         let counts = verdict.counts;
         assert!(counts.committed > 20 && counts.aborted > 3 && counts.given > 40, "{counts:?}");
     }
 }
 
 #[tokio::test]
-async fn answers_that_make_no_sense_are_reported() {
+async fn invalid_responses_are_reported() {
     for key in [ApiKey::FindCoordinator, ApiKey::InitProducerId, ApiKey::Produce, ApiKey::EndTxn] {
         let broker = Broker::start().await;
-        let seat = Seat::new(&broker.address);
-        let topics = seat.topics(TOPICS.map(|(_, id)| TopicId::new(id)));
-        broker.fail(key, Fault::AnswerAnother);
-        work(&seat, &topics, (Version::V2, false), || broker.faults_left() == 0).await;
-        let complaints = seat.0.complaints.lock().expect("nobody has panicked").clone();
-        assert!(complaints.iter().any(|what| what.contains(key.name())), "{key:?}: {complaints:?}");
+        let fixture = Fixture::with_mock(&broker);
+        broker.fail(key, Fault::WrongCorrelationId);
+        fixture.run_until(Version::V2, false, || broker.faults_left() == 0).await;
+        let reported = fixture.harness.history.reported();
+        assert!(reported.iter().any(|violation| violation.contains(key.name())), "{key:?}: {reported:?}");
     }
 }
 
 #[tokio::test]
 async fn histories_show_a_brokers_bugs() {
     let bugs = [
-        (Bug::Tears, Kind::TornTransaction),
+        (Bug::TearsCommits, Kind::TornTransaction),
         (Bug::HidesAborts, Kind::AbortedRead),
         (Bug::ForgetsOffsets, Kind::ResultsWithoutOffsets),
     ];
@@ -274,21 +190,22 @@ async fn histories_show_a_brokers_bugs() {
 #[tokio::test]
 async fn a_transaction_that_never_ends_is_found() {
     let broker = Broker::start().await;
-    let seat = Seat::new(&broker.address);
-    let [payments, _] = seat.topics(TOPICS.map(|(_, id)| TopicId::new(id)));
-    let mut producer = begun(&broker, Version::V2).await;
+    let fixture = Fixture::with_mock(&broker);
+    let payments = fixture.run.topics().remove(0);
+    let mut producer = producer_in_transaction(&broker, Version::V2).await;
     write(&mut producer).await.0.expect("it is written");
     assert_eq!(producer.end(true, soon()).await, Ok(()));
-    producer.begin(soon()).await.expect("it goes on");
+    producer.begin(soon()).await.expect("the next transaction begins");
     write(&mut producer).await.0.expect("it is written");
-    read_finally(&seat, &payments, Isolation::ReadUncommitted, soon()).await;
-    read_finally(&seat, &payments, Isolation::ReadCommitted, Instant::now()).await;
-    assert_eq!(*seat.0.complaints.lock().expect("nobody has panicked"), [""; 0]);
-    assert_eq!(seat.verdict().violations.count(Kind::HeldUp), 1);
+    read_to_end(&fixture.run, &payments, Isolation::ReadUncommitted, soon()).await;
+    read_to_end(&fixture.run, &payments, Isolation::ReadCommitted, Instant::now()).await;
+    let (verdict, reported) = fixture.check();
+    assert_eq!(reported, [""; 0]);
+    assert_eq!(verdict.violations.count(Kind::HeldUp), 1);
 }
 
 /// A producer that has begun a transaction.
-async fn begun(broker: &Broker, version: Version) -> TransactionalProducer {
+async fn producer_in_transaction(broker: &Broker, version: Version) -> TransactionalProducer {
     let cluster = Cluster::new("me", &broker.address);
     let mut producer = TransactionalProducer::new(cluster, "billing", version);
     producer.begin(soon()).await.expect("it can begin");
@@ -301,61 +218,62 @@ fn soon() -> Instant {
 
 /// Writes a record to the first partition.
 async fn write(producer: &mut TransactionalProducer) -> (Result<(), Trouble>, Outcome<Option<Offset>>) {
-    let (name, id) = (TOPICS[0].0.to_owned(), TopicId::new(TOPICS[0].1));
+    let name = TOPICS[0].0.to_owned();
+    let id = TopicId::new(TOPICS[0].1);
     let topic = Topic { name, id, partitions: vec![PartitionRef::new(0)] };
     let records = vec![Contents { key: None, value: Some(b"x".to_vec()) }];
-    let mut told = Outcome::Unknown("nothing was told".to_owned());
-    let parts = vec![Part { topic, index: 0, records }];
-    let written = producer.write(parts, soon(), |_, outcome| told = outcome).await;
-    (written, told)
+    let mut recorded = Outcome::Unknown("no outcome".to_owned());
+    let parts = vec![PartitionRecords { topic, index: 0, records }];
+    let written = producer.write(parts, soon(), |_, outcome| recorded = outcome).await;
+    (written, recorded)
 }
 
 #[tokio::test]
-async fn what_may_pass_is_tried_again_and_done_once() {
+async fn retriable_errors_are_retried_without_duplicates() {
     for version in [Version::V1, Version::V2] {
         let broker = Broker::start().await;
-        let mut producer = begun(&broker, version).await;
-        let lost = [Fault::LoseAnswer, Fault::LoseRequest, Fault::Refuse(ErrorCode::NotLeaderOrFollower)];
+        let mut producer = producer_in_transaction(&broker, version).await;
+        let lost = [Fault::LoseResponse, Fault::LoseRequest, Fault::Refuse(ErrorCode::NotLeaderOrFollower)];
         lost.into_iter().for_each(|fault| broker.fail(ApiKey::Produce, fault));
         assert_eq!(write(&mut producer).await, (Ok(()), Outcome::Ok(Some(Offset::ZERO))), "{version:?}");
         assert_eq!(write(&mut producer).await.1, Outcome::Ok(Some(Offset::new(1))));
-        broker.fail(ApiKey::EndTxn, Fault::LoseAnswer);
+        broker.fail(ApiKey::EndTxn, Fault::LoseResponse);
         broker.fail(ApiKey::EndTxn, Fault::Refuse(ErrorCode::ConcurrentTransactions));
         assert_eq!(producer.end(true, soon()).await, Ok(()));
-        producer.begin(soon()).await.expect("it goes on");
-        // Behind two records and a marker.
+        producer.begin(soon()).await.expect("the next transaction begins");
+        // After two records and a marker.
         assert_eq!(write(&mut producer).await.1, Outcome::Ok(Some(Offset::new(3))));
         assert_eq!((producer.end(true, soon()).await, broker.faults_left()), (Ok(()), 0));
-        let calls = broker.calls.lock().expect("nobody has panicked").clone();
-        let adds = calls.iter().any(|(key, _)| *key == ApiKey::AddPartitionsToTxn.number());
-        assert_eq!(adds, version == Version::V1);
+        let calls = broker.calls.lock().expect("the lock is not poisoned").clone();
+        let adds_partition = calls.iter().any(|(key, _)| *key == ApiKey::AddPartitionsToTxn.number());
+        assert_eq!(adds_partition, version == Version::V1);
     }
 }
 
 #[tokio::test]
-async fn what_can_not_pass_is_aborted_and_the_next_transaction_works() {
+async fn a_fatal_error_aborts_and_the_next_transaction_works() {
     for version in [Version::V1, Version::V2] {
         let broker = Broker::start().await;
-        let mut producer = begun(&broker, version).await;
+        let mut producer = producer_in_transaction(&broker, version).await;
         write(&mut producer).await.0.expect("it is written");
         broker.fail(ApiKey::Produce, Fault::Refuse(ErrorCode::InvalidTxnState));
-        let (written, told) = write(&mut producer).await;
+        let (written, recorded) = write(&mut producer).await;
         assert_eq!(written, Err(Trouble::Refused(ErrorCode::InvalidTxnState)));
-        assert!(matches!(told, Outcome::Failed(_)), "{told:?}");
+        assert!(matches!(recorded, Outcome::Failed(_)), "{recorded:?}");
         assert_eq!((producer.end(false, soon()).await, producer.is_fenced()), (Ok(()), false));
-        producer.begin(soon()).await.expect("it goes on");
+        producer.begin(soon()).await.expect("the next transaction begins");
         assert_eq!(write(&mut producer).await.1, Outcome::Ok(Some(Offset::new(2))), "{version:?}");
         assert_eq!(producer.end(true, soon()).await, Ok(()));
     }
 }
 
 #[tokio::test]
-async fn a_producer_that_was_replaced_gives_up() {
+async fn a_fenced_producer_gives_up() {
     for version in [Version::V1, Version::V2] {
         let broker = Broker::start().await;
-        let mut old = begun(&broker, version).await;
+        let mut old = producer_in_transaction(&broker, version).await;
         write(&mut old).await.0.expect("it is written");
-        let mut new = begun(&broker, version).await;
+        let mut new = producer_in_transaction(&broker, version).await;
         assert!(matches!(old.end(true, soon()).await, Err((Trouble::Refused(_), false))));
         assert!(old.is_fenced());
         write(&mut new).await.0.expect("it is written");
