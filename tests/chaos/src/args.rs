@@ -87,7 +87,7 @@ pub struct Args {
     /// Where runs have their files
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
-    /// Write the report, one HTML page, also to here
+    /// Also write the checker's full report to this file
     #[arg(long, value_name = "PATH")]
     pub report: Option<PathBuf>,
     /// Keep all files also when every promise held

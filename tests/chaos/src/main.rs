@@ -306,10 +306,10 @@ impl Run<'_> {
         let text = summary.text();
         println!("{text}");
         fs::write(history.with_file_name("summary.txt"), &text)?;
-        let page = history.with_file_name("report.html");
-        fs::write(&page, report::html(verdict))?;
+        let report_file = history.with_file_name("report.txt");
+        fs::write(&report_file, report::full(verdict))?;
         if let Some(copy) = &self.args.report {
-            fs::copy(&page, copy).map_err(|error| format!("{}: {error}", copy.display()))?;
+            fs::copy(&report_file, copy).map_err(|error| format!("{}: {error}", copy.display()))?;
         }
         if summary.passed() {
             return Ok(End::Passed);

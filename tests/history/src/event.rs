@@ -328,7 +328,7 @@ pub struct FaultBegins {
     /// More about it, for people.
     pub detail: String,
     /// Partitions whose leader it hits, if that is known: how soon they are writable again is measured.
-    /// At most [`Self::LEADS_MAX`] are recorded.
+    /// Callers list at most [`Self::LEADS_MAX`].
     pub leads: Vec<PartitionRef>,
     /// When.
     pub at: At,

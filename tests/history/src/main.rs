@@ -1,7 +1,7 @@
 //! `vltava-history`: checks recorded histories, and makes examples. Exit codes: 0 pass, 1 fail, 3 inconclusive, 2 when
 //! there is nothing to judge.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -25,9 +25,9 @@ enum Command {
     Check {
         /// The history.
         file: PathBuf,
-        /// Write a report of one page there.
-        #[arg(long, value_name = "OUT")]
-        html: Option<PathBuf>,
+        /// Print the full report: also every fault, and throughput and latency over time.
+        #[arg(long)]
+        full: bool,
         /// Seconds after the end of a fault in which unavailability is excused.
         #[arg(long, default_value_t = 10.0, value_parser = seconds)]
         settle: f64,
@@ -75,10 +75,10 @@ fn kind(name: &str) -> Result<Kind, String> {
 
 fn main() -> ExitCode {
     let done = match Arguments::parse().command {
-        Command::Check { file, html, settle, unavailable, told } => {
+        Command::Check { file, full, settle, unavailable, told } => {
             let settle = Duration::from_secs_f64(settle);
             let unavailable = unavailable.map(Duration::from_secs_f64);
-            check(&file, html.as_deref(), Options { settle, unavailable, told })
+            check(&file, full, Options { settle, unavailable, told })
         }
         Command::Example { file, seed, seconds, producers, batch, broken } => {
             let length = Duration::from_secs(seconds);
@@ -93,13 +93,9 @@ fn main() -> ExitCode {
     })
 }
 
-fn check(file: &Path, html: Option<&Path>, options: Options) -> Result<ExitCode, String> {
+fn check(file: &Path, is_full: bool, options: Options) -> Result<ExitCode, String> {
     let verdict = check_file(file, options).map_err(|error| format!("{}: {error}", file.display()))?;
-    print!("{}", report::summary(&verdict));
-    if let Some(html) = html {
-        let written = fs::write(html, report::html(&verdict));
-        written.map_err(|error| format!("{}: {error}", html.display()))?;
-    }
+    print!("{}", if is_full { report::full(&verdict) } else { report::summary(&verdict) });
     Ok(match verdict.judgement() {
         Judgement::Pass => ExitCode::SUCCESS,
         Judgement::Fail => ExitCode::FAILURE,

@@ -40,7 +40,6 @@ pub struct Target {
 const DOUBLED: usize = 2;
 /// Two bytes make an empty part of a message, and a list that grows has room for twice its parts: this is the largest part. How
 /// long a message may be bounds what it takes.
-#[cfg(feature = "cluster")]
 const PARTS: usize = 512;
 
 /// The same for Kafka's messages, whose smallest structs with strings and arrays have three bytes; shown as text they grow no less.
@@ -63,7 +62,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "config", run: config::run, seeds: config::seeds, given: 0, growth: DOUBLED },
     #[cfg(feature = "cluster")]
     Target { name: "groups", run: groups::run, seeds: groups::seeds, given: 0, growth: PARTS },
-    Target { name: "history", run: history::run, seeds: history::seeds, given: 0, growth: DOUBLED },
+    Target { name: "history", run: history::run, seeds: history::seeds, given: 0, growth: PARTS },
     Target { name: "journal", run: journal::run, seeds: journal::seeds, given: 32 << 10, growth: DOUBLED },
     Target { name: "kafka", run: kafka::run, seeds: kafka::seeds, given: 0, growth: KAFKA_PARTS },
     Target { name: "log", run: log::run, seeds: log::seeds, given: 16 << 10, growth: DOUBLED },

@@ -1,178 +1,125 @@
-//! Reads a history back, event by event; a torn end is a fact, damage elsewhere an error.
+//! Reads a history file event by event. A torn last frame ends the history; damage elsewhere is an error.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
-use super::decode::{Decoder, Position};
-use super::{FRAME_MAX, MAGIC};
+use bytes::Bytes;
+
+use super::{HEADER_SIZE, MAGIC, messages};
 use crate::event::Event;
 
-/// Why a history can't be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The file can't be read.
     #[error("the history can't be read: {0}")]
     Io(#[from] io::Error),
-    /// It is another file.
-    #[error("this is no history: it does not begin like one")]
+    #[error("not a history file of this version: wrong magic bytes")]
     NotAHistory,
-    /// It is damaged in its midst.
-    #[error("the history is damaged {at} bytes from its start: {what}")]
-    Damaged {
-        /// Where the frame begins.
-        at: u64,
-        /// In which way.
-        what: String,
-    },
+    #[error("the frame at byte {at} of the history is damaged: {what}")]
+    Damaged { at: u64, what: String },
 }
 
-/// How a history ended.
+/// How a history file ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Ended {
-    /// With a whole frame.
+    /// With a complete frame.
     #[default]
     Whole,
-    /// Within a frame, which is left out: the recording process was killed.
+    /// Within a frame, which is skipped: the recording process was killed.
     Torn,
 }
 
-/// Reads one history; holds one frame in memory.
+/// Reads one history. Buffers one frame.
 pub struct Reader<R> {
     input: R,
-    /// Where the frame lies that `body` is of.
-    at: u64,
-    body: Vec<u8>,
-    position: Position,
-    state: State,
-}
-
-/// Where reading is.
-enum State {
-    Reading,
-    Ended(Ended),
-    Failed,
+    /// File positions of the current frame and of the next one.
+    frame_start: u64,
+    frame_end: u64,
+    /// The part of the current frame that is not decoded yet.
+    body: Bytes,
+    ended: Option<Ended>,
+    has_failed: bool,
 }
 
 impl Reader<BufReader<File>> {
-    /// Opens a file.
-    ///
-    /// # Errors
-    /// When it can't be read or is no history.
     pub fn open(path: &Path) -> Result<Self, ReadError> {
         Self::new(BufReader::with_capacity(1 << 18, File::open(path)?))
     }
 }
 
 impl<R: Read> Reader<R> {
-    /// Reads from anything.
-    ///
-    /// # Errors
-    /// When it can't be read or is no history.
     pub fn new(mut input: R) -> Result<Self, ReadError> {
-        let mut magic = Vec::with_capacity(MAGIC.len());
-        input.by_ref().take(MAGIC.len() as u64).read_to_end(&mut magic)?;
-        if magic != MAGIC {
+        if read_up_to(&mut input, MAGIC.len())? != MAGIC {
             return Err(ReadError::NotAHistory);
         }
-        Ok(Self {
-            input,
-            at: MAGIC.len() as u64,
-            body: Vec::new(),
-            position: Position::default(),
-            state: State::Reading,
-        })
+        let frame_end = MAGIC.len() as u64;
+        Ok(Self { input, frame_start: 0, frame_end, body: Bytes::new(), ended: None, has_failed: false })
     }
 
-    /// How the history ended, once its last event was read.
+    /// How the file ended; `None` before its end and after an error.
     pub fn ended(&self) -> Option<Ended> {
-        match self.state {
-            State::Ended(ended) => Some(ended),
-            State::Reading | State::Failed => None,
-        }
+        self.ended
     }
 
-    /// Reads the next frame's body; nothing when the history ends.
-    fn frame(&mut self) -> Result<Vec<u8>, ReadError> {
-        let header = self.upto(8)?;
-        let Ok(header) = <[u8; 8]>::try_from(header.as_slice()) else {
-            return Ok(self.end(if header.is_empty() { Ended::Whole } else { Ended::Torn }));
+    /// Buffers the next frame, or returns how the file ends.
+    fn read_frame(&mut self) -> Result<Option<Ended>, ReadError> {
+        self.frame_start = self.frame_end;
+        let header = read_up_to(&mut self.input, HEADER_SIZE)?;
+        let Ok([a, b, c, d, checksum @ ..]) = <[u8; HEADER_SIZE]>::try_from(header.as_slice()) else {
+            return Ok(Some(if header.is_empty() { Ended::Whole } else { Ended::Torn }));
         };
-        let [a, b, c, d, sum @ ..] = header;
         let length = u32::from_le_bytes([a, b, c, d]) as usize;
-        // An empty frame is never written; a length out of range may be what a crash left of the last one.
-        if length == 0 || length > FRAME_MAX {
-            return self.torn_or_damaged(format!("a frame of {length} bytes"));
+        let body = read_up_to(&mut self.input, length)?;
+        // Empty frames are never written.
+        if length > 0 && body.len() == length && crc32c::crc32c(&body) == u32::from_le_bytes(checksum) {
+            self.frame_end += (HEADER_SIZE + length) as u64;
+            self.body = body.into();
+            return Ok(None);
         }
-        let body = self.upto(length)?;
-        if body.len() < length {
-            return Ok(self.end(Ended::Torn));
-        }
-        if crc32c::crc32c(&body) != u32::from_le_bytes(sum) {
-            return self.torn_or_damaged("a frame's checksum does not match".to_owned());
-        }
-        Ok(body)
-    }
-
-    fn end(&mut self, ended: Ended) -> Vec<u8> {
-        self.state = State::Ended(ended);
-        Vec::new()
-    }
-
-    /// What is not whole is torn when nothing but zeros follows.
-    fn torn_or_damaged(&mut self, what: String) -> Result<Vec<u8>, ReadError> {
+        // An invalid frame is the torn last one if only zeros follow, which a power cut may leave.
         loop {
-            let rest = self.upto(FRAME_MAX)?;
+            let rest = read_up_to(&mut self.input, 64 << 10)?;
             if rest.is_empty() {
-                return Ok(self.end(Ended::Torn));
+                return Ok(Some(Ended::Torn));
             }
             if rest.iter().any(|byte| *byte != 0) {
-                return Err(ReadError::Damaged { at: self.at, what });
+                return Err(self.damaged("wrong length or checksum".to_owned()));
             }
         }
     }
 
-    /// Reads so many bytes, or as many as there are.
-    fn upto(&mut self, length: usize) -> Result<Vec<u8>, ReadError> {
-        let mut bytes = Vec::new();
-        self.input.by_ref().take(length as u64).read_to_end(&mut bytes)?;
-        Ok(bytes)
+    fn read_event(&mut self) -> Result<Option<Event>, ReadError> {
+        if self.body.is_empty() {
+            self.ended = self.read_frame()?;
+        }
+        if self.ended.is_some() {
+            return Ok(None);
+        }
+        messages::decode(&mut self.body).map(Some).map_err(|what| self.damaged(what))
     }
 
-    fn read(&mut self) -> Result<Option<Event>, ReadError> {
-        loop {
-            let mut decoder = Decoder::resume(&self.body, self.position);
-            let event = decoder.event();
-            self.position = decoder.position();
-            match event {
-                Ok(Some(event)) => return Ok(Some(event)),
-                Err(error) => return Err(ReadError::Damaged { at: self.at, what: error.to_string() }),
-                Ok(None) => {}
-            }
-            if !self.body.is_empty() {
-                self.at += 8 + self.body.len() as u64;
-            }
-            self.body = self.frame()?;
-            self.position = Position::default();
-            if self.body.is_empty() {
-                return Ok(None);
-            }
-        }
+    fn damaged(&self, what: String) -> ReadError {
+        ReadError::Damaged { at: self.frame_start, what }
     }
+}
+
+/// Allocates for the bytes that are there, not for `length`, which may be damaged.
+fn read_up_to(input: &mut impl Read, length: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    input.take(length as u64).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 impl<R: Read> Iterator for Reader<R> {
     type Item = Result<Event, ReadError>;
 
-    /// The next event; nothing follows an error.
+    /// Nothing follows an error.
     fn next(&mut self) -> Option<Self::Item> {
-        if !matches!(self.state, State::Reading) {
+        if self.has_failed || self.ended.is_some() {
             return None;
         }
-        let event = self.read();
-        if event.is_err() {
-            self.state = State::Failed;
-        }
+        let event = self.read_event();
+        self.has_failed = event.is_err();
         event.transpose()
     }
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::event::*;
 use crate::payload::Payload;
 
-/// One of everything.
+/// One event of every kind.
 fn events() -> Vec<Event> {
     let payload = Payload {
         run: RunId::new(u64::MAX),
@@ -160,7 +160,7 @@ fn read(bytes: &[u8]) -> (Vec<Event>, Option<Ended>, Option<ReadError>) {
 }
 
 #[test]
-fn every_event_comes_back() {
+fn every_event_round_trips() {
     let events = events();
     let (back, ended, failed) = read(&written(&events));
     assert_eq!(back, events);
@@ -169,30 +169,34 @@ fn every_event_comes_back() {
 }
 
 #[test]
-fn a_long_poll_comes_back_in_parts_and_many_events_in_many_frames() {
-    let Event::Poll(mut poll) = events().swap_remove(2) else { unreachable!("a poll is third") };
+fn events_larger_than_a_frame_round_trip() {
+    let Event::Poll(mut poll) = events().swap_remove(2) else { unreachable!("the third event is a poll") };
     poll.seen = (0..5000u64)
         .map(|at| Seen::Alien { offset: Offset::new(at), alien: Box::new(Alien::Corrupt("x".repeat(500))) })
         .collect();
-    let (back, ended, failed) = read(&written(&vec![Event::Poll(poll.clone()); 3]));
-    assert!(failed.is_none());
+    let events = vec![Event::Poll(poll); 3];
+    let (back, ended, failed) = read(&written(&events));
+    assert!(failed.is_none() && back == events);
     assert_eq!(ended, Some(Ended::Whole));
-    assert_eq!(back.len(), 3 * 5);
-    let seen: Vec<Seen> = back
-        .into_iter()
-        .take(5)
-        .flat_map(|event| if let Event::Poll(poll) = event { poll.seen } else { Vec::new() })
-        .collect();
-    let cut = |at: usize| match &seen[at] {
-        Seen::Alien { offset, alien } => (offset.get(), format!("{alien:?}").len()),
-        Seen::Records { .. } => unreachable!("all are aliens"),
-    };
-    assert_eq!(seen.len(), 5000);
-    assert_eq!(cut(4999), (4999, "Corrupt(\"\")".len() + TEXT_MAX));
 }
 
 #[test]
-fn a_torn_end_costs_the_last_frame_only() {
+fn empty_and_overflowing_ranges_are_rejected() {
+    let Event::Produce(produce) = events().swap_remove(4) else {
+        unreachable!("the fifth event is a produce")
+    };
+    for invalid in [
+        Produce { count: 0, ..produce.clone() },
+        Produce { seq: u64::MAX, ..produce.clone() },
+        Produce { outcome: Outcome::Ok(Some(Offset::new(u64::MAX))), ..produce },
+    ] {
+        let (back, _, failed) = read(&written(&[Event::Produce(invalid)]));
+        assert!(back.is_empty() && matches!(failed, Some(ReadError::Damaged { .. })), "{failed:?}");
+    }
+}
+
+#[test]
+fn a_torn_file_loses_only_its_last_frame() {
     let mut writer = Writer::new(Vec::new()).unwrap();
     let events = events();
     writer.append(&events[0]).unwrap();
@@ -216,7 +220,7 @@ fn a_torn_end_costs_the_last_frame_only() {
 }
 
 #[test]
-fn damage_in_the_midst_is_an_error() {
+fn damage_before_the_last_frame_is_an_error() {
     let mut writer = Writer::new(Vec::new()).unwrap();
     for event in events() {
         writer.append(&event).unwrap();
