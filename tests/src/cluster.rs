@@ -1,11 +1,11 @@
 //! Nodes as processes.
 
 use std::path::{Path, PathBuf};
-use std::process::Child;
 use std::rc::Rc;
 use std::time::Duration;
 
 use tempfile::TempDir;
+use vltava_cluster::Processes;
 
 use crate::turn::{self, Turn};
 use crate::wires::Wires;
@@ -16,11 +16,12 @@ mod processes;
 mod secured;
 mod view;
 
-pub use options::{Clocks, ClusterOptions, Network, Role};
-pub use view::http_get;
+pub use options::{Clocks, ClusterOptions, Network};
+pub use vltava_cluster::{Role, http_get};
 
 /// How long a cluster may take to become ready: generous, since machines that run tests are slow.
 pub const READY: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One node.
 pub struct Node {
@@ -43,7 +44,6 @@ pub struct Node {
     lines: String,
     /// The binary that runs it, if it is not that of the tests.
     binary: Option<PathBuf>,
-    process: Option<Child>,
 }
 
 impl Node {
@@ -67,13 +67,14 @@ impl Node {
             controller_listens,
             lines: String::new(),
             binary: None,
-            process: None,
         }
     }
 }
 
 /// A cluster of processes below one temporary directory; killed when dropped.
 pub struct Cluster {
+    /// Declared first, so that the nodes are killed before their files are removed and the turn is released.
+    processes: Processes,
     dir: TempDir,
     options: ClusterOptions,
     /// The nodes, by id from 1.
@@ -122,7 +123,8 @@ impl Cluster {
             wires.stand_before(node.id, node.controller, node.controller_listens);
         }
         let dir = TempDir::with_prefix("vltava-test-").expect("a temporary directory can be made");
-        let mut cluster = Self { dir, options, nodes, wires, command_config: None, _turn: turn };
+        let processes = Processes::new(dir.path(), POLL_INTERVAL);
+        let mut cluster = Self { processes, dir, options, nodes, wires, command_config: None, _turn: turn };
         for id in cluster.ids() {
             cluster.write_config(id, &[]);
             cluster.shift_clock(id, 0);
@@ -181,13 +183,6 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for node in &mut self.nodes {
-            if let Some(mut process) = node.process.take() {
-                // It may be stopped, or have ended by itself.
-                let _ = process.kill();
-                let _ = process.wait();
-            }
-        }
         if std::thread::panicking() && std::env::var_os("VLTAVA_KEEP").is_some() {
             eprintln!("the nodes' files are kept in {}", self.dir.path().display());
             self.dir.disable_cleanup(true);

@@ -76,6 +76,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "model",
         ],
     ),
+    ("tests/cluster", &[]),
     ("tests/history", &["model"]),
     ("tests/load", &["history", "client", "kafka", "security", "transport", "proto", "model"]),
     (
@@ -99,6 +100,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     (
         "tests",
         &[
+            "cluster",
             "load",
             "history",
             "kafka",
@@ -112,8 +114,8 @@ const GRAPH: &[(&str, &[&str])] = &[
             "model",
         ],
     ),
-    ("bench", &["client", "metadata", "partition", "commitlog", "proto", "storage", "model"]),
-    ("tests/chaos", &["tests", "load", "history", "client", "proto", "model"]),
+    ("bench", &["cluster", "client", "metadata", "partition", "commitlog", "proto", "storage", "model"]),
+    ("tests/chaos", &["tests", "cluster", "load", "history", "client", "proto", "model"]),
     ("tests/chaos/clock", &[]),
     (
         "tests/sim",

@@ -3,29 +3,18 @@
 //! Knows how to start and end them, and nothing of why.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
-use std::fs::{self, File};
-use std::io::{Read, Seek, SeekFrom};
-use std::os::unix::fs::FileExt;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::process::ExitStatus;
+use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+pub use vltava_cluster::Role;
+use vltava_cluster::{Listener, NodeConfig, Processes, READY_PATH, Signal, check_ready};
 
 use crate::Fallible;
 use crate::disk::{Disk, DiskKind};
 use crate::net::{Addresses, Net, Wires};
 use crate::security::{self, Security};
-
-/// What a node is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Role {
-    /// Keeps the metadata.
-    Controller,
-    /// Keeps partitions.
-    Broker,
-}
 
 /// One node.
 pub struct Node {
@@ -35,11 +24,7 @@ pub struct Node {
     pub role: Role,
     /// Its disk.
     pub disk: Disk,
-    process: Option<Child>,
-    /// Whether its process was stopped by SIGSTOP.
-    paused: bool,
-    /// Where its log was when this process started, in bytes.
-    log_start: u64,
+    is_paused: bool,
 }
 
 /// How the cluster is made.
@@ -75,6 +60,7 @@ pub struct Cluster {
     pages: vltava_load::Security,
     dir: PathBuf,
     nodes: Vec<Node>,
+    processes: Processes,
 }
 
 /// `HOST:PORT` of all brokers for clients, comma-separated.
@@ -94,7 +80,7 @@ pub struct Death {
     /// How.
     pub status: ExitStatus,
     /// The end of what it logged.
-    pub words: String,
+    pub log_tail: String,
 }
 
 /// Small files, frequent snapshots, rolls and looks at what has expired: more happens in less time. The rest is as shipped.
@@ -121,7 +107,7 @@ impl Cluster {
         for id in 1..=shape.controllers + shape.brokers {
             let role = if id <= shape.controllers { Role::Controller } else { Role::Broker };
             let disk = insert(dir, id, shape.disks)?;
-            nodes.push(Node { id, role, disk, process: None, paused: false, log_start: 0 });
+            nodes.push(Node { id, role, disk, is_paused: false });
         }
         let mut cluster = Self {
             net: Net::new(wires),
@@ -133,6 +119,7 @@ impl Cluster {
             pages: vltava_load::Security::default(),
             dir: dir.to_owned(),
             nodes,
+            processes: Processes::new(dir, Duration::from_millis(10)),
         };
         if cluster.secured {
             let hosts: BTreeSet<String> = cluster.nodes.iter().map(|node| cluster.host(node.id)).collect();
@@ -142,39 +129,31 @@ impl Cluster {
         for node in &cluster.nodes {
             let lines =
                 if cluster.secured { security::lines(dir, &cluster.host(node.id))? } else { String::new() };
-            fs::write(cluster.file(node.id, "toml"), lines + &cluster.config(node))?;
-            fs::write(cluster.file(node.id, "clock"), 0_i64.to_ne_bytes())?;
+            fs::write(cluster.processes.config_file(node.id), lines + &cluster.config(node))?;
+            cluster.shift_clock(node.id, 0)?;
         }
         cluster.net.mend_all()?;
         Ok(cluster)
     }
 
     fn config(&self, node: &Node) -> String {
-        let voters: Vec<String> = self
-            .nodes
-            .iter()
-            .filter(|node| node.role == Role::Controller)
-            .map(|node| format!("\"{}@{}\"", node.id, self.net.addresses(node.id).controller.1))
-            .collect();
         let addresses = self.net.addresses(node.id);
-        let (role, listeners) = match node.role {
-            Role::Controller => ("controller", vec![("CONTROLLER", addresses.controller)]),
-            Role::Broker => ("broker", vec![("GRPC", addresses.grpc), ("KAFKA", addresses.kafka)]),
+        let listener = |name, (address, advertised)| Listener { name, address, advertised: Some(advertised) };
+        let mut listeners = match node.role {
+            Role::Controller => vec![listener("CONTROLLER", addresses.controller)],
+            _ => vec![listener("GRPC", addresses.grpc), listener("KAFKA", addresses.kafka)],
         };
-        let quoted = |(name, address): (&str, &String)| format!("\"{name}://{address}\"");
-        let listens = listeners.iter().map(|(name, (listens, _))| quoted((name, listens)));
-        let listens: Vec<_> = listens.chain([quoted(("HTTP", &addresses.http))]).collect();
-        let found: Vec<_> = listeners.iter().map(|(name, (_, found))| quoted((name, found))).collect();
-        let disk = node.disk.path();
-        let mut text = String::new();
-        let _ = writeln!(text, "node.id = {}\nprocess.roles = [\"{role}\"]", node.id);
-        let _ = writeln!(text, "log.dirs = [\"{}\"]", disk.join("log").display());
-        let _ = writeln!(text, "metadata.log.dir = \"{}\"", disk.join("metadata").display());
-        let _ = writeln!(text, "controller.quorum.voters = [{}]", voters.join(", "));
-        let _ = writeln!(text, "listeners = [{}]", listens.join(", "));
-        let _ = writeln!(text, "advertised.listeners = [{}]", found.join(", "));
-        let _ = writeln!(text, "log.retention.ms = {}", self.retention.as_millis());
-        text + SETTINGS
+        listeners.push(Listener { name: "HTTP", address: addresses.http, advertised: None });
+        let controllers = self.ids(Role::Controller).into_iter();
+        let config = NodeConfig {
+            id: node.id,
+            role: node.role,
+            log_dirs: vec![node.disk.path().join("log")],
+            metadata_dir: node.disk.path().join("metadata"),
+            voters: controllers.map(|id| (id, self.net.addresses(id).controller.1)).collect(),
+            listeners,
+        };
+        format!("{config}log.retention.ms = {}\n{SETTINGS}", self.retention.as_millis())
     }
 
     /// Where a node is found, without a port.
@@ -205,10 +184,6 @@ impl Cluster {
             true => security::admit(&self.binary, &self.dir, &self.servers().grpc),
             false => Ok(Security::default()),
         }
-    }
-
-    fn file(&self, id: u32, ending: &str) -> PathBuf {
-        self.dir.join(format!("node{id}.{ending}"))
     }
 
     /// All nodes.
@@ -252,197 +227,112 @@ impl Cluster {
     /// # Errors
     /// When the binary can't be run.
     pub fn start(&mut self, id: u32) -> Fallible<()> {
-        if self.runs(id) {
+        if self.is_running(id) {
             return Ok(());
         }
-        let mut log = File::options().create(true).append(true).open(self.file(id, "log"))?;
-        let log_start = log.seek(SeekFrom::End(0))?;
         let mut command = self.net.wires().command(id, &self.binary);
+        command.env("VLTAVA_LOG", std::env::var("VLTAVA_LOG").unwrap_or_else(|_| "info".to_owned()));
         if let Some(library) = &self.clock_library {
-            command.env("LD_PRELOAD", library).env("VLTAVA_CHAOS_CLOCK", self.file(id, "clock"));
+            self.processes.preload_clock(id, &mut command, library);
         }
-        let process = command
-            .args(["server", "--config"])
-            .arg(self.file(id, "toml"))
-            .args(self.overrides.iter().flat_map(|setting| ["--override", setting]))
-            .env("VLTAVA_LOG", std::env::var("VLTAVA_LOG").unwrap_or_else(|_| "info".to_owned()))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .map_err(|error| format!("{} does not run: {error}", self.binary.display()))?;
-        self.net.wires().started(id, process.id());
-        let node = self.node_mut(id);
-        node.process = Some(process);
-        node.paused = false;
-        node.log_start = log_start;
+        let overrides = self.overrides.iter().flat_map(|setting| ["--override", setting]);
+        let pid = self.processes.spawn_with(id, command, |command| command.args(overrides).spawn())?;
+        self.net.wires().started(id, pid);
+        self.node_mut(id).is_paused = false;
         Ok(())
     }
 
-    /// Whether nodes' wall clocks can be shifted.
-    pub fn has_clocks(&self) -> bool {
+    pub fn can_shift_clocks(&self) -> bool {
         self.clock_library.is_some()
     }
 
-    /// Shifts a node's wall clock, at once and also when it is started anew.
-    ///
-    /// # Errors
-    /// When that can't be written.
+    /// Sets how far a node's wall clock is ahead, now and after restarts.
     pub fn shift_clock(&self, id: u32, nanos: i64) -> Fallible<()> {
-        // In place: the node has these eight bytes mapped.
-        let file = File::options().write(true).open(self.file(id, "clock"))?;
-        Ok(file.write_all_at(&nanos.to_ne_bytes(), 0)?)
+        Ok(self.processes.shift_clock(id, nanos)?)
     }
 
-    /// Whether a node's process runs (it may be paused).
-    pub fn runs(&self, id: u32) -> bool {
-        self.node(id).process.is_some()
+    /// Also true of a paused node.
+    pub fn is_running(&self, id: u32) -> bool {
+        self.processes.is_running(id)
     }
 
-    /// Whether it runs and is not paused.
-    pub fn works(&self, id: u32) -> bool {
-        self.runs(id) && !self.node(id).paused
+    /// Running and not paused.
+    pub fn is_active(&self, id: u32) -> bool {
+        self.is_running(id) && !self.node(id).is_paused
     }
 
-    /// `kill -9`, and waits until the process is gone; nothing when there is none.
-    ///
-    /// # Errors
-    /// When it can't be killed.
+    /// Sends SIGKILL and waits for the exit. Like the other signals, does nothing to a stopped node.
     pub fn kill(&mut self, id: u32) -> Fallible<()> {
         self.kill_at_once(&[id])
     }
 
-    /// `kill -9` of several, as near to at once as can be.
-    ///
-    /// # Errors
-    /// When one can't be killed.
+    /// Signals all of the nodes before it waits for any.
     pub fn kill_at_once(&mut self, ids: &[u32]) -> Fallible<()> {
         for &id in ids {
-            if let Some(process) = &mut self.node_mut(id).process {
-                process.kill()?;
-            }
-            // What waits for a disk does not die.
+            self.signal(id, Signal::KILL)?;
+            // A process that is blocked on its disk does not die.
             self.node(id).disk.ail(|ailments| ailments.hang = None);
         }
         for &id in ids {
-            let node = self.node_mut(id);
-            if let Some(mut process) = node.process.take() {
-                process.wait()?;
+            if self.is_running(id) {
+                self.processes.kill(id)?;
             }
-            node.paused = false;
         }
         Ok(())
     }
 
     fn signal(&self, id: u32, signal: Signal) -> Fallible<()> {
-        match &self.node(id).process {
-            Some(process) => Ok(kill_process(Pid::from_child(process), signal)?),
-            None => Ok(()),
-        }
+        if self.is_running(id) { Ok(self.processes.signal(id, signal)?) } else { Ok(()) }
     }
 
-    /// SIGSTOP.
-    ///
-    /// # Errors
-    /// When the system refuses.
     pub fn pause(&mut self, id: u32) -> Fallible<()> {
-        self.signal(id, Signal::STOP)?;
-        self.node_mut(id).paused = true;
-        Ok(())
+        self.node_mut(id).is_paused = true;
+        self.signal(id, Signal::STOP)
     }
 
-    /// SIGCONT.
-    ///
-    /// # Errors
-    /// When the system refuses.
     pub fn resume(&mut self, id: u32) -> Fallible<()> {
-        self.signal(id, Signal::CONT)?;
-        self.node_mut(id).paused = false;
-        Ok(())
+        self.node_mut(id).is_paused = false;
+        self.signal(id, Signal::CONT)
     }
 
-    /// SIGTERM, and does not wait.
-    ///
-    /// # Errors
-    /// When the system refuses.
-    pub fn ask_to_end(&mut self, id: u32) -> Fallible<()> {
+    /// Sends SIGTERM, and does not wait.
+    pub fn request_shutdown(&mut self, id: u32) -> Fallible<()> {
         self.signal(id, Signal::TERM)
     }
 
-    /// SIGTERM, and waits for the end.
-    ///
-    /// # Errors
-    /// When it does not end within `limit`; it is killed then.
-    pub fn terminate(&mut self, id: u32, limit: Duration) -> Fallible<Option<i32>> {
-        self.signal(id, Signal::TERM)?;
-        let deadline = Instant::now() + limit;
-        let Some(mut process) = self.node_mut(id).process.take() else { return Ok(None) };
-        loop {
-            if let Some(status) = process.try_wait()? {
-                return Ok(status.code());
-            }
-            if Instant::now() > deadline {
-                process.kill()?;
-                process.wait()?;
-                return Err(format!("node {id} did not end within {limit:?} of SIGTERM").into());
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
+    /// Sends SIGTERM and returns the exit code. Kills the node and fails if it has not exited after `timeout`.
+    pub fn terminate(&mut self, id: u32, timeout: Duration) -> Fallible<Option<i32>> {
+        if self.is_running(id) { Ok(self.processes.terminate(id, timeout)?.code()) } else { Ok(None) }
     }
 
-    /// Processes that ended by themselves since the last call.
-    ///
-    /// # Errors
-    /// When the system does not say.
+    /// The processes that have exited by themselves since the last call.
     pub fn deaths(&mut self) -> Fallible<Vec<Death>> {
         let mut deaths = Vec::new();
-        for at in 0..self.nodes.len() {
-            let node = &mut self.nodes[at];
-            let ended = node.process.as_mut().map(Child::try_wait).transpose()?.flatten();
-            if let Some(status) = ended {
-                node.process = None;
-                let id = node.id;
-                deaths.push(Death { node: id, status, words: self.last_words(id) });
+        for &Node { id, .. } in &self.nodes {
+            if self.processes.is_running(id)
+                && let Some(status) = self.processes.try_wait(id)?
+            {
+                deaths.push(Death { node: id, status, log_tail: self.processes.log_tail(id) });
             }
         }
         Ok(deaths)
     }
 
-    /// What a node's process has logged at the end.
-    pub fn last_words(&self, id: u32) -> String {
-        let read = || -> std::io::Result<String> {
-            let mut log = File::open(self.file(id, "log"))?;
-            log.seek(SeekFrom::Start(self.node(id).log_start))?;
-            let mut text = Vec::new();
-            log.read_to_end(&mut text)?;
-            Ok(String::from_utf8_lossy(&text).into_owned())
-        };
-        let text = read().unwrap_or_else(|error| format!("its log can't be read: {error}"));
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(12)..].join("\n")
-    }
-
-    /// Nodes that have ever panicked, with the line that says so.
+    /// The nodes that have ever panicked, with the log line that says so.
     pub fn panics(&self) -> Vec<(u32, String)> {
-        let panicked = |node: &Node| {
-            let log = fs::read_to_string(self.file(node.id, "log")).unwrap_or_default();
-            log.lines().find(|line| line.contains("panicked at")).map(|line| (node.id, line.to_owned()))
-        };
-        self.nodes.iter().filter_map(panicked).collect()
+        self.nodes.iter().filter_map(|node| Some((node.id, self.processes.find_panic(node.id)?))).collect()
     }
 
-    /// Whether a node says that it is ready; the reason if it is not.
-    ///
-    /// # Errors
-    /// What it said, or why it can't be asked.
-    pub fn ready(&self, id: u32) -> Result<(), String> {
-        if !self.runs(id) {
-            return Err(format!("node {id} does not run"));
+    /// The error says why the node is not ready.
+    pub fn check_ready(&self, id: u32) -> Result<(), String> {
+        if !self.is_running(id) {
+            return Err(format!("node {id} is not running"));
         }
-        match vltava_load::page(&self.net.addresses(id).http, "/health/ready", &self.pages) {
-            Ok(answer) if answer.starts_with("HTTP/1.1 200") => Ok(()),
-            Ok(answer) => Err(format!("node {id} says {}", answer.lines().last().unwrap_or_default())),
-            Err(error) => Err(format!("node {id} can't be asked: {error}")),
+        match vltava_load::page(&self.net.addresses(id).http, READY_PATH, &self.pages) {
+            Ok(response) => {
+                check_ready(&response).map_err(|reason| format!("node {id} is not ready: {reason}"))
+            }
+            Err(error) => Err(format!("node {id} is unreachable: {error}")),
         }
     }
 

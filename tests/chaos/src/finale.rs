@@ -63,7 +63,7 @@ pub fn wait_ready(field: &mut Field, limit: Duration) -> Fallible<()> {
 }
 
 fn unready(field: &Field) -> Vec<String> {
-    field.cluster.nodes().iter().filter_map(|node| field.cluster.ready(node.id).err()).collect()
+    field.cluster.nodes().iter().filter_map(|node| field.cluster.check_ready(node.id).err()).collect()
 }
 
 /// What the cluster lacks to be whole.

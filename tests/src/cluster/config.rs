@@ -4,43 +4,34 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 
+use vltava_cluster::{Listener, NodeConfig};
+
 use super::{Cluster, Network, Node, Role};
 
 impl Cluster {
     /// Writes a node's config file; `not_voters` are left out of the configured quorum.
     pub(super) fn write_config(&self, id: u32, not_voters: &[u32]) {
         let node = self.node(id);
-        let voters: Vec<String> = self
-            .nodes
-            .iter()
-            .filter(|node| node.role != Role::Broker && !not_voters.contains(&node.id))
-            .map(|node| format!("\"{}@127.0.0.1:{}\"", node.id, node.controller))
-            .collect();
-        let roles = match node.role {
-            Role::Controller => "\"controller\"",
-            Role::Broker => "\"broker\"",
-            Role::Both => "\"controller\", \"broker\"",
-        };
-        let mut advertised = Vec::new();
-        let mut listeners = vec![format!("\"HTTP://127.0.0.1:{}\"", node.http)];
+        let voters =
+            self.nodes.iter().filter(|node| node.role != Role::Broker && !not_voters.contains(&node.id));
+        let mut listeners = vec![Listener::local("HTTP", node.http, None)];
         if node.role != Role::Broker {
-            listeners.push(format!("\"CONTROLLER://127.0.0.1:{}\"", node.controller_listens));
-            advertised.push(format!("\"CONTROLLER://127.0.0.1:{}\"", node.controller));
+            listeners.push(Listener::local("CONTROLLER", node.controller_listens, Some(node.controller)));
         }
         if node.role != Role::Controller {
-            listeners.push(format!("\"GRPC://127.0.0.1:{}\"", node.grpc_listens));
-            advertised.push(format!("\"GRPC://127.0.0.1:{}\"", node.grpc));
+            listeners.push(Listener::local("GRPC", node.grpc_listens, Some(node.grpc)));
             let kafka = self.options.kafka.iter().zip(&node.kafka);
-            listeners.extend(kafka.map(|(name, port)| format!("\"{name}://127.0.0.1:{port}\"")));
+            listeners.extend(kafka.map(|(name, port)| Listener::local(name, *port, None)));
         }
-        let log_dirs: Vec<String> =
-            self.log_dirs(id).iter().map(|dir| format!("\"{}\"", dir.display())).collect();
-        let mut text = String::new();
-        let _ = writeln!(text, "node.id = {id}\nprocess.roles = [{roles}]");
-        let _ = writeln!(text, "log.dirs = [{}]", log_dirs.join(", "));
-        let _ = writeln!(text, "metadata.log.dir = \"{}\"", self.data(id).join("metadata").display());
-        let _ = writeln!(text, "controller.quorum.voters = [{}]", voters.join(", "));
-        let _ = writeln!(text, "listeners = [{}]", listeners.join(", "));
+        let config = NodeConfig {
+            id,
+            role: node.role,
+            log_dirs: self.log_dirs(id),
+            metadata_dir: self.data(id).join("metadata"),
+            voters: voters.map(|node| (node.id, format!("127.0.0.1:{}", node.controller))).collect(),
+            listeners,
+        };
+        let mut text = config.to_string();
         // Release 0.1.0 does not know the property, and nobody needs it for this name.
         let is_mapped = node.lines.contains("listener.security.protocol.map");
         let named = self.options.kafka.iter().filter(|name| **name != "KAFKA" && !is_mapped);
@@ -48,7 +39,6 @@ impl Cluster {
         if !secured.is_empty() {
             let _ = writeln!(text, "listener.security.protocol.map = [{}]", secured.join(", "));
         }
-        let _ = writeln!(text, "advertised.listeners = [{}]", advertised.join(", "));
         let _ = writeln!(text, "{}\n{}", self.options.extra, node.lines);
         fs::write(self.config(id), text).expect("the config file can be written");
     }
@@ -75,6 +65,6 @@ impl Cluster {
 
     /// A node's config file.
     pub fn config(&self, id: u32) -> PathBuf {
-        self.dir.path().join(format!("node{id}.toml"))
+        self.processes.config_file(id)
     }
 }

@@ -1,15 +1,6 @@
 //! How a cluster of processes is made: roles, directories, limits, proxies, clocks.
 
-/// What a node is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Role {
-    /// Only a controller.
-    Controller,
-    /// Only a broker.
-    Broker,
-    /// Both.
-    Both,
-}
+use super::Role;
 
 /// How nodes and clients reach nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -93,19 +93,20 @@ impl Cluster {
         dir
     }
 
-    /// A page of a node's HTTP listener, over TLS where the node has that; the whole answer, status line and all.
-    ///
-    /// # Errors
-    /// When nobody answers.
+    /// The whole response to a GET request to a node's HTTP listener, over TLS if the listener has it.
     pub fn page(&self, id: u32, path: &str) -> Result<String, String> {
-        let node = self.node(id);
-        if !node.lines.contains("HTTP:SSL") {
-            return http_get(node.http, path);
+        self.http_client(id)(path)
+    }
+
+    /// [`Self::page`] for one node, without borrowing the cluster.
+    pub(super) fn http_client(&self, id: u32) -> impl Fn(&str) -> Result<String, String> + use<> {
+        let port = self.node(id).http;
+        let authority = self.node(id).lines.contains("HTTP:SSL").then(|| self.scratch().join(AUTHORITY));
+        move |path| {
+            let Some(authority) = &authority else { return http_get(port, path) };
+            let security = vltava_load::Security::ssl(authority).map_err(|error| error.to_string())?;
+            vltava_load::page(&format!("{HOST}:{port}"), path, &security).map_err(|error| error.to_string())
         }
-        let security = vltava_load::Security::ssl(&self.scratch().join(AUTHORITY));
-        let security = security.map_err(|error| error.to_string())?;
-        let answer = vltava_load::page(&format!("{HOST}:{}", node.http), path, &security);
-        answer.map_err(|error| error.to_string())
     }
 }
 

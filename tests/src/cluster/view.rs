@@ -1,9 +1,6 @@
 //! What a cluster says of itself, by the command line and by HTTP.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
-use std::time::Duration;
 
 use serde_json::Value;
 
@@ -16,7 +13,7 @@ impl Cluster {
     pub fn servers(&self) -> String {
         let mut brokers: Vec<&Node> =
             self.nodes.iter().filter(|node| node.role != Role::Controller).collect();
-        brokers.sort_by_key(|node| node.process.is_none());
+        brokers.sort_by_key(|node| !self.runs(node.id));
         brokers.iter().map(|node| format!("127.0.0.1:{}", node.grpc)).collect::<Vec<_>>().join(",")
     }
 
@@ -95,20 +92,4 @@ impl Cluster {
         });
         found.unwrap_or_else(|error| panic!("{error}\n{}", self.logs()))
     }
-}
-
-/// A plain GET; the whole answer, status line and all.
-///
-/// # Errors
-/// When nobody answers.
-pub fn http_get(port: u16, path: &str) -> Result<String, String> {
-    let ask = || -> std::io::Result<String> {
-        let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-        stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-        write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
-    };
-    ask().map_err(|error| error.to_string())
 }

@@ -15,7 +15,7 @@ impl Fault for CleanStop {
         let Some(node) = field.claim(None, "clean stop", rng) else { return Ok(None) };
         self.node = Some(node);
         field.dying.insert(node, "it was told to end".to_owned());
-        field.cluster.ask_to_end(node)?;
+        field.cluster.request_shutdown(node)?;
         Ok(Some(Struck::new(vec![node], "")))
     }
 

@@ -28,7 +28,7 @@ const STEPS: [(i64, &str); 6] = [
 
 impl Fault for Step {
     fn strike(&mut self, field: &mut Field, rng: &mut StdRng) -> Fallible<Option<Struck>> {
-        if !field.cluster.has_clocks() {
+        if !field.cluster.can_shift_clocks() {
             return Ok(None);
         }
         let stepped = &field.stepped_clocks;

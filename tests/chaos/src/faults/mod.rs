@@ -182,11 +182,11 @@ impl Field {
 
     /// Notes processes that ended by themselves.
     pub fn notice(&mut self, deaths: Vec<Death>) {
-        for Death { node, status, words } in deaths {
+        for Death { node, status, log_tail } in deaths {
             match self.dying.get(&node) {
                 Some(why) => self.rightful_deaths.push(format!("node {node} ended ({status}): {why}")),
                 None => {
-                    self.wrongful_deaths.push(format!("node {node} ended by itself ({status}):\n{words}"))
+                    self.wrongful_deaths.push(format!("node {node} ended by itself ({status}):\n{log_tail}"))
                 }
             }
         }
@@ -202,7 +202,7 @@ impl Field {
 
     /// Who is away and what is cut.
     pub fn weather(&self) -> Weather {
-        let idle = self.cluster.nodes().iter().map(|node| node.id).filter(|id| !self.cluster.works(*id));
+        let idle = self.cluster.nodes().iter().map(|node| node.id).filter(|id| !self.cluster.is_active(*id));
         let away = idle.chain(self.claimed.keys().copied()).chain(self.slow_links.iter().copied());
         Weather { away: away.collect(), cuts: self.cluster.net.cuts().collect() }
     }
@@ -215,7 +215,7 @@ impl Field {
         let nodes = self.cluster.nodes().iter().filter(|node| role.is_none_or(|role| node.role == role));
         nodes
             .filter(|node| {
-                room(node.role) && !self.claimed.contains_key(&node.id) && self.cluster.works(node.id)
+                room(node.role) && !self.claimed.contains_key(&node.id) && self.cluster.is_active(node.id)
             })
             .map(|node| node.id)
             .collect()

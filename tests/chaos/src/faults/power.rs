@@ -39,7 +39,7 @@ impl Fault for PowerCut {
         if reached.is_empty() {
             return Ok(None);
         }
-        self.nodes = reached.iter().copied().filter(|node| field.cluster.runs(*node)).collect();
+        self.nodes = reached.iter().copied().filter(|node| field.cluster.is_running(*node)).collect();
         // Who ended by itself just before was not ended by this.
         let ended = field.cluster.deaths()?;
         field.notice(ended);
