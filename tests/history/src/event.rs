@@ -1,7 +1,6 @@
-//! What a history consists of: declarations, operations of clients with their outcomes, and faults.
+//! The events of a history: declarations, client operations with their outcomes, and faults.
 //!
-//! Recorded in the order in which things ended, give or take what happened at once. Knows neither how events are
-//! written to a file nor what must hold of them.
+//! Events are recorded in order of completion; concurrent ones may be in either order.
 
 mod transactions;
 
@@ -12,185 +11,155 @@ use crate::payload::Payload;
 pub use crate::refs::*;
 pub use transactions::*;
 
-/// The first event.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Begin {
-    /// Names the run in every payload.
+    /// Identifies the run in every payload.
     pub run: RunId,
-    /// What the run was made from.
     pub seed: u64,
-    /// What the run does, for people.
+    /// A description of the run, for the report.
     pub title: String,
     /// The version under test.
     pub version: String,
-    /// Milliseconds since 1970 when it started; 0 in simulations.
+    /// The start, in milliseconds since 1970; 0 in simulations.
     pub started_unix_ms: u64,
 }
 
-/// What a client does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// Writes, and promises that a retried record appears once and in order.
+    /// A retried record must appear once and in order.
     IdempotentProducer,
-    /// Writes without such promises.
+    /// Its records may be duplicated or reordered.
     PlainProducer,
-    /// Writes in transactions, with the promises of an idempotent one.
+    /// Writes in transactions, with the guarantees of an idempotent producer.
     TransactionalProducer,
-    /// Reads.
     Consumer,
-    /// Reads with `isolation.level=read_committed`: a transaction is given to it as a whole or not at all.
+    /// Reads with `isolation.level=read_committed`: it receives all of a transaction or none of it.
     CommittedConsumer,
     /// Changes topics and configuration.
     Administrator,
 }
 
-/// Declares a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Client {
-    /// What it is called from here on.
+    /// Later events refer to the client by this.
     pub client: ClientRef,
-    /// For people.
     pub name: String,
-    /// What it does.
     pub role: Role,
 }
 
-/// Declares that a client reads for a group from here on.
+/// Declares that a client reads as a member of a group from now on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
-    /// Who.
     pub client: ClientRef,
-    /// The group's id.
     pub group: String,
 }
 
-/// Which records a partition may lose rightfully.
+/// Which records a partition may legitimately lose.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Retention {
-    /// None but those that an administrator deletes.
+    /// Only those that an administrator deletes.
     Everything,
-    /// Old ones: below the log start that consumers are told.
+    /// Those below the log start offset that fetch responses report.
     Recent,
     /// Those that compaction removes: see [`crate::keys`].
     Latest,
 }
 
-/// Declares a partition of one topic id.
+/// Declares a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Partition {
-    /// What it is called from here on.
+    /// Later events refer to the partition by this.
     pub partition: PartitionRef,
-    /// The topic's id: what makes a recreated topic another one.
+    /// Distinguishes a recreated topic from its predecessor.
     pub topic: TopicId,
-    /// The topic's name.
     pub name: String,
-    /// Which partition.
     pub index: PartitionIndex,
-    /// What it may lose.
     pub retention: Retention,
 }
 
-/// When a producer wanted to be answered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Acks {
-    /// Never: the outcome is known to nobody.
+    /// No response, so the outcome is unknown.
     None,
-    /// When the leader has it, which may be lost with the leader.
+    /// Acknowledged once the leader has the record, which may be lost with the leader.
     Leader,
-    /// When every in-sync replica has it.
+    /// Acknowledged once every in-sync replica has the record.
     All,
 }
 
-/// What became of an operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome<T> {
-    /// It was done.
     Ok(T),
-    /// It was not done and never will be.
+    /// It did not take effect and never will.
     Failed(String),
-    /// It may have been done, or yet be.
+    /// It may have taken effect, or may still.
     Unknown(String),
 }
 
-/// Records that one producer sent to one partition: consecutive sequence numbers that shared their fate.
+/// Records with consecutive sequence numbers that one producer sent to one partition, all with the same
+/// outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Produce {
-    /// Who.
     pub producer: ClientRef,
-    /// Where to.
     pub partition: PartitionRef,
     /// The first record's sequence number.
     pub seq: u64,
-    /// How many records, at least 1.
+    /// At least 1.
     pub count: u32,
-    /// When an answer was wanted.
     pub acks: Acks,
-    /// When the first was handed to the client.
+    /// When the first record was passed to the client.
     pub invoked: At,
-    /// When the outcome was told.
+    /// When the client reported the outcome.
     pub completed: At,
-    /// The first record's offset (the others follow without gap), if the answer carried one.
+    /// Holds the first record's offset if the response had one; the other records follow without gaps.
     pub outcome: Outcome<Option<Offset>>,
 }
 
-/// Why a consumer read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reading {
-    /// Beside the load.
+    /// During the load.
     Along,
-    /// After it, to learn what lies there in the end. An answer without records, but with high watermark and log start, says that all
-    /// between them was read.
+    /// After the load, to learn the final contents of the log. A response without records, but with a high
+    /// watermark and a log start offset, says that everything between them has been read.
     Final,
 }
 
-/// One answer that a consumer got from one partition.
+/// One fetch response for one partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Poll {
-    /// Who.
     pub consumer: ClientRef,
-    /// Where from.
     pub partition: PartitionRef,
-    /// Why.
     pub reading: Reading,
-    /// When it asked.
     pub invoked: At,
-    /// When the answer was there.
     pub completed: At,
-    /// The high watermark that came along; for a reader of committed records, the last stable offset.
+    /// For a `read_committed` consumer, the last stable offset.
     pub high_watermark: Option<Offset>,
-    /// The log start that came along.
     pub log_start: Option<Offset>,
-    /// What was read, in the order in which it came; may be nothing.
+    /// In the order received; may be empty.
     pub seen: Vec<Seen>,
 }
 
 /// Records that were read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Seen {
-    /// Whole ones of one producer, sent to here, with consecutive offsets and sequence numbers.
+    /// Valid records of one producer, with consecutive offsets and sequence numbers.
     Records {
-        /// Of the first.
+        /// Of the first record.
         offset: Offset,
-        /// Who sent them.
         producer: ClientRef,
-        /// Of the first.
+        /// Of the first record.
         seq: u64,
-        /// How many, at least 1.
+        /// At least 1.
         count: u32,
     },
-    /// One that nobody sent to here.
-    Alien {
-        /// Where it was read.
-        offset: Offset,
-        /// What it is.
-        alien: Box<Alien>,
-    },
+    /// A record that no producer sent to this partition.
+    Alien { offset: Offset, alien: Box<Alien> },
 }
 
-/// What was read and does not belong there.
+/// Why a record does not belong where it was read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Alien {
-    /// Bytes that are no payload.
+    /// Not a valid payload.
     Corrupt(String),
     /// A record of this run that was sent to another topic or partition.
     Misplaced(Payload),
@@ -198,21 +167,17 @@ pub enum Alien {
     Foreign(Payload),
 }
 
-/// What identifies the records that belong into one partition.
+/// Identifies the records that belong in one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Place {
-    /// The run.
     pub run: RunId,
-    /// The topic.
     pub topic: TopicId,
-    /// Its partition.
     pub index: PartitionIndex,
-    /// What it may lose.
     pub retention: Retention,
 }
 
 impl Poll {
-    /// Adds one record: identifies it, and keeps consecutive ones together.
+    /// Identifies a record and adds it, merging it with the previous one if they are consecutive.
     pub fn saw(&mut self, place: Place, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
         let payload = match place.identify(key, value) {
             Ok(payload) => payload,
@@ -230,160 +195,112 @@ impl Poll {
     }
 }
 
-/// A consumer was put somewhere: what it reads next need not follow what it read before.
+/// A consumer was assigned a partition or sought in it: its next record need not follow its previous one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Assign {
-    /// Who.
     pub consumer: ClientRef,
-    /// On which partition.
     pub partition: PartitionRef,
-    /// Where it reads on; `None` where the cluster decides (the end, a group's commit).
+    /// The new position; `None` if the cluster chooses it (the log end, a group's commit).
     pub from: Option<Offset>,
-    /// When.
     pub at: At,
 }
 
-/// A member committed its group's offset of a partition: some member has received all records below.
+/// A member committed its group's offset for a partition, which claims that some member has received all
+/// records below it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Commit {
-    /// Who.
     pub consumer: ClientRef,
-    /// Of which partition.
     pub partition: PartitionRef,
     /// The next offset to read.
     pub offset: Offset,
-    /// When it asked.
     pub invoked: At,
-    /// When the outcome was told.
     pub completed: At,
-    /// What became of it.
     pub outcome: Outcome<()>,
 }
 
 /// A member fetched its group's committed offset of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FetchedCommit {
-    /// Who.
     pub consumer: ClientRef,
-    /// Of which partition.
     pub partition: PartitionRef,
-    /// The next offset to read; `None` when nothing was committed.
+    /// The next offset to read; `None` if nothing was committed.
     pub offset: Option<Offset>,
-    /// When it asked.
     pub invoked: At,
-    /// When the answer was there.
     pub completed: At,
 }
 
-/// An operation on more than records.
+/// An administrator's operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Admin {
-    /// Who.
     pub client: ClientRef,
-    /// What.
     pub action: Action,
-    /// When it was asked for.
     pub invoked: At,
-    /// When the outcome was told.
     pub completed: At,
-    /// What became of it.
     pub outcome: Outcome<()>,
 }
 
-/// What an administrator asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
-    /// A topic to be created; its partitions are declared when its id is known.
+    /// Its partitions are declared once the topic's id is known.
     CreateTopic {
-        /// By this name.
         name: String,
-        /// With so many partitions.
         partitions: u32,
     },
-    /// A topic to be deleted.
     DeleteTopic {
-        /// Which.
         topic: TopicId,
     },
-    /// All records below an offset to be deleted.
+    /// Deletes all records below `before`.
     DeleteRecords {
-        /// Of which partition.
         partition: PartitionRef,
-        /// Below which offset.
         before: Offset,
     },
-    /// Anything that changes no record.
+    /// Any operation that changes no record.
     Other(String),
 }
 
-/// A fault begins.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FaultBegins {
-    /// What it is called when it ends.
     pub fault: FaultRef,
-    /// One of few words, the same for like faults: `kill`, `pause`, `one-way partition`.
+    /// The same short name for all faults of a kind: `kill`, `pause`, `one-way partition`.
     pub kind: String,
-    /// Whom it hits.
     pub nodes: Vec<NodeId>,
-    /// More about it, for people.
     pub detail: String,
-    /// Partitions whose leader it hits, if that is known: how soon they are writable again is measured.
-    /// Callers list at most [`Self::LEADS_MAX`].
+    /// The partitions whose leader it hits, if known; their recovery time is measured. Callers list at most
+    /// [`Self::LEADS_MAX`].
     pub leads: Vec<PartitionRef>,
-    /// When.
     pub at: At,
 }
 
 impl FaultBegins {
-    /// How many led partitions of one fault are recorded.
     pub const LEADS_MAX: usize = 20_000;
 }
 
-/// A fault ends: what it broke can begin to heal.
+/// A fault ends, so recovery can begin.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FaultEnds {
-    /// Which.
     pub fault: FaultRef,
-    /// When.
     pub at: At,
 }
 
-/// One line of a history.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
-    /// Which run this is.
     Begin(Begin),
-    /// A client is declared.
     Client(Client),
-    /// A partition is declared.
     Partition(Partition),
-    /// Records were sent.
     Produce(Produce),
-    /// Records were read.
     Poll(Poll),
-    /// A consumer was put somewhere.
     Assign(Assign),
-    /// A client reads for a group.
     Member(Member),
-    /// A group's offset was committed.
     Commit(Commit),
-    /// A group's offset was asked for.
     FetchedCommit(FetchedCommit),
-    /// A transaction begins.
     TransactionBegins(TransactionBegins),
-    /// A transaction ends.
     TransactionEnds(TransactionEnds),
-    /// A group's offset was added to a transaction.
     SentOffset(SentOffset),
-    /// Something was administered.
     Admin(Admin),
-    /// A fault begins.
     FaultBegins(FaultBegins),
-    /// A fault ends.
     FaultEnds(FaultEnds),
-    /// The recording is complete: every operation that was begun is in it.
+    /// The recording is complete: it has every operation that was begun.
     End {
-        /// When.
         at: At,
     },
 }

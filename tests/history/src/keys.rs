@@ -1,44 +1,47 @@
-//! Records of compacted topics: which key a record has, and which records delete theirs.
+//! Keys and tombstones of the records for compacted topics.
 //!
-//! Both follow from the record's number, so that a history needs no keys, and a checker knows which record may have replaced which.
-//! Each producer writes to keys of its own: to four at a time, three records to each.
+//! Both follow from a record's sequence number, so a history stores no keys, and the checker knows which
+//! record may replace which. Each producer has keys of its own; it writes to four at a time, three records to
+//! each.
 //!
-//! | number modulo 12 | 0 to 3 | 4 to 7 | 8, 9 | 10, 11 |
+//! | sequence number modulo 12 | 0 to 3 | 4 to 7 | 8, 9 | 10, 11 |
 //! |---|---|---|---|---|
-//! | the key's | first record | second one | tombstone, and the key never comes again | last value |
+//! | the key's | first record | second record | tombstone; the key is never used again | last value |
 
 use crate::event::{Alien, ClientRef, Place, Retention};
 use crate::payload::Payload;
 
-/// Keys that are written to at a time.
-const TOGETHER: u64 = 4;
-/// Records of those keys.
-const ROUND: u64 = 3 * TOGETHER;
+/// The keys that a producer writes to at a time.
+const KEYS_PER_ROUND: u64 = 4;
+/// The records for those keys.
+const RECORDS_PER_ROUND: u64 = 3 * KEYS_PER_ROUND;
 
 /// The key of a producer's record, as a number.
 fn key_of(seq: u64) -> u64 {
-    seq / ROUND * TOGETHER + seq % TOGETHER
+    seq / RECORDS_PER_ROUND * KEYS_PER_ROUND + seq % KEYS_PER_ROUND
 }
 
-/// The tombstone of a key, if it ever gets one.
+/// The sequence number of a key's tombstone, if it gets one.
 fn tombstone_of(key: u64) -> Option<u64> {
-    let seq = (key / TOGETHER).checked_mul(ROUND)?.checked_add(2 * TOGETHER + key % TOGETHER)?;
+    let seq = (key / KEYS_PER_ROUND)
+        .checked_mul(RECORDS_PER_ROUND)?
+        .checked_add(2 * KEYS_PER_ROUND + key % KEYS_PER_ROUND)?;
     is_tombstone(seq).then_some(seq)
 }
 
-/// Whether a record deletes its key.
 pub(crate) fn is_tombstone(seq: u64) -> bool {
-    let place = seq % ROUND;
-    place >= 2 * TOGETHER && place % TOGETHER < TOGETHER / 2
+    let place = seq % RECORDS_PER_ROUND;
+    place >= 2 * KEYS_PER_ROUND && place % KEYS_PER_ROUND < KEYS_PER_ROUND / 2
 }
 
-/// All records of the same key, in order.
+/// The sequence numbers of all records with the same key, ascending.
 pub(crate) fn of_same_key(seq: u64) -> impl DoubleEndedIterator<Item = u64> {
-    let first = seq - seq % ROUND;
-    (first..first.saturating_add(ROUND)).filter(move |other| other % TOGETHER == seq % TOGETHER)
+    let first = seq - seq % RECORDS_PER_ROUND;
+    (first..first.saturating_add(RECORDS_PER_ROUND))
+        .filter(move |other| other % KEYS_PER_ROUND == seq % KEYS_PER_ROUND)
 }
 
-/// What a producer writes.
+/// A record's key and value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Contents {
     /// Only in compacted topics.
@@ -48,7 +51,8 @@ pub struct Contents {
 }
 
 impl Place {
-    /// The record of this number that a producer writes here, with a value of about `size` bytes.
+    /// The record with sequence number `seq` that a producer writes to this partition, with a value of about
+    /// `size` bytes.
     pub fn contents(&self, producer: ClientRef, seq: u64, size: usize) -> Contents {
         let payload =
             |seq| Payload { run: self.run, producer, seq, topic: self.topic, partition: self.index };
@@ -60,7 +64,7 @@ impl Place {
         Contents { key, value: value.filter(|_| !is_tombstone(seq)) }
     }
 
-    /// Which record that is; an error where nobody has sent it here.
+    /// Fails if no producer sent this record to this partition.
     pub(crate) fn identify(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Payload, Alien> {
         let corrupt = |what: &str| Alien::Corrupt(what.to_owned());
         let decode = |bytes: &[u8]| {
@@ -76,12 +80,13 @@ impl Place {
         }
         let key = decode(key.ok_or_else(|| corrupt("no key"))?)?;
         let Some(value) = value else {
-            let seq = tombstone_of(key.seq).ok_or_else(|| corrupt("deletes a key that nobody deletes"))?;
+            let seq = tombstone_of(key.seq)
+                .ok_or_else(|| corrupt("a tombstone for a key that is never deleted"))?;
             return Ok(Payload { seq, ..key });
         };
         let value = decode(value)?;
-        let is_its_own = value.producer == key.producer && key_of(value.seq) == key.seq;
-        if is_its_own && !is_tombstone(value.seq) {
+        let matches_key = value.producer == key.producer && key_of(value.seq) == key.seq;
+        if matches_key && !is_tombstone(value.seq) {
             Ok(value)
         } else {
             Err(corrupt("the value of another key"))
@@ -97,8 +102,10 @@ mod tests {
     use crate::event::RunId;
 
     #[test]
-    fn every_record_is_known_by_its_key_and_value() {
-        let (run, topic, index) = (RunId::new(1), TopicId::new(2), PartitionIndex::new(3));
+    fn every_record_is_identified_by_its_key_and_value() {
+        let run = RunId::new(1);
+        let topic = TopicId::new(2);
+        let index = PartitionIndex::new(3);
         for retention in [Retention::Everything, Retention::Latest] {
             let place = Place { run, topic, index, retention };
             for seq in 0..100 {

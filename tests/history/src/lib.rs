@@ -1,32 +1,34 @@
-//! What clients of a cluster saw, written down, and what must hold of it.
+//! Records what the clients of a cluster did and saw, and checks it against the guarantees.
 //!
-//! Chaos runs and simulations record a history: operations with their times and outcomes, what was read, which faults
-//! were at work. A checker reads it in linear time and tells lost, repeated, reordered, invented and damaged records,
-//! groups whose commits are lost or that skip records, and transactions that are torn;
-//! a report shows the run on one page. Knows no client, no network, no runtime and no clock: times are given to it.
+//! Chaos runs and simulations record a history: operations with their times and outcomes, the records that
+//! were read, and the faults. The checker reads it in linear time and finds lost, duplicated, reordered,
+//! phantom and corrupt records, lost commits and skipped records of groups, and torn transactions. The crate
+//! has no client, network, runtime or clock: callers supply all times.
 //!
-//! | module | what |
+//! | module | contents |
 //! |---|---|
-//! | [`event`] | what a history consists of |
-//! | [`payload`] | what a record carries so that it can be recognised |
-//! | [`keys`] | what is written to a compacted topic |
-//! | [`recorder`] | records from many threads |
-//! | [`format`] | histories as files |
-//! | [`check`] | what must hold, and the verdict |
-//! | [`replicas`] | what lies on the disks in the end |
-//! | [`report`] | the verdict for people |
-//! | [`generate`] | histories from a seed, good ones and broken ones |
+//! | [`event`] | the events of a history |
+//! | [`payload`] | the self-describing value of a checked record |
+//! | [`keys`] | keys and tombstones for compacted topics |
+//! | [`recorder`] | recording from many threads |
+//! | [`mod@format`] | the file format |
+//! | [`check`] | the checker and its verdict |
+//! | [`replicas`] | comparing the replicas on disk after a run |
+//! | [`report`] | the verdict as text |
+//! | [`generate`] | valid and broken histories from a seed, to test the checker |
 //!
-//! A recording goes like this: [`Recorder::create`]; declare clients and partitions; write what
-//! [`event::Place::contents`] says (`producer` is the declared reference); record a [`event::Produce`] for each outcome, a [`event::Poll`] for
-//! each answer to a consumer, an [`event::Assign`] whenever a consumer is put somewhere; declare an
-//! [`event::Member`] and record each [`event::Commit`] and [`event::FetchedCommit`] where consumers form groups; begin and end faults; when the
-//! load has ended and every outcome is recorded, read all partitions from their log start with
-//! [`event::Reading::Final`]; [`Recorder::finish`]. Then [`check_file`].
+//! To record: [`Recorder::create`]; declare clients and partitions; produce the records from
+//! [`event::Place::contents`] (`producer` is the declared reference); record an [`event::Produce`] for each
+//! outcome, an [`event::Poll`] for each fetch response, and an [`event::Assign`] for each assignment or seek.
+//! For consumer groups, declare each [`event::Member`] and record each [`event::Commit`] and
+//! [`event::FetchedCommit`]. Record when faults begin and end. Once the load has stopped and every outcome is
+//! recorded, read all partitions from their log start with [`event::Reading::Final`], then call
+//! [`Recorder::finish`] and [`check_file`].
 //!
-//! Transactional producers also record [`event::TransactionBegins`] and [`event::TransactionEnds`] around what they send, and an
-//! [`event::SentOffset`] for each offset of a group. Their partitions are read twice in the end: all records, and the committed ones
-//! ([`event::Role::CommittedConsumer`]), after which the offsets of such groups are fetched once more.
+//! Transactional producers also record [`event::TransactionBegins`] and [`event::TransactionEnds`] around
+//! what they send, and an [`event::SentOffset`] for each offset of a group. Their partitions are read twice
+//! in the end: all records, and the committed ones ([`event::Role::CommittedConsumer`]), after which the
+//! offsets of such groups are fetched once more.
 
 pub mod check;
 pub mod event;

@@ -1,5 +1,5 @@
-//! `vltava-history`: checks recorded histories, and makes examples. Exit codes: 0 pass, 1 fail, 3 inconclusive, 2 when
-//! there is nothing to judge.
+//! `vltava-history`: checks recorded histories and generates examples. Exit codes: 0 pass, 1 fail, 3
+//! inconclusive, 2 if a file can't be read or written.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use vltava_history::format::Writer;
 use vltava_history::generate::{Shape, break_history, good_history};
 use vltava_history::{Judgement, Kind, Options, check_file, report};
 
-/// Checks what clients of a cluster saw.
+/// Checks the history of a cluster's clients.
 #[derive(Parser)]
 #[command(version)]
 struct Arguments {
@@ -23,26 +23,26 @@ struct Arguments {
 enum Command {
     /// Check a history and print a summary.
     Check {
-        /// The history.
+        /// The history file.
         file: PathBuf,
         /// Print the full report: also every fault, and throughput and latency over time.
         #[arg(long)]
         full: bool,
         /// Seconds after the end of a fault in which unavailability is excused.
-        #[arg(long, default_value_t = 10.0, value_parser = seconds)]
+        #[arg(long, default_value_t = 10.0, value_parser = parse_seconds)]
         settle: f64,
-        /// Seconds without an ack, while no fault is at work, that are a violation.
-        #[arg(long, value_parser = seconds)]
+        /// Seconds without an ack, while no fault is active, that count as a violation.
+        #[arg(long, value_parser = parse_seconds)]
         unavailable: Option<f64>,
-        /// How many violations of each kind are told in full.
+        /// How many violations of each kind are reported in detail.
         #[arg(long, default_value_t = 20)]
         told: u64,
     },
-    /// Make up a history, a good one or a broken one.
+    /// Generate a valid or a broken history.
     Example {
-        /// Written there.
+        /// The file to write.
         file: PathBuf,
-        /// The same seed makes the same history.
+        /// The same seed generates the same history.
         #[arg(long, default_value_t = 1)]
         seed: u64,
         /// How long the load runs.
@@ -51,30 +51,29 @@ enum Command {
         /// How many producers.
         #[arg(long, default_value_t = 4)]
         producers: u32,
-        /// Records that a producer sends at once, at most.
+        /// The most records that a producer sends at once.
         #[arg(long, default_value_t = 40)]
         batch: u32,
-        /// Put one violation of this kind into it, named as in the summary.
-        #[arg(long = "break", value_parser = kind)]
+        /// Inject one violation of this kind, named as in the summary.
+        #[arg(long = "break", value_parser = parse_kind)]
         broken: Option<Kind>,
     },
 }
 
-fn seconds(text: &str) -> Result<f64, String> {
+fn parse_seconds(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(seconds) if (0.0..=1e9).contains(&seconds) => Ok(seconds),
-        _ => Err("a number of seconds is needed".to_owned()),
+        _ => Err("expected a number of seconds".to_owned()),
     }
 }
 
-fn kind(name: &str) -> Result<Kind, String> {
-    let names = || Kind::ALL.map(Kind::name).join(", ");
+fn parse_kind(name: &str) -> Result<Kind, String> {
     let known = Kind::ALL.into_iter().find(|kind| kind.name() == name);
-    known.ok_or_else(|| format!("known are {}", names()))
+    known.ok_or_else(|| format!("the kinds are {}", Kind::ALL.map(Kind::name).join(", ")))
 }
 
 fn main() -> ExitCode {
-    let done = match Arguments::parse().command {
+    let result = match Arguments::parse().command {
         Command::Check { file, full, settle, unavailable, told } => {
             let settle = Duration::from_secs_f64(settle);
             let unavailable = unavailable.map(Duration::from_secs_f64);
@@ -82,13 +81,13 @@ fn main() -> ExitCode {
         }
         Command::Example { file, seed, seconds, producers, batch, broken } => {
             let length = Duration::from_secs(seconds);
-            let calm = Duration::from_secs(10);
-            let shape = Shape { length, producers, batch, calm, partitions: 4, ..Shape::SMALL };
+            let fault_interval = Duration::from_secs(10);
+            let shape = Shape { length, producers, batch, fault_interval, partitions: 4, ..Shape::SMALL };
             example(&file, seed, shape, broken)
         }
     };
-    done.unwrap_or_else(|problem| {
-        eprintln!("{problem}");
+    result.unwrap_or_else(|error| {
+        eprintln!("{error}");
         ExitCode::from(2)
     })
 }
@@ -107,7 +106,8 @@ fn example(file: &Path, seed: u64, shape: Shape, broken: Option<Kind>) -> Result
     let mut events = good_history(seed, shape);
     if let Some(kind) = broken {
         let place = break_history(&mut events, kind, seed);
-        let place = place.ok_or("this history has no place for it: another seed, or a longer one")?;
+        let place =
+            place.ok_or("this violation can't be injected here: try another seed or a longer history")?;
         println!("{kind}: {place}");
     }
     let write = || -> std::io::Result<()> {

@@ -1,7 +1,7 @@
-//! The bytes that a checked record carries: who sent it, as which of his records, where to; and a checksum over all.
+//! The value of a checked record: its run, producer, sequence number, topic and partition, and a checksum.
 //!
-//! A record that lands in another topic, that comes from an earlier run or that lost a bit is recognised by itself.
-//! Knows nothing of record batches: this is the value of one record.
+//! The value alone shows whether a record is in the wrong partition, comes from an earlier run, or is
+//! corrupt.
 
 use std::fmt;
 
@@ -11,14 +11,14 @@ use crate::event::{ClientRef, RunId};
 
 const MAGIC: [u8; 4] = *b"VLH1";
 
-/// Names one record among all that any run ever wrote.
+/// Identifies one record among those of all runs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Payload {
-    /// The run that wrote it.
     pub run: RunId,
     /// The producer, as declared in the run's history.
     pub producer: ClientRef,
-    /// Counts the producer's records to this partition from 0. (To all partitions would do, but histories grow by it.)
+    /// Counts the producer's records to this partition from 0. One counter for all partitions would work too,
+    /// but would make histories larger.
     pub seq: u64,
     /// The topic it was sent to; a recreated topic has another id.
     pub topic: TopicId,
@@ -26,65 +26,47 @@ pub struct Payload {
     pub partition: PartitionIndex,
 }
 
-/// Why bytes are no payload: what was read is not what any producer sent.
+/// Why bytes are not a payload that a producer sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PayloadError {
-    /// Shorter than any payload.
     #[error("{0} bytes, shorter than any payload")]
     Short(usize),
-    /// Does not begin as payloads do.
-    #[error("does not begin like a payload")]
+    #[error("wrong magic bytes")]
     Magic,
     /// Longer or shorter than when it was sent.
     #[error("{actual} bytes, {sent} were sent")]
-    Size {
-        /// Read from the payload.
-        sent: u32,
-        /// What there is.
-        actual: usize,
-    },
+    Size { sent: u32, actual: usize },
     /// At least one bit differs from what was sent.
     #[error("checksum {actual:08x}, sent with {sent:08x}")]
-    Checksum {
-        /// Read from the payload.
-        sent: u32,
-        /// Computed.
-        actual: u32,
-    },
+    Checksum { sent: u32, actual: u32 },
 }
 
 impl Payload {
     /// The size of a payload without padding, in bytes.
     pub const MIN: usize = 52;
 
-    /// The bytes, padded up to `size`; never fewer than [`Self::MIN`].
-    ///
-    /// # Panics
-    /// For sizes of 4 GiB and more.
+    /// Pads to `size` bytes, but at least [`Self::MIN`]. Panics for 4 GiB or more.
     pub fn encode(&self, size: usize) -> Vec<u8> {
         let size = size.max(Self::MIN);
         let mut bytes = Vec::with_capacity(size);
         bytes.extend(MAGIC);
-        bytes.extend(u32::try_from(size).expect("no record has 4 GiB").to_be_bytes());
+        bytes.extend(u32::try_from(size).expect("a record is smaller than 4 GiB").to_be_bytes());
         bytes.extend(self.run.get().to_be_bytes());
         bytes.extend(self.producer.get().to_be_bytes());
         bytes.extend(self.seq.to_be_bytes());
         bytes.extend(self.topic.to_bytes());
         bytes.extend(self.partition.get().to_be_bytes());
-        // Padding that differs from record to record, so that bytes of a neighbour are not taken for its own.
+        // The padding differs between records, so that a neighbour's bytes fail the checksum.
         let fill =
             (self.seq.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ u64::from(self.producer.get())).to_be_bytes();
         let padding = size - Self::MIN;
         bytes.extend(fill.iter().cycle().take(padding).map(|byte| b'a' + byte % 26));
-        let sum = crc32c::crc32c(&bytes);
-        bytes.extend(sum.to_be_bytes());
+        let checksum = crc32c::crc32c(&bytes);
+        bytes.extend(checksum.to_be_bytes());
         bytes
     }
 
-    /// Reads what [`Self::encode`] made.
-    ///
-    /// # Errors
-    /// When a single bit differs from it.
+    /// Fails if any bit differs from what [`Self::encode`] wrote.
     pub fn decode(bytes: &[u8]) -> Result<Self, PayloadError> {
         if bytes.len() < Self::MIN {
             return Err(PayloadError::Short(bytes.len()));
@@ -97,8 +79,8 @@ impl Payload {
         if usize::try_from(sent) != Ok(bytes.len()) {
             return Err(PayloadError::Size { sent, actual: bytes.len() });
         }
-        let (covered, sum) = bytes.split_at(bytes.len() - 4);
-        let sent = u32::from_be_bytes(sum.try_into().expect("four bytes were split off"));
+        let (covered, checksum) = bytes.split_at(bytes.len() - 4);
+        let sent = u32::from_be_bytes(checksum.try_into().expect("four bytes were split off"));
         let actual = crc32c::crc32c(covered);
         if sent != actual {
             return Err(PayloadError::Checksum { sent, actual });
@@ -113,7 +95,7 @@ impl Payload {
     }
 }
 
-/// The next `N` bytes of what was found long enough before.
+/// The caller has checked the length.
 fn take<const N: usize>(bytes: &mut &[u8]) -> [u8; N] {
     let (taken, rest) = bytes.split_first_chunk::<N>().expect("the length was checked");
     *bytes = rest;
@@ -142,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_of_any_size_comes_back() {
+    fn a_payload_of_any_size_round_trips() {
         for size in [0, 1, Payload::MIN, Payload::MIN + 1, 100, 1024, 70_001] {
             let bytes = payload().encode(size);
             assert_eq!(bytes.len(), size.max(Payload::MIN));

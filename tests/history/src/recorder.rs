@@ -1,7 +1,8 @@
-//! Records one run's history from many threads: gives out references, keeps consecutive acks together, writes.
+//! Records one run's history from many threads: assigns references, merges consecutive acks, and writes the
+//! file.
 //!
-//! Knows no clock: every time is the caller's, from one clock. A write that fails is remembered and told by
-//! [`Recorder::flush`] and [`Recorder::finish`]; what is recorded after it is lost, and the history has no end.
+//! All times come from the caller, who must use one clock. A write error is remembered and returned by
+//! [`Recorder::flush`] and [`Recorder::finish`]; later events are lost, and the history has no end event.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -17,33 +18,33 @@ use crate::event::{
 };
 use crate::format::Writer;
 
-/// Acks that are told within this time of each other, of records handed over within it, may be recorded as one:
-/// how exact latencies are.
-const TOGETHER_NANOS: u64 = 1_000_000;
+/// Acks may be merged if both their invocations and their completions are this close. This bounds the
+/// precision of latencies.
+const MERGE_WINDOW_NANOS: u64 = 1_000_000;
 
-/// Records one history. Shared by reference (or `Arc`) between all that have to tell something.
+/// Records one history; shared by all clients.
 pub struct Recorder {
     run: RunId,
-    inner: Mutex<Inner>,
+    state: Mutex<RecorderState>,
 }
 
-struct Inner {
+struct RecorderState {
     writer: Writer<Box<dyn Write + Send>>,
     clients: u32,
     faults: u32,
     partitions: HashMap<(TopicId, PartitionIndex), PartitionRef>,
     places: Vec<Place>,
-    /// Acks that may go on, by producer and partition: ordered, so that like runs make like files.
-    open: BTreeMap<(ClientRef, PartitionRef), Produce>,
-    failed: Option<io::Error>,
+    /// Acks that later ones may be merged into. Ordered, so that equal runs write equal files.
+    pending: BTreeMap<(ClientRef, PartitionRef), Produce>,
+    error: Option<io::Error>,
 }
 
-/// What was recorded in memory.
+/// The bytes of a history that is recorded in memory.
 #[derive(Clone, Default)]
 pub struct Memory(Arc<Mutex<Vec<u8>>>);
 
 impl Memory {
-    /// A copy of the bytes so far: what a file would hold.
+    /// A copy of what a file would hold by now.
     pub fn bytes(&self) -> Vec<u8> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -60,10 +61,7 @@ impl Write for Memory {
 }
 
 impl Recorder {
-    /// Starts a file; an existing one is replaced.
-    ///
-    /// # Errors
-    /// When it can't be written.
+    /// Replaces an existing file.
     pub fn create(path: &Path, begin: Begin) -> io::Result<Self> {
         Self::new(Box::new(File::create(path)?), begin)
     }
@@ -71,7 +69,7 @@ impl Recorder {
     /// Starts a history in memory, for simulations.
     pub fn in_memory(begin: Begin) -> (Self, Memory) {
         let memory = Memory::default();
-        let recorder = Self::new(Box::new(memory.clone()), begin).expect("memory can be written");
+        let recorder = Self::new(Box::new(memory.clone()), begin).expect("writing to memory can't fail");
         (recorder, memory)
     }
 
@@ -79,16 +77,16 @@ impl Recorder {
         let run = begin.run;
         let mut writer = Writer::new(out)?;
         writer.append(&Event::Begin(begin))?;
-        let inner = Inner {
+        let state = RecorderState {
             writer,
             clients: 0,
             faults: 0,
             partitions: HashMap::new(),
             places: Vec::new(),
-            open: BTreeMap::new(),
-            failed: None,
+            pending: BTreeMap::new(),
+            error: None,
         };
-        Ok(Self { run, inner: Mutex::new(inner) })
+        Ok(Self { run, state: Mutex::new(state) })
     }
 
     /// The run's id, for payloads.
@@ -96,16 +94,15 @@ impl Recorder {
         self.run
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, RecorderState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Declares a client.
     pub fn client(&self, name: &str, role: Role) -> ClientRef {
-        let mut inner = self.lock();
-        let client = ClientRef::new(inner.clients);
-        inner.clients += 1;
-        inner.append(&Event::Client(Client { client, name: name.to_owned(), role }));
+        let mut state = self.lock();
+        let client = ClientRef::new(state.clients);
+        state.clients += 1;
+        state.append(&Event::Client(Client { client, name: name.to_owned(), role }));
         client
     }
 
@@ -117,76 +114,66 @@ impl Recorder {
         index: PartitionIndex,
         retention: Retention,
     ) -> PartitionRef {
-        let mut inner = self.lock();
-        if let Some(known) = inner.partitions.get(&(topic, index)) {
+        let mut state = self.lock();
+        if let Some(known) = state.partitions.get(&(topic, index)) {
             return *known;
         }
-        let number = u32::try_from(inner.places.len()).expect("nobody declares four billion partitions");
+        let number = u32::try_from(state.places.len()).expect("there are fewer than 2^32 partitions");
         let partition = PartitionRef::new(number);
-        inner.partitions.insert((topic, index), partition);
-        inner.places.push(Place { run: self.run, topic, index, retention });
+        state.partitions.insert((topic, index), partition);
+        state.places.push(Place { run: self.run, topic, index, retention });
         let name = name.to_owned();
-        inner.append(&Event::Partition(Partition { partition, topic, name, index, retention }));
+        state.append(&Event::Partition(Partition { partition, topic, name, index, retention }));
         partition
     }
 
-    /// What records of a partition must say of themselves, for [`crate::event::Poll::saw`].
-    ///
-    /// # Panics
-    /// When the partition is another recorder's.
+    /// For [`crate::event::Poll::saw`]. Panics if the partition was not declared with this recorder.
     pub fn place(&self, partition: PartitionRef) -> Place {
         self.lock().places[partition.get() as usize]
     }
 
-    /// Records an event that ended just now.
+    /// Records an event that has just completed.
     pub fn record(&self, event: Event) {
-        let mut inner = self.lock();
+        let mut state = self.lock();
         match event {
-            Event::Produce(produce) => inner.produced(produce),
+            Event::Produce(produce) => state.add_produce(produce),
             Event::Poll(_) | Event::Commit(_) | Event::FetchedCommit(_) | Event::SentOffset(_) => {
-                inner.append(&event);
+                state.append(&event);
             }
-            // What was sent before belongs to the transaction before.
+            // Earlier sends belong to the previous transaction.
             Event::TransactionBegins(TransactionBegins { producer, .. })
             | Event::TransactionEnds(TransactionEnds { producer, .. }) => {
-                inner.close_open_of(producer);
-                inner.append(&event);
+                state.write_pending_of(producer);
+                state.append(&event);
             }
             _ => {
-                inner.close_open();
-                inner.append(&event);
+                state.write_pending();
+                state.append(&event);
             }
         }
     }
 
-    /// Records that a fault begins; `begins.fault` is overwritten by the number that is returned.
+    /// Replaces `begins.fault` with a new reference, and returns that.
     pub fn fault_begins(&self, mut begins: FaultBegins) -> FaultRef {
-        let mut inner = self.lock();
-        let fault = FaultRef::new(inner.faults);
-        inner.faults += 1;
+        let mut state = self.lock();
+        let fault = FaultRef::new(state.faults);
+        state.faults += 1;
         begins.fault = fault;
-        inner.close_open();
-        inner.append(&Event::FaultBegins(begins));
+        state.write_pending();
+        state.append(&Event::FaultBegins(begins));
         fault
     }
 
-    /// Records that a fault ends.
     pub fn fault_ends(&self, fault: FaultRef, at: At) {
         self.record(Event::FaultEnds(FaultEnds { fault, at }));
     }
 
-    /// Hands everything recorded so far to the operating system.
-    ///
-    /// # Errors
-    /// When that, or an earlier write, fails.
+    /// Writes everything recorded so far; does not sync. Also fails if an earlier write failed.
     pub fn flush(&self) -> io::Result<()> {
         self.lock().flush()
     }
 
-    /// Ends the history: every operation that was begun has been recorded.
-    ///
-    /// # Errors
-    /// When that, or an earlier write, fails.
+    /// Ends the history. Every operation that was begun must have been recorded.
     pub fn finish(&self, at: At) -> io::Result<()> {
         self.record(Event::End { at });
         self.flush()
@@ -194,79 +181,79 @@ impl Recorder {
 }
 
 impl Drop for Recorder {
-    /// What a panicking test recorded is worth reading; that nothing more came is told by the missing end.
+    /// Keeps the history of a test that panics; the missing end event marks it as incomplete.
     fn drop(&mut self) {
         drop(self.flush());
     }
 }
 
-impl Inner {
+impl RecorderState {
     fn append(&mut self, event: &Event) {
-        if self.failed.is_none() {
-            self.failed = self.writer.append(event).err();
+        if self.error.is_none() {
+            self.error = self.writer.append(event).err();
         }
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.close_open();
-        if self.failed.is_none() {
-            self.failed = self.writer.flush().err();
+        self.write_pending();
+        if self.error.is_none() {
+            self.error = self.writer.flush().err();
         }
-        // It stays failed: what comes after is missing.
-        match &self.failed {
+        // The error is permanent, because all later events are missing.
+        match &self.error {
             None => Ok(()),
-            Some(failed) => Err(io::Error::new(failed.kind(), failed.to_string())),
+            Some(error) => Err(io::Error::new(error.kind(), error.to_string())),
         }
     }
 
-    fn produced(&mut self, produce: Produce) {
+    fn add_produce(&mut self, produce: Produce) {
         let stream = (produce.producer, produce.partition);
-        if let Some(open) = self.open.get_mut(&stream) {
-            if goes_on(open, &produce) {
-                open.count += produce.count;
-                open.invoked = open.invoked.min(produce.invoked);
-                open.completed = open.completed.max(produce.completed);
+        if let Some(pending) = self.pending.get_mut(&stream) {
+            if can_merge(pending, &produce) {
+                pending.count += produce.count;
+                pending.invoked = pending.invoked.min(produce.invoked);
+                pending.completed = pending.completed.max(produce.completed);
                 return;
             }
-            let closed = self.open.remove(&stream).expect("it was found just now");
-            self.append(&Event::Produce(closed));
+            let previous = self.pending.remove(&stream).expect("the entry was just found");
+            self.append(&Event::Produce(previous));
         }
         if matches!(produce.outcome, Outcome::Ok(Some(_))) {
-            self.open.insert(stream, produce);
+            self.pending.insert(stream, produce);
         } else {
             self.append(&Event::Produce(produce));
         }
     }
 
-    fn close_open_of(&mut self, producer: ClientRef) {
+    fn write_pending_of(&mut self, producer: ClientRef) {
         let all = (producer, PartitionRef::new(0))..=(producer, PartitionRef::new(u32::MAX));
-        let streams: Vec<_> = self.open.range(all).map(|(stream, _)| *stream).collect();
+        let streams: Vec<_> = self.pending.range(all).map(|(stream, _)| *stream).collect();
         for stream in streams {
-            if let Some(produce) = self.open.remove(&stream) {
+            if let Some(produce) = self.pending.remove(&stream) {
                 self.append(&Event::Produce(produce));
             }
         }
     }
 
-    fn close_open(&mut self) {
-        for (_, produce) in std::mem::take(&mut self.open) {
+    fn write_pending(&mut self) {
+        for (_, produce) in std::mem::take(&mut self.pending) {
             self.append(&Event::Produce(produce));
         }
     }
 }
 
-/// Whether acks follow on each other without a gap in sequence, offsets and time.
-fn goes_on(open: &Produce, next: &Produce) -> bool {
-    let (Outcome::Ok(Some(first)), Outcome::Ok(Some(offset))) = (&open.outcome, &next.outcome) else {
+/// Whether `next` continues `pending` without a gap in sequence numbers, offsets or time.
+fn can_merge(pending: &Produce, next: &Produce) -> bool {
+    let (Outcome::Ok(Some(first)), Outcome::Ok(Some(offset))) = (&pending.outcome, &next.outcome) else {
         return false;
     };
-    let count = u64::from(open.count);
-    open.acks == next.acks
+    let count = u64::from(pending.count);
+    pending.acks == next.acks
         && first.get().checked_add(count).map(Offset::new) == Some(*offset)
-        && open.seq.checked_add(count) == Some(next.seq)
-        && open.count.checked_add(next.count).is_some()
-        && open.invoked.get().abs_diff(next.invoked.get()) <= TOGETHER_NANOS
-        && open.completed.get().abs_diff(next.completed.get()) <= TOGETHER_NANOS
+        && pending.seq.checked_add(count) == Some(next.seq)
+        && pending.count.checked_add(next.count).is_some()
+        && pending.invoked.get().abs_diff(next.invoked.get()) <= MERGE_WINDOW_NANOS
+        && pending.completed.get().abs_diff(next.completed.get()) <= MERGE_WINDOW_NANOS
 }
 
 #[cfg(test)]
@@ -309,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn acks_of_one_moment_are_one_operation() {
+    fn simultaneous_acks_are_merged() {
         let (recorder, memory) = Recorder::in_memory(begin());
         let producer = recorder.client("p", Role::IdempotentProducer);
         let partition =
@@ -326,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_comes_behind_the_acks_before_it() {
+    fn a_fault_is_written_after_earlier_acks() {
         let (recorder, memory) = Recorder::in_memory(begin());
         let producer = recorder.client("p", Role::IdempotentProducer);
         let partition =
@@ -355,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn acks_of_two_transactions_are_two_operations() {
+    fn acks_of_two_transactions_are_not_merged() {
         let (recorder, memory) = Recorder::in_memory(begin());
         let producer = recorder.client("p", Role::TransactionalProducer);
         let partition =
@@ -372,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_is_told_at_every_flush() {
+    fn a_write_error_is_returned_by_every_flush() {
         struct Full;
         impl Write for Full {
             fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -385,6 +372,6 @@ mod tests {
         let recorder = Recorder::new(Box::new(Full), begin()).unwrap();
         assert!(recorder.flush().is_err());
         recorder.client("p", Role::Consumer);
-        assert!(recorder.flush().is_err(), "what was written after a failure could not be trusted");
+        assert!(recorder.flush().is_err(), "a write error must be permanent");
     }
 }

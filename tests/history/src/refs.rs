@@ -1,19 +1,18 @@
-//! The small types that events are made of: times, and numbers that stand for what was declared.
+//! Times, and the references by which events name clients, partitions and faults.
 
 use std::fmt;
 use std::time::Duration;
 
-/// A point in time: nanoseconds since the run's start, by the clock of the process that records.
+/// Nanoseconds since the start of the run, by the recording process's clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct At(u64);
 
 impl At {
-    /// So many nanoseconds after the start.
     pub const fn nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// So long after the start (585 years at most).
+    /// Saturates at 585 years.
     pub fn new(since_start: Duration) -> Self {
         Self(u64::try_from(since_start.as_nanos()).unwrap_or(u64::MAX))
     }
@@ -23,12 +22,11 @@ impl At {
         self.0
     }
 
-    /// How long after `earlier`; zero when it was before.
+    /// Zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// So much later.
     #[must_use]
     pub fn plus(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(Self::new(duration).0))
@@ -42,7 +40,7 @@ impl fmt::Display for At {
     }
 }
 
-/// Defines a number that stands for something declared earlier in the same history.
+/// Defines a number that refers to an earlier declaration in the same history.
 macro_rules! reference {
     ($(#[$doc:meta])* $name:ident($inner:ty), $format:literal) => {
         $(#[$doc])*
@@ -50,12 +48,10 @@ macro_rules! reference {
         pub struct $name($inner);
 
         impl $name {
-            /// Wraps a raw number.
             pub const fn new(value: $inner) -> Self {
                 Self(value)
             }
 
-            /// The raw number.
             pub const fn get(self) -> $inner {
                 self.0
             }
@@ -70,7 +66,7 @@ macro_rules! reference {
 }
 
 reference! {
-    /// One run: different for each, so that what an earlier one left behind is recognised.
+    /// Unique for each run, so that records of an earlier run are recognised.
     RunId(u64), "{:016x}"
 }
 reference! {

@@ -1,6 +1,6 @@
-//! What lies on the disks of nodes that ended: replicas of a partition must have the same batches. Where one of them was
-//! compacted, which each replica does for itself, they must have the same records as far as both still have them, and the same
-//! last value of every key.
+//! Compares the replicas on the disks of stopped nodes: they must have the same batches. Each replica
+//! compacts on its own, so if one was compacted, the records that both still have must be equal, and so must
+//! the last value of every key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,44 +11,38 @@ use bytes::Bytes;
 use vltava_model::batch::{Batch, BatchHeader, Record, TransactionResult};
 use vltava_model::{LeaderEpoch, Offset, ProducerId};
 
-/// One batch on one disk, by what names its content.
+/// The header fields that identify a stored batch's content.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoredBatch {
-    /// The offset of its first record.
     pub base_offset: u64,
-    /// In which epoch it was appended.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// The checksum of the rest.
     pub crc: u32,
-    /// Its records.
     pub records: u32,
-    /// How many offsets it covers: more than it has records where it was compacted.
+    /// More than `records` if the batch was compacted.
     pub offsets: u32,
 }
 
-/// What replicas have in common.
+/// The result of a successful comparison.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Agreement {
-    /// The records from the latest log start on.
+    /// Counted from the highest log start offset.
     pub records: u64,
-    /// How many replicas there are.
     pub replicas: usize,
 }
 
-/// Holds that all of `dirs` (log directories by node) that have a replica of `partition` (its directory's name) have the
-/// same batches from the latest log start on. The nodes must have ended in order.
-///
-/// # Errors
-/// The first difference, or what can't be read.
+/// Checks that all replicas of `partition` (a directory name) in `dirs` (log directories by node) have the
+/// same batches from the highest log start offset on; the error is the first difference. The nodes must have
+/// shut down cleanly.
 pub fn compare(dirs: &[(u32, PathBuf)], partition: &str) -> Result<Agreement, String> {
-    let (mut replicas, mut is_compacted) = (Vec::new(), false);
+    let mut replicas = Vec::new();
+    let mut is_compacted = false;
     for (node, dir) in dirs {
         let dir = dir.join(partition);
         if dir.is_dir() {
             let mut batches = Vec::new();
-            each_batch(&dir, |batch| {
+            for_each_batch(&dir, |batch| {
                 let stored = StoredBatch::of(&batch);
-                // One whose tombstones got a delete horizon has all its records, and another checksum.
+                // A batch whose tombstones got a delete horizon has all its records, but another checksum.
                 is_compacted |= stored.records < stored.offsets || batch.delete_horizon_ms().is_some();
                 batches.push(stored);
             })?;
@@ -64,7 +58,7 @@ pub fn compare(dirs: &[(u32, PathBuf)], partition: &str) -> Result<Agreement, St
         batches.retain(|batch| Some(batch.base_offset) >= start);
     }
     let Some(((first_node, first), others)) = replicas.split_first() else {
-        return Err(format!("nobody has {partition}"));
+        return Err(format!("no node has {partition}"));
     };
     for (node, other) in others {
         if first != other {
@@ -96,13 +90,13 @@ impl StoredBatch {
     }
 }
 
-/// The same for replicas of which one was compacted at least.
 fn compare_compacted(dirs: &[(u32, PathBuf)], partition: &str) -> Result<Agreement, String> {
     let mut replicas = Vec::new();
     for (node, dir) in dirs {
-        let (dir, mut batches) = (dir.join(partition), Vec::new());
+        let dir = dir.join(partition);
+        let mut batches = Vec::new();
         if dir.is_dir() {
-            each_batch(&dir, |batch| batches.push(batch))?;
+            for_each_batch(&dir, |batch| batches.push(batch))?;
             replicas.push((*node, batches));
         }
     }
@@ -123,75 +117,72 @@ fn compare_compacted(dirs: &[(u32, PathBuf)], partition: &str) -> Result<Agreeme
     Ok(Agreement { records, replicas: replicas.len() })
 }
 
-/// Holds that two replicas, each compacted for itself, have the same records in a range of offsets. One may lack tombstones, markers of
-/// transactions, records of those that were aborted, and records that are followed by another one of their key.
-///
-/// # Errors
-/// The last difference, or what can't be read.
+/// Checks that two independently compacted replicas have the same records in `range`; the error is the last
+/// difference. Either may lack tombstones, end markers, aborted records, and records whose key has a later
+/// one.
 pub fn compare_records(one: &[Batch], other: &[Batch], range: Range<Offset>) -> Result<(), String> {
-    let ends = Ends::of(one.iter().chain(other));
+    let results = TransactionResults::of(one.iter().chain(other));
     let mut all: BTreeMap<Offset, [Option<Record>; 2]> = BTreeMap::new();
-    let mut void = BTreeSet::new();
+    let mut removable = BTreeSet::new();
     for (replica, batches) in [one, other].into_iter().enumerate() {
         for batch in batches {
-            let is_void = batch.header().is_control || ends.abort(batch.header());
+            let is_removable = batch.header().is_control || results.is_aborted(batch.header());
             for record in batch.records().map_err(|error| error.to_string())? {
                 let record = record.map_err(|error| error.to_string())?;
                 let offset = record.offset;
-                if is_void {
-                    void.insert(offset);
+                if is_removable {
+                    removable.insert(offset);
                 }
                 all.entry(offset).or_default()[replica] = Some(record);
             }
         }
     }
-    // From the end, so that the keys of all later records are known.
+    // Backwards, so that the keys of all later records are known.
     let mut later: BTreeSet<&Option<Bytes>> = BTreeSet::new();
     for (offset, found) in all.iter().rev() {
-        let is_void = void.contains(offset);
-        let is_right = match found {
+        let is_removable = removable.contains(offset);
+        let is_consistent = match found {
             [Some(one), Some(other)] => one == other,
             [Some(only), None] | [None, Some(only)] => {
-                is_void || only.value.is_none() || later.contains(&only.key)
+                is_removable || only.value.is_none() || later.contains(&only.key)
             }
             [None, None] => true,
         };
-        if !is_right && range.contains(offset) {
+        if !is_consistent && range.contains(offset) {
             let [one, other] = found;
             return Err(format!("at {offset}, one has {one:?}, the other {other:?}"));
         }
-        if !is_void {
+        if !is_removable {
             later.extend(found.iter().flatten().map(|record| &record.key));
         }
     }
     Ok(())
 }
 
-/// How each producer's transactions ended, by the offsets of their markers.
-struct Ends(BTreeMap<(ProducerId, Offset), TransactionResult>);
+/// The results of transactions, by producer and the offset of the end marker.
+struct TransactionResults(BTreeMap<(ProducerId, Offset), TransactionResult>);
 
-impl Ends {
-    /// By the markers among these batches. One replica may have removed a marker with the records before it: the other one has both, or
-    /// neither.
+impl TransactionResults {
+    /// One replica may have removed a marker with the records before it; the other has both or neither.
     fn of<'a>(batches: impl Iterator<Item = &'a Batch>) -> Self {
         let end = |batch: &Batch| {
             let producer = batch.header().producer_id()?;
-            // A marker behind removed records begins where they did.
+            // A marker's batch also covers the removed records before it, so its last offset is the marker's.
             Some(((producer, batch.header().last_offset()), batch.end_marker()?.result))
         };
         Self(batches.filter_map(end).collect())
     }
 
     /// Whether a batch belongs to a transaction that was aborted.
-    fn abort(&self, header: &BatchHeader) -> bool {
+    fn is_aborted(&self, header: &BatchHeader) -> bool {
         let Some(stamp) = header.producer().filter(|_| header.is_transactional) else { return false };
         let next = self.0.range((stamp.id, header.last_offset())..=(stamp.id, Offset::MAX)).next();
         next.is_some_and(|(_, result)| *result == TransactionResult::Abort)
     }
 }
 
-/// Shows all batches in a partition's directory, each of them valid.
-fn each_batch(dir: &Path, mut show: impl FnMut(Batch)) -> Result<(), String> {
+/// Visits all batches in a partition's directory, and fails on an invalid one.
+fn for_each_batch(dir: &Path, mut visit: impl FnMut(Batch)) -> Result<(), String> {
     let listed = fs::read_dir(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     let mut segments: Vec<PathBuf> = listed.flatten().map(|entry| entry.path()).collect();
     segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
@@ -204,7 +195,7 @@ fn each_batch(dir: &Path, mut show: impl FnMut(Batch)) -> Result<(), String> {
             let header = BatchHeader::peek(&bytes).map_err(|error| failed(&error))?;
             let header = header.filter(|header| header.length <= bytes.len());
             let header = header.ok_or_else(|| failed(&"a torn batch at the end"))?;
-            show(Batch::parse(bytes.split_to(header.length)).map_err(|error| failed(&error))?);
+            visit(Batch::parse(bytes.split_to(header.length)).map_err(|error| failed(&error))?);
         }
     }
     Ok(())
@@ -223,7 +214,7 @@ mod tests {
         builder.build().to_vec()
     }
 
-    /// One replica a node, with one segment of these batches and zeros behind them.
+    /// One replica on each node: a segment with these batches, followed by zeros.
     fn nodes(replicas: &[&[&[u8]]]) -> (tempfile::TempDir, Vec<(u32, PathBuf)>) {
         let home = tempfile::tempdir().unwrap();
         let mut dirs = Vec::new();
@@ -242,7 +233,7 @@ mod tests {
     fn equal_replicas_agree_and_others_do_not() {
         let (_home, dirs) = nodes(&[&[b"a", b"b"], &[b"a", b"b"]]);
         assert_eq!(compare(&dirs, "t-0"), Ok(Agreement { records: 2, replicas: 2 }));
-        assert!(compare(&dirs, "t-1").unwrap_err().contains("nobody has t-1"));
+        assert!(compare(&dirs, "t-1").unwrap_err().contains("no node has t-1"));
         let (_home, dirs) = nodes(&[&[b"a", b"b"], &[b"a", b"c"]]);
         assert!(compare(&dirs, "t-0").unwrap_err().contains("batch 1 is"));
         let (_home, dirs) = nodes(&[&[b"a", b"b"], &[b"a"]]);
@@ -307,13 +298,13 @@ mod tests {
         let first = [record(0, "a")];
         assert_eq!(compare(TransactionResult::Abort, &first), Ok(()));
         assert!(compare(TransactionResult::Commit, &first).unwrap_err().contains("at 2"));
-        // An aborted record replaces none.
+        // An aborted record does not replace an earlier one.
         assert!(compare(TransactionResult::Abort, &[]).unwrap_err().contains("at 0"));
         assert_eq!(compare(TransactionResult::Commit, &[record(2, "a")]), Ok(()));
     }
 
     #[test]
-    fn damage_and_torn_ends_are_told() {
+    fn damage_and_torn_tails_are_reported() {
         let (_home, dirs) = nodes(&[&[b"a"]]);
         let path = dirs[0].1.join("t-0/00000000000000000000.log");
         let whole = fs::read(&path).unwrap();

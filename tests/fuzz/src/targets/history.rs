@@ -7,7 +7,8 @@ use vltava_history::format::{Reader, Writer};
 use vltava_history::generate::{Shape, good_history};
 use vltava_history::{Checker, Options, Payload, report};
 
-/// The checker's work grows with the number of records that a history claims, so larger ones are only decoded.
+/// The checker's work grows with the number of records that a history claims, so larger ones are only
+/// decoded.
 const RECORDS_MAX: u64 = 20_000;
 
 pub(super) fn run(input: &[u8]) {

@@ -1,21 +1,22 @@
-//! Which records a compacted partition may lack in the end: tombstones, and those that a later one of their key may have replaced. But
-//! no earlier one may then be the last that is there: a deleted key would be back, or an old value.
+//! Decides which records a compacted partition may lack in the end: tombstones, and records that a later one
+//! of their key may have replaced. An earlier record must not then be the key's last one, or a deleted key or
+//! an old value would be back.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
-use super::log::{By, Identity, Log, Slot, What};
-use super::partition::{Attempt, Fate};
+use super::log::{Log, ReadBy, RecordId, Slot, SlotContent};
+use super::partition::{Attempt, AttemptOutcome};
 use crate::event::{ClientRef, Retention};
 use crate::keys;
 
-/// One compacted partition.
 #[derive(Default)]
 pub(super) struct Compaction {
-    /// Records that may have been written, by producer: those of unknown outcome, too. In order.
+    /// Each producer's sequence numbers that may have been written, including those of unknown outcome;
+    /// ascending.
     written: HashMap<ClientRef, Vec<Range<u64>>>,
-    /// Records that are there in the end.
-    there: HashSet<(ClientRef, u64)>,
+    /// The records in the final log.
+    remaining: HashSet<(ClientRef, u64)>,
 }
 
 impl Compaction {
@@ -28,24 +29,24 @@ impl Compaction {
         if retention != Retention::Latest {
             return None;
         }
-        let mut found = Self::default();
+        let mut compaction = Self::default();
         for (producer, attempts) in attempts {
-            let attempts = attempts.iter().filter(|attempt| attempt.fate != Fate::Failed);
+            let attempts = attempts.iter().filter(|attempt| attempt.outcome != AttemptOutcome::Failed);
             let ranges = attempts.map(|attempt| attempt.seq..attempt.seq + u64::from(attempt.count));
             let mut ranges: Vec<_> = ranges.collect();
             ranges.sort_unstable_by_key(|range| range.start);
-            found.written.insert(*producer, ranges);
+            compaction.written.insert(*producer, ranges);
         }
-        for (_, slot) in log.iter().filter(|(_, slot)| slot.by == By::Final) {
-            if let What::Record(identity) = slot.what {
-                found.there.insert((identity.producer, identity.seq));
+        for (_, slot) in log.iter().filter(|(_, slot)| slot.read_by == ReadBy::Final) {
+            if let SlotContent::Record(id) = slot.content {
+                compaction.remaining.insert((id.producer, id.seq));
             }
         }
-        Some(found)
+        Some(compaction)
     }
 
     /// Whether a record deletes its key, or a later one may have replaced it.
-    fn may_go(&self, producer: ClientRef, seq: u64) -> bool {
+    fn is_removable(&self, producer: ClientRef, seq: u64) -> bool {
         let ranges = self.written.get(&producer).map_or(&[][..], Vec::as_slice);
         let is_written = |seq: u64| {
             let before = ranges.partition_point(|range| range.start <= seq);
@@ -55,23 +56,25 @@ impl Compaction {
     }
 
     /// Whether compaction may have removed a record.
-    pub(super) fn may_lack(&self, producer: ClientRef, seq: u64) -> bool {
-        self.may_go(producer, seq) && self.outlived(producer, seq).is_none()
+    pub(super) fn may_be_missing(&self, producer: ClientRef, seq: u64) -> bool {
+        self.is_removable(producer, seq) && self.older_survivor(producer, seq).is_none()
     }
 
-    /// How many records in a range of offsets every consumer must have been given. Others may be gone from one replica and not from
-    /// the next one.
-    pub(super) fn count_lasting(&self, log: &Log, offsets: Range<u64>) -> u64 {
-        let lasts = |slot: &Slot| match slot.what {
-            What::Record(Identity { producer, seq }) => slot.by == By::Final && !self.may_go(producer, seq),
-            What::Alien => false,
+    /// Counts the records in `offsets` that every consumer must have received. The others may be compacted
+    /// away on one replica and not on another.
+    pub(super) fn count_permanent(&self, log: &Log, offsets: Range<u64>) -> u64 {
+        let is_permanent = |slot: &Slot| match slot.content {
+            SlotContent::Record(RecordId { producer, seq }) => {
+                slot.read_by == ReadBy::Final && !self.is_removable(producer, seq)
+            }
+            SlotContent::Alien => false,
         };
-        log.range(offsets.start, offsets.end).filter(|(_, slot)| lasts(slot)).count() as u64
+        log.range(offsets.start, offsets.end).filter(|(_, slot)| is_permanent(slot)).count() as u64
     }
 
-    /// The last record of the same key that is there, if it is an earlier one.
-    pub(super) fn outlived(&self, producer: ClientRef, seq: u64) -> Option<u64> {
-        let last = keys::of_same_key(seq).rfind(|other| self.there.contains(&(producer, *other)));
+    /// The key's last record in the final log, if it is older than `seq`.
+    pub(super) fn older_survivor(&self, producer: ClientRef, seq: u64) -> Option<u64> {
+        let last = keys::of_same_key(seq).rfind(|other| self.remaining.contains(&(producer, *other)));
         last.filter(|last| *last < seq)
     }
 }
@@ -86,8 +89,9 @@ mod tests {
     const WRITER: ClientRef = ClientRef::new(0);
     const PARTITION: PartitionRef = PartitionRef::new(0);
 
-    /// What is found when these records were written, each at the offset of its number, and `there` is left.
-    fn found(written: &[(u64, bool)], there: &[u64]) -> Vec<Kind> {
+    /// The violations if `written` (sequence number, is acked) went to the offsets of those numbers, and
+    /// `remaining` is the final log.
+    fn violations_of(written: &[(u64, bool)], remaining: &[u64]) -> Vec<Kind> {
         let mut events = vec![
             Event::Client(Client { client: WRITER, name: "w".to_owned(), role: Role::IdempotentProducer }),
             Event::Partition(Partition {
@@ -108,7 +112,7 @@ mod tests {
                 acks: Acks::All,
                 invoked: At::default(),
                 completed: At::default(),
-                outcome: if *is_acked { acked } else { Outcome::Unknown("no answer".to_owned()) },
+                outcome: if *is_acked { acked } else { Outcome::Unknown("no response".to_owned()) },
             }));
         }
         let seen =
@@ -121,29 +125,29 @@ mod tests {
             completed: At::default(),
             high_watermark: Some(Offset::new(written.len() as u64)),
             log_start: None,
-            seen: there.iter().map(seen).collect(),
+            seen: remaining.iter().map(seen).collect(),
         }));
         check_events(&events, Options::default()).violations.counts().map(|(kind, _)| kind).collect()
     }
 
     #[test]
-    fn the_last_value_of_each_key_must_be_there_and_a_deleted_key_stays_away() {
+    fn each_key_keeps_its_last_value_and_a_deleted_key_stays_deleted() {
         let all: Vec<(u64, bool)> = (0..12).map(|seq| (seq, true)).collect();
         for good in [&[10, 11][..], &[8, 9, 10, 11], &[4, 5, 6, 7, 8, 9, 10, 11], &[3, 7, 10, 11]] {
-            assert_eq!(found(&all, good), [], "{good:?}");
+            assert_eq!(violations_of(&all, good), [], "{good:?}");
         }
-        assert_eq!(found(&all, &[11]), [Kind::LostWrite], "the last value of a key");
-        assert_eq!(found(&all, &[6, 11]), [Kind::LostWrite], "an old value in its place");
-        assert_eq!(found(&all, &[4, 10, 11]), [Kind::LostWrite], "a deleted key is back");
-        assert_eq!(found(&all, &[0, 8, 10, 11]), [], "the key is still deleted");
+        assert_eq!(violations_of(&all, &[11]), [Kind::LostWrite], "the last value of a key");
+        assert_eq!(violations_of(&all, &[6, 11]), [Kind::LostWrite], "an old value in its place");
+        assert_eq!(violations_of(&all, &[4, 10, 11]), [Kind::LostWrite], "a deleted key is back");
+        assert_eq!(violations_of(&all, &[0, 8, 10, 11]), [], "the key is still deleted");
     }
 
     #[test]
     fn a_record_of_unknown_outcome_may_have_replaced_others() {
         let mut all: Vec<(u64, bool)> = (0..12).map(|seq| (seq, true)).collect();
         (all[8].1, all[10].1) = (false, false);
-        assert_eq!(found(&all, &[11]), []);
-        assert_eq!(found(&all, &[4, 6, 11]), []);
-        assert_eq!(found(&all, &[0, 6, 11]), [Kind::LostWrite]);
+        assert_eq!(violations_of(&all, &[11]), []);
+        assert_eq!(violations_of(&all, &[4, 6, 11]), []);
+        assert_eq!(violations_of(&all, &[0, 6, 11]), [Kind::LostWrite]);
     }
 }

@@ -1,44 +1,44 @@
-//! Puts the operations that violations name by number into words, on a second look at the history.
+//! Describes the events that violations refer to by index, in a second pass over the history.
 
 use std::collections::BTreeMap;
 
 use super::verdict::Violations;
 use crate::event::{Action, Alien, Event, Outcome, Poll, Produce, Seen, SentOffset, TransactionEnds};
 
-/// How many entries of a poll are told.
-const SEEN_TOLD: usize = 6;
+/// How many entries of a poll are described.
+const POLL_ENTRIES_MAX: usize = 6;
 
-/// Collects the operations that are named.
-pub(super) struct Explain {
-    wanted: BTreeMap<u64, String>,
-    number: u64,
+/// Collects the descriptions of those events.
+pub(super) struct EventDescriber {
+    descriptions: BTreeMap<u64, String>,
+    index: u64,
 }
 
-impl Explain {
+impl EventDescriber {
     pub(super) fn new(violations: &Violations) -> Self {
         let named = violations.told().iter().flat_map(|violation| &violation.events);
-        Self { wanted: named.map(|event| (*event, String::new())).collect(), number: 0 }
+        Self { descriptions: named.map(|event| (*event, String::new())).collect(), index: 0 }
     }
 
     pub(super) fn observe(&mut self, event: &Event) {
-        if let Some(text) = self.wanted.get_mut(&self.number) {
-            *text = format!("#{} {}", self.number, tell(event));
+        if let Some(text) = self.descriptions.get_mut(&self.index) {
+            *text = format!("#{} {}", self.index, describe(event));
         }
-        self.number += 1;
+        self.index += 1;
     }
 
     pub(super) fn finish(self, violations: &mut Violations) {
-        for violation in violations.told_mut() {
-            let texts = violation.events.iter().filter_map(|event| self.wanted.get(event));
+        for violation in violations.detailed_mut() {
+            let texts = violation.events.iter().filter_map(|event| self.descriptions.get(event));
             violation.operations = texts.cloned().collect();
         }
     }
 }
 
-fn tell(event: &Event) -> String {
+fn describe(event: &Event) -> String {
     match event {
-        Event::Produce(produce) => tell_produce(produce),
-        Event::Poll(poll) => tell_poll(poll),
+        Event::Produce(produce) => describe_produce(produce),
+        Event::Poll(poll) => describe_poll(poll),
         Event::Admin(admin) => {
             let action = match &admin.action {
                 Action::CreateTopic { name, .. } => format!("creates {name}"),
@@ -71,13 +71,13 @@ fn tell(event: &Event) -> String {
     }
 }
 
-fn tell_produce(produce: &Produce) -> String {
+fn describe_produce(produce: &Produce) -> String {
     let Produce { producer, partition, seq, count, acks, invoked, completed, outcome } = produce;
     let last = seq + u64::from(*count) - 1;
     let outcome = match outcome {
         Outcome::Ok(Some(offset)) => format!("acknowledged from offset {offset}"),
-        Outcome::Ok(None) => "done, no offset told".to_owned(),
-        Outcome::Failed(reason) => format!("failed for certain: {reason}"),
+        Outcome::Ok(None) => "succeeded without an offset".to_owned(),
+        Outcome::Failed(reason) => format!("definitely failed: {reason}"),
         Outcome::Unknown(reason) => format!("outcome unknown: {reason}"),
     };
     format!(
@@ -85,7 +85,7 @@ fn tell_produce(produce: &Produce) -> String {
     )
 }
 
-fn tell_poll(poll: &Poll) -> String {
+fn describe_poll(poll: &Poll) -> String {
     let mut text = format!(
         "[{} to {}] consumer {} read partition {} ({:?}), high watermark {:?}, log start {:?}:",
         poll.invoked,
@@ -96,7 +96,7 @@ fn tell_poll(poll: &Poll) -> String {
         poll.high_watermark.map(vltava_model::Offset::get),
         poll.log_start.map(vltava_model::Offset::get),
     );
-    for seen in poll.seen.iter().take(SEEN_TOLD) {
+    for seen in poll.seen.iter().take(POLL_ENTRIES_MAX) {
         let entry = match seen {
             Seen::Records { offset, producer, seq, count } => {
                 format!(" {offset}+{count} = producer {producer}'s {seq}..;")
@@ -108,8 +108,8 @@ fn tell_poll(poll: &Poll) -> String {
         };
         text.push_str(&entry);
     }
-    if poll.seen.len() > SEEN_TOLD {
-        text.push_str(&format!(" and {} more runs", poll.seen.len() - SEEN_TOLD));
+    if poll.seen.len() > POLL_ENTRIES_MAX {
+        text.push_str(&format!(" and {} more runs", poll.seen.len() - POLL_ENTRIES_MAX));
     }
     text
 }

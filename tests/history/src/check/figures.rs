@@ -1,21 +1,20 @@
-//! Throughput and latency, second by second. Knows nothing of what is right or wrong.
+//! Throughput and latency for each second of a run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Steps within each doubling: a quantile is exact to a sixteenth.
-const STEPS: u64 = 16;
-/// Nanoseconds of the finest step.
-const UNIT: u64 = 1 << 14;
+/// Buckets for each doubling, so that a quantile is exact to a sixteenth.
+const BUCKETS_PER_DOUBLING: u64 = 16;
+/// The width of the smallest bucket, in nanoseconds.
+const UNIT_NANOS: u64 = 1 << 14;
 
-/// How many took how long: exact to about 6 % and 16 µs, small enough to have one for each second.
+/// A histogram of durations, exact to about 6 % and 16 µs, and small enough to keep one for each second.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Histogram {
     counts: Vec<u32>,
 }
 
 impl Histogram {
-    /// Adds `count` that took `time`.
     pub fn add(&mut self, time: Duration, count: u32) {
         let at = bucket(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
         if self.counts.len() <= at {
@@ -24,7 +23,6 @@ impl Histogram {
         self.counts[at] = self.counts[at].saturating_add(count);
     }
 
-    /// Adds all of another.
     pub fn merge(&mut self, other: &Self) {
         if self.counts.len() < other.counts.len() {
             self.counts.resize(other.counts.len(), 0);
@@ -34,7 +32,7 @@ impl Histogram {
         }
     }
 
-    /// The time that a share of all (`0.99`) did not exceed; `None` when there are none.
+    /// `share` is between 0 and 1. `None` if the histogram is empty.
     pub fn quantile(&self, share: f64) -> Option<Duration> {
         let total: u64 = self.counts.iter().map(|count| u64::from(*count)).sum();
         let rank = ((total as f64 * share).ceil() as u64).clamp(1, total.max(1));
@@ -49,41 +47,39 @@ impl Histogram {
     }
 }
 
-/// Linear up to `STEPS` units, then `STEPS` buckets for each doubling.
+/// Linear up to `BUCKETS_PER_DOUBLING` units, then that many buckets for each doubling.
 fn bucket(nanos: u64) -> usize {
-    let units = nanos / UNIT;
-    if units < STEPS {
+    let units = nanos / UNIT_NANOS;
+    if units < BUCKETS_PER_DOUBLING {
         return units as usize;
     }
-    let doublings = u64::from(units.ilog2() - STEPS.ilog2());
-    (STEPS * doublings + (units >> doublings)) as usize
+    let doublings = u64::from(units.ilog2() - BUCKETS_PER_DOUBLING.ilog2());
+    (BUCKETS_PER_DOUBLING * doublings + (units >> doublings)) as usize
 }
 
 /// The largest time that falls into a bucket.
 fn upper_bound(bucket: usize) -> u64 {
     let bucket = bucket as u64;
-    if bucket < STEPS {
-        return (bucket + 1) * UNIT - 1;
+    if bucket < BUCKETS_PER_DOUBLING {
+        return (bucket + 1) * UNIT_NANOS - 1;
     }
-    let doublings = bucket / STEPS - 1;
-    let first = (bucket % STEPS + STEPS + 1) << doublings;
-    first.saturating_mul(UNIT).saturating_sub(1)
+    let doublings = bucket / BUCKETS_PER_DOUBLING - 1;
+    let first = (bucket % BUCKETS_PER_DOUBLING + BUCKETS_PER_DOUBLING + 1) << doublings;
+    first.saturating_mul(UNIT_NANOS).saturating_sub(1)
 }
 
-/// What happened in one second.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Second {
-    /// Records acknowledged.
     pub acked: u64,
-    /// Records read beside the load, by all consumers.
+    /// Records read during the load, by all consumers.
     pub read: u64,
-    /// Records that failed or got no answer.
+    /// Records that failed or got no response.
     pub unacked: u64,
-    /// From when a record was handed over to its ack.
+    /// From passing a record to the client until its ack.
     pub latency: Histogram,
 }
 
-/// A run's seconds; those in which nothing happened may be missing.
+/// Seconds without events may be missing.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Figures {
     /// By second since the start.
@@ -91,7 +87,6 @@ pub struct Figures {
 }
 
 impl Figures {
-    /// The second a time falls into.
     pub(super) fn second(&mut self, nanos: u64) -> &mut Second {
         self.seconds.entry(nanos / 1_000_000_000).or_default()
     }
@@ -109,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_are_in_order_and_hold_what_falls_into_them() {
+    fn buckets_are_ordered_and_bound_their_values() {
         let mut last = 0;
         for nanos in (0..64).flat_map(|shift| [(1u64 << shift) - 1, 1 << shift, 3 << shift >> 1]) {
             let at = bucket(nanos);

@@ -1,5 +1,5 @@
-//! How long partitions took no writes, and how soon they took them again after a fault. Judges by operations as they
-//! complete; what an idle producer does not ask for is nobody's fault.
+//! Measures how long partitions acknowledged no writes, and how soon they recovered from faults. Time in
+//! which no producer was waiting does not count.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -7,24 +7,22 @@ use std::time::Duration;
 use crate::check::verdict::FaultSpan;
 use crate::event::{Acks, At, FaultBegins, Outcome, PartitionRef, Produce};
 
-/// Gaps shorter than this are not worth telling.
+/// Shorter gaps are not reported.
 const GAP_MIN: Duration = Duration::from_millis(200);
 
-/// A time in which a partition was asked to write and acknowledged nothing.
+/// A time in which a partition had pending writes and acknowledged none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Gap {
-    /// Which partition.
     pub partition: PartitionRef,
-    /// From the last ack, or from when something was asked for.
+    /// The last ack, or the start of the first pending write.
     pub from: At,
-    /// To the next ack, or to when the last operation was given up.
+    /// The next ack, or the time when the last write was given up.
     pub to: At,
-    /// The longest part of it in which no fault was at work, nor had been for the time to settle.
+    /// The longest part without an active fault, counting the settle time after a fault as part of it.
     pub healthy: Duration,
 }
 
 impl Gap {
-    /// How long it was.
     pub fn length(&self) -> Duration {
         self.to.since(self.from)
     }
@@ -33,61 +31,57 @@ impl Gap {
 /// How soon a partition whose leader was hit was writable again.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Recovery {
-    /// What hit it: the fault's place in [`crate::Verdict::faults`].
+    /// The fault's index in [`crate::Verdict::faults`].
     pub fault: usize,
-    /// Which partition.
     pub partition: PartitionRef,
-    /// From the fault's begin to the first ack of a record handed over after it; `None` when none came.
+    /// From the start of the fault to the first ack of a record sent after it; `None` if there was none.
     pub took: Option<Duration>,
 }
 
-/// What was found.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Liveness {
     /// Gaps of 200 ms and more, longest first.
     pub gaps: Vec<Gap>,
-    /// The longest time without an ack while no fault was at work, over all partitions.
+    /// The longest time without an ack while no fault was active, over all partitions.
     pub longest_healthy: Duration,
-    /// By fault.
+    /// In the order of the faults.
     pub recoveries: Vec<Recovery>,
-    /// What partitions are called.
     pub names: HashMap<PartitionRef, String>,
 }
 
 #[derive(Default)]
-struct Watched {
+struct PartitionLiveness {
     last_ack: Option<At>,
-    /// The earliest start of what completed without an ack since the last one.
-    wanted_since: Option<At>,
+    /// The earliest start of the writes that ended without an ack since the last ack.
+    pending_since: Option<At>,
     /// When the last of them was given up.
     given_up: Option<At>,
-    /// Recoveries to come.
-    hit: Vec<usize>,
+    /// Indexes of the recoveries that wait for the next ack.
+    pending_recoveries: Vec<usize>,
 }
 
-impl Watched {
-    /// Notes what was asked for in vain.
+impl PartitionLiveness {
+    /// Ends the gap of writes that were given up.
     fn close(&mut self, partition: PartitionRef, gaps: &mut Vec<Gap>) {
-        if let (Some(since), Some(given_up)) = (self.wanted_since.take(), self.given_up.take()) {
+        if let (Some(since), Some(given_up)) = (self.pending_since.take(), self.given_up.take()) {
             let from = self.last_ack.map_or(since, |last| last.max(since));
-            note(gaps, partition, from, given_up);
+            add_gap(gaps, partition, from, given_up);
         }
     }
 }
 
-/// Watches operations as they are recorded.
 #[derive(Default)]
-pub(super) struct Watch {
-    partitions: HashMap<PartitionRef, Watched>,
+pub(super) struct LivenessTracker {
+    partitions: HashMap<PartitionRef, PartitionLiveness>,
     gaps: Vec<Gap>,
     recoveries: Vec<Recovery>,
     begins: Vec<At>,
 }
 
-impl Watch {
+impl LivenessTracker {
     pub(super) fn fault(&mut self, fault: &FaultBegins) {
         for led in &fault.leads {
-            self.partitions.entry(*led).or_default().hit.push(self.recoveries.len());
+            self.partitions.entry(*led).or_default().pending_recoveries.push(self.recoveries.len());
             self.recoveries.push(Recovery { fault: self.begins.len(), partition: *led, took: None });
         }
         self.begins.push(fault.at);
@@ -97,23 +91,24 @@ impl Watch {
         if produce.acks == Acks::None {
             return;
         }
-        let watched = self.partitions.entry(produce.partition).or_default();
-        if watched.given_up.is_some_and(|given_up| given_up < produce.invoked) {
-            // Nothing was asked for between that and this.
-            watched.close(produce.partition, &mut self.gaps);
+        let state = self.partitions.entry(produce.partition).or_default();
+        if state.given_up.is_some_and(|given_up| given_up < produce.invoked) {
+            // No write was pending between that one and this one.
+            state.close(produce.partition, &mut self.gaps);
         }
-        let wanted = watched.wanted_since.map_or(produce.invoked, |since| since.min(produce.invoked));
+        let pending_since = state.pending_since.map_or(produce.invoked, |since| since.min(produce.invoked));
         if !matches!(produce.outcome, Outcome::Ok(_)) {
-            watched.wanted_since = Some(wanted);
-            watched.given_up = watched.given_up.max(Some(produce.completed));
+            state.pending_since = Some(pending_since);
+            state.given_up = state.given_up.max(Some(produce.completed));
             return;
         }
-        let from = watched.last_ack.map_or(wanted, |last| last.max(wanted));
-        watched.last_ack = watched.last_ack.max(Some(produce.completed));
-        (watched.wanted_since, watched.given_up) = (None, None);
-        note(&mut self.gaps, produce.partition, from, produce.completed);
-        let (recoveries, begins) = (&mut self.recoveries, &self.begins);
-        watched.hit.retain(|hit| {
+        let from = state.last_ack.map_or(pending_since, |last| last.max(pending_since));
+        state.last_ack = state.last_ack.max(Some(produce.completed));
+        (state.pending_since, state.given_up) = (None, None);
+        add_gap(&mut self.gaps, produce.partition, from, produce.completed);
+        let recoveries = &mut self.recoveries;
+        let begins = &self.begins;
+        state.pending_recoveries.retain(|hit| {
             let recovery = &mut recoveries[*hit];
             let begin = begins[recovery.fault];
             if produce.invoked >= begin {
@@ -123,16 +118,15 @@ impl Watch {
         });
     }
 
-    /// The result; partitions of deleted topics owe no more acks.
+    /// Partitions of deleted topics owe no more acks.
     pub(super) fn finish(
         mut self,
         faults: &[FaultSpan],
         settle: Duration,
         deleted: impl Fn(PartitionRef) -> bool,
     ) -> Liveness {
-        for (partition, watched) in self.partitions.iter_mut().filter(|(partition, _)| !deleted(**partition))
-        {
-            watched.close(*partition, &mut self.gaps);
+        for (partition, state) in self.partitions.iter_mut().filter(|(partition, _)| !deleted(**partition)) {
+            state.close(*partition, &mut self.gaps);
         }
         let unhealthy = unhealthy(faults, settle);
         for gap in &mut self.gaps {
@@ -144,13 +138,13 @@ impl Watch {
     }
 }
 
-fn note(gaps: &mut Vec<Gap>, partition: PartitionRef, from: At, to: At) {
+fn add_gap(gaps: &mut Vec<Gap>, partition: PartitionRef, from: At, to: At) {
     if to.since(from) >= GAP_MIN {
         gaps.push(Gap { partition, from, to, healthy: Duration::ZERO });
     }
 }
 
-/// The times in which a fault was at work or the cluster settles, joined and ascending.
+/// The times in which a fault was active or the cluster was settling, merged and ascending.
 fn unhealthy(faults: &[FaultSpan], settle: Duration) -> Vec<(At, At)> {
     let end = |fault: &FaultSpan| fault.end.map_or(At::nanos(u64::MAX), |end| end.plus(settle));
     let mut spans: Vec<(At, At)> = faults.iter().map(|fault| (fault.begin, end(fault))).collect();
@@ -208,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_and_the_time_to_settle_are_left_out() {
+    fn faults_and_settle_times_are_excluded() {
         let settle = Duration::from_secs(5);
         let faults = [fault(20, Some(30)), fault(10, Some(22)), fault(100, None)];
         let unhealthy = unhealthy(&faults, settle);
@@ -224,16 +218,16 @@ mod tests {
 
     #[test]
     fn idle_producers_make_no_gap_and_failed_ones_do() {
-        let mut watch = Watch::default();
-        watch.produced(&produce(0, 1, Outcome::Ok(None)));
+        let mut tracker = LivenessTracker::default();
+        tracker.produced(&produce(0, 1, Outcome::Ok(None)));
         // Idle from 1 to 50.
-        watch.produced(&produce(50, 51, Outcome::Ok(None)));
-        watch.produced(&produce(52, 60, Outcome::Unknown(String::new())));
-        watch.produced(&produce(60, 63, Outcome::Ok(None)));
-        watch.produced(&produce(70, 90, Outcome::Failed(String::new())));
+        tracker.produced(&produce(50, 51, Outcome::Ok(None)));
+        tracker.produced(&produce(52, 60, Outcome::Unknown(String::new())));
+        tracker.produced(&produce(60, 63, Outcome::Ok(None)));
+        tracker.produced(&produce(70, 90, Outcome::Failed(String::new())));
         // Idle again.
-        watch.produced(&produce(200, 201, Outcome::Unknown(String::new())));
-        let found = watch.finish(&[], Duration::ZERO, |_| false);
+        tracker.produced(&produce(200, 201, Outcome::Unknown(String::new())));
+        let found = tracker.finish(&[], Duration::ZERO, |_| false);
         let gaps: Vec<_> = found.gaps.iter().map(|gap| (gap.from, gap.to)).collect();
         let expected = [(70, 90), (52, 63), (0, 1), (50, 51), (200, 201)];
         assert_eq!(gaps, expected.map(|(from, to)| (second(from), second(to))));
@@ -241,8 +235,8 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_ends_with_what_was_handed_over_after_the_fault() {
-        let mut watch = Watch::default();
+    fn a_recovery_ends_with_a_record_sent_after_the_fault() {
+        let mut tracker = LivenessTracker::default();
         let hit = FaultBegins {
             fault: crate::event::FaultRef::new(0),
             kind: "kill".to_owned(),
@@ -251,11 +245,11 @@ mod tests {
             leads: vec![PartitionRef::new(0), PartitionRef::new(1)],
             at: second(10),
         };
-        watch.fault(&hit);
-        watch.produced(&produce(9, 11, Outcome::Ok(None)));
-        watch.produced(&produce(12, 13, Outcome::Ok(None)));
-        watch.produced(&produce(14, 15, Outcome::Ok(None)));
-        let found = watch.finish(&[], Duration::ZERO, |_| false);
+        tracker.fault(&hit);
+        tracker.produced(&produce(9, 11, Outcome::Ok(None)));
+        tracker.produced(&produce(12, 13, Outcome::Ok(None)));
+        tracker.produced(&produce(14, 15, Outcome::Ok(None)));
+        let found = tracker.finish(&[], Duration::ZERO, |_| false);
         let took: Vec<_> = found.recoveries.iter().map(|recovery| recovery.took).collect();
         assert_eq!(took, [Some(Duration::from_secs(3)), None]);
     }

@@ -1,5 +1,5 @@
-//! What consumers saw of one partition, offset by offset: one slot a record, in pages, so that a few wild offsets cost
-//! little.
+//! A partition's log as consumers read it: one slot for each offset, in pages, so that a few far-off offsets
+//! cost little memory.
 
 use std::collections::BTreeMap;
 
@@ -7,97 +7,98 @@ use crate::event::{ClientRef, Reading};
 
 const PAGE: u64 = 1024;
 
-/// A record, as far as its partition does not tell.
+/// Identifies a record within its partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Identity {
+pub(super) struct RecordId {
     pub producer: ClientRef,
     pub seq: u64,
 }
 
-/// What lies at one offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum What {
-    Record(Identity),
-    /// Something that does not belong there; told when it was read.
+pub(super) enum SlotContent {
+    Record(RecordId),
+    /// A record that does not belong here; reported when it was read.
     Alien,
 }
 
-/// Who has read an offset.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum By {
-    /// Consumers beside the load only.
+pub(super) enum ReadBy {
+    /// Only consumers during the load.
     Along,
-    /// The final read, whoever else did.
+    /// The final read, and possibly others.
     Final,
 }
 
-/// One offset.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot {
-    pub what: What,
-    pub by: By,
-    /// The event that told it first, of a reader of committed records if there is one.
+    pub content: SlotContent,
+    pub read_by: ReadBy,
+    /// The first event that read it, preferring one of a `read_committed` consumer.
     pub event: u32,
-    /// Whether a reader of committed records was given it, beside the load or in the end.
-    pub is_given: bool,
-    /// Whether the last one was.
-    pub is_given_finally: bool,
+    /// Whether any `read_committed` consumer received it.
+    pub is_delivered: bool,
+    /// Whether the final `read_committed` read received it.
+    pub is_delivered_finally: bool,
 }
 
-/// One partition's offsets.
 #[derive(Default)]
 pub(super) struct Log {
     pages: BTreeMap<u64, Box<[Option<Slot>]>>,
 }
 
-/// An offset that showed two different records.
+/// An offset at which two different records were read.
 pub(super) struct Conflict {
-    pub before: Identity,
+    pub before: RecordId,
     pub event: u32,
 }
 
 impl Log {
-    /// Notes that `what` was read at `offset`; tells when another record was read there before.
-    pub(super) fn see(&mut self, offset: u64, what: What, reading: Reading, event: u32) -> Option<Conflict> {
+    /// Records a read; returns a conflict if a different record was read at `offset` before.
+    pub(super) fn record_read(
+        &mut self,
+        offset: u64,
+        content: SlotContent,
+        reading: Reading,
+        event: u32,
+    ) -> Option<Conflict> {
         let page =
             self.pages.entry(offset / PAGE).or_insert_with(|| vec![None; PAGE as usize].into_boxed_slice());
         let slot = &mut page[(offset % PAGE) as usize];
-        let by = match reading {
-            Reading::Along => By::Along,
-            Reading::Final => By::Final,
+        let read_by = match reading {
+            Reading::Along => ReadBy::Along,
+            Reading::Final => ReadBy::Final,
         };
         let Some(known) = slot else {
-            *slot = Some(Slot { what, by, event, is_given: false, is_given_finally: false });
+            *slot = Some(Slot { content, read_by, event, is_delivered: false, is_delivered_finally: false });
             return None;
         };
-        let conflict = match (known.what, what) {
-            (What::Record(before), What::Record(now)) if before != now => {
+        let conflict = match (known.content, content) {
+            (SlotContent::Record(before), SlotContent::Record(now)) if before != now => {
                 Some(Conflict { before, event: known.event })
             }
             _ => None,
         };
-        if by == By::Final {
-            // What is there in the end is the truth by which the rest is measured.
-            known.by = By::Final;
-            if known.what != what {
-                (known.what, known.event) = (what, event);
+        if read_by == ReadBy::Final {
+            // The final log is the reference for all other reads.
+            known.read_by = ReadBy::Final;
+            if known.content != content {
+                (known.content, known.event) = (content, event);
             }
         }
         conflict
     }
 
-    /// Notes that a reader of committed records was given what lies at an offset.
-    pub(super) fn give(&mut self, offset: u64, reading: Reading, event: u32) {
+    /// Records that a `read_committed` consumer received the record at `offset`.
+    pub(super) fn deliver(&mut self, offset: u64, reading: Reading, event: u32) {
         let page = self.pages.get_mut(&(offset / PAGE));
         if let Some(slot) = page.and_then(|page| page[(offset % PAGE) as usize].as_mut()) {
-            if !slot.is_given {
-                (slot.is_given, slot.event) = (true, event);
+            if !slot.is_delivered {
+                (slot.is_delivered, slot.event) = (true, event);
             }
-            slot.is_given_finally |= reading == Reading::Final;
+            slot.is_delivered_finally |= reading == Reading::Final;
         }
     }
 
-    /// What was read at an offset.
     pub(super) fn get(&self, offset: u64) -> Option<Slot> {
         self.pages.get(&(offset / PAGE))?[(offset % PAGE) as usize]
     }

@@ -1,8 +1,8 @@
-//! What must hold of a history, checked in one pass over it and one over what was read: time grows with the records,
-//! memory with some tens of bytes a record.
+//! The checker: one pass over the history, then one over the records that were read. Time is linear in the
+//! records, and each takes some tens of bytes of memory.
 //!
-//! Knows no cluster: a history is all it gets. The classes follow Jepsen's Kafka checker; what is promised is in
-//! [`Kind`]. Topics are told apart by id, so a recreated topic is another one.
+//! It sees only the history. The kinds of violations, listed in [`Kind`], follow Jepsen's Kafka checker.
+//! Topics are identified by id, so a recreated topic is a different one.
 
 mod compaction;
 mod explain;
@@ -10,9 +10,9 @@ mod figures;
 mod groups;
 mod liveness;
 mod log;
-mod loops;
 mod partition;
-mod settle;
+mod read_process_write;
+mod reconcile;
 mod transactions;
 mod verdict;
 
@@ -36,14 +36,13 @@ use groups::GroupState;
 use partition::PartitionState;
 use transactions::Transactions;
 
-/// How strictly to check.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// For how long after the end of a fault unavailability is excused.
     pub settle: Duration,
-    /// A longer time without an ack, while no fault is at work, is a violation.
+    /// If set, a longer time without an ack while no fault is active is a violation.
     pub unavailable: Option<Duration>,
-    /// How many violations of each kind are told in full.
+    /// How many violations of each kind are reported in detail.
     pub told: u64,
 }
 
@@ -53,10 +52,7 @@ impl Default for Options {
     }
 }
 
-/// Checks a file.
-///
-/// # Errors
-/// When it can't be read. A torn end is no error: the verdict is then inconclusive at best.
+/// A torn last frame is not an error, but the verdict is then inconclusive at best.
 pub fn check_file(path: &Path, options: Options) -> Result<Verdict, ReadError> {
     let mut checker = Checker::new(options);
     for event in Reader::open(path)? {
@@ -64,28 +60,27 @@ pub fn check_file(path: &Path, options: Options) -> Result<Verdict, ReadError> {
     }
     let mut verdict = checker.finish();
     if verdict.violations.total() > 0 {
-        // A second pass finds the operations that the violations name by number.
-        let mut explain = explain::Explain::new(&verdict.violations);
+        // A second pass describes the events that the violations refer to by index.
+        let mut describer = explain::EventDescriber::new(&verdict.violations);
         for event in Reader::open(path)? {
-            explain.observe(&event?);
+            describer.observe(&event?);
         }
-        explain.finish(&mut verdict.violations);
+        describer.finish(&mut verdict.violations);
     }
     Ok(verdict)
 }
 
-/// Checks events in memory.
 pub fn check_events(events: &[Event], options: Options) -> Verdict {
     let mut checker = Checker::new(options);
     events.iter().for_each(|event| checker.observe(event));
     let mut verdict = checker.finish();
-    let mut explain = explain::Explain::new(&verdict.violations);
-    events.iter().for_each(|event| explain.observe(event));
-    explain.finish(&mut verdict.violations);
+    let mut describer = explain::EventDescriber::new(&verdict.violations);
+    events.iter().for_each(|event| describer.observe(event));
+    describer.finish(&mut verdict.violations);
     verdict
 }
 
-/// Takes a history event by event.
+/// Checks a history event by event.
 pub struct Checker {
     options: Options,
     begin: Option<Begin>,
@@ -94,20 +89,19 @@ pub struct Checker {
     clients: HashMap<ClientRef, Client>,
     partitions: BTreeMap<PartitionRef, PartitionState>,
     deleted: HashSet<TopicId>,
-    /// The group that each member reads for.
+    /// Each member's group.
     members: HashMap<ClientRef, Arc<str>>,
     groups: BTreeMap<(Arc<str>, PartitionRef), GroupState>,
     transactions: Transactions,
     counts: Counts,
     violations: Violations,
-    watch: liveness::Watch,
+    tracker: liveness::LivenessTracker,
     figures: Figures,
     faults: Vec<FaultSpan>,
     open_faults: HashMap<FaultRef, usize>,
 }
 
 impl Checker {
-    /// Has seen nothing yet.
     pub fn new(options: Options) -> Self {
         Self {
             options,
@@ -122,14 +116,13 @@ impl Checker {
             transactions: Transactions::default(),
             counts: Counts::default(),
             violations: Violations::new(options.told),
-            watch: liveness::Watch::default(),
+            tracker: liveness::LivenessTracker::default(),
             figures: Figures::default(),
             faults: Vec::new(),
             open_faults: HashMap::new(),
         }
     }
 
-    /// Takes the next event.
     pub fn observe(&mut self, event: &Event) {
         match event {
             Event::Begin(begin) => self.begin = Some(begin.clone()),
@@ -139,104 +132,105 @@ impl Checker {
             Event::Partition(declared) => {
                 self.partitions.insert(declared.partition, PartitionState::new(declared.clone()));
             }
-            Event::Produce(produce) => self.produced(produce),
-            Event::Poll(poll) => self.polled(poll),
+            Event::Produce(produce) => self.observe_produce(produce),
+            Event::Poll(poll) => self.observe_poll(poll),
             Event::Assign(assign) => {
-                self.at(assign.at);
+                self.advance_time(assign.at);
                 match self.partitions.get_mut(&assign.partition) {
                     Some(partition) => partition.assigned(assign),
-                    None => self.malformed(format!("partition {} is not declared", assign.partition)),
+                    None => self.report_malformed(format!("partition {} is not declared", assign.partition)),
                 }
             }
             Event::Member(member) => {
                 self.members.insert(member.client, member.group.as_str().into());
             }
             Event::Commit(commit) => {
-                let event = self.event();
-                self.at(commit.completed);
+                let event = self.event_index();
+                self.advance_time(commit.completed);
                 self.counts.commits += u64::from(matches!(commit.outcome, Outcome::Ok(())));
                 if let Some(group) = self.group(commit.consumer, commit.partition) {
                     group.committed(commit, event);
                 }
             }
             Event::FetchedCommit(fetched) => {
-                let event = self.event();
-                self.at(fetched.completed);
+                let event = self.event_index();
+                self.advance_time(fetched.completed);
                 self.counts.commits_fetched += 1;
                 if let Some(group) = self.group(fetched.consumer, fetched.partition) {
                     group.fetched(fetched, event);
                 }
             }
             Event::TransactionBegins(begins) => {
-                self.at(begins.at);
-                self.transactions.begin(begins.producer, self.event());
+                self.advance_time(begins.at);
+                self.transactions.begin(begins.producer, self.event_index());
             }
             Event::TransactionEnds(ends) => self.transaction_ends(ends),
             Event::SentOffset(sent) => {
-                let event = self.event();
-                self.at(sent.completed);
+                let event = self.event_index();
+                self.advance_time(sent.completed);
                 if let Some(group) = self.group(sent.consumer, sent.partition) {
                     group.sent(sent, event);
                 }
             }
-            Event::Admin(admin) => self.administered(admin),
+            Event::Admin(admin) => self.observe_admin(admin),
             Event::FaultBegins(fault) => self.fault_begins(fault),
             Event::FaultEnds(fault) => {
-                self.at(fault.at);
+                self.advance_time(fault.at);
                 match self.open_faults.remove(&fault.fault) {
                     Some(open) => self.faults[open].end = Some(fault.at),
-                    None => self.malformed(format!("fault {} ends and never began", fault.fault)),
+                    None => self.report_malformed(format!("fault {} ends without having begun", fault.fault)),
                 }
             }
             Event::End { at } => {
-                self.at(*at);
+                self.advance_time(*at);
                 self.ended = Some(*at);
             }
         }
         self.counts.events += 1;
     }
 
-    fn at(&mut self, at: At) {
+    fn advance_time(&mut self, at: At) {
         self.last = self.last.max(at);
     }
 
-    /// The number by which violations name the event that is being observed.
-    fn event(&self) -> u32 {
+    /// The index of the current event, by which violations refer to it.
+    fn event_index(&self) -> u32 {
         u32::try_from(self.counts.events).unwrap_or(u32::MAX)
     }
 
-    fn malformed(&mut self, text: String) {
+    fn report_malformed(&mut self, text: String) {
         let event = self.counts.events;
         self.violations.add(Kind::Malformed, 1, || (String::new(), text, vec![event]));
     }
 
-    /// What is known of a member's group in a partition.
     fn group(&mut self, member: ClientRef, partition: PartitionRef) -> Option<&mut GroupState> {
         let Some(group) = self.members.get(&member).filter(|_| self.partitions.contains_key(&partition))
         else {
-            self.malformed(format!("client {member} is in no group, or partition {partition} not declared"));
+            self.report_malformed(format!(
+                "client {member} is in no group, or partition {partition} not declared"
+            ));
             return None;
         };
         Some(self.groups.entry((group.clone(), partition)).or_default())
     }
 
-    fn produced(&mut self, produce: &Produce) {
-        self.at(produce.completed);
-        let event = self.event();
+    fn observe_produce(&mut self, produce: &Produce) {
+        self.advance_time(produce.completed);
+        let event = self.event_index();
         let role = self.clients.get(&produce.producer).map(|client| client.role);
         let is_transactional = role == Some(Role::TransactionalProducer);
         if role.is_none() {
-            self.malformed(format!("producer {} is not declared", produce.producer));
+            self.report_malformed(format!("producer {} is not declared", produce.producer));
         }
         if is_transactional && !self.transactions.is_open(produce.producer) {
-            self.malformed(format!("producer {} sends outside of a transaction", produce.producer));
+            self.report_malformed(format!("producer {} sends outside of a transaction", produce.producer));
         }
         let Some(partition) = self.partitions.get_mut(&produce.partition) else {
-            return self.malformed(format!("partition {} is not declared", produce.partition));
+            return self.report_malformed(format!("partition {} is not declared", produce.partition));
         };
         partition.produced(produce, event);
         partition.has_markers |= is_transactional;
-        self.watch.produced(produce);
+        self.tracker.produced(produce);
         let count = u64::from(produce.count);
         let total = match (&produce.outcome, produce.acks) {
             (Outcome::Failed(_), _) => &mut self.counts.failed,
@@ -256,17 +250,20 @@ impl Checker {
     }
 
     fn transaction_ends(&mut self, ends: &TransactionEnds) {
-        self.at(ends.completed);
-        if !self.transactions.end(ends, self.event()) {
-            self.malformed(format!("producer {} ends a transaction that it never began", ends.producer));
+        self.advance_time(ends.completed);
+        if !self.transactions.end(ends, self.event_index()) {
+            self.report_malformed(format!(
+                "producer {} ends a transaction that it never began",
+                ends.producer
+            ));
         }
     }
 
-    fn polled(&mut self, poll: &Poll) {
-        self.at(poll.completed);
-        let event = self.event();
+    fn observe_poll(&mut self, poll: &Poll) {
+        self.advance_time(poll.completed);
+        let event = self.event_index();
         let Some(partition) = self.partitions.get_mut(&poll.partition) else {
-            return self.malformed(format!("partition {} is not declared", poll.partition));
+            return self.report_malformed(format!("partition {} is not declared", poll.partition));
         };
         let role = self.clients.get(&poll.consumer).map(|client| client.role);
         let is_committed = role == Some(Role::CommittedConsumer);
@@ -293,8 +290,8 @@ impl Checker {
         }
     }
 
-    fn administered(&mut self, admin: &Admin) {
-        self.at(admin.completed);
+    fn observe_admin(&mut self, admin: &Admin) {
+        self.advance_time(admin.completed);
         self.counts.admin += 1;
         if matches!(admin.outcome, Outcome::Failed(_)) {
             return;
@@ -305,16 +302,16 @@ impl Checker {
             }
             Action::DeleteRecords { partition, before } => match self.partitions.get_mut(partition) {
                 Some(partition) => partition.trimmed_below(*before),
-                None => self.malformed(format!("partition {partition} is not declared")),
+                None => self.report_malformed(format!("partition {partition} is not declared")),
             },
             Action::CreateTopic { .. } | Action::Other(_) => {}
         }
     }
 
     fn fault_begins(&mut self, fault: &FaultBegins) {
-        self.at(fault.at);
+        self.advance_time(fault.at);
         self.counts.faults += 1;
-        self.watch.fault(fault);
+        self.tracker.fault(fault);
         self.open_faults.insert(fault.fault, self.faults.len());
         self.faults.push(FaultSpan {
             kind: fault.kind.clone(),
@@ -325,32 +322,33 @@ impl Checker {
         });
     }
 
-    /// Compares what was told with what was read. The operations of violations are known by number only.
+    /// Compares the outcomes with what was read. Leaves [`Violation::operations`] empty.
     pub fn finish(mut self) -> Verdict {
-        let idempotent = |client: ClientRef| {
+        let is_idempotent = |client: ClientRef| {
             let role = self.clients.get(&client).map(|client| client.role);
             matches!(role, Some(Role::IdempotentProducer | Role::TransactionalProducer))
         };
         for partition in self.partitions.values_mut() {
-            let deleted = self.deleted.contains(&partition.declared.topic);
-            let surroundings = settle::Surroundings { deleted, idempotent: &idempotent };
-            let (counts, violations) = (&mut self.counts, &mut self.violations);
-            settle::settle(partition, &surroundings, &mut self.transactions, counts, violations);
-            if !deleted {
-                transactions::settle_end(partition, violations);
+            let is_deleted = self.deleted.contains(&partition.declared.topic);
+            let context = reconcile::PartitionContext { is_deleted, is_idempotent: &is_idempotent };
+            let counts = &mut self.counts;
+            let violations = &mut self.violations;
+            reconcile::check(partition, &context, &mut self.transactions, counts, violations);
+            if !is_deleted {
+                transactions::check_stable_offset(partition, violations);
             }
         }
-        self.transactions.settle(&self.partitions, &mut self.counts, &mut self.violations);
+        self.transactions.check(&self.partitions, &mut self.counts, &mut self.violations);
         for ((group, partition), state) in &self.groups {
             if let Some(partition) = self.partitions.get(partition) {
-                state.settle(group, partition, &self.transactions, &mut self.violations);
+                state.check(group, partition, &self.transactions, &mut self.violations);
             }
         }
-        let gone = |partition: PartitionRef| {
+        let is_deleted = |partition: PartitionRef| {
             let state = self.partitions.get(&partition);
             state.is_some_and(|state| self.deleted.contains(&state.declared.topic))
         };
-        let mut liveness = self.watch.finish(&self.faults, self.options.settle, gone);
+        let mut liveness = self.tracker.finish(&self.faults, self.options.settle, is_deleted);
         liveness.names =
             self.partitions.iter().map(|(partition, state)| (*partition, state.name())).collect();
         if let Some(limit) = self.options.unavailable {

@@ -1,41 +1,40 @@
-//! One partition while its history is read: what producers were told, what consumers saw, and what a single answer
-//! already shows to be wrong.
+//! The checker's state for one partition: produce outcomes and reads. Reports the violations that a single
+//! fetch response shows.
 
 use std::collections::HashMap;
 
 use vltava_model::Offset;
 
-use super::log::{By, Identity, Log, Slot, What};
+use super::log::{Log, ReadBy, RecordId, Slot, SlotContent};
 use super::verdict::{Counts, Kind, Violations};
 use crate::event::{
     Acks, Alien, Assign, ClientRef, Outcome, Partition, Poll, Produce, Reading, Retention, Seen,
 };
 
-/// What a producer was told.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Fate {
-    /// Every in-sync replica has it, at this offset.
+pub(super) enum AttemptOutcome {
+    /// With acks=all, at this offset.
     Acked(u64),
-    /// The leader has it, at this offset.
+    /// With acks=1, at this offset.
     AckedByLeader(u64),
-    /// Every in-sync replica has it, nobody told where.
+    /// With acks=all, but the response had no offset.
     AckedSomewhere,
-    /// It was sent, or the leader's answer named no offset.
+    /// Sent with acks=0, or with acks=1 and the response had no offset.
     Unanswered,
     Unknown,
     Failed,
 }
 
-/// Consecutive records of one producer that shared their fate; an offset is the first one's.
+/// Consecutive records of one producer with the same outcome; an offset is that of the first record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attempt {
     pub seq: u64,
     pub count: u32,
     pub event: u32,
-    pub fate: Fate,
+    pub outcome: AttemptOutcome,
 }
 
-/// Where a consumer went on without having been given what is between.
+/// A consumer jumped over the offsets `from..to`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Skip {
     pub consumer: ClientRef,
@@ -43,20 +42,19 @@ pub(super) struct Skip {
     pub to: u64,
     pub before: u32,
     pub event: u32,
-    /// Whether it reads committed records only.
+    /// Whether the consumer is `read_committed`.
     pub is_committed: bool,
 }
 
-/// A consumer's place.
 #[derive(Clone, Copy, Default)]
 struct Cursor {
-    /// The offset that comes next, when that is known.
+    /// The next offset, if known.
     next: Option<u64>,
     event: u32,
     watermark: u64,
 }
 
-/// How far the final read came.
+/// How far the final read got.
 #[derive(Clone, Copy, Default)]
 pub(super) struct FinalRead {
     pub position: u64,
@@ -64,24 +62,23 @@ pub(super) struct FinalRead {
 }
 
 impl FinalRead {
-    /// Whether what lies at this offset would have been read.
+    /// Whether a record at this offset would have been read.
     pub(super) fn covers(&self, offset: u64) -> bool {
         offset < self.position || self.high_watermark.is_some_and(|watermark| watermark <= self.position)
     }
 }
 
-/// Everything known of one partition.
 pub(super) struct PartitionState {
     pub declared: Partition,
     pub log: Log,
     pub attempts: HashMap<ClientRef, Vec<Attempt>>,
     pub skips: Vec<Skip>,
     pub final_read: Option<FinalRead>,
-    /// The same of the last reader of committed records. Its high watermark is the last stable offset.
+    /// The final `read_committed` read. Its high watermark is the last stable offset.
     pub committed_read: Option<FinalRead>,
-    /// Whether transactions end here: their markers have offsets, too.
+    /// Whether the log has end markers, which take up offsets.
     pub has_markers: bool,
-    /// Records below may be gone rightfully.
+    /// Records below this offset may have been deleted legitimately.
     pub trimmed: u64,
     cursors: HashMap<ClientRef, Cursor>,
 }
@@ -101,27 +98,26 @@ impl PartitionState {
         }
     }
 
-    /// What people call it.
     pub(super) fn name(&self) -> String {
         format!("{}-{}", self.declared.name, self.declared.index)
     }
 
-    /// An offset of it, for people.
+    /// `topic-partition@offset`, for messages.
     pub(super) fn place(&self, offset: u64) -> String {
         format!("{}@{offset}", self.name())
     }
 
-    /// How many records lie between two offsets, as far as is known.
-    pub(super) fn count_lying(&self, from: u64, to: u64) -> u64 {
+    /// Counts the records in `from..to` that are in the log, as far as is known.
+    pub(super) fn count_stored(&self, from: u64, to: u64) -> u64 {
         let is_there = |offset: u64, slot: Slot| {
-            slot.by == By::Final || !self.final_read.is_some_and(|read| read.covers(offset))
+            slot.read_by == ReadBy::Final || !self.final_read.is_some_and(|read| read.covers(offset))
         };
         self.log.range(from, to).filter(|(offset, slot)| is_there(*offset, *slot)).count() as u64
     }
 
-    /// How many records between two offsets the last reader of committed records was given.
-    pub(super) fn count_given(&self, from: u64, to: u64) -> u64 {
-        self.log.range(from, to).filter(|(_, slot)| slot.is_given_finally).count() as u64
+    /// Counts the records in `from..to` that the final `read_committed` read received.
+    pub(super) fn count_delivered(&self, from: u64, to: u64) -> u64 {
+        self.log.range(from, to).filter(|(_, slot)| slot.is_delivered_finally).count() as u64
     }
 
     pub(super) fn trimmed_below(&mut self, before: Offset) {
@@ -129,15 +125,15 @@ impl PartitionState {
     }
 
     pub(super) fn produced(&mut self, produce: &Produce, event: u32) {
-        let fate = match (&produce.outcome, produce.acks) {
-            (Outcome::Ok(Some(offset)), Acks::All) => Fate::Acked(offset.get()),
-            (Outcome::Ok(Some(offset)), Acks::Leader) => Fate::AckedByLeader(offset.get()),
-            (Outcome::Ok(None), Acks::All) => Fate::AckedSomewhere,
-            (Outcome::Ok(_), _) => Fate::Unanswered,
-            (Outcome::Unknown(_), _) => Fate::Unknown,
-            (Outcome::Failed(_), _) => Fate::Failed,
+        let outcome = match (&produce.outcome, produce.acks) {
+            (Outcome::Ok(Some(offset)), Acks::All) => AttemptOutcome::Acked(offset.get()),
+            (Outcome::Ok(Some(offset)), Acks::Leader) => AttemptOutcome::AckedByLeader(offset.get()),
+            (Outcome::Ok(None), Acks::All) => AttemptOutcome::AckedSomewhere,
+            (Outcome::Ok(_), _) => AttemptOutcome::Unanswered,
+            (Outcome::Unknown(_), _) => AttemptOutcome::Unknown,
+            (Outcome::Failed(_), _) => AttemptOutcome::Failed,
         };
-        let attempt = Attempt { seq: produce.seq, count: produce.count, event, fate };
+        let attempt = Attempt { seq: produce.seq, count: produce.count, event, outcome };
         self.attempts.entry(produce.producer).or_default().push(attempt);
     }
 
@@ -154,7 +150,7 @@ impl PartitionState {
         counts: &mut Counts,
         violations: &mut Violations,
     ) {
-        // To a reader of committed records, what it is not given may be there all the same.
+        // A record that a `read_committed` consumer does not receive may still be in the log.
         let reading = if is_committed { Reading::Along } else { poll.reading };
         let log_start = poll.log_start.map_or(0, Offset::get);
         if self.declared.retention == Retention::Recent {
@@ -164,15 +160,15 @@ impl PartitionState {
         self.move_watermark(poll.consumer, watermark, counts);
         let mut end = log_start;
         for seen in &poll.seen {
-            let (first, count) = self.look_at(seen, reading, event, violations);
+            let (first, count) = self.record_reads(seen, reading, event, violations);
             if is_committed {
-                (first..first + count).for_each(|offset| self.log.give(offset, poll.reading, event));
+                (first..first + count).for_each(|offset| self.log.deliver(offset, poll.reading, event));
             }
             self.move_cursor((poll.consumer, is_committed), first, count, event, violations);
             let above = watermark.map_or(0, |watermark| (first + count).saturating_sub(watermark.max(first)));
             violations.add(Kind::UncommittedRead, above, || {
                 let mark = watermark.unwrap_or_default();
-                let text = format!("{above} records were given out at or above the high watermark {mark}");
+                let text = format!("{above} records were returned at or above the high watermark {mark}");
                 (self.place(first.max(mark)), text, vec![u64::from(event)])
             });
             end = end.max(first + count);
@@ -181,10 +177,10 @@ impl PartitionState {
             if poll.seen.is_empty() && poll.log_start.is_some() {
                 end = end.max(watermark.unwrap_or(0));
             }
-            let done = if is_committed { &mut self.committed_read } else { &mut self.final_read };
-            let done = done.get_or_insert_default();
-            done.position = done.position.max(end);
-            done.high_watermark = done.high_watermark.max(watermark);
+            let read = if is_committed { &mut self.committed_read } else { &mut self.final_read };
+            let read = read.get_or_insert_default();
+            read.position = read.position.max(end);
+            read.high_watermark = read.high_watermark.max(watermark);
         }
     }
 
@@ -196,8 +192,8 @@ impl PartitionState {
         }
     }
 
-    /// Notes records; tells the first offset and how many.
-    fn look_at(
+    /// Adds records to the log; returns their first offset and their count.
+    fn record_reads(
         &mut self,
         seen: &Seen,
         reading: Reading,
@@ -206,16 +202,17 @@ impl PartitionState {
     ) -> (u64, u64) {
         match seen {
             Seen::Records { offset, producer, seq, count } => {
-                let (first, count) = (offset.get(), u64::from(*count));
+                let first = offset.get();
+                let count = u64::from(*count);
                 for at in 0..count {
-                    let identity = Identity { producer: *producer, seq: seq + at };
-                    let conflict = self.log.see(first + at, What::Record(identity), reading, event);
+                    let id = RecordId { producer: *producer, seq: seq + at };
+                    let conflict = self.log.record_read(first + at, SlotContent::Record(id), reading, event);
                     let Some(conflict) = conflict else { continue };
                     violations.add(Kind::InconsistentOffset, 1, || {
-                        let Identity { producer, seq } = conflict.before;
+                        let RecordId { producer, seq } = conflict.before;
                         let text = format!(
                             "shows producer {}'s record {}, and showed producer {producer}'s record {seq} before",
-                            identity.producer, identity.seq
+                            id.producer, id.seq
                         );
                         (self.place(first + at), text, vec![u64::from(conflict.event), u64::from(event)])
                     });
@@ -225,12 +222,14 @@ impl PartitionState {
             Seen::Alien { offset, alien } => {
                 let first = offset.get();
                 let (kind, text) = match &**alien {
-                    Alien::Corrupt(reason) => (Kind::Corrupt, format!("bytes that nobody sent: {reason}")),
+                    Alien::Corrupt(reason) => {
+                        (Kind::Corrupt, format!("bytes that no producer sent: {reason}"))
+                    }
                     Alien::Misplaced(payload) => (Kind::Misplaced, format!("holds {payload}")),
                     Alien::Foreign(payload) => (Kind::Phantom, format!("of another run: {payload}")),
                 };
                 violations.add(kind, 1, || (self.place(first), text, vec![u64::from(event)]));
-                self.log.see(first, What::Alien, reading, event);
+                self.log.record_read(first, SlotContent::Alien, reading, event);
                 (first, 1)
             }
         }
@@ -253,7 +252,7 @@ impl PartitionState {
         }
         if first < next {
             violations.add(Kind::NonMonotonicPoll, 1, || {
-                let text = format!("consumer {consumer} was given {first} where {next} should come");
+                let text = format!("consumer {consumer} received offset {first} instead of {next}");
                 (self.place(first), text, vec![u64::from(before.event), u64::from(event)])
             });
         }

@@ -1,11 +1,11 @@
-//! Checks transactions: readers of committed records are given all records of one, or none of them.
+//! Checks transactions: `read_committed` consumers receive all records of a transaction or none.
 //!
-//! Which of the two follows from what its producer was told. Where nobody knows whether it was committed, its records show it.
+//! Which of the two follows from the outcome that the producer saw. If that is unknown, the records decide.
 
 use std::collections::BTreeMap;
 
 use super::partition::{Attempt, PartitionState};
-use super::settle::{Lying, PartitionPointNear};
+use super::reconcile::{PartitionPointNear, StoredRecord};
 use super::verdict::{Counts, Kind, Violations};
 use crate::event::{At, ClientRef, Outcome, PartitionRef, TransactionEnds};
 
@@ -13,48 +13,47 @@ use crate::event::{At, ClientRef, Outcome, PartitionRef, TransactionEnds};
 #[derive(Default)]
 pub(super) struct Transactions(BTreeMap<ClientRef, Vec<Transaction>>);
 
-/// How a transaction ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum End {
+enum TransactionOutcome {
     Committed,
-    /// Or its producer never asked for its end.
+    /// Also if the producer never ended it.
     Aborted,
-    /// It was to be committed, and nobody knows whether it was.
+    /// A commit was requested, and its outcome is unknown.
     Unknown,
 }
 
 struct Transaction {
-    /// The event by which it began: its records came after it.
+    /// The index of its begin event; its records come after it.
     begins: u32,
-    /// The event by which it ended; as long as there is none, it is open.
+    /// The index of its end event; `None` while it is open.
     ends: Option<u32>,
     completed: At,
-    end: End,
-    /// Its records that some reader of committed records was given.
-    given: Share,
-    /// Those that the last such reader was not given, though they are there.
-    withheld: Share,
-    /// Those that this reader did not come to.
+    end: TransactionOutcome,
+    /// Its records that any `read_committed` consumer received.
+    delivered: RecordSet,
+    /// Its records that are in the log, but that the final `read_committed` read passed over.
+    withheld: RecordSet,
+    /// Its records that the final `read_committed` read did not reach.
     unread: u64,
 }
 
 /// Some records of a transaction.
 #[derive(Clone, Copy, Default)]
-struct Share {
+struct RecordSet {
     count: u64,
-    first: Option<Record>,
+    first: Option<TransactionRecord>,
 }
 
 #[derive(Clone, Copy)]
-struct Record {
+struct TransactionRecord {
     partition: PartitionRef,
     offset: u64,
     seq: u64,
     event: u32,
 }
 
-impl Share {
-    fn add(&mut self, record: Record) {
+impl RecordSet {
+    fn add(&mut self, record: TransactionRecord) {
         self.count += 1;
         self.first.get_or_insert(record);
     }
@@ -66,14 +65,13 @@ impl Transactions {
             begins: event,
             ends: None,
             completed: At::default(),
-            end: End::Aborted,
-            given: Share::default(),
-            withheld: Share::default(),
+            end: TransactionOutcome::Aborted,
+            delivered: RecordSet::default(),
+            withheld: RecordSet::default(),
             unread: 0,
         });
     }
 
-    /// Whether a producer has an open transaction.
     pub(super) fn is_open(&self, producer: ClientRef) -> bool {
         self.0.get(&producer).and_then(|all| all.last()).is_some_and(|last| last.ends.is_none())
     }
@@ -85,42 +83,42 @@ impl Transactions {
         open.ends = Some(event);
         open.completed = ends.completed;
         open.end = match ends.outcome {
-            Outcome::Ok(()) if ends.commits => End::Committed,
-            Outcome::Unknown(_) if ends.commits => End::Unknown,
-            _ => End::Aborted,
+            Outcome::Ok(()) if ends.commits => TransactionOutcome::Committed,
+            Outcome::Unknown(_) if ends.commits => TransactionOutcome::Unknown,
+            _ => TransactionOutcome::Aborted,
         };
         true
     }
 
-    /// Notes which of a producer's records in a partition were given to readers of committed records.
-    pub(super) fn look_at(
+    /// Notes which of a producer's records in a partition `read_committed` consumers received.
+    pub(super) fn observe_records(
         &mut self,
         partition: &PartitionState,
         producer: ClientRef,
         attempts: &[Attempt],
-        mut lying: &[Lying],
+        mut stored: &[StoredRecord],
     ) {
         let Some(transactions) = self.0.get_mut(&producer) else { return };
         for attempt in attempts {
             let end = attempt.seq + u64::from(attempt.count);
-            lying = &lying[lying.partition_point_near(|lying| lying.seq < attempt.seq)..];
-            let (own, rest) = lying.split_at(lying.partition_point_near(|lying| lying.seq < end));
-            lying = rest;
+            stored = &stored[stored.partition_point_near(|stored| stored.seq < attempt.seq)..];
+            let (own, rest) = stored.split_at(stored.partition_point_near(|stored| stored.seq < end));
+            stored = rest;
             let begun = transactions.partition_point(|transaction| transaction.begins < attempt.event);
             if let Some(transaction) = begun.checked_sub(1).and_then(|last| transactions.get_mut(last)) {
-                own.iter().for_each(|record| transaction.look_at(partition, *record));
+                own.iter().for_each(|record| transaction.observe_records(partition, *record));
             }
         }
     }
 
-    /// Compares each transaction with what readers were given.
-    pub(super) fn settle(
+    /// Compares each transaction's outcome with what consumers received.
+    pub(super) fn check(
         &self,
         partitions: &BTreeMap<PartitionRef, PartitionState>,
         counts: &mut Counts,
         violations: &mut Violations,
     ) {
-        let place = |record: Record| {
+        let place = |record: TransactionRecord| {
             partitions.get(&record.partition).map(|of| of.place(record.offset)).unwrap_or_default()
         };
         for (producer, transaction) in self
@@ -137,8 +135,8 @@ impl Transactions {
         }
     }
 
-    /// Whether the transaction that a producer had open at an event was committed, and when its producer heard of its end. `None` where
-    /// that can't be known.
+    /// Whether the transaction that a producer had open at `event` was committed, and when it completed;
+    /// `None` if that is unknown.
     pub(super) fn outcome(&self, producer: ClientRef, event: u32) -> Option<(bool, At)> {
         let all = self.0.get(&producer)?;
         let begun = all.partition_point(|transaction| transaction.begins < event);
@@ -148,74 +146,75 @@ impl Transactions {
 }
 
 impl Transaction {
-    fn look_at(&mut self, partition: &PartitionState, lying: Lying) {
-        let Lying { seq, offset, .. } = lying;
+    fn observe_records(&mut self, partition: &PartitionState, stored: StoredRecord) {
+        let StoredRecord { seq, offset, .. } = stored;
         let Some(slot) = partition.log.get(offset).filter(|_| offset >= partition.trimmed) else { return };
-        let record = Record { partition: partition.declared.partition, offset, seq, event: slot.event };
+        let record =
+            TransactionRecord { partition: partition.declared.partition, offset, seq, event: slot.event };
         let position = partition.committed_read.map_or(0, |read| read.position);
-        if slot.is_given {
-            self.given.add(record);
+        if slot.is_delivered {
+            self.delivered.add(record);
         }
-        if offset < position && !slot.is_given_finally {
+        if offset < position && !slot.is_delivered_finally {
             self.withheld.add(record);
         }
-        self.unread += u64::from(offset >= position && !slot.is_given);
+        self.unread += u64::from(offset >= position && !slot.is_delivered);
     }
 
     fn is_committed(&self) -> Option<bool> {
         match self.end {
-            End::Committed => Some(true),
-            End::Aborted => Some(false),
-            End::Unknown if self.given.count > 0 => Some(true),
-            End::Unknown if self.withheld.count > 0 => Some(false),
-            End::Unknown => None,
+            TransactionOutcome::Committed => Some(true),
+            TransactionOutcome::Aborted => Some(false),
+            TransactionOutcome::Unknown if self.delivered.count > 0 => Some(true),
+            TransactionOutcome::Unknown if self.withheld.count > 0 => Some(false),
+            TransactionOutcome::Unknown => None,
         }
     }
 
     fn count(&self, counts: &mut Counts) {
         let total = match self.end {
-            End::Committed => &mut counts.committed,
-            End::Aborted => &mut counts.aborted,
-            End::Unknown => &mut counts.undecided,
+            TransactionOutcome::Committed => &mut counts.committed,
+            TransactionOutcome::Aborted => &mut counts.aborted,
+            TransactionOutcome::Unknown => &mut counts.undecided,
         };
         *total += 1;
-        if self.end != End::Aborted {
-            counts.given += self.given.count;
+        if self.end != TransactionOutcome::Aborted {
+            counts.given += self.delivered.count;
             counts.not_given_yet += self.unread;
         }
     }
 
-    /// What is wrong with it, of how many records or transactions, and one of the records.
+    /// The violation's kind, its count of records or transactions, one of the records, and its text.
     fn violation(
         &self,
         producer: ClientRef,
-        place: impl Fn(Record) -> String,
-    ) -> Option<(Kind, u64, Record, String)> {
-        let told = match self.end {
-            End::Committed => "was committed",
-            End::Aborted => "was aborted",
-            End::Unknown => "was committed or not",
+        place: impl Fn(TransactionRecord) -> String,
+    ) -> Option<(Kind, u64, TransactionRecord, String)> {
+        let outcome_text = match self.end {
+            TransactionOutcome::Committed => "was committed",
+            TransactionOutcome::Aborted => "was aborted",
+            TransactionOutcome::Unknown => "has an unknown outcome",
         };
-        match (self.end, self.given.first, self.withheld.first) {
-            (End::Aborted, Some(given), _) => {
+        match (self.end, self.delivered.first, self.withheld.first) {
+            (TransactionOutcome::Aborted, Some(delivered), _) => {
                 let text = format!(
-                    "a reader of committed records was given producer {producer}'s record {}, whose transaction {told}",
-                    given.seq
+                    "a read_committed consumer received producer {producer}'s record {}, whose transaction {outcome_text}",
+                    delivered.seq
                 );
-                Some((Kind::AbortedRead, self.given.count, given, text))
+                Some((Kind::AbortedRead, self.delivered.count, delivered, text))
             }
-            (_, Some(given), Some(withheld)) => {
+            (_, Some(delivered), Some(withheld)) => {
                 let text = format!(
-                    "producer {producer}'s transaction {told}; readers of committed records were given its record {} here, but not its record {} at {}",
-                    given.seq,
+                    "producer {producer}'s transaction {outcome_text}; read_committed consumers received its record {} here, but not its record {} at {}",
+                    delivered.seq,
                     withheld.seq,
                     place(withheld)
                 );
-                Some((Kind::TornTransaction, 1, given, text))
+                Some((Kind::TornTransaction, 1, delivered, text))
             }
-            (End::Committed, None, Some(withheld)) => {
+            (TransactionOutcome::Committed, None, Some(withheld)) => {
                 let text = format!(
-                    "producer {producer}'s transaction {told}; readers of committed records were given none of its {} records, as record {} here",
+                    "producer {producer}'s transaction {outcome_text}; read_committed consumers received none of its {} records, such as record {} here",
                     self.withheld.count, withheld.seq
                 );
                 Some((Kind::LostTransaction, 1, withheld, text))
@@ -225,8 +224,8 @@ impl Transaction {
     }
 }
 
-/// With all transactions ended, readers of committed records must come to the end of the log.
-pub(super) fn settle_end(partition: &PartitionState, violations: &mut Violations) {
+/// Once all transactions have ended, `read_committed` consumers must reach the log end.
+pub(super) fn check_stable_offset(partition: &PartitionState, violations: &mut Violations) {
     let end = |read: Option<super::partition::FinalRead>| read.and_then(|read| read.high_watermark);
     let (Some(stable), Some(end)) = (end(partition.committed_read), end(partition.final_read)) else {
         return;
@@ -236,14 +235,14 @@ pub(super) fn settle_end(partition: &PartitionState, violations: &mut Violations
     }
     violations.add(Kind::HeldUp, 1, || {
         let first = partition.log.range(stable, end).next();
-        let lying = match first.map(|(offset, slot)| (offset, slot.what)) {
-            Some((offset, super::log::What::Record(record))) => {
+        let stored = match first.map(|(offset, slot)| (offset, slot.content)) {
+            Some((offset, super::log::SlotContent::Record(record))) => {
                 format!("; the next record is producer {}'s {} at {offset}", record.producer, record.seq)
             }
             _ => String::new(),
         };
         let text = format!(
-            "readers of committed records get no further, though the log ends at {end} and all producers are gone{lying}"
+            "read_committed consumers are stuck here, although the log ends at {end} and all producers are gone{stored}"
         );
         (partition.place(stable), text, first.map(|(_, slot)| slot.event.into()).into_iter().collect())
     });

@@ -1,4 +1,4 @@
-//! What a check found: counts, violations with their context, and figures. Knows nothing of how they are found.
+//! The result of a check: counts, violations with their context, and statistics.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,25 +8,26 @@ use crate::check::figures::Figures;
 use crate::check::liveness::Liveness;
 use crate::event::{At, Begin};
 
-/// Ways in which a history can break what must hold.
+/// The kinds of violations.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Kind {
-    /// Acknowledged by all in-sync replicas, and not there at the end; where logs are compacted, though an older record of its key is, or
-    /// no later one can have replaced it.
+    /// A record that was acknowledged with acks=all is missing from the final log. In a compacted log: while
+    /// an older record of its key remains, or no later one can have replaced it.
     LostWrite,
-    /// A record of an idempotent producer lies at two offsets.
+    /// A record of an idempotent producer is stored at two offsets.
     Duplicate,
-    /// A record of an idempotent producer lies before one that it sent earlier.
+    /// A record of an idempotent producer is stored before one that it sent earlier.
     Reorder,
-    /// Read, but nobody sent it, or its producer was told that it failed for certain; the same of a commit.
+    /// A record or commit was read although it was never sent, or definitely failed.
     Phantom,
-    /// An offset shows one record here and another there, or a record lies elsewhere than was acknowledged.
+    /// Two reads of an offset returned different records, or a record is not at its acknowledged offset.
     InconsistentOffset,
-    /// A consumer went on past a record that is there.
+    /// A consumer skipped a record that is in the log.
     SkippedPoll,
-    /// A consumer was given an offset that it had passed already.
+    /// A consumer received an offset that it had already passed.
     NonMonotonicPoll,
-    /// A consumer was given a record at or above the high watermark, or one that is not there at the end.
+    /// A consumer received a record at or above the high watermark, or one that is missing from the final
+    /// log.
     UncommittedRead,
     /// Bytes were read that no producer sent.
     Corrupt,
@@ -34,34 +35,34 @@ pub enum Kind {
     Misplaced,
     /// An offset between others has no record and never had.
     Hole,
-    /// A group was told an offset that an acknowledged commit had replaced.
+    /// A group fetched an offset that an acknowledged commit had replaced.
     LostCommit,
-    /// A group was told an offset that had been replaced by one that it was told before.
+    /// A group fetched an older commit than one that it had fetched before.
     CommitWentBack,
-    /// A member's commit was accepted though another member had committed since it was assigned the partition.
+    /// A member's commit was accepted though another member had committed since it was assigned the
+    /// partition.
     UnfencedCommit,
-    /// A group committed an offset though no member was given some record below it.
+    /// A group committed an offset although some record below it reached no member.
     SkippedByGroup,
-    /// Readers of committed records are given some records of a transaction, and others not.
+    /// `read_committed` consumers received some records of a transaction but not others.
     TornTransaction,
-    /// A reader of committed records was given a record of a transaction that was aborted.
+    /// A `read_committed` consumer received a record of an aborted transaction.
     AbortedRead,
-    /// A transaction was committed, and readers of committed records are given none of its records.
+    /// `read_committed` consumers received no record of a committed transaction.
     LostTransaction,
-    /// Readers of committed records don't come to the end of a log, though all transactions have ended.
+    /// `read_committed` consumers can't reach the log end although all transactions have ended.
     HeldUp,
-    /// Results were committed in a transaction, but not the offsets of the records that they are of: those are processed twice.
+    /// A transaction committed results without the offsets of their inputs, which are then processed twice.
     ResultsWithoutOffsets,
     /// A group's offsets were committed, but not the results of the records before them.
     OffsetsWithoutResults,
-    /// No record was acknowledged for longer than allowed though no fault was at work.
+    /// No record was acknowledged for longer than allowed while no fault was active.
     Unavailable,
-    /// The history itself contradicts itself: a bug of whoever recorded it.
+    /// The history contradicts itself: a bug in the code that recorded it.
     Malformed,
 }
 
 impl Kind {
-    /// All of them.
     pub const ALL: [Self; 23] = [
         Self::LostWrite,
         Self::Duplicate,
@@ -88,7 +89,7 @@ impl Kind {
         Self::Malformed,
     ];
 
-    /// A short name for people and scripts.
+    /// For the report and the command line.
     pub const fn name(self) -> &'static str {
         match self {
             Self::LostWrite => "lost write",
@@ -124,55 +125,56 @@ impl fmt::Display for Kind {
     }
 }
 
-/// One violation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// Of which kind.
     pub kind: Kind,
-    /// Where: topic, partition and offset, as far as they matter.
+    /// Topic, partition and offset, as far as they apply.
     pub place: String,
-    /// What is wrong.
     pub text: String,
-    /// The operations involved, by their number in the history, from 0.
+    /// The indexes of the events involved.
     pub events: Vec<u64>,
-    /// The same in words.
+    /// Descriptions of those events.
     pub operations: Vec<String>,
 }
 
-/// All violations: counted exactly, told up to a number of each kind.
+/// All violations are counted; only the first few of each kind are kept in detail.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Violations {
     counts: BTreeMap<Kind, u64>,
-    told: Vec<Violation>,
-    most: u64,
+    detailed: Vec<Violation>,
+    detailed_max: u64,
 }
 
 impl Violations {
-    /// None yet; at most so many of each kind will be told in full.
-    pub fn new(most: u64) -> Self {
-        Self { most, ..Self::default() }
+    /// Keeps at most `detailed_max` violations of each kind in detail.
+    pub fn new(detailed_max: u64) -> Self {
+        Self { detailed_max, ..Self::default() }
     }
 
-    /// Counts `count` of them, and tells them as one if there is room.
-    pub(crate) fn add(&mut self, kind: Kind, count: u64, tell: impl FnOnce() -> (String, String, Vec<u64>)) {
+    /// Counts `count` violations, and keeps one description of them if the limit allows. `describe` returns
+    /// the place, the text and the events.
+    pub(crate) fn add(
+        &mut self,
+        kind: Kind,
+        count: u64,
+        describe: impl FnOnce() -> (String, String, Vec<u64>),
+    ) {
         if count == 0 {
             return;
         }
-        let told = self.told.iter().filter(|told| told.kind == kind).count() as u64;
+        let detailed = self.detailed.iter().filter(|detailed| detailed.kind == kind).count() as u64;
         *self.counts.entry(kind).or_default() += count;
-        if told < self.most {
-            let (place, text, mut events) = tell();
+        if detailed < self.detailed_max {
+            let (place, text, mut events) = describe();
             events.dedup();
-            self.told.push(Violation { kind, place, text, events, operations: Vec::new() });
+            self.detailed.push(Violation { kind, place, text, events, operations: Vec::new() });
         }
     }
 
-    /// How many there are of a kind.
     pub fn count(&self, kind: Kind) -> u64 {
         self.counts.get(&kind).copied().unwrap_or_default()
     }
 
-    /// How many there are.
     pub fn total(&self) -> u64 {
         self.counts.values().sum()
     }
@@ -182,38 +184,37 @@ impl Violations {
         self.counts.iter().map(|(kind, count)| (*kind, *count))
     }
 
-    /// Those that are told in full.
+    /// The violations that are kept in detail.
     pub fn told(&self) -> &[Violation] {
-        &self.told
+        &self.detailed
     }
 
-    pub(crate) fn told_mut(&mut self) -> &mut [Violation] {
-        &mut self.told
+    pub(crate) fn detailed_mut(&mut self) -> &mut [Violation] {
+        &mut self.detailed
     }
 }
 
-/// How much was checked. Records unless it says otherwise.
+/// How much was checked, in records unless stated otherwise.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counts {
-    /// Events in the history.
     pub events: u64,
     /// Acknowledged with acks=all.
     pub acked: u64,
-    /// Of these, read where they were acknowledged.
+    /// Of these, read at their acknowledged offset.
     pub verified: u64,
-    /// Of these, not read because the final read stopped short (or there was none).
+    /// Of these, not read because the final read stopped early or did not happen.
     pub unread: u64,
-    /// Of these, gone with their topic.
+    /// Of these, deleted with their topic.
     pub deleted: u64,
-    /// Of these, gone because an administrator, retention or compaction removed them.
+    /// Of these, removed by an administrator, retention or compaction.
     pub trimmed: u64,
-    /// Of these, read as something else (which is a violation of its own).
+    /// Of these, read as an invalid record, which is a violation of its own.
     pub damaged: u64,
     /// Acknowledged by the leader alone.
     pub acked_weakly: u64,
-    /// Of these, gone: allowed.
+    /// Of these, lost, which is allowed.
     pub weakly_lost: u64,
-    /// Sent without asking for an answer.
+    /// Sent with acks=0.
     pub unanswered: u64,
     /// Of unknown outcome.
     pub unknown: u64,
@@ -221,21 +222,21 @@ pub struct Counts {
     pub unknown_appeared: u64,
     /// Of these, not read.
     pub unknown_absent: u64,
-    /// Failed for certain.
+    /// Definitely failed.
     pub failed: u64,
-    /// Second appearances of records of plain producers: allowed.
+    /// Duplicates of plain producers' records, which are allowed.
     pub repeated: u64,
-    /// Records of plain producers that lie before earlier ones: allowed.
+    /// Reordered records of plain producers, which are allowed.
     pub reordered: u64,
-    /// Answers to consumers.
+    /// Fetch responses.
     pub polls: u64,
-    /// Read beside the load, by all consumers together.
+    /// Read during the load, by all consumers together.
     pub read_along: u64,
     /// Read after the load.
     pub read_finally: u64,
-    /// Commits of groups that were acknowledged, partition by partition.
+    /// Acknowledged offset commits, one for each partition.
     pub commits: u64,
-    /// Offsets that groups were told.
+    /// Committed offsets that were fetched.
     pub commits_fetched: u64,
     /// Transactions whose commit was acknowledged.
     pub committed: u64,
@@ -243,26 +244,23 @@ pub struct Counts {
     pub aborted: u64,
     /// Transactions whose commit has an unknown outcome.
     pub undecided: u64,
-    /// Records of transactions that were not aborted, given to readers of committed records.
+    /// Records of transactions that were not aborted, delivered to `read_committed` consumers.
     pub given: u64,
-    /// The same that those readers did not come to.
+    /// Records of such transactions that those consumers did not reach.
     pub not_given_yet: u64,
-    /// Operations of administrators.
+    /// Admin operations.
     pub admin: u64,
-    /// Faults.
     pub faults: u64,
-    /// Times that a consumer was told a lower high watermark than before.
+    /// How often a consumer received a lower high watermark than before.
     pub watermark_regressions: u64,
 }
 
-/// What all of it comes to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Judgement {
-    /// Everything that was promised held, and everything was looked at.
+    /// No violation, and everything was checked.
     Pass,
-    /// Something did not hold.
     Fail,
-    /// Nothing wrong was seen, but not everything was looked at.
+    /// No violation, but not everything could be checked.
     Inconclusive,
 }
 
@@ -276,35 +274,25 @@ impl fmt::Display for Judgement {
     }
 }
 
-/// A fault's time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FaultSpan {
-    /// Its kind.
     pub kind: String,
-    /// The nodes it hit.
     pub nodes: Vec<u32>,
-    /// More about it.
     pub detail: String,
-    /// When it began.
     pub begin: At,
-    /// When it ended, if it did.
     pub end: Option<At>,
 }
 
-/// The result of a check.
 #[derive(Clone, Debug)]
 pub struct Verdict {
-    /// The run.
     pub begin: Option<Begin>,
     /// The time of the last event.
     pub last: At,
-    /// When the recording was complete; `None` when it was not: the recording process died.
+    /// The time of the end event; `None` if the recording process died before it.
     pub ended: Option<At>,
-    /// How much was checked.
     pub counts: Counts,
-    /// What was wrong.
     pub violations: Violations,
-    /// How soon and how long things worked.
+    /// Gaps between acks, and recovery times.
     pub liveness: Liveness,
     /// Throughput and latency over time.
     pub figures: Figures,
@@ -313,7 +301,6 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// What all of it comes to.
     pub fn judgement(&self) -> Judgement {
         if self.violations.total() > 0 {
             Judgement::Fail
@@ -324,7 +311,6 @@ impl Verdict {
         }
     }
 
-    /// How long the run took.
     pub fn duration(&self) -> Duration {
         self.last.since(At::default())
     }

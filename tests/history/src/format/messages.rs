@@ -1,7 +1,8 @@
 //! The protobuf messages that events are stored as, and the conversions in both directions.
 //!
-//! Fields are numbered in the order in which they are listed. Decoded bytes may be anything, so an event is also
-//! validated: the checker relies on ranges of offsets and sequence numbers that are not empty and do not overflow.
+//! Fields are numbered in the order in which they are listed. Decoded bytes may be anything, so an event is
+//! also validated: the checker relies on ranges of offsets and sequence numbers that are not empty and do not
+//! overflow.
 
 use prost::Message;
 use vltava_model::{NodeId, Offset, PartitionIndex, TopicId};
@@ -84,19 +85,22 @@ convert! {
 }
 
 /// Stores an enum without fields as the position of its variant. Does not compile if a variant is left out.
-macro_rules! enumeration {
-    ($name:ident: $($variant:ident),*) => {
-        convert! {
-            $name as u32: |value| match value { $($name::$variant)|* => *value as u32 },
-                |number| [$($name::$variant),*].into_iter().find(|variant| *variant as u32 == number);
-        }
+macro_rules! enumerations {
+    ($($type:ty: $($variant:path),*;)*) => {
+        convert! {$(
+            $type as u32: |value| match value { $($variant)|* => *value as u32 },
+                |number| [$($variant),*].into_iter().find(|variant| *variant as u32 == number);
+        )*}
     };
 }
 
-enumeration!(Acks: None, Leader, All);
-enumeration!(Reading: Along, Final);
-enumeration!(Retention: Everything, Recent, Latest);
-enumeration!(Role: IdempotentProducer, PlainProducer, TransactionalProducer, Consumer, CommittedConsumer, Administrator);
+enumerations! {
+    Acks: Acks::None, Acks::Leader, Acks::All;
+    Reading: Reading::Along, Reading::Final;
+    Retention: Retention::Everything, Retention::Recent, Retention::Latest;
+    Role: Role::IdempotentProducer, Role::PlainProducer, Role::TransactionalProducer, Role::Consumer,
+        Role::CommittedConsumer, Role::Administrator;
+}
 
 impl<P, T: Proto<P>> Proto<Option<P>> for Option<T> {
     fn to_proto(&self) -> Option<P> {
@@ -150,7 +154,8 @@ messages! {
     }
     event::Produce {
         producer: u32 [uint32], partition: u32 [uint32], seq: u64 [uint64], count: u32 [uint32],
-        acks: u32 [uint32], invoked: u64 [uint64], completed: u64 [uint64], outcome: Outcome [message, required]
+        acks: u32 [uint32], invoked: u64 [uint64], completed: u64 [uint64],
+        outcome: Outcome [message, required]
     }
     event::Poll {
         consumer: u32 [uint32], partition: u32 [uint32], reading: u32 [uint32], invoked: u64 [uint64],
@@ -158,7 +163,8 @@ messages! {
         log_start: Option<u64> [uint64, optional], seen: Vec<Records> [message, repeated]
     }
     event::Assign {
-        consumer: u32 [uint32], partition: u32 [uint32], from: Option<u64> [uint64, optional], at: u64 [uint64]
+        consumer: u32 [uint32], partition: u32 [uint32], from: Option<u64> [uint64, optional],
+        at: u64 [uint64]
     }
     event::Member { client: u32 [uint32], group: String [string] }
     event::Commit {
@@ -183,8 +189,8 @@ messages! {
         completed: u64 [uint64], outcome: Outcome [message, required]
     }
     event::FaultBegins {
-        fault: u32 [uint32], kind: String [string], nodes: Vec<u32> [uint32, repeated], detail: String [string],
-        leads: Vec<u32> [uint32, repeated], at: u64 [uint64]
+        fault: u32 [uint32], kind: String [string], nodes: Vec<u32> [uint32, repeated],
+        detail: String [string], leads: Vec<u32> [uint32, repeated], at: u64 [uint64]
     }
     event::FaultEnds { fault: u32 [uint32], at: u64 [uint64] }
     payload::Payload {

@@ -110,7 +110,7 @@ fn events() -> Vec<Event> {
             commits: true,
             invoked: At::nanos(10),
             completed: At::nanos(12),
-            outcome: Outcome::Unknown("no answer".to_owned()),
+            outcome: Outcome::Unknown("no response".to_owned()),
         }),
         Event::Admin(admin(Action::CreateTopic { name: "orders".to_owned(), partitions: 3 })),
         Event::Admin(admin(Action::DeleteTopic { topic: TopicId::new(5) })),

@@ -1,4 +1,4 @@
-//! One violation put into a history that has none.
+//! Injects one violation into a valid history.
 
 mod transactions;
 
@@ -17,45 +17,44 @@ use crate::event::{
 };
 use crate::payload::Payload;
 
-/// A record that was acknowledged and lies in the end where it was.
+/// An acknowledged record that is in the final log at its acknowledged offset.
 #[derive(Clone, Copy)]
 struct Record {
     partition: PartitionRef,
     offset: u64,
     producer: ClientRef,
     seq: u64,
-    /// Its produce event and its place in that.
+    /// The index of its produce event, and its index in that event.
     ack: (usize, u32),
 }
 
-struct Breaker<'a> {
+struct Injector<'a> {
     events: &'a mut Vec<Event>,
     random: StdRng,
-    /// Which of several ways.
-    way: u64,
-    /// Acknowledged and final, of idempotent producers, in partitions that keep everything.
+    /// Selects among several ways to cause the same kind of violation.
+    variant: u64,
+    /// Those of idempotent producers, in partitions that keep everything.
     records: Vec<Record>,
     ends: HashMap<PartitionRef, u64>,
     last: At,
 }
 
-/// Changes a good history so that it shows one violation of this kind and of no other; tells where.
-/// `None` when the history has no place for it (it is too short).
+/// Changes a valid history so that it has a violation of this kind and of no other, and describes where.
+/// `None` if the history is too short for it.
 pub fn break_history(events: &mut Vec<Event>, kind: Kind, seed: u64) -> Option<String> {
-    let mut breaker = Breaker::new(events, seed);
+    let mut injector = Injector::new(events, seed);
     match kind {
-        Kind::LostWrite => breaker.lose(),
-        Kind::Duplicate => breaker.duplicate(),
-        Kind::Reorder => breaker.reorder(),
-        Kind::Phantom => breaker.phantom(),
-        Kind::InconsistentOffset => breaker.inconsistent(),
-        Kind::SkippedPoll => breaker.skip(),
-        Kind::NonMonotonicPoll => breaker.repeat_poll(),
-        Kind::UncommittedRead => breaker.read_uncommitted(),
-        Kind::Corrupt => {
-            breaker.alien(|_| Alien::Corrupt("checksum 00000001, sent with 00000002".to_owned()))
-        }
-        Kind::Misplaced => breaker.alien(|record| {
+        Kind::LostWrite => injector.lose(),
+        Kind::Duplicate => injector.duplicate(),
+        Kind::Reorder => injector.reorder(),
+        Kind::Phantom => injector.phantom(),
+        Kind::InconsistentOffset => injector.inconsistent(),
+        Kind::SkippedPoll => injector.skip(),
+        Kind::NonMonotonicPoll => injector.repeat_poll(),
+        Kind::UncommittedRead => injector.read_uncommitted(),
+        Kind::Corrupt => injector
+            .replace_with_invalid(|_| Alien::Corrupt("checksum 00000001, sent with 00000002".to_owned())),
+        Kind::Misplaced => injector.replace_with_invalid(|record| {
             Alien::Misplaced(Payload {
                 run: RunId::new(1),
                 producer: record.producer,
@@ -64,33 +63,34 @@ pub fn break_history(events: &mut Vec<Event>, kind: Kind, seed: u64) -> Option<S
                 partition: PartitionIndex::new(0),
             })
         }),
-        Kind::Hole => breaker.hole(),
-        Kind::LostCommit => breaker.lose_commit(),
-        Kind::CommitWentBack => breaker.take_commit_back(),
-        Kind::UnfencedCommit => breaker.commit_of_another(),
-        Kind::SkippedByGroup => breaker.commit_unread(),
+        Kind::Hole => injector.hole(),
+        Kind::LostCommit => injector.lose_commit(),
+        Kind::CommitWentBack => injector.regress_commit(),
+        Kind::UnfencedCommit => injector.commit_unfenced(),
+        Kind::SkippedByGroup => injector.commit_unread(),
         Kind::TornTransaction
         | Kind::AbortedRead
         | Kind::LostTransaction
         | Kind::HeldUp
         | Kind::ResultsWithoutOffsets
-        | Kind::OffsetsWithoutResults => transactions::break_transactions(breaker.events, kind, seed),
-        Kind::Unavailable => breaker.silence(),
-        Kind::Malformed => breaker.repeat_outcome(),
+        | Kind::OffsetsWithoutResults => transactions::break_transactions(injector.events, kind, seed),
+        Kind::Unavailable => injector.add_outage(),
+        Kind::Malformed => injector.duplicate_outcome(),
     }
 }
 
-impl<'a> Breaker<'a> {
+impl<'a> Injector<'a> {
     fn new(events: &'a mut Vec<Event>, seed: u64) -> Self {
-        let mut keeps = HashMap::new();
+        let mut keeps_everything = HashMap::new();
         let mut idempotent = HashMap::new();
-        let mut there: HashMap<(PartitionRef, u64), (ClientRef, u64)> = HashMap::new();
+        let mut final_log: HashMap<(PartitionRef, u64), (ClientRef, u64)> = HashMap::new();
         let mut ends = HashMap::new();
         let mut last = At::default();
         for event in events.iter() {
             match event {
                 Event::Partition(partition) => {
-                    keeps.insert(partition.partition, partition.retention == Retention::Everything);
+                    keeps_everything
+                        .insert(partition.partition, partition.retention == Retention::Everything);
                 }
                 Event::Client(client) => {
                     idempotent.insert(client.client, client.role == Role::IdempotentProducer);
@@ -100,7 +100,7 @@ impl<'a> Breaker<'a> {
                     for seen in &poll.seen {
                         let Seen::Records { offset, producer, seq, count } = seen else { continue };
                         for at in 0..u64::from(*count) {
-                            there.insert((poll.partition, offset.get() + at), (*producer, seq + at));
+                            final_log.insert((poll.partition, offset.get() + at), (*producer, seq + at));
                         }
                     }
                 }
@@ -112,29 +112,31 @@ impl<'a> Breaker<'a> {
         for (number, event) in events.iter().enumerate() {
             let Event::Produce(produce) = event else { continue };
             let Outcome::Ok(Some(base)) = produce.outcome else { continue };
-            if !(keeps[&produce.partition] && idempotent[&produce.producer]) {
+            if !(keeps_everything[&produce.partition] && idempotent[&produce.producer]) {
                 continue;
             }
             for at in 0..produce.count {
-                let (offset, seq) = (base.get() + u64::from(at), produce.seq + u64::from(at));
-                let (partition, producer) = (produce.partition, produce.producer);
-                if there.get(&(partition, offset)) == Some(&(producer, seq)) {
+                let offset = base.get() + u64::from(at);
+                let seq = produce.seq + u64::from(at);
+                let partition = produce.partition;
+                let producer = produce.producer;
+                if final_log.get(&(partition, offset)) == Some(&(producer, seq)) {
                     records.push(Record { partition, offset, producer, seq, ack: (number, at) });
                 }
             }
         }
-        Self { events, random: StdRng::seed_from_u64(seed), way: seed, records, ends, last }
+        Self { events, random: StdRng::seed_from_u64(seed), variant: seed, records, ends, last }
     }
 
     fn record(&mut self) -> Option<Record> {
         pick(&mut self.random, &self.records)
     }
 
-    /// Every poll of a partition, its records one by one.
+    /// Every poll of a partition, with one entry for each record.
     fn polls(&mut self, partition: PartitionRef) -> impl Iterator<Item = &mut Poll> {
         self.events.iter_mut().filter_map(move |event| match event {
             Event::Poll(poll) if poll.partition == partition => {
-                explode(poll);
+                split_entries(poll);
                 Some(poll)
             }
             _ => None,
@@ -150,14 +152,14 @@ impl<'a> Breaker<'a> {
     fn insert(&mut self, event: Event) -> usize {
         let is_final = |event: &Event| matches!(event, Event::Poll(poll) if poll.reading == Reading::Final);
         let at = self.events.iter().position(is_final).unwrap_or(self.events.len());
-        // In front of the reader's assignment too.
+        // Also before the reader's assignment.
         let at = at.saturating_sub(1);
         self.events.insert(at, event);
         at
     }
 
-    /// A record of unknown outcome that was never read; to be read where it breaks something.
-    fn unknown(&mut self, partition: PartitionRef, producer: ClientRef) -> u64 {
+    /// Adds a record of unknown outcome that was never read, and returns its sequence number.
+    fn add_unknown_record(&mut self, partition: PartitionRef, producer: ClientRef) -> u64 {
         let seq = 1 + self
             .events
             .iter()
@@ -169,8 +171,9 @@ impl<'a> Breaker<'a> {
             })
             .max()
             .unwrap_or(0);
-        let outcome = Outcome::Unknown("made up".to_owned());
-        let (invoked, completed) = (self.last, self.last);
+        let outcome = Outcome::Unknown("injected".to_owned());
+        let invoked = self.last;
+        let completed = self.last;
         let produce =
             Produce { producer, partition, seq, count: 1, acks: Acks::All, invoked, completed, outcome };
         self.insert(Event::Produce(produce));
@@ -179,7 +182,7 @@ impl<'a> Breaker<'a> {
 
     fn lose(&mut self) -> Option<String> {
         let record = self.record()?;
-        let truncated = self.way.is_multiple_of(2);
+        let truncated = self.variant.is_multiple_of(2);
         let gone = |offset: u64| offset == record.offset || truncated && offset > record.offset;
         for poll in self.polls(record.partition) {
             poll.seen.retain(|seen| !gone(offset_of(seen)));
@@ -187,10 +190,10 @@ impl<'a> Breaker<'a> {
                 poll.high_watermark = poll.high_watermark.min(Some(Offset::new(record.offset)));
             }
         }
-        Some(tell(record))
+        Some(describe(record))
     }
 
-    /// Reads something more at the end of a partition.
+    /// Adds a record to the end of a partition's final read, after a gap of `skip` offsets.
     fn append(&mut self, partition: PartitionRef, producer: ClientRef, seq: u64, skip: u64) -> Option<()> {
         let offset = Offset::new(self.ends[&partition] + skip);
         let poll = self.last_poll(partition)?;
@@ -202,24 +205,24 @@ impl<'a> Breaker<'a> {
     fn duplicate(&mut self) -> Option<String> {
         let record = self.record()?;
         self.append(record.partition, record.producer, record.seq, 0)?;
-        Some(tell(record))
+        Some(describe(record))
     }
 
     fn phantom(&mut self) -> Option<String> {
         let record = self.record()?;
-        if self.way.is_multiple_of(2) {
+        if self.variant.is_multiple_of(2) {
             self.append(record.partition, record.producer, record.seq + (1 << 40), 0)?;
         } else if let Event::Produce(produce) = &mut self.events[record.ack.0] {
             produce.outcome = Outcome::Failed("refused".to_owned());
         }
-        Some(tell(record))
+        Some(describe(record))
     }
 
     fn hole(&mut self) -> Option<String> {
         let record = self.record()?;
-        let seq = self.unknown(record.partition, record.producer);
+        let seq = self.add_unknown_record(record.partition, record.producer);
         self.append(record.partition, record.producer, seq, 1)?;
-        Some(tell(record))
+        Some(describe(record))
     }
 
     /// Swaps two of one producer's records in its partition, wherever they are read or acknowledged.
@@ -241,21 +244,22 @@ impl<'a> Breaker<'a> {
             }
         }
         let mut acks = [(one, other.offset), (other, one.offset)];
-        // From the back, so that the numbers of events stay right.
+        // From the back, so that the indexes of events stay valid.
         acks.sort_by_key(|(record, _)| std::cmp::Reverse(record.ack));
         for (record, offset) in acks {
             self.acknowledge(record, offset);
         }
-        Some(format!("{} and {}", tell(one), tell(other)))
+        Some(format!("{} and {}", describe(one), describe(other)))
     }
 
-    /// Lets one record be acknowledged elsewhere.
+    /// Changes the offset at which one record was acknowledged.
     fn acknowledge(&mut self, record: Record, offset: u64) {
         let Event::Produce(whole) = self.events[record.ack.0].clone() else { return };
         let Outcome::Ok(Some(base)) = whole.outcome else { return };
         let part = |from: u32, to: u32, base: u64| {
             let outcome = Outcome::Ok(Some(Offset::new(base)));
-            let (seq, count) = (whole.seq + u64::from(from), to - from);
+            let seq = whole.seq + u64::from(from);
+            let count = to - from;
             Event::Produce(Produce { seq, count, outcome, ..whole.clone() })
         };
         let at = record.ack.1;
@@ -271,9 +275,9 @@ impl<'a> Breaker<'a> {
 
     fn inconsistent(&mut self) -> Option<String> {
         let record = self.record()?;
-        if self.way.is_multiple_of(2) {
+        if self.variant.is_multiple_of(2) {
             self.acknowledge(record, record.offset + 1);
-            return Some(tell(record));
+            return Some(describe(record));
         }
         let poll = self.poll_with(record, Reading::Along)?;
         for seen in &mut poll.seen {
@@ -283,10 +287,10 @@ impl<'a> Breaker<'a> {
                 *seq += 1 << 40;
             }
         }
-        Some(tell(record))
+        Some(describe(record))
     }
 
-    /// A poll that gave out a record.
+    /// A poll that returned the record.
     fn poll_with(&mut self, record: Record, reading: Reading) -> Option<&mut Poll> {
         let has = |poll: &Poll| poll.seen.iter().any(|seen| offset_of(seen) == record.offset);
         self.polls(record.partition).find(|poll| poll.reading == reading && has(poll))
@@ -296,13 +300,13 @@ impl<'a> Breaker<'a> {
         for _ in 0..100 {
             let record = self.record()?;
             let poll = self.poll_with(record, Reading::Along);
-            // What a member misses, its group may miss too: another kind.
+            // If a member skips a record, its group may skip it too, which is another kind of violation.
             let Some(poll) = poll.filter(|poll| !MEMBERS.contains(&poll.consumer)) else { continue };
             let at = poll.seen.iter().position(|seen| offset_of(seen) == record.offset)?;
-            // Neither the first nor the last of an answer: it is missed at once.
+            // Neither the first nor the last of a response, so that the skip shows within it.
             if at > 0 && at + 1 < poll.seen.len() {
                 poll.seen.remove(at);
-                return Some(tell(record));
+                return Some(describe(record));
             }
         }
         None
@@ -321,17 +325,20 @@ impl<'a> Breaker<'a> {
 
     fn read_uncommitted(&mut self) -> Option<String> {
         let record = self.record()?;
-        if self.way.is_multiple_of(2) {
+        if self.variant.is_multiple_of(2) {
             let poll = self.poll_with(record, Reading::Along)?;
             poll.high_watermark = Some(Offset::new(record.offset));
-            return Some(tell(record));
+            return Some(describe(record));
         }
         let end = Offset::new(self.ends[&record.partition]);
-        let seq = self.unknown(record.partition, record.producer);
-        let (consumer, partition) = (ClientRef::new(500), record.partition);
+        let seq = self.add_unknown_record(record.partition, record.producer);
+        let consumer = ClientRef::new(500);
+        let partition = record.partition;
         let seen = vec![Seen::Records { offset: end, producer: record.producer, seq, count: 1 }];
-        let (at, reading) = (self.last, Reading::Along);
-        let (high_watermark, log_start) = (None, None);
+        let at = self.last;
+        let reading = Reading::Along;
+        let high_watermark = None;
+        let log_start = None;
         let poll = Poll {
             consumer,
             partition,
@@ -347,32 +354,35 @@ impl<'a> Breaker<'a> {
         Some(format!("{partition}@{end}"))
     }
 
-    fn alien(&mut self, alien: impl Fn(Record) -> Alien) -> Option<String> {
+    fn replace_with_invalid(&mut self, alien: impl Fn(Record) -> Alien) -> Option<String> {
         let record = self.record()?;
-        let reading = if self.way.is_multiple_of(2) { Reading::Along } else { Reading::Final };
+        let reading = if self.variant.is_multiple_of(2) { Reading::Along } else { Reading::Final };
         let poll = self.poll_with(record, reading)?;
         for seen in &mut poll.seen {
             if offset_of(seen) == record.offset {
                 *seen = Seen::Alien { offset: Offset::new(record.offset), alien: Box::new(alien(record)) };
             }
         }
-        Some(tell(record))
+        Some(describe(record))
     }
 
-    fn silence(&mut self) -> Option<String> {
+    fn add_outage(&mut self) -> Option<String> {
         let record = self.record()?;
         let Record { partition, producer, .. } = record;
-        let (invoked, completed) = (self.last, self.last.plus(Duration::from_secs(60)));
-        let outcome = Outcome::Unknown("no answer in time".to_owned());
-        let (seq, acks) = (1 << 50, Acks::All);
+        let invoked = self.last;
+        let completed = self.last.plus(Duration::from_secs(60));
+        let outcome = Outcome::Unknown("timed out".to_owned());
+        let seq = 1 << 50;
+        let acks = Acks::All;
         let produce = Produce { producer, partition, seq, count: 1, acks, invoked, completed, outcome };
         self.insert(Event::Produce(produce));
-        Some(tell(record))
+        Some(describe(record))
     }
 
-    /// Tells a member that nothing was committed, after an acknowledged commit.
+    /// Makes a member fetch no offset after an acknowledged commit.
     fn lose_commit(&mut self) -> Option<String> {
-        let (mut acked, mut later) = (HashSet::new(), Vec::new());
+        let mut acked = HashSet::new();
+        let mut later = Vec::new();
         for (at, event) in self.events.iter().enumerate() {
             match event {
                 Event::Commit(commit) if commit.outcome == Outcome::Ok(()) => {
@@ -388,8 +398,8 @@ impl<'a> Breaker<'a> {
         Some(format!("partition {}, event {at}", fetched.partition))
     }
 
-    /// Tells a member of a commit of unknown outcome, and then of the one before it.
-    fn take_commit_back(&mut self) -> Option<String> {
+    /// Makes a member fetch a commit of unknown outcome, and then the previous commit.
+    fn regress_commit(&mut self) -> Option<String> {
         let commits = self.events.iter().filter_map(|event| match event {
             Event::Commit(commit) => Some(commit.clone()),
             _ => None,
@@ -404,24 +414,29 @@ impl<'a> Breaker<'a> {
                 && commits.iter().rev().find(|other| other.partition == commit.partition) == Some(*commit)
         })?;
         let between = (0..last.offset.get()).rev().find(|offset| !is_known(last.partition, *offset))?;
-        let (consumer, partition, start) = (last.consumer, last.partition, self.last);
+        let consumer = last.consumer;
+        let partition = last.partition;
+        let start = self.last;
         let after = |millis| start.plus(Duration::from_millis(millis));
-        let told = |offset, from| {
-            let (invoked, completed) = (after(from), after(from + 1));
+        let fetched = |offset, from| {
+            let invoked = after(from);
+            let completed = after(from + 1);
             let offset = Some(offset);
             Event::FetchedCommit(FetchedCommit { consumer, partition, offset, invoked, completed })
         };
-        let (offset, outcome) = (Offset::new(between), Outcome::Unknown("made up".to_owned()));
-        let (invoked, completed) = (after(0), after(1));
+        let offset = Offset::new(between);
+        let outcome = Outcome::Unknown("injected".to_owned());
+        let invoked = after(0);
+        let completed = after(1);
         let last = last.offset;
         self.insert(Event::Commit(Commit { consumer, partition, offset, invoked, completed, outcome }));
-        self.insert(told(offset, 2));
-        self.insert(told(last, 4));
+        self.insert(fetched(offset, 2));
+        self.insert(fetched(last, 4));
         Some(format!("partition {partition}, from {last} to {offset} and back"))
     }
 
-    /// Has another member commit right before the one that has the partition.
-    fn commit_of_another(&mut self) -> Option<String> {
+    /// Makes another member commit right before the partition's owner.
+    fn commit_unfenced(&mut self) -> Option<String> {
         let acked = self.events.iter().enumerate().filter_map(|(at, event)| match event {
             Event::Commit(commit) if commit.outcome == Outcome::Ok(()) => Some(at),
             _ => None,
@@ -432,13 +447,14 @@ impl<'a> Breaker<'a> {
         let consumer = MEMBERS.into_iter().find(|member| *member != commit.consumer)?;
         // A member commits some milliseconds after it was assigned the partition.
         let before = |millis: u64| At::nanos(commit.invoked.get().saturating_sub(millis * 1_000_000));
-        let (invoked, completed) = (before(2), before(1));
+        let invoked = before(2);
+        let completed = before(1);
         let place = format!("partition {}, event {at}", commit.partition);
         self.events.insert(at, Event::Commit(Commit { consumer, invoked, completed, ..commit }));
         Some(place)
     }
 
-    /// Commits what no member has read.
+    /// Commits an offset past records that no member has read.
     fn commit_unread(&mut self) -> Option<String> {
         let read = self.events.iter().filter_map(|event| match event {
             Event::Poll(poll) if MEMBERS.contains(&poll.consumer) => Some(poll.partition),
@@ -448,22 +464,25 @@ impl<'a> Breaker<'a> {
         let unread = self.records.iter().filter(|record| !read.contains(&record.partition));
         let unread: Vec<Record> = unread.copied().collect();
         let record = pick(&mut self.random, &unread)?;
-        let (consumer, partition, outcome) = (MEMBERS[0], record.partition, Outcome::Ok(()));
+        let consumer = MEMBERS[0];
+        let partition = record.partition;
+        let outcome = Outcome::Ok(());
         let offset = Offset::new(record.offset + 1);
-        let (invoked, completed) = (self.last, self.last);
+        let invoked = self.last;
+        let completed = self.last;
         self.insert(Event::Commit(Commit { consumer, partition, offset, invoked, completed, outcome }));
-        Some(tell(record))
+        Some(describe(record))
     }
 
-    fn repeat_outcome(&mut self) -> Option<String> {
+    fn duplicate_outcome(&mut self) -> Option<String> {
         let record = self.record()?;
         let again = self.events[record.ack.0].clone();
         self.events.insert(record.ack.0, again);
-        Some(tell(record))
+        Some(describe(record))
     }
 }
 
-fn tell(record: Record) -> String {
+fn describe(record: Record) -> String {
     let Record { partition, offset, producer, seq, .. } = record;
     format!("partition {partition}@{offset}, producer {producer}'s record {seq}")
 }
@@ -474,8 +493,8 @@ fn offset_of(seen: &Seen) -> u64 {
     }
 }
 
-/// Puts every record into an entry of its own.
-fn explode(poll: &mut Poll) {
+/// Splits a poll's entries into one for each record.
+fn split_entries(poll: &mut Poll) {
     let mut single = Vec::new();
     for seen in poll.seen.drain(..) {
         let Seen::Records { offset, producer, seq, count } = seen else {

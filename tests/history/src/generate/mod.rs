@@ -1,6 +1,6 @@
-//! Makes histories of a cluster that does everything right, from a seed; and breaks them in every way there is.
+//! Generates valid histories from a seed, and injects every kind of violation into them.
 //!
-//! What the checker says of the one and the other is the checker's own test. Knows nothing of how it checks.
+//! They are the checker's test, and are built without any of its logic.
 
 mod breaks;
 mod transactions;
@@ -14,7 +14,7 @@ use vltava_model::{NodeId, Offset, PartitionIndex, TopicId};
 
 pub use breaks::break_history;
 
-use transactions::Ledger;
+use transactions::TransactionGenerator;
 
 use crate::event::{
     Acks, Action, Admin, Assign, At, Begin, Client, ClientRef, Commit, Event, FaultBegins, FaultEnds,
@@ -22,7 +22,7 @@ use crate::event::{
     Role, RunId, Seen,
 };
 
-/// How large a history is to be.
+/// The size of a generated history.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     /// How long the load runs.
@@ -31,14 +31,14 @@ pub struct Shape {
     pub tick: Duration,
     /// Producers; the last of several is not idempotent.
     pub producers: u32,
-    /// Consumers beside the load.
+    /// Consumers that read during the load.
     pub consumers: u32,
     /// Partitions of each of the three topics.
     pub partitions: u32,
-    /// Records that a producer sends at once, at most.
+    /// The most records that a producer sends at once.
     pub batch: u32,
-    /// The time from one fault to the next, on average.
-    pub calm: Duration,
+    /// The mean time between faults.
+    pub fault_interval: Duration,
 }
 
 impl Shape {
@@ -50,41 +50,40 @@ impl Shape {
         consumers: 2,
         partitions: 2,
         batch: 8,
-        calm: Duration::from_secs(4),
+        fault_interval: Duration::from_secs(4),
     };
 }
 
-/// One partition of the cluster that does everything right.
+/// One partition of the simulated, correct cluster.
 struct Log {
     partition: PartitionRef,
     topic: TopicId,
     leader: u32,
     records: Vec<(ClientRef, u64)>,
-    /// What consumers are shown.
     high_watermark: usize,
     log_start: usize,
     down_until: At,
-    group: Progress,
+    group: GroupProgress,
 }
 
 /// How far the group has read a partition.
 #[derive(Clone, Copy, Default)]
-struct Progress {
-    /// Who reads it for the group.
+struct GroupProgress {
+    /// The member that owns the partition.
     member: Option<ClientRef>,
     next: usize,
     committed: Option<usize>,
 }
 
-struct Maker {
+struct Generator {
     random: StdRng,
     shape: Shape,
     now: At,
-    /// With the time by which they are put in order.
+    /// With the time that they are sorted by.
     events: Vec<(At, Event)>,
     logs: Vec<Log>,
     seqs: HashMap<(ClientRef, PartitionRef), u64>,
-    places: HashMap<(ClientRef, PartitionRef), usize>,
+    positions: HashMap<(ClientRef, PartitionRef), usize>,
     partitions: u32,
     faults: u32,
 }
@@ -98,49 +97,49 @@ const MEMBERS: [ClientRef; 2] = [ClientRef::new(700), ClientRef::new(701)];
 const KINDS: [&str; 5] = ["kill", "pause", "partition", "slow disk", "power cut"];
 const NODES: u32 = 5;
 
-/// Makes a history that breaks nothing.
+/// Generates a history without violations.
 pub fn good_history(seed: u64, shape: Shape) -> Vec<Event> {
-    let mut maker = Maker {
+    let mut generator = Generator {
         random: StdRng::seed_from_u64(seed),
         shape,
         now: At::default(),
         events: Vec::new(),
         logs: Vec::new(),
         seqs: HashMap::new(),
-        places: HashMap::new(),
+        positions: HashMap::new(),
         partitions: 0,
         faults: 0,
     };
-    maker.declare(seed);
-    let mut ledger = Ledger::new(seed, shape, maker.partitions);
-    maker.partitions += ledger.partitions();
-    ledger.run();
+    generator.declare(seed);
+    let mut transactional = TransactionGenerator::new(seed, shape, generator.partitions);
+    generator.partitions += transactional.partitions();
+    transactional.run();
     let end = At::new(shape.length);
     let half = At::new(shape.length / 2);
     let mut recreated = false;
-    while maker.now < end {
-        maker.now = maker.now.plus(shape.tick);
-        maker.fault();
-        maker.produce();
-        maker.consume();
-        // The first topic's partitions but the first, of which records are deleted.
-        (1..shape.partitions as usize).for_each(|index| maker.read_for_group(index));
-        if maker.now >= half && !recreated {
+    while generator.now < end {
+        generator.now = generator.now.plus(shape.tick);
+        generator.fault();
+        generator.produce();
+        generator.consume();
+        // The first topic's partitions, except the first one, from which records are deleted.
+        (1..shape.partitions as usize).for_each(|index| generator.read_for_group(index));
+        if generator.now >= half && !recreated {
             recreated = true;
-            maker.recreate();
-            maker.trim();
+            generator.recreate();
+            generator.trim();
         }
     }
-    // All outcomes are told before the final read begins.
-    maker.now = ledger.read_finally(end.plus(Duration::from_secs(60)));
-    maker.events.append(&mut ledger.events);
-    maker.read_finally();
-    maker.push(maker.now, Event::End { at: maker.now });
-    maker.events.sort_by_key(|(at, _)| *at);
-    maker.events.into_iter().map(|(_, event)| event).collect()
+    // All operations complete before the final read begins.
+    generator.now = transactional.read_finally(end.plus(Duration::from_secs(60)));
+    generator.events.append(&mut transactional.events);
+    generator.read_finally();
+    generator.push(generator.now, Event::End { at: generator.now });
+    generator.events.sort_by_key(|(at, _)| *at);
+    generator.events.into_iter().map(|(_, event)| event).collect()
 }
 
-impl Maker {
+impl Generator {
     fn push(&mut self, at: At, event: Event) {
         self.events.push((at, event));
     }
@@ -149,7 +148,7 @@ impl Maker {
         let begin = Begin {
             run: RunId::new(seed ^ 0x5eed),
             seed,
-            title: "an example that was made up".to_owned(),
+            title: "a generated example".to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             started_unix_ms: 0,
         };
@@ -196,7 +195,7 @@ impl Maker {
                 high_watermark: 0,
                 log_start: 0,
                 down_until: At::default(),
-                group: Progress::default(),
+                group: GroupProgress::default(),
             });
         }
     }
@@ -209,9 +208,9 @@ impl Maker {
         Duration::from_micros(self.random.random_range(from * 1000..to * 1000))
     }
 
-    /// Perhaps hits a node: its partitions take nothing until another leads them.
+    /// Hits a node with some probability: its partitions accept nothing until they have a new leader.
     fn fault(&mut self) {
-        let share = self.shape.tick.as_secs_f64() / self.shape.calm.as_secs_f64();
+        let share = self.shape.tick.as_secs_f64() / self.shape.fault_interval.as_secs_f64();
         if !self.chance(share) {
             return;
         }
@@ -220,7 +219,8 @@ impl Maker {
         let outage = self.millis(300, 2500);
         let fault = FaultRef::new(self.faults);
         self.faults += 1;
-        let (now, until) = (self.now, self.now.plus(outage));
+        let now = self.now;
+        let until = self.now.plus(outage);
         let mut leads = Vec::new();
         for log in self.logs.iter_mut().filter(|log| log.leader == node) {
             leads.push(log.partition);
@@ -257,8 +257,9 @@ impl Maker {
         let invoked = self.now;
         let latency = self.millis(1, 12);
         let plain = producer.get() > 0 && producer.get() + 1 == self.shape.producers;
-        let dice: f64 = self.random.random();
-        let (given_up, lost_answer) = (self.chance(0.5), self.chance(0.5));
+        let roll: f64 = self.random.random();
+        let given_up = self.chance(0.5);
+        let is_response_lost = self.chance(0.5);
         let log = &mut self.logs[index];
         let down = log.down_until > invoked;
         let partition = log.partition;
@@ -267,17 +268,17 @@ impl Maker {
         *seq += u64::from(count);
         let base = log.records.len();
         let records = (first..).map(|seq| (producer, seq)).take(count as usize);
-        let (outcome, took) = if dice < 0.01 {
+        let (outcome, took) = if roll < 0.01 {
             (Outcome::Failed("the record is too large".to_owned()), latency)
-        } else if down && given_up || dice > 0.995 {
-            if lost_answer {
+        } else if down && given_up || roll > 0.995 {
+            if is_response_lost {
                 log.records.extend(records);
             }
-            (Outcome::Unknown("no answer in time".to_owned()), Duration::from_secs(5))
+            (Outcome::Unknown("timed out".to_owned()), Duration::from_secs(5))
         } else {
             log.records.extend(records);
-            if plain && dice < 0.05 {
-                // A retry that the cluster can't tell from a new record.
+            if plain && roll < 0.05 {
+                // A retry that the cluster can't distinguish from a new record.
                 log.records.push((producer, first));
             }
             let offset = Some(Offset::new(base as u64));
@@ -293,7 +294,8 @@ impl Maker {
         for consumer in 0..self.shape.consumers {
             let consumer = ClientRef::new(500 + consumer);
             for index in 0..self.logs.len() {
-                // The first partition's consumers lag: what is deleted there has not been read by anybody.
+                // The first partition's consumers lag, so that records are deleted there before any consumer
+                // has read them.
                 let share = if index == 0 { 0.02 } else { 0.7 };
                 if self.chance(share) {
                     self.poll(consumer, index);
@@ -307,32 +309,38 @@ impl Maker {
         let most = self.random.random_range(1..4 * self.shape.batch as usize * 3);
         let completed = self.now.plus(self.millis(1, 5));
         let log = &self.logs[index];
-        let at = self.places.entry((consumer, log.partition)).or_default();
+        let at = self.positions.entry((consumer, log.partition)).or_default();
         if again || *at < log.log_start {
-            // Put back to the beginning; or what came next has been removed.
+            // Seeks to the log start: at random, or because the next record was deleted.
             *at = log.log_start;
             let from = Some(Offset::new(log.log_start as u64));
             let assign = Assign { consumer, partition: log.partition, from, at: self.now };
             self.events.push((self.now, Event::Assign(assign)));
         }
         let to = log.high_watermark.min(*at + most);
-        let poll = answer(log, consumer, Reading::Along, (self.now, completed), *at..to);
+        let poll = fetch_response(log, consumer, Reading::Along, (self.now, completed), *at..to);
         *at = (*at).max(to);
         self.push(completed, Event::Poll(poll));
     }
 
-    /// A member reads a partition on for the group, and commits now and then; or another one takes it over.
+    /// A member continues to read a partition and sometimes commits; or another member takes it over.
     fn read_for_group(&mut self, index: usize) {
-        let (is_handed_over, commits) = (self.chance(0.05), self.chance(0.3));
-        let (is_lost, is_done) = (self.chance(0.1), self.chance(0.5));
-        let (member, most) = (pick(&mut self.random, &MEMBERS), self.random.random_range(1..50));
-        let (now, log) = (self.now, &mut self.logs[index]);
+        let is_handed_over = self.chance(0.05);
+        let commits = self.chance(0.3);
+        let is_lost = self.chance(0.1);
+        let is_done = self.chance(0.5);
+        let member = pick(&mut self.random, &MEMBERS);
+        let most = self.random.random_range(1..50);
+        let now = self.now;
+        let log = &mut self.logs[index];
         let after = |millis| now.plus(Duration::from_millis(millis));
-        let (partition, mut events) = (log.partition, Vec::new());
+        let partition = log.partition;
+        let mut events = Vec::new();
         let Some(consumer) = log.group.member.filter(|_| !is_handed_over).or(member) else { return };
         if log.group.member != Some(consumer) || is_handed_over {
             let offset = log.group.committed.map(|offset| Offset::new(offset as u64));
-            let (invoked, completed) = (now, after(1));
+            let invoked = now;
+            let completed = after(1);
             let fetched = FetchedCommit { consumer, partition, offset, invoked, completed };
             events.push((completed, Event::FetchedCommit(fetched)));
             let from = Some(offset.unwrap_or_default());
@@ -340,17 +348,19 @@ impl Maker {
             log.group.member = Some(consumer);
             log.group.next = log.group.committed.unwrap_or(0);
         }
-        let (from, to) = (log.group.next, log.high_watermark.min(log.group.next + most));
-        let poll = answer(log, consumer, Reading::Along, (after(2), after(5)), from..to);
+        let from = log.group.next;
+        let to = log.high_watermark.min(log.group.next + most);
+        let poll = fetch_response(log, consumer, Reading::Along, (after(2), after(5)), from..to);
         events.push((after(5), Event::Poll(poll)));
         log.group.next = to.max(from);
         if commits && log.group.committed != Some(log.group.next) {
             let offset = Offset::new(log.group.next as u64);
-            let outcome = if is_lost { Outcome::Unknown("no answer".to_owned()) } else { Outcome::Ok(()) };
+            let outcome = if is_lost { Outcome::Unknown("no response".to_owned()) } else { Outcome::Ok(()) };
             if is_done || !is_lost {
                 log.group.committed = Some(log.group.next);
             }
-            let (invoked, completed) = (after(6), after(9));
+            let invoked = after(6);
+            let completed = after(9);
             let commit = Commit { consumer, partition, offset, invoked, completed, outcome };
             events.push((completed, Event::Commit(commit)));
         }
@@ -360,7 +370,8 @@ impl Maker {
     /// Deletes the short-lived topic and creates it again under another id.
     fn recreate(&mut self) {
         let topic = TopicId::new(SHORT_LIVED);
-        let (invoked, completed) = (self.now, self.now.plus(Duration::from_millis(20)));
+        let invoked = self.now;
+        let completed = self.now.plus(Duration::from_millis(20));
         let client = ClientRef::new(ADMINISTRATOR);
         let delete = Admin {
             client,
@@ -407,7 +418,13 @@ impl Maker {
             loop {
                 let to = log.high_watermark.min(at + 1000);
                 self.now = self.now.plus(Duration::from_millis(1));
-                events.push(Event::Poll(answer(log, consumer, Reading::Final, (self.now, self.now), at..to)));
+                events.push(Event::Poll(fetch_response(
+                    log,
+                    consumer,
+                    Reading::Final,
+                    (self.now, self.now),
+                    at..to,
+                )));
                 at = to;
                 if at == log.high_watermark {
                     break;
@@ -419,8 +436,8 @@ impl Maker {
     }
 }
 
-/// What a consumer gets of a partition's records.
-fn answer(
+/// The fetch response for a range of a partition's records.
+fn fetch_response(
     log: &Log,
     consumer: ClientRef,
     reading: Reading,
@@ -450,7 +467,6 @@ fn answer(
     }
 }
 
-/// One of several, by chance.
 fn pick<T: Copy>(random: &mut impl Rng, from: &[T]) -> Option<T> {
     if from.is_empty() { None } else { Some(from[random.random_range(0..from.len())]) }
 }

@@ -29,7 +29,7 @@ fn good_histories_pass() {
         all.commits += counts.commits;
         all.commits_fetched += counts.commits_fetched;
     }
-    // Each of these must occur, or what passes has shown nothing.
+    // Each of these must occur, or passing proves nothing.
     let check::Counts { verified, unknown_appeared, unknown_absent, failed, .. } = all;
     let check::Counts { deleted, trimmed, repeated, read_along, commits, commits_fetched, .. } = all;
     let seen = [verified, unknown_appeared, unknown_absent, failed, deleted, trimmed, repeated, read_along];
@@ -49,15 +49,16 @@ fn every_kind_of_violation_is_found_and_is_of_that_kind() {
             let violations = checked(&events).violations;
             let found: Vec<Kind> = violations.counts().map(|(kind, _)| kind).collect();
             assert_eq!(found, [kind], "seed {seed}, {place}: {:#?}", violations.told());
-            let told = &violations.told()[0];
-            let explained = !told.operations.is_empty() || matches!(kind, Kind::Hole | Kind::Unavailable);
-            assert!(explained, "seed {seed}: {told:?}");
+            let violation = &violations.told()[0];
+            let explained =
+                !violation.operations.is_empty() || matches!(kind, Kind::Hole | Kind::Unavailable);
+            assert!(explained, "seed {seed}: {violation:?}");
         }
         assert!(broken >= 18, "{kind}: only {broken} of 25 histories had a place for it");
     }
 }
 
-/// Of partition 1, none of which can be read in the end: how many there were.
+/// Makes all records of partition 1 unreadable, and returns how many were acknowledged.
 fn lose_all(events: &mut [Event]) -> u64 {
     let lost = events.iter().filter_map(|event| match event {
         Event::Produce(Produce { partition, count, outcome: Outcome::Ok(_), .. }) => {
@@ -79,7 +80,7 @@ fn lose_all(events: &mut [Event]) -> u64 {
 }
 
 #[test]
-fn an_acknowledged_record_is_missed_also_where_nobody_was_told_its_offset() {
+fn a_lost_record_is_found_even_if_its_ack_had_no_offset() {
     let mut events = good_history(1, Shape::SMALL);
     for event in &mut events {
         if let Event::Produce(Produce { acks: Acks::All, outcome: Outcome::Ok(offset), .. }) = event {
@@ -94,7 +95,7 @@ fn an_acknowledged_record_is_missed_also_where_nobody_was_told_its_offset() {
 }
 
 #[test]
-fn violations_are_counted_exactly_and_told_up_to_a_number() {
+fn all_violations_are_counted_and_the_first_are_detailed() {
     let mut events = good_history(1, Shape::SMALL);
     let lost = lose_all(&mut events);
     let violations = checked(&events).violations;
@@ -105,7 +106,7 @@ fn violations_are_counted_exactly_and_told_up_to_a_number() {
 }
 
 #[test]
-fn a_history_that_was_cut_off_or_not_read_to_its_end_proves_nothing() {
+fn a_truncated_or_partly_read_history_is_inconclusive() {
     let mut events = good_history(2, Shape::SMALL);
     events.pop();
     assert_eq!(checked(&events).judgement(), Judgement::Inconclusive);
@@ -117,7 +118,7 @@ fn a_history_that_was_cut_off_or_not_read_to_its_end_proves_nothing() {
         poll.seen.truncate(1);
     }
     let verdict = checked(&events);
-    // What a consumer saw beside the load is verified by that; the rest was not looked at.
+    // Records that were read during the load count as verified; the rest is unread.
     assert_eq!(verdict.violations.total(), 0, "{:#?}", verdict.violations);
     events.retain(|event| !is_final(event));
     let verdict = checked(&events);
@@ -139,8 +140,8 @@ fn a_file_gives_the_same_verdict_as_the_events_and_names_the_same_operations() {
     let mut writer = crate::format::Writer::new(std::fs::File::create(&path).unwrap()).unwrap();
     events.iter().for_each(|event| writer.append(event).unwrap());
     writer.finish().unwrap();
-    let (of_file, of_events) =
-        (check::check_file(&path, Options::default()).unwrap(), check_events(&events, Options::default()));
+    let of_file = check::check_file(&path, Options::default()).unwrap();
+    let of_events = check_events(&events, Options::default());
     assert_eq!(of_file.violations, of_events.violations);
     assert_eq!(of_file.counts, of_events.counts);
     assert_eq!(of_file.figures, of_events.figures);

@@ -18,7 +18,8 @@ pub fn summary(verdict: &Verdict) -> String {
     text
 }
 
-/// The summary with more gaps and all detailed violations, then every fault, and throughput and latency over time.
+/// The summary with more gaps and all detailed violations, then every fault, and throughput and latency over
+/// time.
 pub fn full(verdict: &Verdict) -> String {
     let mut text = String::new();
     write_summary(&mut text, verdict, 12, usize::MAX)
@@ -79,7 +80,7 @@ fn write_liveness(text: &mut String, verdict: &Verdict, gaps_max: usize) -> fmt:
         )?;
         match total - times.len() {
             0 => writeln!(text)?,
-            never => writeln!(text, "; {never} never recovered")?,
+            unacked => writeln!(text, "; {unacked} had no later ack")?,
         }
     }
     writeln!(text, "longest without an ack while healthy: {}", duration(verdict.liveness.longest_healthy))?;

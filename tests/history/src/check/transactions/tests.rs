@@ -1,4 +1,4 @@
-//! Small histories of transactions: each promise kept, and broken.
+//! Small histories of transactions that keep or violate each guarantee.
 
 use vltava_model::{Offset, PartitionIndex, TopicId};
 
@@ -6,21 +6,21 @@ use crate::check::{Judgement, Kind, Options, Verdict, check_events};
 use crate::event::*;
 
 const PRODUCER: ClientRef = ClientRef::new(0);
-/// Reads everything in the end.
+/// Does the final read of all records.
 const READER: ClientRef = ClientRef::new(1);
-/// Reads committed records in the end, and is the member of a group.
+/// Does the final `read_committed` read, and is a member of a group.
 const MEMBER: ClientRef = ClientRef::new(2);
 
-/// A record: its offset and number.
+/// A record's offset and sequence number.
 type Record = (u64, u64);
 
 /// A history with two partitions.
-struct Story {
+struct HistoryBuilder {
     events: Vec<Event>,
     millis: u64,
 }
 
-impl Story {
+impl HistoryBuilder {
     fn new() -> Self {
         let client = |client, role| Event::Client(Client { client, name: "somebody".to_owned(), role });
         let partition = |number| {
@@ -56,7 +56,8 @@ impl Story {
 
     /// Sends one record to a partition.
     fn send(&mut self, partition: u32, (offset, seq): Record) -> &mut Self {
-        let (invoked, completed) = (self.at(), self.at());
+        let invoked = self.at();
+        let completed = self.at();
         self.events.push(Event::Produce(Produce {
             producer: PRODUCER,
             partition: PartitionRef::new(partition),
@@ -71,7 +72,8 @@ impl Story {
     }
 
     fn offsets(&mut self, from: u64, to: u64) -> &mut Self {
-        let (invoked, completed) = (self.at(), self.at());
+        let invoked = self.at();
+        let completed = self.at();
         self.events.push(Event::SentOffset(SentOffset {
             producer: PRODUCER,
             consumer: MEMBER,
@@ -86,7 +88,9 @@ impl Story {
     }
 
     fn end(&mut self, commits: bool, outcome: Outcome<()>) -> &mut Self {
-        let (producer, invoked, completed) = (PRODUCER, self.at(), self.at());
+        let producer = PRODUCER;
+        let invoked = self.at();
+        let completed = self.at();
         let ends = TransactionEnds { producer, commits, invoked, completed, outcome };
         self.events.push(Event::TransactionEnds(ends));
         self
@@ -119,19 +123,20 @@ impl Story {
         self
     }
 
-    /// What lies in a partition, and its end.
-    fn lies(&mut self, partition: u32, records: &[Record], end: u64) -> &mut Self {
+    /// The final read of a partition, with its log end offset.
+    fn stored(&mut self, partition: u32, records: &[Record], end: u64) -> &mut Self {
         self.read(READER, partition, records, end)
     }
 
-    /// What readers of committed records are given, and the last stable offset.
-    fn gives(&mut self, partition: u32, records: &[Record], end: u64) -> &mut Self {
+    /// The final `read_committed` read of a partition, with its last stable offset.
+    fn delivered(&mut self, partition: u32, records: &[Record], end: u64) -> &mut Self {
         self.read(MEMBER, partition, records, end)
     }
 
-    /// Tells the group's offset.
-    fn tells(&mut self, offset: Option<u64>) -> &mut Self {
-        let (invoked, completed) = (self.at(), self.at());
+    /// The member fetches the group's offset.
+    fn fetch_offset(&mut self, offset: Option<u64>) -> &mut Self {
+        let invoked = self.at();
+        let completed = self.at();
         self.events.push(Event::FetchedCommit(FetchedCommit {
             consumer: MEMBER,
             partition: PartitionRef::new(0),
@@ -148,40 +153,41 @@ impl Story {
         check_events(&ended, Options::default())
     }
 
-    /// The kinds that are found, and what is told of the first.
-    fn found(&mut self) -> (Vec<Kind>, String) {
+    /// The kinds of violations, and the description of the first.
+    fn violations(&mut self) -> (Vec<Kind>, String) {
         let violations = self.verdict().violations;
         let text = violations.told().first().map(|told| format!("{}: {}", told.place, told.text));
         (violations.counts().map(|(kind, _)| kind).collect(), text.unwrap_or_default())
     }
 }
 
-/// A transaction with a record in each partition, which lie there.
-fn ended(commits: bool, outcome: Outcome<()>) -> Story {
-    let mut story = Story::new();
-    story.begin().send(0, (0, 0)).send(1, (0, 0)).end(commits, outcome);
-    story.lies(0, &[(0, 0)], 2).lies(1, &[(0, 0)], 2);
-    story
+/// A transaction with one stored record in each partition.
+fn ended(commits: bool, outcome: Outcome<()>) -> HistoryBuilder {
+    let mut history = HistoryBuilder::new();
+    history.begin().send(0, (0, 0)).send(1, (0, 0)).end(commits, outcome);
+    history.stored(0, &[(0, 0)], 2).stored(1, &[(0, 0)], 2);
+    history
 }
 
 fn unknown() -> Outcome<()> {
-    Outcome::Unknown("no answer".to_owned())
+    Outcome::Unknown("no response".to_owned())
 }
 
 #[test]
-fn a_transaction_is_given_as_a_whole_or_not_at_all() {
+fn a_transaction_is_delivered_entirely_or_not_at_all() {
     let all: &[Record] = &[(0, 0)];
     let cases = [(true, Outcome::Ok(()), all), (false, Outcome::Ok(()), &[]), (false, unknown(), &[])];
-    for (commits, outcome, given) in cases.into_iter().chain([(true, unknown(), all), (true, unknown(), &[])])
+    for (commits, outcome, delivered) in
+        cases.into_iter().chain([(true, unknown(), all), (true, unknown(), &[])])
     {
-        let mut story = ended(commits, outcome);
-        let verdict = story.gives(0, given, 2).gives(1, given, 2).verdict();
+        let mut history = ended(commits, outcome);
+        let verdict = history.delivered(0, delivered, 2).delivered(1, delivered, 2).verdict();
         assert_eq!(verdict.judgement(), Judgement::Pass, "{:?}", verdict.violations);
-        assert_eq!(verdict.counts.given, 2 * given.len() as u64);
+        assert_eq!(verdict.counts.given, 2 * delivered.len() as u64);
     }
-    let mut story = ended(true, Outcome::Ok(()));
+    let mut history = ended(true, Outcome::Ok(()));
     assert_eq!(
-        story.gives(0, all, 2).verdict().judgement(),
+        history.delivered(0, all, 2).verdict().judgement(),
         Judgement::Inconclusive,
         "partition 1 was not read"
     );
@@ -190,10 +196,10 @@ fn a_transaction_is_given_as_a_whole_or_not_at_all() {
 #[test]
 fn a_torn_transaction_is_found() {
     for outcome in [Outcome::Ok(()), unknown()] {
-        let (kinds, text) = ended(true, outcome).gives(0, &[(0, 0)], 2).gives(1, &[], 2).found();
+        let (kinds, text) = ended(true, outcome).delivered(0, &[(0, 0)], 2).delivered(1, &[], 2).violations();
         assert_eq!(kinds, [Kind::TornTransaction]);
         assert!(text.starts_with("t-0@0: "), "{text}");
-        assert!(text.ends_with("given its record 0 here, but not its record 0 at t-1@0"), "{text}");
+        assert!(text.ends_with("received its record 0 here, but not its record 0 at t-1@0"), "{text}");
     }
 }
 
@@ -201,61 +207,62 @@ fn a_torn_transaction_is_found() {
 fn an_aborted_record_that_was_read_is_found() {
     let refused = Outcome::Failed("fenced".to_owned());
     for (commits, outcome) in [(false, Outcome::Ok(())), (false, unknown()), (true, refused)] {
-        let (kinds, text) = ended(commits, outcome).gives(0, &[(0, 0)], 2).gives(1, &[], 2).found();
+        let (kinds, text) =
+            ended(commits, outcome).delivered(0, &[(0, 0)], 2).delivered(1, &[], 2).violations();
         assert_eq!(kinds, [Kind::AbortedRead]);
         assert!(text.contains("producer 0's record 0, whose transaction was aborted"), "{text}");
     }
-    // Its producer has died.
-    let mut story = Story::new();
-    story.begin().send(0, (0, 0)).lies(0, &[(0, 0)], 2).gives(0, &[(0, 0)], 2);
-    assert_eq!(story.found().0, [Kind::AbortedRead]);
+    // The producer has crashed.
+    let mut history = HistoryBuilder::new();
+    history.begin().send(0, (0, 0)).stored(0, &[(0, 0)], 2).delivered(0, &[(0, 0)], 2);
+    assert_eq!(history.violations().0, [Kind::AbortedRead]);
 }
 
 #[test]
-fn a_lost_a_doubled_and_a_moved_record_are_found() {
-    let (kinds, text) = ended(true, Outcome::Ok(())).gives(0, &[], 2).gives(1, &[], 2).found();
+fn lost_duplicated_and_reordered_records_are_found() {
+    let (kinds, text) = ended(true, Outcome::Ok(())).delivered(0, &[], 2).delivered(1, &[], 2).violations();
     assert_eq!(kinds, [Kind::LostTransaction]);
     assert!(text.contains("none of its 2 records"), "{text}");
 
-    let mut committed = Story::new();
+    let mut committed = HistoryBuilder::new();
     committed.begin().send(0, (0, 0)).send(0, (1, 1)).commit();
     let of = |records: &[Record]| {
         let events = committed.events.clone();
-        let mut story = Story { events, millis: 100 };
-        story.lies(0, records, 4).gives(0, records, 4).found().0
+        let mut history = HistoryBuilder { events, millis: 100 };
+        history.stored(0, records, 4).delivered(0, records, 4).violations().0
     };
     assert_eq!(of(&[(0, 0), (1, 1)]), []);
     assert_eq!(of(&[(0, 0)]), [Kind::LostWrite]);
     assert_eq!(of(&[(0, 0), (1, 1), (2, 1)]), [Kind::Duplicate]);
 
-    let mut moved = Story::new();
+    let mut moved = HistoryBuilder::new();
     moved.begin().send(0, (1, 0)).send(0, (0, 1)).commit();
     let records = [(0, 1), (1, 0)];
-    assert_eq!(moved.lies(0, &records, 3).gives(0, &records, 3).found().0, [Kind::Reorder]);
+    assert_eq!(moved.stored(0, &records, 3).delivered(0, &records, 3).violations().0, [Kind::Reorder]);
 }
 
 #[test]
-fn a_reader_that_is_held_up_is_found() {
-    let mut story = Story::new();
-    story.begin().send(0, (0, 0)).commit().begin().send(0, (2, 1)).end(false, Outcome::Ok(()));
-    story.lies(0, &[(0, 0), (2, 1)], 4).gives(0, &[(0, 0)], 2);
-    let (kinds, text) = story.found();
+fn a_stuck_last_stable_offset_is_found() {
+    let mut history = HistoryBuilder::new();
+    history.begin().send(0, (0, 0)).commit().begin().send(0, (2, 1)).end(false, Outcome::Ok(()));
+    history.stored(0, &[(0, 0), (2, 1)], 4).delivered(0, &[(0, 0)], 2);
+    let (kinds, text) = history.violations();
     assert_eq!(kinds, [Kind::HeldUp]);
     assert!(text.starts_with("t-0@2: ") && text.ends_with("producer 0's 1 at 2"), "{text}");
 }
 
 /// Five payments in partition 0; their results go to partition 1, in two transactions with these offsets.
-fn processed(first: (u64, u64), second: (u64, u64), told: Option<u64>) -> (Vec<Kind>, String) {
-    let mut story = Story::new();
+fn processed(first: (u64, u64), second: (u64, u64), fetched: Option<u64>) -> (Vec<Kind>, String) {
+    let mut history = HistoryBuilder::new();
     let payments = [0, 1, 2, 3, 4].map(|at| (at, at));
-    story.begin();
-    payments.iter().for_each(|payment| _ = story.send(0, *payment));
-    story.commit();
-    story.begin().send(1, (0, 0)).offsets(first.0, first.1).commit();
-    story.begin().send(1, (2, 1)).offsets(second.0, second.1).commit();
-    story.lies(0, &payments, 6).gives(0, &payments, 6);
-    story.lies(1, &[(0, 0), (2, 1)], 4).gives(1, &[(0, 0), (2, 1)], 4);
-    story.tells(told).found()
+    history.begin();
+    payments.iter().for_each(|payment| _ = history.send(0, *payment));
+    history.commit();
+    history.begin().send(1, (0, 0)).offsets(first.0, first.1).commit();
+    history.begin().send(1, (2, 1)).offsets(second.0, second.1).commit();
+    history.stored(0, &payments, 6).delivered(0, &payments, 6);
+    history.stored(1, &[(0, 0), (2, 1)], 4).delivered(1, &[(0, 0), (2, 1)], 4);
+    history.fetch_offset(fetched).violations()
 }
 
 #[test]
@@ -270,28 +277,31 @@ fn each_record_has_its_result_in_one_transaction_with_the_offset() {
     let (kinds, text) = processed((0, 2), (3, 5), Some(5));
     assert_eq!(kinds, [Kind::OffsetsWithoutResults]);
     assert!(text.contains("the results of the records from 2 to 2"), "{text}");
-    for told in [None, Some(2)] {
-        assert_eq!(processed((0, 2), (2, 5), told).0, [Kind::ResultsWithoutOffsets]);
+    for fetched in [None, Some(2)] {
+        assert_eq!(processed((0, 2), (2, 5), fetched).0, [Kind::ResultsWithoutOffsets]);
     }
     let (kinds, text) = processed((0, 2), (2, 4), Some(5));
     assert_eq!(kinds, [Kind::OffsetsWithoutResults]);
-    assert!(text.starts_with("group g, t-0: ") && text.ends_with("told to go on with 5"), "{text}");
+    assert!(text.starts_with("group g, t-0: ") && text.ends_with("fetched the committed offset 5"), "{text}");
 }
 
 #[test]
 fn offsets_of_aborted_transactions_do_not_count() {
-    let mut story = Story::new();
-    story.begin().send(0, (0, 0)).commit();
-    story.begin().send(1, (0, 0)).offsets(0, 1).end(false, Outcome::Ok(()));
-    story.lies(0, &[(0, 0)], 2).gives(0, &[(0, 0)], 2).lies(1, &[(0, 0)], 2).gives(1, &[], 2);
-    let events = story.events.clone();
-    assert_eq!(story.tells(None).found().0, []);
-    let mut story = Story { events, millis: 100 };
-    assert_eq!(story.tells(Some(1)).found().0, [Kind::OffsetsWithoutResults]);
+    let mut history = HistoryBuilder::new();
+    history.begin().send(0, (0, 0)).commit();
+    history.begin().send(1, (0, 0)).offsets(0, 1).end(false, Outcome::Ok(()));
+    history.stored(0, &[(0, 0)], 2).delivered(0, &[(0, 0)], 2).stored(1, &[(0, 0)], 2).delivered(1, &[], 2);
+    let events = history.events.clone();
+    assert_eq!(history.fetch_offset(None).violations().0, []);
+    let mut history = HistoryBuilder { events, millis: 100 };
+    assert_eq!(history.fetch_offset(Some(1)).violations().0, [Kind::OffsetsWithoutResults]);
 }
 
 #[test]
-fn what_belongs_to_no_transaction_is_a_malformed_history() {
-    assert_eq!(Story::new().send(0, (0, 0)).lies(0, &[(0, 0)], 1).found().0, [Kind::Malformed]);
-    assert_eq!(Story::new().commit().found().0, [Kind::Malformed]);
+fn events_outside_a_transaction_are_malformed() {
+    assert_eq!(
+        HistoryBuilder::new().send(0, (0, 0)).stored(0, &[(0, 0)], 1).violations().0,
+        [Kind::Malformed]
+    );
+    assert_eq!(HistoryBuilder::new().commit().violations().0, [Kind::Malformed]);
 }

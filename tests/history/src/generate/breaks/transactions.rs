@@ -1,4 +1,4 @@
-//! Violations of what transactions promise.
+//! Injects violations of the guarantees of transactions.
 
 use std::collections::HashSet;
 
@@ -16,14 +16,14 @@ use crate::generate::pick;
 struct Transaction {
     ends: usize,
     commits: bool,
-    /// Its records, by partition and offset, with their numbers.
+    /// Its records as partition, offset and sequence number.
     records: Vec<(PartitionRef, u64, u64)>,
     producer: ClientRef,
     /// Whether it has offsets of a group.
     has_offsets: bool,
 }
 
-/// Breaks a history, if it has a place for it; tells where.
+/// Like [`super::break_history`].
 pub(super) fn break_transactions(events: &mut [Event], kind: Kind, seed: u64) -> Option<String> {
     let mut random = StdRng::seed_from_u64(seed);
     let committed = |event: &Event| match event {
@@ -58,7 +58,7 @@ pub(super) fn break_transactions(events: &mut [Event], kind: Kind, seed: u64) ->
                 Event::Member(member) => Some(member.client),
                 _ => None,
             };
-            // Others read from the beginning on, without a break.
+            // Consumers outside the group read from the start without seeking.
             let members: HashSet<ClientRef> = events.iter().filter_map(member).collect();
             let passes = |poll: &&mut Poll| {
                 let is_behind = poll.seen.last().is_some_and(|last| offset_of(last) > offset);
@@ -81,17 +81,17 @@ pub(super) fn break_transactions(events: &mut [Event], kind: Kind, seed: u64) ->
             Some(format!("partition {partition}@{offset}"))
         }
         _ => {
-            // The group's offset goes back behind what it was told in the end.
-            let told = events.iter_mut().rev().find_map(|event| match event {
-                Event::FetchedCommit(told) if readers.contains(&told.consumer) => Some(told),
+            // The group's last fetch returns no offset.
+            let fetched = events.iter_mut().rev().find_map(|event| match event {
+                Event::FetchedCommit(fetched) if readers.contains(&fetched.consumer) => Some(fetched),
                 _ => None,
             })?;
-            told.offset.take().map(|offset| format!("partition {}@{offset}", told.partition))
+            fetched.offset.take().map(|offset| format!("partition {}@{offset}", fetched.partition))
         }
     }
 }
 
-/// What readers of committed records were given.
+/// The polls of `read_committed` consumers.
 fn polls<'a>(events: &'a mut [Event], readers: &'a HashSet<ClientRef>) -> impl Iterator<Item = &'a mut Poll> {
     events.iter_mut().filter_map(|event| match event {
         Event::Poll(poll) if readers.contains(&poll.consumer) => Some(poll),
