@@ -1,4 +1,4 @@
-//! What a run is told on the command line.
+//! The command line.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Parser, ValueEnum};
 
 use crate::disk::DiskKind;
-use crate::plan::Wishes;
+use crate::plan::PlanOptions;
 
 /// How nodes are connected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -21,25 +21,26 @@ pub enum NetworkKind {
 }
 
 const DETAILS: &str = "\
-Exit code 0: every promise held. 1: one did not; all files are kept, and how to run the same again is printed. 2: the run
-itself failed. As root all of it lives in namespaces of its own, which the kernel takes away with this program.
+Exit code 0: every guarantee held. 1: one did not; all files are kept, and the command to repeat the run is
+printed. 2: the run itself failed. As root, the run uses namespaces of its own, which the kernel removes when
+this program exits.
 
 Examples:
   cargo xtask chaos --minutes 3 --seed 7
   cargo xtask chaos --minutes 30 --bit-flips
   cargo xtask chaos --minutes 2 --faults kill-leader,power-cut --every 5
   cargo xtask chaos --network proxy --disk plain
-  cargo xtask chaos --secured                       with TLS, logins and rights
-  cargo xtask chaos --seed 7 --plan                 only print what would happen";
+  cargo xtask chaos --secured                       with TLS, logins and ACLs
+  cargo xtask chaos --seed 7 --plan                 only print the plan of faults";
 
-/// Breaks a cluster of real processes in every way it knows, and checks that no promise is broken
+/// Injects faults into a cluster of real processes, and checks that every guarantee holds
 #[derive(Parser, Clone, Debug)]
 #[command(name = "vltava-chaos", version, max_term_width = 120, after_help = DETAILS)]
 pub struct Args {
-    /// For how long faults come, in minutes
+    /// How long faults are injected, in minutes
     #[arg(long, default_value_t = 3.0, value_parser = positive)]
     pub minutes: f64,
-    /// What everything is drawn from; by default another one each time
+    /// The seed of all random choices; random by default
     #[arg(long)]
     pub seed: Option<u64>,
     /// The mean time from one fault to the next, in seconds
@@ -48,16 +49,16 @@ pub struct Args {
     /// Only these kinds of faults, comma-separated; `none` for none
     #[arg(long, value_delimiter = ',', value_name = "KIND,..")]
     pub faults: Vec<String>,
-    /// Also flip bits of what was synced long ago
+    /// Also flip bits in synced data
     #[arg(long)]
     pub bit_flips: bool,
     /// How nodes are connected
     #[arg(long, value_enum, default_value = "auto")]
     pub network: NetworkKind,
-    /// What nodes keep their data on
+    /// The kind of disks that nodes get
     #[arg(long, value_enum, default_value = "auto")]
     pub disk: DiskKind,
-    /// Leave replicas on the brokers where they are
+    /// Do not move replicas between brokers
     #[arg(long)]
     pub no_moves: bool,
     /// With TLS, logins and access control lists on all listeners
@@ -69,34 +70,34 @@ pub struct Args {
     /// How many nodes are brokers
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(3..=9))]
     pub brokers: u32,
-    /// Records a second, of all producers together
+    /// Records per second, of all producers together
     #[arg(long, default_value_t = 2_000)]
     pub rate: u32,
-    /// Partitions of each lasting topic
+    /// Partitions of each long-lived topic
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub partitions: u32,
-    /// How long the cluster may take to be whole after the last fault, in seconds
+    /// How long the cluster may take to recover after the last fault, in seconds
     #[arg(long, default_value_t = 120)]
     pub whole_within: u64,
-    /// A property of every node's configuration that wins over this tool's
+    /// Override a property in every node's config
     #[arg(long = "override", value_name = "NAME=VALUE")]
     pub overrides: Vec<String>,
     /// The binary under test; built from this tree by default
     #[arg(long, value_name = "PATH", env = "VLTAVA_BIN")]
     pub bin: Option<PathBuf>,
-    /// Where runs have their files
+    /// The parent of the run's directory
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
     /// Also write the checker's full report to this file
     #[arg(long, value_name = "PATH")]
     pub report: Option<PathBuf>,
-    /// Keep all files also when every promise held
+    /// Keep all files even if the run passes
     #[arg(long)]
     pub keep: bool,
-    /// Say only how it ended
+    /// Print only the result
     #[arg(long)]
     pub quiet: bool,
-    /// Only print what would happen
+    /// Only print the plan of faults
     #[arg(long)]
     pub plan: bool,
 }
@@ -110,25 +111,24 @@ fn positive(text: &str) -> Result<f64, String> {
 }
 
 impl Args {
-    /// What a plan is drawn from.
-    pub fn wishes(&self, seed: u64, lossy: bool) -> Wishes {
-        Wishes {
+    pub fn plan_options(&self, seed: u64, has_lossy_disks: bool) -> PlanOptions {
+        PlanOptions {
             seed,
             span: self.span(),
             every: Duration::from_secs_f64(self.every),
             only: self.faults.clone(),
             also: if self.bit_flips { vec!["bit-flip".to_owned()] } else { Vec::new() },
-            lossy,
+            has_lossy_disks,
         }
     }
 
-    /// For how long faults come.
+    /// How long faults are injected.
     pub fn span(&self) -> Duration {
         Duration::from_secs_f64(self.minutes * 60.0)
     }
 
-    /// The command line that lets the same faults come again.
-    pub fn again(&self, seed: u64) -> String {
+    /// The command line that repeats this run's plan.
+    pub fn replay_command(&self, seed: u64) -> String {
         let mut line = format!(
             "cargo xtask chaos --seed {seed} --minutes {} --every {} --rate {} --partitions {} --controllers {} --brokers {}",
             self.minutes, self.every, self.rate, self.partitions, self.controllers, self.brokers

@@ -1,6 +1,4 @@
-//! Nodes as processes of the binary, each on a disk of its own and in its place of the network.
-//!
-//! Knows how to start and end them, and nothing of why.
+//! The nodes of a chaos run: processes of the binary, each with its own disk and network endpoint.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,77 +11,61 @@ use vltava_cluster::{Listener, NodeConfig, Processes, READY_PATH, Signal, check_
 
 use crate::Fallible;
 use crate::disk::{Disk, DiskKind};
-use crate::net::{Addresses, Net, Wires};
+use crate::net::{Addresses, Net, NetworkBackend};
 use crate::security::{self, Security};
 
-/// One node.
 pub struct Node {
-    /// Its `node.id`.
     pub id: u32,
-    /// What it is.
     pub role: Role,
-    /// Its disk.
     pub disk: Disk,
     is_paused: bool,
 }
 
-/// How the cluster is made.
 #[derive(Clone, Debug)]
-pub struct Shape {
-    /// How many nodes are controllers.
+pub struct ClusterOptions {
     pub controllers: u32,
-    /// How many are brokers.
     pub brokers: u32,
-    /// The binary.
     pub binary: PathBuf,
-    /// Which disks they get.
     pub disks: DiskKind,
-    /// How long records are kept: longer than the run lasts, and not as long as clocks are wrong, which must delete nothing.
+    /// Longer than the run but shorter than the large clock steps, which must not delete any record.
     pub retention: Duration,
-    /// Properties that win over what is in the config files, as `NAME=VALUE`.
+    /// Properties that override the config files, as `NAME=VALUE`.
     pub overrides: Vec<String>,
-    /// Whether all listeners have TLS and ask clients who they are.
-    pub secured: bool,
+    /// Whether all listeners use TLS and authenticate clients.
+    pub is_secured: bool,
 }
 
-/// See the module.
 pub struct Cluster {
-    /// The network.
     pub net: Net,
-    /// What shifts nodes' wall clocks, if it is there.
+    /// The library that shifts nodes' wall clocks, if it was built.
     clock_library: Option<PathBuf>,
     binary: PathBuf,
     retention: Duration,
     overrides: Vec<String>,
-    secured: bool,
-    /// How pages of nodes are reached.
-    pages: vltava_load::Security,
+    is_secured: bool,
+    /// For requests to the nodes' HTTP listeners.
+    http_security: vltava_load::Security,
     dir: PathBuf,
     nodes: Vec<Node>,
     processes: Processes,
 }
 
-/// `HOST:PORT` of all brokers for clients, comma-separated.
+/// The advertised `HOST:PORT` of all brokers, comma-separated.
 #[derive(Clone, Debug)]
 pub struct Servers {
-    /// By the listeners for gRPC.
     pub grpc: String,
-    /// By those for the Kafka protocol.
     pub kafka: String,
 }
 
-/// A process that ended without having been told to.
+/// A process that exited by itself.
 #[derive(Debug)]
-pub struct Death {
-    /// Whose.
+pub struct NodeExit {
     pub node: u32,
-    /// How.
     pub status: ExitStatus,
-    /// The end of what it logged.
     pub log_tail: String,
 }
 
-/// Small files, frequent snapshots, rolls and looks at what has expired: more happens in less time. The rest is as shipped.
+/// Small files and frequent snapshots, rolls and retention checks make more happen in less time.
 const SETTINGS: &str = "\
 log.retention.check.interval.ms = \"1s\"
 log.roll.ms = \"10s\"
@@ -98,41 +80,41 @@ num.network.threads = 2
 ";
 
 impl Cluster {
-    /// Makes disks and config files below `dir`; starts nothing. Says where disks are less than asked for.
-    ///
-    /// # Errors
-    /// When a disk or a file can't be made.
-    pub fn prepare(dir: &Path, shape: &Shape, wires: Box<dyn Wires>) -> Fallible<Self> {
+    /// Creates disks and config files in `dir`, and starts nothing. Warns if it falls back to plain disks.
+    pub fn prepare(dir: &Path, options: &ClusterOptions, backend: Box<dyn NetworkBackend>) -> Fallible<Self> {
         let mut nodes = Vec::new();
-        for id in 1..=shape.controllers + shape.brokers {
-            let role = if id <= shape.controllers { Role::Controller } else { Role::Broker };
-            let disk = insert(dir, id, shape.disks)?;
+        for id in 1..=options.controllers + options.brokers {
+            let role = if id <= options.controllers { Role::Controller } else { Role::Broker };
+            let disk = create_disk(dir, id, options.disks)?;
             nodes.push(Node { id, role, disk, is_paused: false });
         }
         let mut cluster = Self {
-            net: Net::new(wires),
+            net: Net::new(backend),
             clock_library: clock_library(),
-            binary: shape.binary.clone(),
-            retention: shape.retention,
-            overrides: shape.overrides.clone(),
-            secured: shape.secured,
-            pages: vltava_load::Security::default(),
+            binary: options.binary.clone(),
+            retention: options.retention,
+            overrides: options.overrides.clone(),
+            is_secured: options.is_secured,
+            http_security: vltava_load::Security::default(),
             dir: dir.to_owned(),
             nodes,
             processes: Processes::new(dir, Duration::from_millis(10)),
         };
-        if cluster.secured {
+        if cluster.is_secured {
             let hosts: BTreeSet<String> = cluster.nodes.iter().map(|node| cluster.host(node.id)).collect();
-            security::certify(&cluster.binary, dir, &hosts, cluster.clock_library.as_deref())?;
-            cluster.pages = security::tls(dir)?;
+            security::create_certificates(&cluster.binary, dir, &hosts, cluster.clock_library.as_deref())?;
+            cluster.http_security = security::tls(dir)?;
         }
         for node in &cluster.nodes {
-            let lines =
-                if cluster.secured { security::lines(dir, &cluster.host(node.id))? } else { String::new() };
+            let lines = if cluster.is_secured {
+                security::config_lines(dir, &cluster.host(node.id))?
+            } else {
+                String::new()
+            };
             fs::write(cluster.processes.config_file(node.id), lines + &cluster.config(node))?;
             cluster.shift_clock(node.id, 0)?;
         }
-        cluster.net.mend_all()?;
+        cluster.net.restore_all()?;
         Ok(cluster)
     }
 
@@ -156,88 +138,71 @@ impl Cluster {
         format!("{config}log.retention.ms = {}\n{SETTINGS}", self.retention.as_millis())
     }
 
-    /// Where a node is found, without a port.
+    /// A node's address without a port.
     fn host(&self, id: u32) -> String {
         let address = self.net.addresses(id).http;
         address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host).to_owned()
     }
 
-    /// Whether all listeners have TLS and ask clients who they are.
     pub fn is_secured(&self) -> bool {
-        self.secured
+        self.is_secured
     }
 
-    /// How this program looks at the cluster and changes it.
-    ///
-    /// # Errors
-    /// When the administrator's files are of no use.
+    /// The administrator's credentials, which this program uses to query and change the cluster.
     pub fn administrator(&self) -> Fallible<vltava_client::Security> {
-        if self.secured { security::administrator(&self.dir) } else { Ok(vltava_client::Security::default()) }
+        if self.is_secured {
+            security::administrator(&self.dir)
+        } else {
+            Ok(vltava_client::Security::default())
+        }
     }
 
-    /// How clients connect and log in. Makes the user, so the cluster has to be ready.
-    ///
-    /// # Errors
-    /// When the cluster refuses that.
-    pub fn admit_clients(&self) -> Fallible<Security> {
-        match self.secured {
-            true => security::admit(&self.binary, &self.dir, &self.servers().grpc),
+    /// Creates the user for the load and returns its credentials. The cluster must be ready.
+    pub fn create_client_user(&self) -> Fallible<Security> {
+        match self.is_secured {
+            true => security::create_user(&self.binary, &self.dir, &self.servers().grpc),
             false => Ok(Security::default()),
         }
     }
 
-    /// All nodes.
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }
 
-    /// The ids of all nodes of a role.
     pub fn ids(&self, role: Role) -> Vec<u32> {
         self.nodes.iter().filter(|node| node.role == role).map(|node| node.id).collect()
     }
 
-    /// A node.
-    ///
-    /// # Panics
-    /// When there is none of that id: ids come from here.
     pub fn node(&self, id: u32) -> &Node {
-        self.nodes.iter().find(|node| node.id == id).expect("ids of nodes come from the cluster")
+        self.nodes.iter().find(|node| node.id == id).expect("node ids come from the cluster")
     }
 
-    /// A node, to be changed.
-    ///
-    /// # Panics
-    /// As [`Self::node`].
     pub fn node_mut(&mut self, id: u32) -> &mut Node {
-        self.nodes.iter_mut().find(|node| node.id == id).expect("ids of nodes come from the cluster")
+        self.nodes.iter_mut().find(|node| node.id == id).expect("node ids come from the cluster")
     }
 
-    /// Where all brokers are found, for clients of either front.
     pub fn servers(&self) -> Servers {
-        let found = |address: fn(Addresses) -> String| {
+        let advertised = |address: fn(Addresses) -> String| {
             let brokers = self.ids(Role::Broker);
-            let found: Vec<String> = brokers.iter().map(|id| address(self.net.addresses(*id))).collect();
-            found.join(",")
+            let advertised: Vec<String> = brokers.iter().map(|id| address(self.net.addresses(*id))).collect();
+            advertised.join(",")
         };
-        Servers { grpc: found(|of| of.grpc.1), kafka: found(|of| of.kafka.1) }
+        Servers { grpc: advertised(|of| of.grpc.1), kafka: advertised(|of| of.kafka.1) }
     }
 
-    /// Starts a node's process, if it does not run already.
-    ///
-    /// # Errors
-    /// When the binary can't be run.
+    /// Does nothing if the node is running.
     pub fn start(&mut self, id: u32) -> Fallible<()> {
         if self.is_running(id) {
             return Ok(());
         }
-        let mut command = self.net.wires().command(id, &self.binary);
+        let mut command = self.net.backend().command(id, &self.binary);
         command.env("VLTAVA_LOG", std::env::var("VLTAVA_LOG").unwrap_or_else(|_| "info".to_owned()));
         if let Some(library) = &self.clock_library {
             self.processes.preload_clock(id, &mut command, library);
         }
         let overrides = self.overrides.iter().flat_map(|setting| ["--override", setting]);
         let pid = self.processes.spawn_with(id, command, |command| command.args(overrides).spawn())?;
-        self.net.wires().started(id, pid);
+        self.net.backend().started(id, pid);
         self.node_mut(id).is_paused = false;
         Ok(())
     }
@@ -271,7 +236,7 @@ impl Cluster {
         for &id in ids {
             self.signal(id, Signal::KILL)?;
             // A process that is blocked on its disk does not die.
-            self.node(id).disk.ail(|ailments| ailments.hang = None);
+            self.node(id).disk.update_faults(|faults| faults.hang = None);
         }
         for &id in ids {
             if self.is_running(id) {
@@ -300,22 +265,23 @@ impl Cluster {
         self.signal(id, Signal::TERM)
     }
 
-    /// Sends SIGTERM and returns the exit code. Kills the node and fails if it has not exited after `timeout`.
+    /// Sends SIGTERM and returns the exit code. Kills the node and fails if it has not exited after
+    /// `timeout`.
     pub fn terminate(&mut self, id: u32, timeout: Duration) -> Fallible<Option<i32>> {
         if self.is_running(id) { Ok(self.processes.terminate(id, timeout)?.code()) } else { Ok(None) }
     }
 
     /// The processes that have exited by themselves since the last call.
-    pub fn deaths(&mut self) -> Fallible<Vec<Death>> {
-        let mut deaths = Vec::new();
+    pub fn exits(&mut self) -> Fallible<Vec<NodeExit>> {
+        let mut exits = Vec::new();
         for &Node { id, .. } in &self.nodes {
             if self.processes.is_running(id)
                 && let Some(status) = self.processes.try_wait(id)?
             {
-                deaths.push(Death { node: id, status, log_tail: self.processes.log_tail(id) });
+                exits.push(NodeExit { node: id, status, log_tail: self.processes.log_tail(id) });
             }
         }
-        Ok(deaths)
+        Ok(exits)
     }
 
     /// The nodes that have ever panicked, with the log line that says so.
@@ -328,7 +294,7 @@ impl Cluster {
         if !self.is_running(id) {
             return Err(format!("node {id} is not running"));
         }
-        match vltava_load::page(&self.net.addresses(id).http, READY_PATH, &self.pages) {
+        match vltava_load::page(&self.net.addresses(id).http, READY_PATH, &self.http_security) {
             Ok(response) => {
                 check_ready(&response).map_err(|reason| format!("node {id} is not ready: {reason}"))
             }
@@ -336,32 +302,31 @@ impl Cluster {
         }
     }
 
-    /// Ends everything, with no care.
-    pub fn end(&mut self) {
+    pub fn kill_all(&mut self) {
         let ids: Vec<u32> = self.nodes.iter().map(|node| node.id).collect();
         if let Err(error) = self.kill_at_once(&ids) {
-            eprintln!("a node can't be ended: {error}");
+            eprintln!("a node can't be killed: {error}");
         }
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.end();
+        self.kill_all();
     }
 }
 
-/// The library lies beside this program when both were built together.
+/// The library is beside this program if both were built together.
 fn clock_library() -> Option<PathBuf> {
     let library = std::env::current_exe().ok()?.with_file_name("libvltava_chaos_clock.so");
     if library.exists() {
         return Some(library);
     }
-    eprintln!("NO CLOCK FAULTS: {} is not there", library.display());
+    eprintln!("NO CLOCK FAULTS: {} does not exist", library.display());
     None
 }
 
-fn insert(dir: &Path, id: u32, kind: DiskKind) -> Fallible<Disk> {
+fn create_disk(dir: &Path, id: u32, kind: DiskKind) -> Fallible<Disk> {
     let path = dir.join(format!("disk{id}"));
     if kind == DiskKind::Plain {
         return Disk::plain(&path);

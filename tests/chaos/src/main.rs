@@ -1,40 +1,40 @@
-//! Chaos on a cluster of real processes: networks that cut, disks that forget, nodes that die; and clients that write down
-//! what they saw, so that a checker can say whether every promise held.
+//! Injects faults into a cluster of real processes (network partitions, power cuts, kills) while clients
+//! record a history, then checks that every guarantee held.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | `args` | what a run is told |
-//! | `cage` | namespaces of the run's own, so that nothing is left behind |
-//! | `site` | where files lie |
-//! | `net` | the network between nodes, and what can be done to it |
-//! | `disk` | disks that lose what was not synced, fail, fill up, slow down |
-//! | `cluster` | nodes as processes |
-//! | `security` | closed listeners, and a user who gets in |
-//! | `eyes` | what can be seen of the cluster |
-//! | `faults` | what can be done to it, one kind a file |
-//! | `plan`, `nemesis` | what happens when, drawn from a seed; and letting it happen |
-//! | `weather`, `watch` | what stood in the way of writing, and when; who was in sync meanwhile |
+//! | `args` | the command line |
+//! | `sandbox` | Linux namespaces for the run, so that nothing is left behind |
+//! | `run_dir` | the directory of the run's files |
+//! | `net` | the network between nodes, which can be cut and throttled |
+//! | `disk` | disks that lose unsynced data, fail, fill up and slow down |
+//! | `cluster` | the nodes' processes |
+//! | `security` | TLS, and a user for the load |
+//! | `cluster_view` | queries for leaders, ISRs and the quorum |
+//! | `faults` | the kinds of faults, one in each file |
+//! | `plan`, `nemesis` | the schedule of faults, drawn from a seed, and its execution |
+//! | `unavailability`, `isr_watcher` | when faults made a partition unwritable; its ISR over time |
 //! | `load` | clients |
-//! | `finale` | healing, waiting, the last reading, the disks |
-//! | `scribe`, `summary` | the history, the log, the words at the end |
+//! | `final_checks` | healing, recovery, the final read, comparing the disks |
+//! | `run_log`, `summary` | the history, the log and the violations; the final report |
 
 mod args;
-mod cage;
 mod cluster;
+mod cluster_view;
 mod disk;
-mod eyes;
 mod faults;
-mod finale;
+mod final_checks;
+mod isr_watcher;
 mod load;
 mod nemesis;
 mod net;
 mod plan;
+mod run_dir;
+mod sandbox;
 mod scribe;
 mod security;
-mod site;
 mod summary;
-mod watch;
-mod weather;
+mod unavailability;
 
 use std::fmt::Write as _;
 use std::fs;
@@ -51,54 +51,53 @@ use vltava_history::report;
 use vltava_tests::cargo;
 
 use args::{Args, NetworkKind};
-use cluster::{Cluster, Servers, Shape};
-use eyes::Eyes;
-use faults::{Field, KINDS};
+use cluster::{Cluster, ClusterOptions, Servers};
+use cluster_view::ClusterView;
+use faults::{KINDS, Testbed};
+use isr_watcher::IsrWatcher;
 use load::{Load, LoadOptions};
-use nemesis::{Nemesis, Tally};
-use net::{Namespaces, Proxies, Wires};
-use plan::Strike;
+use nemesis::{FaultStats, Nemesis};
+use net::{Namespaces, NetworkBackend, Proxies};
+use plan::PlannedFault;
+use run_dir::RunDir;
 use scribe::Scribe;
-use site::Site;
 use summary::Summary;
-use watch::Watch;
 
-/// Whatever fails ends a run; it is no violation, but no success either.
+/// An error ends the run: it is not a violation, but not a pass either.
 pub type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// How a run ended.
-enum End {
+enum RunOutcome {
     Passed,
     Failed,
     Interrupted,
 }
 
 fn main() -> ExitCode {
-    let tell = std::panic::take_hook();
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        tell(panic);
-        // A disk without its thread would hang whoever uses it: better no run than half of one.
+        default_hook(panic);
+        // A disk without its thread would hang the node that uses it, so any panic aborts the run.
         std::process::abort();
     }));
     let mut args = Args::parse();
     let kinds: Vec<&str> = KINDS.iter().map(|kind| kind.name).collect();
     if let Some(unknown) = args.faults.iter().find(|name| *name != "none" && !kinds.contains(&name.as_str()))
     {
-        eprintln!("no fault is named `{unknown}`; there are {}", kinds.join(", "));
+        eprintln!("unknown fault `{unknown}`; the kinds are {}", kinds.join(", "));
         return ExitCode::from(2);
     }
-    // Inside the cage the same seed must be drawn again: it is handed on in the environment.
+    // The process inside the sandbox needs the same seed, and gets it through the environment.
     let seed = args.seed.or_else(|| std::env::var("VLTAVA_CHAOS_SEED").ok()?.parse().ok());
     let seed = seed.unwrap_or_else(|| u64::from(rand::random::<u32>()));
     args.seed = Some(seed);
     if args.plan {
-        print!("{}", describe(&plan::draw(&args.wishes(seed, true))));
+        print!("{}", format_plan(&plan::draw(&args.plan_options(seed, true))));
         return ExitCode::SUCCESS;
     }
     match start(&args, seed) {
-        Ok(End::Passed) => ExitCode::SUCCESS,
-        Ok(End::Failed) => ExitCode::from(1),
-        Ok(End::Interrupted) => ExitCode::from(130),
+        Ok(RunOutcome::Passed) => ExitCode::SUCCESS,
+        Ok(RunOutcome::Failed) => ExitCode::from(1),
+        Ok(RunOutcome::Interrupted) => ExitCode::from(130),
         Err(error) => {
             eprintln!("the run itself failed: {error}");
             ExitCode::from(2)
@@ -106,15 +105,15 @@ fn main() -> ExitCode {
     }
 }
 
-/// Builds what is to be tested, enters the cage if there can be one, and runs.
-fn start(args: &Args, seed: u64) -> Fallible<End> {
-    if cage::is_inside() {
-        cage::furnish()?;
+/// Builds the binary under test, enters the sandbox if that is allowed, and runs.
+fn start(args: &Args, seed: u64) -> Fallible<RunOutcome> {
+    if sandbox::is_inside() {
+        sandbox::bring_up_loopback()?;
         return run(args, seed);
     }
     let binary = binary(args)?;
-    if cage::is_allowed() {
-        return Err(cage::enter(seed, &binary));
+    if sandbox::is_allowed() {
+        return Err(sandbox::enter(seed, &binary));
     }
     if args.network == NetworkKind::Netns {
         return Err("network namespaces are not allowed here: they need root".into());
@@ -128,10 +127,8 @@ fn binary(args: &Args) -> Fallible<PathBuf> {
     if let Some(binary) = &args.bin {
         return Ok(fs::canonicalize(binary).map_err(|error| format!("{}: {error}", binary.display()))?);
     }
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .ancestors()
-        .nth(2)
-        .ok_or("this crate lies below the workspace")?;
+    let root =
+        Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).ok_or("this crate is not in a workspace")?;
     let built = cargo::command(root).args(["build", "--release", "--quiet", "-p", "vltava-cli"]).status()?;
     if !built.success() {
         return Err("the binary does not build".into());
@@ -140,75 +137,74 @@ fn binary(args: &Args) -> Fallible<PathBuf> {
     Ok(fs::canonicalize(target.join("release/vltava"))?)
 }
 
-fn describe(plan: &[Strike]) -> String {
+fn format_plan(plan: &[PlannedFault]) -> String {
     let mut text = String::new();
-    for strike in plan {
+    for fault in plan {
         let _ = writeln!(
             text,
             "{:>8.2}s {} for {:.2} s",
-            strike.at.as_secs_f64(),
-            strike.kind.name,
-            strike.lasts.as_secs_f64()
+            fault.at.as_secs_f64(),
+            fault.kind.name,
+            fault.duration.as_secs_f64()
         );
     }
     text
 }
 
-fn wires(args: &Args, nodes: Vec<u32>, runtime: &Runtime) -> Fallible<Box<dyn Wires>> {
-    if args.network != NetworkKind::Proxy && cage::is_inside() {
+fn network_backend(args: &Args, nodes: Vec<u32>, runtime: &Runtime) -> Fallible<Box<dyn NetworkBackend>> {
+    if args.network != NetworkKind::Proxy && sandbox::is_inside() {
         return Ok(Box::new(Namespaces::new(nodes)?));
     }
     Ok(Box::new(Proxies::new(nodes, runtime.handle().clone())?))
 }
 
-/// What comes after the last fault takes less.
-const AFTERWARDS: Duration = Duration::from_secs(30 * 60);
-/// How long a fresh cluster may take to be ready.
-const START_LIMIT: Duration = Duration::from_secs(90);
+/// An upper bound for the time that a run takes after its last fault.
+const FINAL_CHECKS_MAX: Duration = Duration::from_secs(30 * 60);
+const START_TIMEOUT: Duration = Duration::from_secs(90);
 
-fn run(args: &Args, seed: u64) -> Fallible<End> {
-    // Nodes take relative paths for relative to their config files.
+fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
+    // Nodes resolve relative paths against their config files.
     let parent = std::path::absolute(args.dir.clone().unwrap_or_else(std::env::temp_dir))?;
-    let mut site = Site::make(&parent, seed)?;
+    let mut run_dir = RunDir::create(&parent, seed)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let stop = Arc::new(AtomicBool::new(false));
     runtime.spawn(watch_for_interrupts(stop.clone()));
 
-    let shape = Shape {
+    let cluster_options = ClusterOptions {
         controllers: args.controllers,
         brokers: args.brokers,
-        binary: args.bin.clone().ok_or("the binary was not found outside the cage")?,
+        binary: args.bin.clone().ok_or("the binary was not found outside the sandbox")?,
         disks: args.disk,
-        retention: args.span() + AFTERWARDS,
+        retention: args.span() + FINAL_CHECKS_MAX,
         overrides: args.overrides.clone(),
-        secured: args.secured,
+        is_secured: args.secured,
     };
-    let wires = wires(args, (1..=shape.controllers + shape.brokers).collect(), &runtime)?;
-    let network = wires.describe();
-    let cluster = Cluster::prepare(site.path(), &shape, wires)?;
-    let lossy = cluster.nodes().iter().all(|node| node.disk.is_lossy());
-    let plan = plan::draw(&args.wishes(seed, lossy));
+    let backend = network_backend(args, (1..=args.controllers + args.brokers).collect(), &runtime)?;
+    let network = backend.describe();
+    let cluster = Cluster::prepare(run_dir.path(), &cluster_options, backend)?;
+    let has_lossy_disks = cluster.nodes().iter().all(|node| node.disk.is_lossy());
+    let plan = plan::draw(&args.plan_options(seed, has_lossy_disks));
     let title = format!(
         "chaos: {} controllers, {} brokers{}, {:.1} minutes, seed {seed}; network: {network}; disks: {}",
         args.controllers,
         args.brokers,
         if args.secured { " with TLS, logins and access control lists" } else { "" },
         args.minutes,
-        if lossy { "lose what is not synced, fail, fill up, slow down (FUSE)" } else { "plain" }
+        if has_lossy_disks { "lose unsynced data, fail, fill up, slow down (FUSE)" } else { "plain" }
     );
-    let version = version(&shape.binary)?;
-    eprintln!("{title}\nbinary: {version}; files: {}\nplan: {} faults", site.path().display(), plan.len());
-    fs::write(site.path().join("plan.txt"), describe(&plan))?;
-    let history = site.path().join("history.vlh");
-    let scribe = Scribe::new(&history, &site.path().join("run.log"), seed, &title, &version, !args.quiet)?;
+    let version = version(&cluster_options.binary)?;
+    eprintln!("{title}\nbinary: {version}; files: {}\nplan: {} faults", run_dir.path().display(), plan.len());
+    fs::write(run_dir.path().join("plan.txt"), format_plan(&plan))?;
+    let history = run_dir.path().join("history.vlh");
+    let scribe = Scribe::new(&history, &run_dir.path().join("run.log"), seed, &title, &version, !args.quiet)?;
     let run = Run { args, seed, runtime: &runtime, scribe: Arc::new(scribe), stop: &stop };
-    let outcome = run.play(cluster, &plan, &history);
-    let keep = args.keep || !matches!(outcome, Ok(End::Passed | End::Interrupted));
-    if keep {
-        site.keep()?;
-        eprintln!("all files are kept in {}", site.path().display());
+    let outcome = run.execute(cluster, &plan, &history);
+    let should_keep = args.keep || !matches!(outcome, Ok(RunOutcome::Passed | RunOutcome::Interrupted));
+    if should_keep {
+        run_dir.keep()?;
+        eprintln!("all files are kept in {}", run_dir.path().display());
     }
-    // Clients of a run that was cut short wait for a cluster that is gone: they end with the process.
+    // The clients of an aborted run wait for a cluster that is gone: they end with the process.
     std::mem::forget(runtime);
     outcome
 }
@@ -225,17 +221,17 @@ async fn watch_for_interrupts(stop: Arc<AtomicBool>) {
             _ = term.recv() => {}
         }
         if stop.swap(true, Ordering::SeqCst) {
-            // Twice: nothing is tidied up any more; inside the cage the kernel does it.
+            // The second signal skips the cleanup; inside the sandbox the kernel does it.
             std::process::exit(130);
         }
-        eprintln!("interrupted: ending everything (once more: at once)");
+        eprintln!("interrupted: shutting down (interrupt again to exit at once)");
     }
 }
 
 fn version(binary: &Path) -> Fallible<String> {
-    let said = Command::new(binary).arg("--version").output();
-    let said = said.map_err(|error| format!("{} does not run: {error}", binary.display()))?;
-    Ok(String::from_utf8_lossy(&said.stdout).trim().to_owned())
+    let output = Command::new(binary).arg("--version").output();
+    let output = output.map_err(|error| format!("can't run {}: {error}", binary.display()))?;
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 struct Run<'a> {
@@ -247,62 +243,69 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn play(&self, mut cluster: Cluster, plan: &[Strike], history: &Path) -> Fallible<End> {
+    fn execute(&self, mut cluster: Cluster, plan: &[PlannedFault], history: &Path) -> Fallible<RunOutcome> {
         let nodes: Vec<u32> = cluster.nodes().iter().map(|node| node.id).collect();
         for node in nodes {
             cluster.start(node)?;
         }
         let servers = cluster.servers();
-        let eyes = Eyes::new(self.runtime.handle().clone(), &servers.grpc, cluster.administrator()?)?;
-        let mut field = Field::new(cluster, eyes);
-        let outcome = self.play_on(&mut field, servers, plan, history);
-        field.over.store(true, Ordering::SeqCst);
-        if !matches!(outcome, Ok(End::Passed | End::Interrupted)) {
-            self.keep_disks(&mut field, history)?;
+        let view = ClusterView::new(self.runtime.handle().clone(), &servers.grpc, cluster.administrator()?)?;
+        let mut testbed = Testbed::new(cluster, view);
+        let outcome = self.run_load_and_faults(&mut testbed, servers, plan, history);
+        testbed.is_over.store(true, Ordering::SeqCst);
+        if !matches!(outcome, Ok(RunOutcome::Passed | RunOutcome::Interrupted)) {
+            self.export_disks(&mut testbed, history)?;
         }
         outcome
     }
 
-    fn play_on(&self, field: &mut Field, servers: Servers, plan: &[Strike], history: &Path) -> Fallible<End> {
-        finale::wait_ready(field, START_LIMIT)?;
-        let limit = Duration::from_secs(self.args.whole_within);
+    fn run_load_and_faults(
+        &self,
+        testbed: &mut Testbed,
+        servers: Servers,
+        plan: &[PlannedFault],
+        history: &Path,
+    ) -> Fallible<RunOutcome> {
+        final_checks::wait_ready(testbed, START_TIMEOUT)?;
+        let timeout = Duration::from_secs(self.args.whole_within);
         let options = LoadOptions {
             servers,
-            security: field.cluster.admit_clients()?,
-            administrator: field.cluster.administrator()?,
-            moved_within: (!self.args.no_moves).then_some(limit),
+            security: testbed.cluster.create_client_user()?,
+            administrator: testbed.cluster.administrator()?,
+            moved_within: (!self.args.no_moves).then_some(timeout),
             rate: self.args.rate,
             partitions: self.args.partitions,
             seed: self.seed,
         };
         let load = self.runtime.block_on(Load::start(options.clone(), self.scribe.clone()))?;
-        self.scribe.say("the load runs");
+        self.scribe.say("the load has started");
         let start = Instant::now();
         let end = start + self.args.span();
-        let watch = Watch::start(field.eyes.clone(), self.scribe.clone());
-        let mut tally = Nemesis::new(field, &self.scribe).run(plan, start, end, self.stop)?;
-        tally.almanac.watched(watch.end()?);
+        let watcher = IsrWatcher::start(testbed.view.clone(), self.scribe.clone());
+        let mut stats = Nemesis::new(testbed, &self.scribe).run(plan, start, end, self.stop)?;
+        stats.timeline.set_isr_history(watcher.stop()?);
         if self.stop.load(Ordering::SeqCst) {
-            return Ok(End::Interrupted);
+            return Ok(RunOutcome::Interrupted);
         }
-        finale::heal(field)?;
-        let whole_after = finale::wait_whole(field, &load, &self.scribe, limit)?;
-        let compared = finale::conclude(field, load, &options, &self.scribe, self.runtime)?;
+        final_checks::heal(testbed)?;
+        let recovered_after = final_checks::wait_recovered(testbed, &load, &self.scribe, timeout)?;
+        let comparison = final_checks::verify(testbed, load, &options, &self.scribe, self.runtime)?;
         let verdict = check::check_file(history, check::Options::default())?;
-        self.tell(&verdict, &tally, field, &compared, whole_after, history)
+        self.report_results(&verdict, &stats, testbed, &comparison, recovered_after, history)
     }
 
-    fn tell(
+    fn report_results(
         &self,
         verdict: &Verdict,
-        tally: &Tally,
-        field: &Field,
-        compared: &finale::Compared,
-        whole_after: Option<Duration>,
+        stats: &FaultStats,
+        testbed: &Testbed,
+        comparison: &final_checks::ReplicaComparison,
+        recovered_after: Option<Duration>,
         history: &Path,
-    ) -> Fallible<End> {
+    ) -> Fallible<RunOutcome> {
         let violations = self.scribe.violations();
-        let summary = Summary { verdict, tally, field, compared, whole_after, violations: &violations };
+        let summary =
+            Summary { verdict, stats, testbed, comparison, recovered_after, violations: &violations };
         let text = summary.text();
         println!("{text}");
         fs::write(history.with_file_name("summary.txt"), &text)?;
@@ -311,17 +314,17 @@ impl Run<'_> {
         if let Some(copy) = &self.args.report {
             fs::copy(&report_file, copy).map_err(|error| format!("{}: {error}", copy.display()))?;
         }
-        if summary.passed() {
-            return Ok(End::Passed);
+        if summary.has_passed() {
+            return Ok(RunOutcome::Passed);
         }
-        eprintln!("the same faults again: {}", self.args.again(self.seed));
-        Ok(End::Failed)
+        eprintln!("to repeat the faults: {}", self.args.replay_command(self.seed));
+        Ok(RunOutcome::Failed)
     }
 
-    /// Copies what is on the disks to where it outlives this process.
-    fn keep_disks(&self, field: &mut Field, history: &Path) -> Fallible<()> {
-        field.cluster.end();
-        for node in field.cluster.nodes() {
+    /// Copies the FUSE disks, which vanish with this process, into the run's directory.
+    fn export_disks(&self, testbed: &mut Testbed, history: &Path) -> Fallible<()> {
+        testbed.cluster.kill_all();
+        for node in testbed.cluster.nodes() {
             node.disk.export(&history.with_file_name(format!("kept{}", node.id)))?;
         }
         Ok(())

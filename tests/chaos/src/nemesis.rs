@@ -1,4 +1,4 @@
-//! Lets the plan happen: strikes and heals when it is time, notes who ended by itself, and records all of it.
+//! Executes the plan: injects and heals faults on schedule, notices nodes that exit, and records all of it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,152 +11,149 @@ use vltava_model::{NodeId, TopicPartition};
 
 use crate::Fallible;
 use crate::cluster::Role;
-use crate::eyes::Seen;
-use crate::faults::{Fault, Field, Struck};
-use crate::plan::Strike;
+use crate::cluster_view::PartitionView;
+use crate::faults::{Fault, Injection, Testbed};
+use crate::plan::PlannedFault;
 use crate::scribe::Scribe;
-use crate::weather::{Almanac, Victim};
+use crate::unavailability::{AffectedPartition, FaultTimeline};
 
-/// How often it looks around.
-const TICK: Duration = Duration::from_millis(10);
-/// How often wounds are looked after.
-const WOUNDS_TICK: Duration = Duration::from_millis(400);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const REPAIR_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
-struct Active {
+struct ActiveFault {
     fault: Box<dyn Fault>,
     name: &'static str,
     rng: StdRng,
     until: Instant,
-    number: FaultRef,
+    id: FaultRef,
 }
 
-/// What happened.
 #[derive(Default, Debug)]
-pub struct Tally {
-    /// How often each kind struck.
-    pub struck: BTreeMap<&'static str, u32>,
-    /// How often there was nobody to strike.
+pub struct FaultStats {
+    /// How often each kind of fault was injected.
+    pub injected: BTreeMap<&'static str, u32>,
+    /// Faults that found no target.
     pub skipped: u32,
-    /// What stood in the way of writing meanwhile.
-    pub almanac: Almanac,
+    pub timeline: FaultTimeline,
 }
 
-/// See the module.
 pub struct Nemesis<'a> {
-    field: &'a mut Field,
+    testbed: &'a mut Testbed,
     scribe: &'a Scribe,
-    active: Vec<Active>,
-    tally: Tally,
-    wounds_at: Instant,
+    active: Vec<ActiveFault>,
+    stats: FaultStats,
+    repairs_checked_at: Instant,
 }
 
 impl<'a> Nemesis<'a> {
-    /// One that has done nothing yet.
-    pub fn new(field: &'a mut Field, scribe: &'a Scribe) -> Self {
-        let almanac = Almanac::new(field.cluster.ids(Role::Controller));
-        let tally = Tally { almanac, ..Tally::default() };
-        Self { field, scribe, active: Vec::new(), tally, wounds_at: Instant::now() }
+    pub fn new(testbed: &'a mut Testbed, scribe: &'a Scribe) -> Self {
+        let timeline = FaultTimeline::new(testbed.cluster.ids(Role::Controller));
+        let stats = FaultStats { timeline, ..FaultStats::default() };
+        Self { testbed, scribe, active: Vec::new(), stats, repairs_checked_at: Instant::now() }
     }
 
-    /// Lets the plan happen from `start` on, until `end` or until it is told to stop; then heals all that is left.
-    ///
-    /// # Errors
-    /// When this program or the system below fails.
+    /// Executes the plan from `start` until `end` or until `stop` is set, then heals the remaining faults.
     pub fn run(
         mut self,
-        plan: &[Strike],
+        plan: &[PlannedFault],
         start: Instant,
         end: Instant,
         stop: &AtomicBool,
-    ) -> Fallible<Tally> {
+    ) -> Fallible<FaultStats> {
         let mut plan = plan.iter().peekable();
         while Instant::now() < end && !stop.load(Ordering::SeqCst) {
-            if let Some(strike) = plan.next_if(|strike| start + strike.at <= Instant::now()) {
-                self.strike(strike)?;
+            if let Some(planned) = plan.next_if(|planned| start + planned.at <= Instant::now()) {
+                self.inject(planned)?;
             }
             self.heal(|active| active.until <= Instant::now())?;
-            self.look_around()?;
-            std::thread::sleep(TICK);
+            self.poll_cluster()?;
+            std::thread::sleep(POLL_INTERVAL);
         }
         self.heal(|_| true)?;
-        Ok(self.tally)
+        Ok(self.stats)
     }
 
-    /// Notes what stands in the way now.
-    fn note_weather(&mut self) {
-        self.tally.almanac.note(self.scribe.now(), self.field.weather());
+    fn record_fault_state(&mut self) {
+        self.stats.timeline.record(self.scribe.now(), self.testbed.fault_state());
     }
 
-    fn look_around(&mut self) -> Fallible<()> {
-        let deaths = self.field.cluster.deaths()?;
-        for death in &deaths {
-            self.scribe.say(&format!("node {} ended: {}", death.node, death.status));
+    fn poll_cluster(&mut self) -> Fallible<()> {
+        let exits = self.testbed.cluster.exits()?;
+        for exit in &exits {
+            self.scribe.say(&format!("node {} exited: {}", exit.node, exit.status));
         }
-        if !deaths.is_empty() {
-            self.note_weather();
+        if !exits.is_empty() {
+            self.record_fault_state();
         }
-        self.field.notice(deaths);
-        for death in std::mem::take(&mut self.field.wrongful_deaths) {
-            self.scribe.violation(&death);
+        self.testbed.record_exits(exits);
+        for exit in std::mem::take(&mut self.testbed.unexpected_exits) {
+            self.scribe.violation(&exit);
         }
-        if self.wounds_at.elapsed() > WOUNDS_TICK {
-            let before = self.field.wounds.len();
-            self.field.look_after_wounds();
-            if self.field.wounds.len() < before {
-                self.scribe.say("what was lost for ever has been made again");
+        if self.repairs_checked_at.elapsed() > REPAIR_CHECK_INTERVAL {
+            let before = self.testbed.data_losses.len();
+            self.testbed.check_repairs();
+            if self.testbed.data_losses.len() < before {
+                self.scribe.say("lost data has been repaired");
             }
-            self.wounds_at = Instant::now();
+            self.repairs_checked_at = Instant::now();
         }
         Ok(())
     }
 
-    /// A partition that the fault about to strike hits.
-    fn victim(&self, seen: &Seen) -> Victim {
-        let name = &seen.topic;
-        let partition = self.scribe.recorder.partition(seen.id, name, seen.index, Retention::Everything);
-        let fault = self.tally.struck.values().map(|times| *times as usize).sum();
-        let place = TopicPartition::new(seen.id, seen.index);
-        Victim { fault, partition, place, replicas: seen.replicas.clone(), isr: seen.isr.clone() }
+    /// Describes a partition whose leader is hit by the fault that is being injected.
+    fn affected_partition(&self, led: &PartitionView) -> AffectedPartition {
+        let name = &led.topic;
+        let partition = self.scribe.recorder.partition(led.id, name, led.index, Retention::Everything);
+        let fault = self.stats.injected.values().map(|times| *times as usize).sum();
+        let topic_partition = TopicPartition::new(led.id, led.index);
+        AffectedPartition {
+            fault,
+            partition,
+            topic_partition,
+            replicas: led.replicas.clone(),
+            isr: led.isr.clone(),
+        }
     }
 
-    fn strike(&mut self, strike: &Strike) -> Fallible<()> {
-        let mut rng = StdRng::seed_from_u64(strike.seed);
-        let mut fault = (strike.kind.make)();
-        let leaderships = self.field.eyes.leaderships();
+    fn inject(&mut self, planned: &PlannedFault) -> Fallible<()> {
+        let mut rng = StdRng::seed_from_u64(planned.seed);
+        let mut fault = (planned.kind.make)();
+        let leaderships = self.testbed.view.leaderships();
         let at = self.scribe.now();
-        let Some(Struck { nodes, detail }) = fault.strike(self.field, &mut rng)? else {
-            self.tally.skipped += 1;
+        let Some(Injection { nodes, detail }) = fault.inject(self.testbed, &mut rng)? else {
+            self.stats.skipped += 1;
             return Ok(());
         };
-        self.note_weather();
+        self.record_fault_state();
         let led = nodes.iter().filter_map(|node| leaderships.get(node)).flatten();
-        let victims: Vec<Victim> = led.take(FaultBegins::LEADS_MAX).map(|seen| self.victim(seen)).collect();
-        let name = strike.kind.name;
-        self.scribe.say(&format!("{name} {nodes:?} {detail} for {:.1?}", strike.lasts));
-        *self.tally.struck.entry(name).or_default() += 1;
+        let affected_partitions: Vec<AffectedPartition> =
+            led.take(FaultBegins::LEADS_MAX).map(|led| self.affected_partition(led)).collect();
+        let name = planned.kind.name;
+        self.scribe.say(&format!("{name} {nodes:?} {detail} for {:.1?}", planned.duration));
+        *self.stats.injected.entry(name).or_default() += 1;
         let begins = FaultBegins {
             fault: FaultRef::new(0),
             kind: name.to_owned(),
-            leads: victims.iter().map(|victim| victim.partition).collect(),
+            leads: affected_partitions.iter().map(|affected| affected.partition).collect(),
             nodes: nodes.into_iter().map(NodeId::new).collect(),
             detail,
             at,
         };
-        self.tally.almanac.hit(victims);
-        let number = self.scribe.recorder.fault_begins(begins);
-        self.active.push(Active { fault, name, rng, until: Instant::now() + strike.lasts, number });
+        self.stats.timeline.record_affected(affected_partitions);
+        let id = self.scribe.recorder.fault_begins(begins);
+        self.active.push(ActiveFault { fault, name, rng, until: Instant::now() + planned.duration, id });
         Ok(())
     }
 
-    fn heal(&mut self, is_over: impl Fn(&Active) -> bool) -> Fallible<()> {
-        let (over, active) = std::mem::take(&mut self.active).into_iter().partition(is_over);
+    fn heal(&mut self, is_over: impl Fn(&ActiveFault) -> bool) -> Fallible<()> {
+        let (ended, active) = std::mem::take(&mut self.active).into_iter().partition(is_over);
         self.active = active;
-        let over: Vec<Active> = over;
-        for mut healed in over {
-            healed.fault.heal(self.field, &mut healed.rng)?;
-            self.note_weather();
+        let ended: Vec<ActiveFault> = ended;
+        for mut healed in ended {
+            healed.fault.heal(self.testbed, &mut healed.rng)?;
+            self.record_fault_state();
             self.scribe.say(&format!("{} is over", healed.name));
-            self.scribe.recorder.fault_ends(healed.number, self.scribe.now());
+            self.scribe.recorder.fault_ends(healed.id, self.scribe.now());
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Writes down what happens: the history, the log of the run, and violations, all by one clock.
+//! Records a run: its history, its log and its violations, all by one clock.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -11,32 +11,27 @@ use vltava_history::recorder::Recorder;
 
 use crate::Fallible;
 
-/// See the module.
 pub struct Scribe {
-    /// The history.
     pub recorder: Recorder,
     start: Instant,
     log: Mutex<File>,
-    aloud: bool,
+    is_verbose: bool,
     violations: Mutex<Vec<String>>,
 }
 
 impl Scribe {
-    /// Starts `history` and `log`; what is said is also printed if `aloud`.
-    ///
-    /// # Errors
-    /// When they can't be written.
+    /// Creates both files. With `is_verbose`, log lines also go to standard error.
     pub fn new(
         history: &Path,
         log: &Path,
         seed: u64,
         title: &str,
         version: &str,
-        aloud: bool,
+        is_verbose: bool,
     ) -> Fallible<Self> {
         let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let begin = Begin {
-            // Different for each run, also of the same seed.
+            // Differs between runs, even with the same seed.
             run: RunId::new(u64::try_from(unix.as_nanos() & u128::from(u64::MAX)).unwrap_or(0)),
             seed,
             title: title.to_owned(),
@@ -47,7 +42,7 @@ impl Scribe {
             recorder: Recorder::create(history, begin)?,
             start: Instant::now(),
             log: Mutex::new(File::create(log)?),
-            aloud,
+            is_verbose,
             violations: Mutex::default(),
         })
     }
@@ -57,30 +52,26 @@ impl Scribe {
         At::new(self.start.elapsed())
     }
 
-    /// Notes something, with the time.
-    pub fn say(&self, words: &str) {
-        let line = format!("{:>8.2}s {words}\n", self.start.elapsed().as_secs_f64());
+    /// Logs a line with the time.
+    pub fn say(&self, message: &str) {
+        let line = format!("{:>8.2}s {message}\n", self.start.elapsed().as_secs_f64());
         let written = self.log.lock().unwrap_or_else(PoisonError::into_inner).write_all(line.as_bytes());
-        if self.aloud || written.is_err() {
+        if self.is_verbose || written.is_err() {
             eprint!("{line}");
         }
     }
 
-    /// Notes what must not happen.
-    pub fn violation(&self, words: &str) {
-        self.say(&format!("VIOLATION: {words}"));
-        self.violations.lock().unwrap_or_else(PoisonError::into_inner).push(words.to_owned());
+    /// Logs a violation, which fails the run.
+    pub fn violation(&self, message: &str) {
+        self.say(&format!("VIOLATION: {message}"));
+        self.violations.lock().unwrap_or_else(PoisonError::into_inner).push(message.to_owned());
     }
 
-    /// Everything that must not have happened.
     pub fn violations(&self) -> Vec<String> {
         self.violations.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Ends the history.
-    ///
-    /// # Errors
-    /// When it could not be written.
     pub fn finish(&self) -> io::Result<()> {
         self.recorder.finish(self.now())
     }

@@ -1,4 +1,5 @@
-//! What a run with `--secured` adds: nodes whose listeners are closed, as `vltava security init` has it, and a user as whom clients log in.
+//! What `--secured` adds: TLS and authentication as `vltava security init` configures them, and a user for
+//! the load.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,102 +12,90 @@ use crate::Fallible;
 
 const USER: &str = "chaos";
 const PASSWORD: &str = "430-km-of-river";
-/// The file for an administrator's commands, and the one that users complete.
+/// The administrator's `--command-config` file, and the template for other users.
 const ADMINISTRATOR: &str = "admin.properties";
 const CLIENT: &str = "client.properties";
 
-/// For how long certificates are valid when the run begins. So nodes whose clocks are behind accept them.
-const BEHIND: Duration = Duration::from_secs(60 * 86_400);
-/// How long brokers may take to learn what a user may do.
-const LIMIT: Duration = Duration::from_secs(30);
+/// Certificates are backdated by this much, so that nodes whose clocks are behind accept them.
+const BACKDATE: Duration = Duration::from_secs(60 * 86_400);
+/// How long brokers may take to learn the user's ACLs.
+const ACL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How clients connect and log in; by default without TLS, and as nobody.
+/// TLS and login settings for the load; by default neither is used.
 #[derive(Clone, Debug, Default)]
 pub struct Security {
-    /// By gRPC.
     pub grpc: vltava_client::Security,
-    /// By the Kafka protocol.
     pub kafka: vltava_load::Security,
 }
 
-/// The command line, with what it is told.
-struct Vltava<'a> {
+/// Runs the command line in the directory of the config files.
+struct Cli<'a> {
     binary: &'a Path,
     dir: &'a Path,
 }
 
-impl Vltava<'_> {
+impl Cli<'_> {
     fn run(&self, args: &[&str], input: &str, environment: &[(&str, &Path)]) -> Fallible<()> {
         let mut command = Command::new(self.binary);
         command.current_dir(self.dir).args(args).envs(environment.iter().copied());
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn()?;
-        // Its end closes the pipe. A command that has ended already says why.
+        // Dropping stdin closes the pipe. If the command has exited already, its error is reported below.
         let _ = child.stdin.take().ok_or("there is no standard input")?.write_all(input.as_bytes());
-        let ran = child.wait_with_output()?;
-        match ran.status.success() {
+        let output = child.wait_with_output()?;
+        match output.status.success() {
             true => Ok(()),
             false => {
-                Err(format!("vltava {}: {}", args.join(" "), String::from_utf8_lossy(&ran.stderr)).into())
+                Err(format!("vltava {}: {}", args.join(" "), String::from_utf8_lossy(&output.stderr)).into())
             }
         }
     }
 }
 
-/// Makes certificates for these hosts in the folder of the config files. With the library that shifts clocks, they begin earlier.
-///
-/// # Errors
-/// When the command fails.
-pub fn certify(binary: &Path, dir: &Path, hosts: &BTreeSet<String>, clock: Option<&Path>) -> Fallible<()> {
+/// Creates certificates for `hosts` in `dir`, backdated if the clock library is available.
+pub fn create_certificates(
+    binary: &Path,
+    dir: &Path,
+    hosts: &BTreeSet<String>,
+    clock: Option<&Path>,
+) -> Fallible<()> {
     let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
     let file = dir.join("certificates.clock");
-    fs::write(&file, (-i64::try_from(BEHIND.as_nanos())?).to_ne_bytes())?;
+    fs::write(&file, (-i64::try_from(BACKDATE.as_nanos())?).to_ne_bytes())?;
     let shifted = clock.map(|library| [("LD_PRELOAD", library), ("VLTAVA_CHAOS_CLOCK", file.as_path())]);
     let args = ["security", "init", "--hosts", &hosts.join(","), "--dir", "."];
-    Vltava { binary, dir }.run(&args, "", shifted.as_ref().map_or(&[][..], |shifted| &shifted[..]))
+    Cli { binary, dir }.run(&args, "", shifted.as_ref().map_or(&[][..], |shifted| &shifted[..]))
 }
 
-/// The lines for the config file of a node on that host.
-///
-/// # Errors
-/// When there are none.
-pub fn lines(dir: &Path, host: &str) -> Fallible<String> {
+/// The config lines for a node on `host`.
+pub fn config_lines(dir: &Path, host: &str) -> Fallible<String> {
     Ok(fs::read_to_string(dir.join(format!("node-{host}.toml")))?)
 }
 
-/// TLS without a login, for pages that are open to all.
-///
-/// # Errors
-/// When there are no certificates.
+/// TLS without a login, for public HTTP pages.
 pub fn tls(dir: &Path) -> Fallible<vltava_load::Security> {
     Ok(vltava_load::Security::ssl(&dir.join("ca.pem"))?)
 }
 
-/// An administrator, who has a certificate.
-///
-/// # Errors
-/// When the files are of no use.
+/// The administrator authenticates with a certificate.
 pub fn administrator(dir: &Path) -> Fallible<vltava_client::Security> {
     let text = fs::read_to_string(dir.join(ADMINISTRATOR))?;
     Ok(vltava_client::Security::from_properties(&text, dir)?)
 }
 
-/// Creates a user who may do all that clients of a run do, and waits until each of these brokers knows it.
-///
-/// # Errors
-/// When a command fails.
-pub fn admit(binary: &Path, dir: &Path, servers: &str) -> Fallible<Security> {
-    let vltava = Vltava { binary, dir };
+/// Creates a user with all permissions that the load needs, and waits until each broker knows them.
+pub fn create_user(binary: &Path, dir: &Path, servers: &str) -> Fallible<Security> {
+    let cli = Cli { binary, dir };
     let global = ["--server", servers, "--command-config", ADMINISTRATOR];
-    vltava.run(&[&global[..], &["users", "create", USER]].concat(), PASSWORD, &[])?;
+    cli.run(&[&global[..], &["users", "create", USER]].concat(), PASSWORD, &[])?;
     let all = ["--topic", "*", "--group", "*", "--transactional-id", "*", "--cluster"];
     let add = ["acls", "add", "--allow", USER, "--operation", "all"];
-    vltava.run(&[&global[..], &add, &all].concat(), "", &[])?;
-    let deadline = Instant::now() + LIMIT;
+    cli.run(&[&global[..], &add, &all].concat(), "", &[])?;
+    let deadline = Instant::now() + ACL_TIMEOUT;
     for server in servers.split(',') {
         let here = ["--server", server, "--command-config", ADMINISTRATOR];
-        let ask = [&here[..], &["acls", "can-i", USER, "alter", "--cluster"]].concat();
-        while let Err(error) = vltava.run(&ask, "", &[]) {
+        let check = [&here[..], &["acls", "can-i", USER, "alter", "--cluster"]].concat();
+        while let Err(error) = cli.run(&check, "", &[]) {
             if Instant::now() > deadline {
                 return Err(error);
             }

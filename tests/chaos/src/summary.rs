@@ -1,4 +1,4 @@
-//! What a run came to, in a few lines.
+//! The short report at the end of a run.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -7,33 +7,28 @@ use vltava_history::At;
 use vltava_history::check::{Judgement, Recovery, Verdict};
 
 use crate::disk::DiskCounts;
-use crate::faults::Field;
-use crate::finale::Compared;
+use crate::faults::Testbed;
+use crate::final_checks::ReplicaComparison;
 use crate::load::transactions;
-use crate::nemesis::Tally;
+use crate::nemesis::FaultStats;
 
-/// Everything that is told.
 pub struct Summary<'a> {
-    /// What the checker says.
     pub verdict: &'a Verdict,
-    /// What struck.
-    pub tally: &'a Tally,
-    /// What was struck.
-    pub field: &'a Field,
-    /// What the disks showed.
-    pub compared: &'a Compared,
-    /// How long the cluster took to be whole in the end.
-    pub whole_after: Option<Duration>,
-    /// What else must not have happened.
+    pub stats: &'a FaultStats,
+    pub testbed: &'a Testbed,
+    pub comparison: &'a ReplicaComparison,
+    /// How long the cluster took to recover after the last fault.
+    pub recovered_after: Option<Duration>,
+    /// Those found outside the history.
     pub violations: &'a [String],
 }
 
-/// Kinds whose strike ends a process without notice.
+/// Kinds of faults that kill a process.
 const KILLS: [&str; 5] = ["kill", "kill-leader", "kill-controller", "half-open", "replace-controller"];
-/// A recovery that takes longer than this is told of, and so many of them are.
-const SLOW: Duration = Duration::from_millis(1_500);
-const SLOW_TOLD: usize = 20;
-/// Kinds that cut the network.
+/// Recoveries that take longer are listed, up to a maximum.
+const SLOW_RECOVERY: Duration = Duration::from_millis(1_500);
+const SLOW_RECOVERIES_MAX: usize = 20;
+/// Kinds of faults that cut the network.
 const CUTS: [&str; 5] = ["partition", "isolate-leader", "one-way", "bridge", "half-open"];
 
 fn percentile(sorted: &[Duration], per_cent: usize) -> Duration {
@@ -42,63 +37,65 @@ fn percentile(sorted: &[Duration], per_cent: usize) -> Duration {
     sorted[rank - 1]
 }
 
-/// `p50 … p99 … max … (n)`, or that there is none.
-fn spread(mut times: Vec<Duration>) -> String {
+/// `p50 … p99 … max … (n)`, or `none`.
+fn format_percentiles(mut times: Vec<Duration>) -> String {
     times.sort();
     match times.last() {
         None => "none".to_owned(),
         Some(max) => {
-            let (half, most) = (percentile(&times, 50), percentile(&times, 99));
-            format!("p50 {half:.2?}  p99 {most:.2?}  max {max:.2?}  ({} partitions led)", times.len())
+            let p50 = percentile(&times, 50);
+            let p99 = percentile(&times, 99);
+            format!("p50 {p50:.2?}  p99 {p99:.2?}  max {max:.2?}  ({} partitions led)", times.len())
         }
     }
 }
 
 impl Summary<'_> {
-    /// Whether everything that must hold held.
-    pub fn passed(&self) -> bool {
+    pub fn has_passed(&self) -> bool {
         self.verdict.judgement() == Judgement::Pass && self.violations.is_empty()
     }
 
-    fn times(&self, kinds: &[&str]) -> u32 {
-        kinds.iter().filter_map(|kind| self.tally.struck.get(kind)).sum()
+    fn fault_count(&self, kinds: &[&str]) -> u32 {
+        kinds.iter().filter_map(|kind| self.stats.injected.get(kind)).sum()
     }
 
-    /// From when such a fault struck a leader to the first ack of a record handed over after it.
+    /// The times from such a fault on a leader to the first ack of a record that was sent after it.
     fn recoveries(&self, kind: &'static str) -> impl Iterator<Item = (&Recovery, Duration)> {
         let of_kind = move |recovery: &&Recovery| {
-            self.verdict.faults[recovery.fault].kind.starts_with(kind) && self.is_written_always(recovery)
+            self.verdict.faults[recovery.fault].kind.starts_with(kind)
+                && self.is_written_continuously(recovery)
         };
         let all = self.verdict.liveness.recoveries.iter().filter(of_kind);
         all.filter_map(|recovery| recovery.took.map(|took| (recovery, took)))
     }
 
-    /// A partition for transactions gets its next record when those before it have come to their ends, not when it can be written.
-    fn is_written_always(&self, recovery: &Recovery) -> bool {
+    /// A partition of a transactional topic gets its next record when earlier transactions have ended, not as
+    /// soon as it is writable.
+    fn is_written_continuously(&self, recovery: &Recovery) -> bool {
         let name = self.verdict.liveness.names.get(&recovery.partition);
         let topic = name.and_then(|name| name.rsplit_once('-')).map(|(topic, _)| topic);
         !topic.is_some_and(|topic| transactions::TOPICS.contains(&topic))
     }
 
-    /// The same without the time in which other faults let nobody write.
-    fn fair_recoveries(&self, kind: &'static str) -> Vec<(&Recovery, Duration)> {
-        let fair = |recovery: &Recovery, took| {
+    /// Like [`Self::recoveries`], without the time in which other faults made writes impossible.
+    fn net_recoveries(&self, kind: &'static str) -> Vec<(&Recovery, Duration)> {
+        let net = |recovery: &Recovery, took| {
             let begin = self.verdict.faults[recovery.fault].begin;
-            self.tally.almanac.writable_within(recovery.fault, recovery.partition, begin, took)
+            self.stats.timeline.writable_within(recovery.fault, recovery.partition, begin, took)
         };
-        self.recoveries(kind).map(|(recovery, took)| (recovery, fair(recovery, took))).collect()
+        self.recoveries(kind).map(|(recovery, took)| (recovery, net(recovery, took))).collect()
     }
 
-    /// Faults whose partitions took long, and which: to be looked for in the logs.
+    /// The slowest recoveries, with the times and names to search for in the logs.
     fn slowest(&self, kind: &'static str) -> Vec<String> {
-        let mut slow = self.fair_recoveries(kind);
-        slow.retain(|(_, fair)| *fair > SLOW);
-        slow.sort_by_key(|(_, fair)| std::cmp::Reverse(*fair));
-        let told = slow.iter().take(SLOW_TOLD).map(|(recovery, fair)| {
+        let mut slow = self.net_recoveries(kind);
+        slow.retain(|(_, net)| *net > SLOW_RECOVERY);
+        slow.sort_by_key(|(_, net)| std::cmp::Reverse(*net));
+        let lines = slow.iter().take(SLOW_RECOVERIES_MAX).map(|(recovery, net)| {
             let fault = &self.verdict.faults[recovery.fault];
             let name = self.verdict.liveness.names.get(&recovery.partition);
             format!(
-                "{} {:?} at {:.2}s: {} after {fair:.2?}, {:.2?} in all",
+                "{} {:?} at {:.2}s: {} after {net:.2?}, {:.2?} in all",
                 fault.kind,
                 fault.nodes,
                 fault.begin.since(At::default()).as_secs_f64(),
@@ -106,18 +103,22 @@ impl Summary<'_> {
                 recovery.took.unwrap_or_default()
             )
         });
-        told.collect()
+        lines.collect()
     }
 
     fn write_recoveries(&self, text: &mut String) {
         for (kind, what) in [("kill", "leader killed"), ("disk-hang", "leader's disk hangs")] {
-            let fair: Vec<_> = self.fair_recoveries(kind).iter().map(|(_, fair)| *fair).collect();
-            if fair.is_empty() && kind != "kill" {
+            let net: Vec<_> = self.net_recoveries(kind).iter().map(|(_, net)| *net).collect();
+            if net.is_empty() && kind != "kill" {
                 continue;
             }
-            let _ = writeln!(text, "{what} to writable: {}", spread(fair));
+            let _ = writeln!(text, "{what} to writable: {}", format_percentiles(net));
             let all = self.recoveries(kind).map(|(_, took)| took).collect();
-            let _ = writeln!(text, "  with the time in which other faults let nobody write: {}", spread(all));
+            let _ = writeln!(
+                text,
+                "  including the time in which other faults prevented writes: {}",
+                format_percentiles(all)
+            );
             for slow in self.slowest(kind) {
                 let _ = writeln!(text, "  slow: {slow}");
             }
@@ -126,22 +127,21 @@ impl Summary<'_> {
 
     fn disks(&self) -> DiskCounts {
         let mut all = DiskCounts::default();
-        for node in self.field.cluster.nodes() {
+        for node in self.testbed.cluster.nodes() {
             let counts = node.disk.counts();
             all.syncs += counts.syncs;
             all.writes += counts.writes;
-            all.refused += counts.refused;
+            all.failed += counts.failed;
         }
         all
     }
 
-    /// All of it, for people.
     pub fn text(&self) -> String {
         let counts = &self.verdict.counts;
         let mut text = String::new();
         let _ = writeln!(
             text,
-            "acknowledged {}, verified {}, gone with their topic {}, trimmed {}, unread {}; unknown {} ({} appeared), failed {}",
+            "acknowledged {}, verified {}, deleted with their topic {}, trimmed {}, unread {}; unknown {} ({} appeared), failed {}",
             counts.acked,
             counts.verified,
             counts.deleted,
@@ -153,7 +153,7 @@ impl Summary<'_> {
         );
         let _ = writeln!(
             text,
-            "read along {}, read finally {}, committed by groups {}, admin operations {}",
+            "read during the load {}, read after it {}, committed by groups {}, admin operations {}",
             counts.read_along, counts.read_finally, counts.commits, counts.admin
         );
         let _ = writeln!(text, "transactions committed {}, aborted {}", counts.committed, counts.aborted);
@@ -161,47 +161,40 @@ impl Summary<'_> {
             text,
             "faults {}: kills {}, network cuts {}, power cuts {} of one and {} of all; skipped {}",
             counts.faults,
-            self.times(&KILLS),
-            self.times(&CUTS),
-            self.times(&["power-cut"]),
-            self.times(&["power-cut-all"]),
-            self.tally.skipped
+            self.fault_count(&KILLS),
+            self.fault_count(&CUTS),
+            self.fault_count(&["power-cut"]),
+            self.fault_count(&["power-cut-all"]),
+            self.stats.skipped
         );
-        let kinds = self.tally.struck.iter().map(|(kind, times)| format!("{kind} {times}"));
+        let kinds = self.stats.injected.iter().map(|(kind, times)| format!("{kind} {times}"));
         let _ = writeln!(text, "  {}", kinds.collect::<Vec<_>>().join(", "));
         let disks = self.disks();
-        let _ = writeln!(
-            text,
-            "disks: {} syncs, {} writes, {} refused",
-            disks.syncs, disks.writes, disks.refused
-        );
+        let _ =
+            writeln!(text, "disks: {} syncs, {} writes, {} failed", disks.syncs, disks.writes, disks.failed);
         self.write_recoveries(&mut text);
         let _ = writeln!(
             text,
-            "replicas on disk: {} compared, {} records the same on all",
-            self.compared.replicas, self.compared.records
+            "replicas on disk: {} compared, {} records equal on all",
+            self.comparison.replicas, self.comparison.records
         );
-        if let Some(whole) = self.whole_after {
-            let _ = writeln!(text, "whole again {whole:.1?} after the last fault");
+        if let Some(recovered_after) = self.recovered_after {
+            let _ = writeln!(text, "recovered {recovered_after:.1?} after the last fault");
         }
-        let _ = writeln!(
-            text,
-            "nodes that ended by themselves, as they should: {}",
-            self.field.rightful_deaths.len()
-        );
+        let _ = writeln!(text, "expected exits of nodes: {}", self.testbed.expected_exits.len());
         for (kind, count) in self.verdict.violations.counts() {
             let _ = writeln!(text, "VIOLATED {kind}: {count}");
         }
-        for told in self.verdict.violations.told() {
-            let _ = writeln!(text, "  {} {}: {}", told.kind, told.place, told.text);
-            told.operations.iter().for_each(|operation| {
+        for violation in self.verdict.violations.told() {
+            let _ = writeln!(text, "  {} {}: {}", violation.kind, violation.place, violation.text);
+            violation.operations.iter().for_each(|operation| {
                 let _ = writeln!(text, "      {operation}");
             });
         }
         for violation in self.violations {
             let _ = writeln!(text, "VIOLATED {violation}");
         }
-        let _ = writeln!(text, "{}", if self.passed() { "PASS" } else { "FAIL" });
+        let _ = writeln!(text, "{}", if self.has_passed() { "PASS" } else { "FAIL" });
         text
     }
 }

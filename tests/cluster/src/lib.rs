@@ -1,7 +1,7 @@
 //! Runs a cluster of `vltava server` processes, for scenarios, chaos runs and benchmarks.
 //!
-//! [`NodeConfig`] formats a node's config file; [`Processes`] starts, signals and awaits the nodes. The caller
-//! chooses addresses, disks and the command that runs the binary.
+//! [`NodeConfig`] formats a node's config file; [`Processes`] starts, signals and awaits the nodes. The
+//! caller chooses addresses, disks and the command that runs the binary.
 
 mod config;
 mod processes;

@@ -40,14 +40,16 @@ impl Processes {
         command.env("LD_PRELOAD", library).env("VLTAVA_CHAOS_CLOCK", self.file(id, "clock"));
     }
 
-    /// Sets how far a node's wall clock is ahead, now and after restarts. The first call must precede the start.
+    /// Sets how far a node's wall clock is ahead, now and after restarts. The first call must precede the
+    /// start.
     pub fn shift_clock(&self, id: u32, nanos: i64) -> io::Result<()> {
         // In place: the node has these eight bytes mapped.
         let file = File::options().create(true).truncate(false).write(true).open(self.file(id, "clock"))?;
         file.write_all_at(&nanos.to_ne_bytes(), 0)
     }
 
-    /// Starts a node and returns its process id. `command` runs the binary and gets the server's arguments here.
+    /// Starts a node and returns its process id. `command` runs the binary and gets the server's arguments
+    /// here.
     pub fn spawn(&mut self, id: u32, command: Command) -> io::Result<u32> {
         self.spawn_with(id, command, Command::spawn)
     }
@@ -122,7 +124,8 @@ impl Processes {
         }
     }
 
-    /// Waits until a node is ready; fails early if it exits. `get` requests a path from the node's HTTP listener.
+    /// Waits until a node is ready; fails early if it exits. `get` requests a path from the node's HTTP
+    /// listener.
     pub fn wait_ready(
         &mut self,
         id: u32,

@@ -16,7 +16,7 @@ impl Cluster {
             self.nodes.iter().filter(|node| node.role != Role::Broker && !not_voters.contains(&node.id));
         let mut listeners = vec![Listener::local("HTTP", node.http, None)];
         if node.role != Role::Broker {
-            listeners.push(Listener::local("CONTROLLER", node.controller_listens, Some(node.controller)));
+            listeners.push(Listener::local("CONTROLLER", node.controller_bind_port, Some(node.controller)));
         }
         if node.role != Role::Controller {
             listeners.push(Listener::local("GRPC", node.grpc_listens, Some(node.grpc)));
@@ -32,30 +32,28 @@ impl Cluster {
             listeners,
         };
         let mut text = config.to_string();
-        // Release 0.1.0 does not know the property, and nobody needs it for this name.
+        // Release 0.1.0 does not know this property, and the name `KAFKA` does not need it.
         let is_mapped = node.lines.contains("listener.security.protocol.map");
         let named = self.options.kafka.iter().filter(|name| **name != "KAFKA" && !is_mapped);
-        let secured: Vec<_> = named.map(|name| format!("\"{name}:PLAINTEXT\"")).collect();
-        if !secured.is_empty() {
-            let _ = writeln!(text, "listener.security.protocol.map = [{}]", secured.join(", "));
+        let protocols: Vec<_> = named.map(|name| format!("\"{name}:PLAINTEXT\"")).collect();
+        if !protocols.is_empty() {
+            let _ = writeln!(text, "listener.security.protocol.map = [{}]", protocols.join(", "));
         }
         let _ = writeln!(text, "{}\n{}", self.options.extra, node.lines);
         fs::write(self.config(id), text).expect("the config file can be written");
     }
 
-    /// Gives a node's config file lines of its own, in place of those that it had. They hold from its next start on.
+    /// Replaces the config lines that only this node has. They take effect at its next start.
     pub fn configure(&mut self, id: u32, lines: &str) {
         self.node_mut(id).lines = lines.to_owned();
         self.write_config(id, &[]);
     }
 
-    /// Gives a stopped node other ports, and writes them into all config files.
-    ///
-    /// # Panics
-    /// When it runs.
+    /// Gives a stopped node new ports, and rewrites all config files.
     pub fn move_node(&mut self, id: u32) {
-        assert!(!self.runs(id), "node {id} runs");
-        let (role, kafka) = (self.node(id).role, self.options.kafka);
+        assert!(!self.runs(id), "node {id} is running");
+        let role = self.node(id).role;
+        let kafka = self.options.kafka;
         let lines = std::mem::take(&mut self.node_mut(id).lines);
         *self.node_mut(id) = Node { lines, ..Node::new(id, role, Network::Direct, kafka) };
         for id in self.ids() {
@@ -63,7 +61,6 @@ impl Cluster {
         }
     }
 
-    /// A node's config file.
     pub fn config(&self, id: u32) -> PathBuf {
         self.processes.config_file(id)
     }

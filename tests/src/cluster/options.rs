@@ -1,26 +1,22 @@
-//! How a cluster of processes is made: roles, directories, limits, proxies, clocks.
+//! The options of a scenario's cluster: roles, directories, limits, proxies, clocks.
 
 use super::Role;
 
-/// How nodes and clients reach nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Network {
-    /// Where they listen.
+    /// Without proxies.
     Direct,
     /// Through proxies, so that a node can be cut off.
     Wires,
 }
 
-/// What nodes' wall clocks show.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Clocks {
-    /// The machine's time.
     True,
-    /// What [`Cluster::shift_clock`] makes of it.
+    /// Offset by [`super::Cluster::shift_clock`].
     Shifted,
 }
 
-/// How a cluster is made.
 #[derive(Clone, Debug)]
 pub struct ClusterOptions {
     /// The nodes' roles; node ids count from 1.
@@ -29,17 +25,15 @@ pub struct ClusterOptions {
     pub extra: String,
     /// How many log directories each node has.
     pub log_dirs: usize,
-    /// How many files each node may have open; `None` for as many as the tests themselves.
+    /// Each node's limit of open files; `None` inherits that of the tests.
     pub open_files: Option<u32>,
-    /// How much address space each node may have, in KiB; `None` for as much as it likes.
+    /// Each node's limit of address space, in KiB; `None` for no limit.
     pub address_space: Option<u32>,
-    /// How nodes and clients reach nodes.
     pub network: Network,
-    /// What nodes' wall clocks show.
     pub clocks: Clocks,
-    /// The names of the listeners for Kafka's clients.
+    /// The names of the Kafka listeners.
     pub kafka: &'static [&'static str],
-    /// Whether all listeners have TLS and ask clients who they are, as `vltava security init` has it.
+    /// Whether all listeners use TLS and authenticate clients, as `vltava security init` configures them.
     pub closed: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Starts, stops, pauses and kills nodes, and reads their logs. Every failure panics with the logs of all nodes.
+//! Starts, stops, pauses and kills nodes, and reads their logs. Every failure panics with the logs of all
+//! nodes.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! Clusters whose listeners have TLS and ask clients who they are: certificates, config lines and files for clients, all as
-//! `vltava security` makes them for operators.
+//! Clusters with TLS and authentication. `vltava security` makes the certificates, config lines and client
+//! files, as it does for operators.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,24 +9,21 @@ use vltava_client::Security;
 use super::{Cluster, http_get};
 use crate::cli;
 
-/// Where all nodes are, so that one certificate is good for each of them.
+/// All nodes share this host, and so one certificate.
 const HOST: &str = "127.0.0.1";
 const AUTHORITY: &str = "ca.pem";
 
 impl Cluster {
-    /// Makes certificates beside the config files, and returns the lines that nodes need to use them. Commands are still those of
-    /// before: [`Self::command_as`].
-    ///
-    /// # Panics
-    /// When the command fails.
+    /// Creates certificates beside the config files, and returns the config lines that use them. Commands
+    /// connect as before until [`Self::command_as`] is called.
     pub fn certify(&self) -> String {
         let dir = self.scratch().display().to_string();
         self.cli(&["security", "init", "--hosts", HOST, "--dir", &dir]).ok();
         read(&self.scratch().join(format!("node-{HOST}.toml")))
     }
 
-    /// Closes all listeners from the next start on. Commands are an administrator's from now on.
-    pub(super) fn close(&mut self) {
+    /// Secures all listeners from the next start on. Commands run as the administrator from now on.
+    pub(super) fn secure_listeners(&mut self) {
         let lines = self.certify();
         for id in self.ids() {
             self.configure(id, &lines);
@@ -34,57 +31,46 @@ impl Cluster {
         self.command_as(Some("admin.properties"));
     }
 
-    /// Has commands connect and log in as a file in [`Self::scratch`] says, or plainly and as nobody.
+    /// Sets the file in [`Self::scratch`] that commands get as `--command-config`; `None` for no TLS or
+    /// login.
     pub fn command_as(&mut self, file: Option<&str>) {
         self.command_config = file.map(|file| self.scratch().join(file));
     }
 
-    /// The file for `--command-config` of a user who logs in with a password.
-    ///
-    /// # Panics
-    /// When it can't be written.
+    /// Writes a `--command-config` file for a user who logs in with a password.
     pub fn login(&self, user: &str, password: &str) -> PathBuf {
         let text = read(&self.scratch().join("client.properties"));
         let text = text
             .replace("\"USER\"", &format!("\"{user}\""))
             .replace("\"PASSWORD\"", &format!("\"{password}\""));
         let file = self.scratch().join(format!("{user}-{password}.properties"));
-        fs::write(&file, text).expect("it can be written");
+        fs::write(&file, text).expect("the file can be written");
         file
     }
 
-    /// How commands connect and log in, for clients in Rust.
-    ///
-    /// # Panics
-    /// When their file is of no use.
+    /// The TLS and login settings that commands use, for the Rust client.
     pub fn security(&self) -> Security {
         let Some(file) = &self.command_config else { return Security::default() };
         Security::from_properties(&read(file), self.scratch()).unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// The same for clients of Kafka's protocol, of a user who logs in with a password.
-    ///
-    /// # Panics
-    /// When there are no certificates.
+    /// TLS and password login for Kafka clients.
     pub fn kafka_security(&self, user: &str, password: &str) -> vltava_load::Security {
         let security = vltava_load::Security::ssl(&self.scratch().join(AUTHORITY));
         let security = security.and_then(|security| security.log_in(user, password));
         security.unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// A folder with certificates of the same authority that are of no use any more.
-    ///
-    /// # Panics
-    /// When a command fails.
+    /// Creates a directory with expired certificates from the same authority.
     pub fn expired(&self) -> PathBuf {
         let dir = self.scratch().join("expired");
-        fs::create_dir(&dir).expect("it is not there yet");
+        fs::create_dir(&dir).expect("the directory is new");
         for file in [AUTHORITY, "ca-key.pem"] {
-            fs::copy(self.scratch().join(file), dir.join(file)).expect("the authority is there");
+            fs::copy(self.scratch().join(file), dir.join(file)).expect("the authority's files exist");
         }
-        // They are made ten days ago, and hold for one.
+        // Issued ten days ago, and valid for one day.
         let clock = dir.join("clock");
-        fs::write(&clock, (-10 * 86_400 * 1_000_000_000_i64).to_ne_bytes()).expect("it can be written");
+        fs::write(&clock, (-10 * 86_400 * 1_000_000_000_i64).to_ne_bytes()).expect("the file can be written");
         let path = dir.display().to_string();
         let args = ["security", "init", "--hosts", HOST, "--days", "1", "--dir", &path];
         let mut command = cli::command(&self.servers(), &args);

@@ -1,4 +1,4 @@
-//! What a cluster says of itself, by the command line and by HTTP.
+//! Queries a cluster through the command line.
 
 use std::path::Path;
 
@@ -22,12 +22,12 @@ impl Cluster {
         self.cli_with(args, b"")
     }
 
-    /// Runs the command line with something on standard input.
+    /// Runs the command line with `input` on standard input.
     pub fn cli_with(&self, args: &[&str], input: &[u8]) -> Ran {
         self.cli_as(self.command_config.as_deref(), args, input)
     }
 
-    /// The same with the file of somebody else for `--command-config`, or with none.
+    /// Like [`Self::cli_with`], with another `--command-config` file or none.
     pub fn cli_as(&self, command_config: Option<&Path>, args: &[&str], input: &[u8]) -> Ran {
         let file = command_config.map(|file| file.display().to_string());
         let login = file.iter().flat_map(|file| ["--command-config", file]);
@@ -44,51 +44,45 @@ impl Cluster {
         Ok(all["topics"][0].clone())
     }
 
-    /// Waits until a partition is as `look` wants it.
-    ///
-    /// # Panics
-    /// When that takes too long.
+    /// Waits until `probe` returns a value for the partition's description.
     pub fn wait_partition<T>(
         &self,
         topic: &str,
         partition: usize,
         what: &str,
-        mut look: impl FnMut(&Value) -> Option<T>,
+        mut probe: impl FnMut(&Value) -> Option<T>,
     ) -> T {
         let found = wait::until(what, READY, || {
             let described = self.describe(topic)?;
             let partition = &described["partitions"][partition];
-            look(partition).ok_or_else(|| partition.to_string())
+            probe(partition).ok_or_else(|| partition.to_string())
         });
         found.unwrap_or_else(|error| panic!("{error}\n{}", self.logs()))
     }
 
-    /// Waits until a partition has a leader that runs.
+    /// Waits until a partition's leader is a running node.
     pub fn leader(&self, topic: &str, partition: usize) -> u32 {
-        self.wait_partition(topic, partition, "a leader that runs", |partition| {
+        self.wait_partition(topic, partition, "a running leader", |partition| {
             let leader = u32::try_from(partition["leader"].as_u64()?).ok()?;
             self.runs(leader).then_some(leader)
         })
     }
 
-    /// Waits until the ISR has so many members.
+    /// Waits until the ISR has `size` members.
     pub fn wait_isr(&self, topic: &str, partition: usize, size: usize) {
         self.wait_partition(topic, partition, &format!("an ISR of {size}"), |partition| {
             (partition["isr"].as_array()?.len() == size).then_some(())
         });
     }
 
-    /// The active controller, as soon as there is one that runs.
-    ///
-    /// # Panics
-    /// When none appears.
+    /// Waits until the active controller is a running node.
     pub fn controller(&self) -> u32 {
         let found = wait::until("an active controller", READY, || {
             let ran = self.cli(&["quorum", "describe", "--output", "json"]);
             let all: Value =
                 serde_json::from_str(&ran.out).map_err(|error| format!("{error}: {}", ran.err))?;
             let id = all["leader_id"].as_u64().ok_or("no leader")?;
-            u32::try_from(id).ok().filter(|id| self.runs(*id)).ok_or_else(|| "it does not run".to_owned())
+            u32::try_from(id).ok().filter(|id| self.runs(*id)).ok_or_else(|| "it is not running".to_owned())
         });
         found.unwrap_or_else(|error| panic!("{error}\n{}", self.logs()))
     }

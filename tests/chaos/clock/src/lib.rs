@@ -1,7 +1,5 @@
-//! A library that is loaded before the C library into a node's process and shifts its wall clock by what a file says, which
-//! the chaos tool changes while the process runs. Monotonic clocks are left alone, as a step of the clock leaves them.
-//!
-//! Knows nothing but the name of the variable that names the file.
+//! A library for `LD_PRELOAD` that shifts a node's wall clock by an offset in a file, which the chaos tool
+//! changes while the node runs. Like a real clock step, it leaves monotonic clocks alone.
 
 use std::fs::File;
 use std::ptr;
@@ -10,11 +8,11 @@ use std::sync::atomic::{AtomicI64, AtomicPtr, Ordering};
 use rustix::mm::{MapFlags, ProtFlags, mmap};
 use rustix::time::{ClockId, Timespec, clock_gettime as true_time};
 
-/// Names the file: eight bytes, a number of nanoseconds in the machine's order.
+/// The environment variable that names the file: eight bytes, nanoseconds in native byte order.
 const FILE: &str = "VLTAVA_CHAOS_CLOCK";
 const NANOS: i64 = 1_000_000_000;
 
-/// Where the file is mapped; null before and without it.
+/// The file's mapping; null until it is mapped, or if there is none.
 static SHIFT: AtomicPtr<AtomicI64> = AtomicPtr::new(ptr::null_mut());
 
 /// Runs when the library is loaded, before `main`.
@@ -25,8 +23,8 @@ static LOAD: extern "C" fn() = load;
 extern "C" fn load() {
     let Some(path) = std::env::var_os(FILE) else { return };
     let Ok(file) = File::open(path) else { return };
-    // SAFETY: a new mapping at an address of the kernel's choice; it is never unmapped. The file has eight bytes as long as the
-    // run lasts, and they are only read atomically.
+    // SAFETY: a new mapping at an address of the kernel's choice; it is never unmapped. The file has eight
+    // bytes as long as the run lasts, and they are only read atomically.
     let mapped =
         unsafe { mmap(ptr::null_mut(), size_of::<AtomicI64>(), ProtFlags::READ, MapFlags::SHARED, &file, 0) };
     if let Ok(mapped) = mapped {
@@ -36,7 +34,8 @@ extern "C" fn load() {
 
 fn shift() -> i64 {
     let shift = SHIFT.load(Ordering::Acquire);
-    // SAFETY: null, or the start of a mapping of at least eight bytes that is aligned to a page and never unmapped.
+    // SAFETY: null, or the start of a mapping of at least eight bytes that is aligned to a page and never
+    // unmapped.
     unsafe { shift.as_ref() }.map_or(0, |shift| shift.load(Ordering::Relaxed))
 }
 
@@ -53,10 +52,10 @@ fn clock(id: i32) -> Option<ClockId> {
     })
 }
 
-/// Stands in for the C library's: the time of a clock, the wall clock shifted.
+/// Replaces the C library's function.
 ///
 /// # Safety
-/// As there: `time` is null or may be written.
+/// `time` must be null or valid for writes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(id: i32, time: *mut Timespec) -> i32 {
     let Some(clock) = clock(id) else { return -1 };
@@ -66,7 +65,7 @@ pub unsafe extern "C" fn clock_gettime(id: i32, time: *mut Timespec) -> i32 {
         now.tv_sec += shift() / NANOS + shifted.div_euclid(NANOS);
         now.tv_nsec = shifted.rem_euclid(NANOS);
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     if let Some(time) = unsafe { time.as_mut() } {
         *time = now;
     }

@@ -1,8 +1,7 @@
-//! One file of a disk that can lose what was not synced: what programs see now, and what a power cut leaves.
+//! A file that can lose unsynced data in a power cut.
 //!
-//! The backing file always holds what programs see. For every block that was changed since the last sync the content that
-//! is on the platter is kept beside it, so that a cut can put it back: all of it, or block by block and sector by sector as
-//! chance has it. Knows neither names nor directories.
+//! The backing file always holds what programs read. For each block changed since the last sync, the durable
+//! content is kept in memory, so that a power cut can restore it: entirely, or at random by block and sector.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,37 +12,36 @@ use std::path::PathBuf;
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt};
 
-/// What is tracked apart, as page caches do.
+/// Changes are tracked in blocks of this size, like pages in a page cache.
 pub const BLOCK: u64 = 4096;
 
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
 
-/// How much a power cut forgets.
+/// What a power cut loses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Loss {
     /// Everything that was not synced.
     Everything,
-    /// Each unsynced block may be on the platter, or not, or torn between sectors.
+    /// Each unsynced block is kept, lost, or torn at sector boundaries.
     Torn,
 }
 
-/// Whether the next sync writes a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Fate {
-    /// It does.
+enum BlockState {
+    /// The next sync writes it.
     Dirty,
-    /// A sync of it failed, after which the kernel calls the page clean: no later sync writes it, until it is changed again.
-    Forgotten,
+    /// Its sync failed and the kernel marked the page clean: no sync writes it until it changes again.
+    SyncFailed,
 }
 
 struct Block {
-    /// What is on the platter; shorter where the file ended within it, empty where it ended before.
-    platter: Vec<u8>,
-    fate: Fate,
+    /// The durable content; shorter than a block, or empty, if the file ended earlier.
+    durable: Vec<u8>,
+    state: BlockState,
 }
 
-/// The file below, opened for each call: disks have more files than a process may have open.
+/// Opened for each call, because the disks have more files than a process may keep open.
 struct Backing(PathBuf);
 
 impl Backing {
@@ -52,124 +50,105 @@ impl Backing {
     }
 }
 
-/// See the module.
 pub struct LossyFile {
     backing: Backing,
     size: u64,
-    platter_size: u64,
+    durable_size: u64,
     changed: BTreeMap<u64, Block>,
 }
 
 impl LossyFile {
-    /// An empty file over an empty one at `path`, which stays there.
-    ///
-    /// # Errors
-    /// When that can't be made.
+    /// Creates an empty file, backed by a new file at `path` that outlives it.
     pub fn new(path: PathBuf) -> io::Result<Self> {
         File::create(&path)?;
-        Ok(Self { backing: Backing(path), size: 0, platter_size: 0, changed: BTreeMap::new() })
+        Ok(Self { backing: Backing(path), size: 0, durable_size: 0, changed: BTreeMap::new() })
     }
 
-    /// Its length as programs see it, in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// The bytes at `offset`: fewer than asked for at the end.
-    ///
-    /// # Errors
-    /// When the backing file fails.
+    /// Returns fewer than `len` bytes at the end of the file.
     pub fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        let there = usize::try_from(self.size.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut bytes = vec![0; len.min(there)];
+        let existing = usize::try_from(self.size.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; len.min(existing)];
         let got = read_up_to(&self.backing.open()?, &mut bytes, offset)?;
-        // What was never written within the file reads as zeros.
+        // Holes read as zeros.
         bytes[got..].fill(0);
         Ok(bytes)
     }
 
-    /// Writes `data` at `offset`.
-    ///
-    /// # Errors
-    /// When the backing file fails.
     pub fn write(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         if data.is_empty() {
             return Ok(());
         }
         let end = offset + data.len() as u64;
-        self.remember(offset, end)?;
+        self.save_durable(offset, end)?;
         self.backing.open()?.write_all_at(data, offset)?;
         self.size = self.size.max(end);
         Ok(())
     }
 
-    /// Cuts or extends it, with zeros.
-    ///
-    /// # Errors
-    /// When the backing file fails.
+    /// Truncates the file, or extends it with zeros.
     pub fn set_size(&mut self, size: u64) -> io::Result<()> {
-        self.remember(size.min(self.size), self.size.max(self.platter_size))?;
+        self.save_durable(size.min(self.size), self.size.max(self.durable_size))?;
         self.backing.open()?.set_len(size)?;
         self.size = size;
         Ok(())
     }
 
-    /// Keeps what the platter has of the blocks in `from..to`, which are about to change.
-    fn remember(&mut self, from: u64, to: u64) -> io::Result<()> {
+    /// Saves the durable content of the blocks in `from..to`, which are about to change.
+    fn save_durable(&mut self, from: u64, to: u64) -> io::Result<()> {
         if from >= to {
             return Ok(());
         }
         let backing = self.backing.open()?;
         for index in from / BLOCK..to.div_ceil(BLOCK) {
             if let Some(block) = self.changed.get_mut(&index) {
-                block.fate = Fate::Dirty;
+                block.state = BlockState::Dirty;
                 continue;
             }
             let start = index * BLOCK;
-            // Unchanged since the last sync: what programs see is what the platter has.
-            let len = self.platter_size.min(self.size).saturating_sub(start).min(BLOCK);
-            let mut platter = vec![0; usize::try_from(len).unwrap_or(0)];
-            let got = read_up_to(&backing, &mut platter, start)?;
-            platter[got..].fill(0);
-            self.changed.insert(index, Block { platter, fate: Fate::Dirty });
+            // Unchanged since the last sync, so the current content is the durable one.
+            let len = self.durable_size.min(self.size).saturating_sub(start).min(BLOCK);
+            let mut durable = vec![0; usize::try_from(len).unwrap_or(0)];
+            let got = read_up_to(&backing, &mut durable, start)?;
+            durable[got..].fill(0);
+            self.changed.insert(index, Block { durable, state: BlockState::Dirty });
         }
         Ok(())
     }
 
-    /// All changes reach the platter.
     pub fn sync(&mut self) {
-        self.changed.retain(|_, block| block.fate == Fate::Forgotten);
-        self.platter_size = self.size;
+        self.changed.retain(|_, block| block.state == BlockState::SyncFailed);
+        self.durable_size = self.size;
     }
 
-    /// A sync fails: its changes do not reach the platter, and no later sync of the same pages writes them.
+    /// A failed sync: the changes do not become durable, not even by a later sync.
     pub fn fail_sync(&mut self) {
         for block in self.changed.values_mut() {
-            block.fate = Fate::Forgotten;
+            block.state = BlockState::SyncFailed;
         }
     }
 
-    /// Bytes that a cut could forget.
+    /// The bytes that a power cut could lose.
     pub fn unsynced(&self) -> u64 {
         self.changed.len() as u64 * BLOCK
     }
 
-    /// The power goes: what programs see from here on is what the platter has.
-    ///
-    /// # Errors
-    /// When the backing file fails.
-    pub fn cut(&mut self, loss: Loss, rng: &mut StdRng) -> io::Result<()> {
+    /// Reverts the file to what survives a power cut.
+    pub fn power_cut(&mut self, loss: Loss, rng: &mut StdRng) -> io::Result<()> {
         let size = match loss {
-            Loss::Torn if self.size != self.platter_size && rng.random_bool(0.5) => self.size,
-            _ => self.platter_size,
+            Loss::Torn if self.size != self.durable_size && rng.random_bool(0.5) => self.size,
+            _ => self.durable_size,
         };
         let mut blocks = Vec::new();
         for (index, block) in &self.changed {
             let now = self.read(index * BLOCK, BLOCK as usize)?;
-            let torn = loss == Loss::Torn && block.fate == Fate::Dirty;
+            let torn = loss == Loss::Torn && block.state == BlockState::Dirty;
             blocks.push((
                 index * BLOCK,
-                if torn { tear(&block.platter, &now, rng) } else { block.platter.clone() },
+                if torn { tear(&block.durable, &now, rng) } else { block.durable.clone() },
             ));
         }
         let backing = self.backing.open()?;
@@ -179,17 +158,14 @@ impl LossyFile {
         }
         backing.set_len(size)?;
         self.size = size;
-        self.platter_size = size;
+        self.durable_size = size;
         self.changed.clear();
         Ok(())
     }
 
-    /// Turns one bit of what is on the platter, as age does. Returns what the byte is then; `None` where nothing is synced.
-    ///
-    /// # Errors
-    /// When the backing file fails.
+    /// Flips a bit of durable data and returns the new byte; `None` if that position is not synced.
     pub fn flip_bit(&mut self, at: u64, bit: u32) -> io::Result<Option<u8>> {
-        if self.changed.contains_key(&(at / BLOCK)) || at >= self.platter_size {
+        if self.changed.contains_key(&(at / BLOCK)) || at >= self.durable_size {
             return Ok(None);
         }
         let Some(byte) = self.byte(at)? else { return Ok(None) };
@@ -198,24 +174,20 @@ impl LossyFile {
         Ok(Some(flipped))
     }
 
-    /// One byte as programs see it.
-    ///
-    /// # Errors
-    /// When the backing file fails.
     pub fn byte(&self, at: u64) -> io::Result<Option<u8>> {
         Ok(self.read(at, 1)?.first().copied())
     }
 }
 
-/// A block as a cut may leave it: old, new, or a mixture of sectors.
-fn tear(platter: &[u8], now: &[u8], rng: &mut StdRng) -> Vec<u8> {
+/// A block after a power cut: old, new, or a mix of old and new sectors.
+fn tear(durable: &[u8], now: &[u8], rng: &mut StdRng) -> Vec<u8> {
     match rng.next_u32() % 4 {
-        0 => return platter.to_vec(),
+        0 => return durable.to_vec(),
         1 => return now.to_vec(),
         _ => {}
     }
-    let mut torn = platter.to_vec();
-    torn.resize(platter.len().max(now.len()), 0);
+    let mut torn = durable.to_vec();
+    torn.resize(durable.len().max(now.len()), 0);
     for start in (0..now.len()).step_by(SECTOR) {
         if rng.random_bool(0.5) {
             let end = now.len().min(start + SECTOR);
@@ -247,13 +219,12 @@ mod tests {
 
     use super::*;
 
-    /// A file with the directory that it lies in.
-    struct Temporary {
+    struct TempFile {
         file: LossyFile,
         _dir: tempfile::TempDir,
     }
 
-    impl Deref for Temporary {
+    impl Deref for TempFile {
         type Target = LossyFile;
 
         fn deref(&self) -> &LossyFile {
@@ -261,41 +232,44 @@ mod tests {
         }
     }
 
-    impl DerefMut for Temporary {
+    impl DerefMut for TempFile {
         fn deref_mut(&mut self) -> &mut LossyFile {
             &mut self.file
         }
     }
 
-    fn file() -> Temporary {
+    fn file() -> TempFile {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
-        Temporary { file: LossyFile::new(dir.path().join("file")).expect("it is empty"), _dir: dir }
+        TempFile {
+            file: LossyFile::new(dir.path().join("file")).expect("the file can be created"),
+            _dir: dir,
+        }
     }
 
     fn all(file: &LossyFile) -> Vec<u8> {
-        file.read(0, usize::MAX).expect("it can be read")
+        file.read(0, usize::MAX).expect("the file can be read")
     }
 
-    fn cut(file: &mut LossyFile, loss: Loss, seed: u64) {
-        file.cut(loss, &mut StdRng::seed_from_u64(seed)).expect("it can be cut");
+    fn power_cut(file: &mut LossyFile, loss: Loss, seed: u64) {
+        file.power_cut(loss, &mut StdRng::seed_from_u64(seed)).expect("the backing files can be written");
     }
 
     #[test]
-    fn what_was_synced_survives_and_the_rest_does_not() {
+    fn only_synced_data_survives_a_power_cut() {
         let mut file = file();
         file.write(0, b"synced").unwrap();
         file.sync();
         file.write(3, b"lost and longer").unwrap();
         assert_eq!(all(&file), b"synlost and longer");
-        cut(&mut file, Loss::Everything, 1);
+        power_cut(&mut file, Loss::Everything, 1);
         assert_eq!(all(&file), b"synced");
         file.set_size(2).unwrap();
-        cut(&mut file, Loss::Everything, 1);
-        assert_eq!(all(&file), b"synced", "a truncation that was not synced comes undone");
+        power_cut(&mut file, Loss::Everything, 1);
+        assert_eq!(all(&file), b"synced", "an unsynced truncation is undone");
         file.set_size(2).unwrap();
         file.write(2, b"new").unwrap();
         file.sync();
-        cut(&mut file, Loss::Everything, 1);
+        power_cut(&mut file, Loss::Everything, 1);
         assert_eq!(all(&file), b"synew");
     }
 
@@ -308,31 +282,33 @@ mod tests {
         file.fail_sync();
         file.sync();
         assert_eq!(all(&file), b"two", "the page cache still has it");
-        cut(&mut file, Loss::Everything, 1);
+        power_cut(&mut file, Loss::Everything, 1);
         assert_eq!(all(&file), b"one");
         file.write(0, b"two").unwrap();
         file.fail_sync();
         file.write(0, b"new").unwrap();
         file.sync();
-        cut(&mut file, Loss::Torn, 1);
+        power_cut(&mut file, Loss::Torn, 1);
         assert_eq!(all(&file), b"new", "a page that is written again is synced again");
     }
 
-    /// Against a model that is too simple to be wrong: two byte vectors.
+    /// The model is two byte vectors: the current content and the durable one.
     #[test]
     fn random_writes_truncations_syncs_and_cuts_agree_with_a_plain_model() {
         for seed in 0..60 {
             let mut rng = StdRng::seed_from_u64(seed);
-            let (mut file, mut now, mut platter) = (file(), Vec::new(), Vec::new());
+            let mut file = file();
+            let mut now = Vec::new();
+            let mut durable = Vec::new();
             for _ in 0..80 {
                 match rng.next_u32() % 10 {
                     0 => {
                         file.sync();
-                        platter.clone_from(&now);
+                        durable.clone_from(&now);
                     }
                     1 => {
-                        cut(&mut file, Loss::Everything, seed);
-                        now.clone_from(&platter);
+                        power_cut(&mut file, Loss::Everything, seed);
+                        now.clone_from(&durable);
                     }
                     2 => {
                         let size = rng.random_range(0..20_000);
@@ -343,7 +319,8 @@ mod tests {
                         let at = rng.random_range(0..16_000);
                         let data = vec![rng.random(); rng.random_range(0..6_000)];
                         file.write(at, &data).unwrap();
-                        let (at, end) = (at as usize, at as usize + data.len());
+                        let at = at as usize;
+                        let end = at + data.len();
                         if !data.is_empty() {
                             now.resize(now.len().max(end), 0);
                             now[at..end].copy_from_slice(&data);
@@ -356,14 +333,14 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_cut_leaves_of_each_sector_the_old_or_the_new() {
+    fn a_torn_write_keeps_each_sector_old_or_new() {
         let mut mixed = 0;
         for seed in 0..50 {
             let mut file = file();
             file.write(0, &[1; 8192]).unwrap();
             file.sync();
             file.write(0, &[2; 8192]).unwrap();
-            cut(&mut file, Loss::Torn, seed);
+            power_cut(&mut file, Loss::Torn, seed);
             let bytes = all(&file);
             assert!(bytes.chunks(SECTOR).all(|sector| sector.iter().all(|byte| *byte == sector[0])));
             mixed += usize::from(bytes.contains(&1) && bytes.contains(&2));

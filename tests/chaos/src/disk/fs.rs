@@ -1,4 +1,4 @@
-//! A lossy disk as the kernel sees it: FUSE's operations on a tree, with the disk's ailments in their way.
+//! The FUSE file system of a lossy disk: maps operations to the tree and applies the disk's faults.
 
 use std::ffi::OsStr;
 use std::time::{Duration, Instant, SystemTime};
@@ -11,17 +11,16 @@ use fuser::{
 
 use super::file::BLOCK;
 use super::tree::{Content, Ino, Tree, TreeError};
-use super::{CAPACITY, Hang, Shared, State};
+use super::{CAPACITY, DiskState, Hang, SharedDiskState};
 
-/// The kernel is the only one that changes anything while it is mounted: what it knows stays true.
-const FOREVER: Duration = Duration::from_secs(3600);
-/// How soon a disk that is slow notices that it was healed.
-const NAP: Duration = Duration::from_millis(5);
+/// For the kernel's caches. Only the kernel changes the tree while it is mounted, so they never go stale.
+const CACHE_TTL: Duration = Duration::from_secs(3600);
+/// How soon a slow or hung disk notices that it was healed.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// See the module.
 #[derive(Clone)]
 pub struct LossyFs {
-    shared: Shared,
+    shared: SharedDiskState,
 }
 
 impl From<TreeError> for Errno {
@@ -34,8 +33,8 @@ impl From<TreeError> for Errno {
             TreeError::IsDirectory => Errno::EISDIR,
             TreeError::AcrossDirectories => Errno::EXDEV,
             TreeError::Backing(error) => {
-                // Not injected: whoever reads the outcome must know that the machine itself fails.
-                eprintln!("the storage below a lossy disk fails: {error}");
+                // Not an injected fault: the reader of the results must know that the machine itself failed.
+                eprintln!("the backing storage of a lossy disk failed: {error}");
                 Errno::EIO
             }
         }
@@ -73,53 +72,52 @@ fn mode(mode: u32) -> u16 {
 }
 
 impl LossyFs {
-    pub(super) fn new(shared: Shared) -> Self {
+    pub(super) fn new(shared: SharedDiskState) -> Self {
         Self { shared }
     }
 
-    /// Waits as long as the disk's slowness asks, and no longer than it lasts.
-    fn drag(&self, time: impl Fn(super::Slow) -> Duration) {
+    /// Sleeps for the delay of a slow disk, or until the disk is healed.
+    fn delay(&self, time: impl Fn(super::Slowdown) -> Duration) {
         let began = Instant::now();
         loop {
-            let wanted = self.shared.lock().ailments.slow.map_or(Duration::ZERO, &time);
+            let wanted = self.shared.lock().faults.slow.map_or(Duration::ZERO, &time);
             let left = wanted.saturating_sub(began.elapsed());
             if left.is_zero() {
                 return;
             }
-            std::thread::sleep(NAP.min(left));
+            std::thread::sleep(POLL_INTERVAL.min(left));
         }
     }
 
-    /// Does something now; or, while one of these ailments lasts, when it is over, so that whoever asked for it waits and others do
-    /// not.
-    fn unless_it_hangs(&self, because_of: &'static [Hang], act: impl FnOnce(&Self) + Send + 'static) {
-        let hangs =
-            |this: &Self| this.shared.lock().ailments.hang.is_some_and(|hang| because_of.contains(&hang));
-        if !hangs(self) {
-            return act(self);
+    /// Runs `operation` now, or on another thread once the hang has ended, so that only its caller blocks.
+    fn run_after_hang(&self, blocked_by: &'static [Hang], operation: impl FnOnce(&Self) + Send + 'static) {
+        let is_hung =
+            |this: &Self| this.shared.lock().faults.hang.is_some_and(|hang| blocked_by.contains(&hang));
+        if !is_hung(self) {
+            return operation(self);
         }
         let this = self.clone();
-        // One for each call of a node's few threads.
+        // At most one thread for each of the node's few threads.
         std::thread::spawn(move || {
-            while hangs(&this) {
-                std::thread::sleep(NAP);
+            while is_hung(&this) {
+                std::thread::sleep(POLL_INTERVAL);
             }
-            act(&this);
+            operation(&this);
         });
     }
 
     fn write_at(&self, ino: Ino, offset: u64, data: &[u8]) -> Result<(), Errno> {
         let mut state = self.shared.lock();
-        let State { tree, ailments, counts } = &mut *state;
+        let DiskState { tree, faults, counts } = &mut *state;
         counts.writes += 1;
-        if ailments.fail_writes {
-            counts.refused += 1;
+        if faults.fail_writes {
+            counts.failed += 1;
             return Err(Errno::EIO);
         }
         let end = offset + data.len() as u64;
         let grows = end.saturating_sub(tree.file(ino)?.size());
-        if ailments.room.is_some_and(|room| grows > 0 && tree.used() + grows > room) {
-            counts.refused += 1;
+        if faults.capacity.is_some_and(|capacity| grows > 0 && tree.used() + grows > capacity) {
+            counts.failed += 1;
             return Err(Errno::ENOSPC);
         }
         tree.file(ino)?.write(offset, data).map_err(TreeError::Backing)?;
@@ -128,10 +126,10 @@ impl LossyFs {
 
     fn sync_file(&self, ino: Ino) -> Result<(), Errno> {
         let mut state = self.shared.lock();
-        let State { tree, ailments, counts } = &mut *state;
+        let DiskState { tree, faults, counts } = &mut *state;
         counts.syncs += 1;
-        if ailments.fail_syncs {
-            counts.refused += 1;
+        if faults.fail_syncs {
+            counts.failed += 1;
             tree.file(ino)?.fail_sync();
             return Err(Errno::EIO);
         }
@@ -141,13 +139,13 @@ impl LossyFs {
 
     fn entry(&self, found: Result<Ino, TreeError>, tree: &Tree, reply: ReplyEntry) {
         match found.and_then(|ino| attributes(tree, ino)) {
-            Ok(attributes) => reply.entry(&FOREVER, &attributes, Generation(0)),
+            Ok(attributes) => reply.entry(&CACHE_TTL, &attributes, Generation(0)),
             Err(error) => reply.error(error.into()),
         }
     }
 }
 
-fn empty(done: Result<(), Errno>, reply: ReplyEmpty) {
+fn reply_empty(done: Result<(), Errno>, reply: ReplyEmpty) {
     match done {
         Ok(()) => reply.ok(),
         Err(error) => reply.error(error),
@@ -162,7 +160,7 @@ impl Filesystem for LossyFs {
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         match attributes(&self.shared.lock().tree, Ino(ino.0)) {
-            Ok(attributes) => reply.attr(&FOREVER, &attributes),
+            Ok(attributes) => reply.attr(&CACHE_TTL, &attributes),
             Err(error) => reply.error(error.into()),
         }
     }
@@ -187,8 +185,8 @@ impl Filesystem for LossyFs {
     ) {
         let ino = Ino(ino.0);
         let mut state = self.shared.lock();
-        if state.ailments.fail_writes && size.is_some() {
-            state.counts.refused += 1;
+        if state.faults.fail_writes && size.is_some() {
+            state.counts.failed += 1;
             return reply.error(Errno::EIO);
         }
         let resized = match size {
@@ -199,7 +197,7 @@ impl Filesystem for LossyFs {
             .and_then(|()| state.tree.touch(ino, new_mode.map(mode)))
             .and_then(|()| attributes(&state.tree, ino));
         match done {
-            Ok(attributes) => reply.attr(&FOREVER, &attributes),
+            Ok(attributes) => reply.attr(&CACHE_TTL, &attributes),
             Err(error) => reply.error(error.into()),
         }
     }
@@ -215,22 +213,25 @@ impl Filesystem for LossyFs {
         reply: ReplyEntry,
     ) {
         let mut state = self.shared.lock();
-        let made = state.tree.create(Ino(parent.0), name, mode(new & !umask));
-        self.entry(made, &state.tree, reply);
+        let created = state.tree.create(Ino(parent.0), name, mode(new & !umask));
+        self.entry(created, &state.tree, reply);
     }
 
     fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, new: u32, umask: u32, reply: ReplyEntry) {
         let mut state = self.shared.lock();
-        let made = state.tree.create_directory(Ino(parent.0), name, mode(new & !umask));
-        self.entry(made, &state.tree, reply);
+        let created = state.tree.create_directory(Ino(parent.0), name, mode(new & !umask));
+        self.entry(created, &state.tree, reply);
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        empty(self.shared.lock().tree.unlink(Ino(parent.0), name).map_err(Errno::from), reply);
+        reply_empty(self.shared.lock().tree.unlink(Ino(parent.0), name).map_err(Errno::from), reply);
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        empty(self.shared.lock().tree.remove_directory(Ino(parent.0), name).map_err(Errno::from), reply);
+        reply_empty(
+            self.shared.lock().tree.remove_directory(Ino(parent.0), name).map_err(Errno::from),
+            reply,
+        );
     }
 
     fn rename(
@@ -247,7 +248,7 @@ impl Filesystem for LossyFs {
             return reply.error(Errno::EINVAL);
         }
         let done = self.shared.lock().tree.rename(Ino(parent.0), name, Ino(to_parent.0), to);
-        empty(done.map_err(Errno::from), reply);
+        reply_empty(done.map_err(Errno::from), reply);
     }
 
     fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
@@ -268,19 +269,19 @@ impl Filesystem for LossyFs {
         reply: ReplyCreate,
     ) {
         let mut state = self.shared.lock();
-        if state.ailments.fail_writes {
-            state.counts.refused += 1;
+        if state.faults.fail_writes {
+            state.counts.failed += 1;
             return reply.error(Errno::EIO);
         }
-        let made = state.tree.create(Ino(parent.0), name, mode(new & !umask));
-        let opened = made.and_then(|ino| {
+        let created = state.tree.create(Ino(parent.0), name, mode(new & !umask));
+        let opened = created.and_then(|ino| {
             state.tree.opened(ino)?;
             attributes(&state.tree, ino)
         });
         match opened {
             Ok(attributes) => {
                 reply.created(
-                    &FOREVER,
+                    &CACHE_TTL,
                     &attributes,
                     Generation(0),
                     FileHandle(0),
@@ -322,9 +323,10 @@ impl Filesystem for LossyFs {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let (len, data) = (data.len() as u32, data.to_vec());
-        self.unless_it_hangs(&[Hang::Writes], move |this| {
-            this.drag(|slow| Duration::from_secs_f64(f64::from(len) / slow.bytes_per_second.max(1) as f64));
+        let len = data.len() as u32;
+        let data = data.to_vec();
+        self.run_after_hang(&[Hang::Writes], move |this| {
+            this.delay(|slow| Duration::from_secs_f64(f64::from(len) / slow.bytes_per_second.max(1) as f64));
             match this.write_at(Ino(ino.0), offset, &data) {
                 Ok(()) => reply.written(len),
                 Err(error) => reply.error(error),
@@ -352,21 +354,21 @@ impl Filesystem for LossyFs {
     }
 
     fn fsync(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.unless_it_hangs(&[Hang::Syncs, Hang::Writes], move |this| {
-            this.drag(|slow| slow.sync);
-            empty(this.sync_file(Ino(ino.0)), reply);
+        self.run_after_hang(&[Hang::Syncs, Hang::Writes], move |this| {
+            this.delay(|slow| slow.sync);
+            reply_empty(this.sync_file(Ino(ino.0)), reply);
         });
     }
 
     fn fsyncdir(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.unless_it_hangs(&[Hang::Syncs, Hang::Writes], move |this| {
-            this.drag(|slow| slow.sync);
+        self.run_after_hang(&[Hang::Syncs, Hang::Writes], move |this| {
+            this.delay(|slow| slow.sync);
             let mut state = this.shared.lock();
-            if state.ailments.fail_syncs {
-                state.counts.refused += 1;
+            if state.faults.fail_syncs {
+                state.counts.failed += 1;
                 return reply.error(Errno::EIO);
             }
-            empty(state.tree.sync_directory(Ino(ino.0)).map_err(Errno::from), reply);
+            reply_empty(state.tree.sync_directory(Ino(ino.0)).map_err(Errno::from), reply);
         });
     }
 
@@ -376,7 +378,7 @@ impl Filesystem for LossyFs {
             Ok(directory) => directory,
             Err(error) => return reply.error(error.into()),
         };
-        // What stands for the parent matters to nobody here: the kernel resolves `..` itself.
+        // The inode of `..` does not matter: the kernel resolves it itself.
         let dots = [(OsStr::new("."), Ino(ino.0)), (OsStr::new(".."), Ino(ino.0))];
         let names = directory.entries.iter().map(|(name, ino)| (name.as_os_str(), *ino));
         for (at, (name, ino)) in (1..).zip(dots.into_iter().chain(names)).skip(offset as usize) {
@@ -393,7 +395,7 @@ impl Filesystem for LossyFs {
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let state = self.shared.lock();
-        let capacity = state.ailments.room.unwrap_or(CAPACITY);
+        let capacity = state.faults.capacity.unwrap_or(CAPACITY);
         let free = capacity.saturating_sub(state.tree.used()) / BLOCK;
         reply.statfs(capacity / BLOCK, free, free, 1 << 20, 1 << 20, BLOCK as u32, 255, BLOCK as u32);
     }
@@ -408,11 +410,11 @@ impl Filesystem for LossyFs {
         how: i32,
         reply: ReplyEmpty,
     ) {
-        /// `FALLOC_FL_KEEP_SIZE`: only room is claimed, which is always there.
+        /// `FALLOC_FL_KEEP_SIZE`: only reserves space, which needs no work here.
         const KEEP_SIZE: i32 = 1;
         let mut state = self.shared.lock();
-        if state.ailments.room.is_some_and(|room| state.tree.used() + length > room) {
-            state.counts.refused += 1;
+        if state.faults.capacity.is_some_and(|capacity| state.tree.used() + length > capacity) {
+            state.counts.failed += 1;
             return reply.error(Errno::ENOSPC);
         }
         let done = match how {
@@ -426,6 +428,6 @@ impl Filesystem for LossyFs {
             }),
             _ => return reply.error(Errno::EOPNOTSUPP),
         };
-        empty(done.map_err(Errno::from), reply);
+        reply_empty(done.map_err(Errno::from), reply);
     }
 }

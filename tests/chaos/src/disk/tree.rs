@@ -1,7 +1,8 @@
-//! The names of a lossy disk: directories whose entries are lost by a power cut until the directory is synced.
+//! The directory tree of a lossy disk. A power cut loses changes to a directory until the directory is
+//! synced.
 //!
-//! Of a directory's changes since its last sync a cut keeps none, or a prefix: file systems with a journal keep their order.
-//! Knows nothing of FUSE, and of time only what is told.
+//! Of the unsynced changes a power cut keeps none or a prefix, because journaling file systems keep their
+//! order. Independent of FUSE.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
@@ -15,29 +16,22 @@ use rand::{Rng, RngExt};
 
 use super::file::{Loss, LossyFile};
 
-/// An inode's number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ino(pub u64);
 
-/// The root directory.
 pub const ROOT: Ino = Ino(1);
 
-/// Why an operation can't be done.
 #[derive(Debug)]
 pub enum TreeError {
-    /// There is no such name or inode.
     NotFound,
-    /// The name is taken.
     Exists,
-    /// The directory is not empty.
     NotEmpty,
-    /// It is no directory.
     NotDirectory,
-    /// It is a directory.
     IsDirectory,
-    /// A rename from one directory into another: nothing under test needs it, and what a cut leaves of it is not modelled.
+    /// A rename across directories: the product does not need it, and its outcome in a power cut is not
+    /// modelled.
     AcrossDirectories,
-    /// The backing storage failed, which is nobody's plan.
+    /// A real failure of the backing storage, not an injected one.
     Backing(io::Error),
 }
 
@@ -53,12 +47,11 @@ enum Change {
     Rename(OsString, OsString),
 }
 
-/// A directory: what programs see, and what is on the platter.
+/// A directory's current entries, its durable ones, and the changes in between.
 #[derive(Default)]
 pub struct Directory {
-    /// As programs see it.
     pub entries: BTreeMap<OsString, Ino>,
-    platter: BTreeMap<OsString, Ino>,
+    durable: BTreeMap<OsString, Ino>,
     changes: Vec<Change>,
 }
 
@@ -69,18 +62,18 @@ impl Directory {
     }
 
     fn sync(&mut self) {
-        self.platter.clone_from(&self.entries);
+        self.durable.clone_from(&self.entries);
         self.changes.clear();
     }
 
-    fn cut(&mut self, loss: Loss, rng: &mut StdRng) {
+    fn power_cut(&mut self, loss: Loss, rng: &mut StdRng) {
         let kept = match loss {
             Loss::Everything => 0,
             Loss::Torn => rng.random_range(0..=self.changes.len()),
         };
         let changes = std::mem::take(&mut self.changes);
-        changes[..kept].iter().for_each(|change| apply(&mut self.platter, change));
-        self.entries.clone_from(&self.platter);
+        changes[..kept].iter().for_each(|change| apply(&mut self.durable, change));
+        self.entries.clone_from(&self.durable);
     }
 
     fn references(&self) -> impl Iterator<Item = Ino> + '_ {
@@ -88,7 +81,7 @@ impl Directory {
             Change::Set(_, ino) => Some(*ino),
             Change::Remove(_) | Change::Rename(..) => None,
         });
-        self.entries.values().chain(self.platter.values()).copied().chain(pending)
+        self.entries.values().chain(self.durable.values()).copied().chain(pending)
     }
 }
 
@@ -108,26 +101,18 @@ fn apply(entries: &mut BTreeMap<OsString, Ino>, change: &Change) {
     }
 }
 
-/// A file or a directory.
 pub enum Content {
-    /// A file.
     File(LossyFile),
-    /// A directory.
     Directory(Directory),
 }
 
-/// A file or a directory with what is said of it.
 pub struct Inode {
-    /// What it holds.
     pub content: Content,
-    /// Its permissions.
     pub mode: u16,
-    /// When it was last changed.
     pub modified: SystemTime,
     opens: u32,
 }
 
-/// See the module.
 pub struct Tree {
     store: PathBuf,
     inodes: HashMap<Ino, Inode>,
@@ -135,14 +120,11 @@ pub struct Tree {
     removals: u32,
 }
 
-/// After so many removals what nobody can reach any more is dropped.
+/// Unreachable inodes are dropped after this many removals.
 const REMOVALS_PER_SWEEP: u32 = 256;
 
 impl Tree {
-    /// An empty disk whose files' bytes lie in `store`.
-    ///
-    /// # Errors
-    /// When `store` can't be made.
+    /// Creates an empty tree, with its backing files in `store`.
     pub fn new(store: &Path) -> io::Result<Self> {
         fs::create_dir_all(store)?;
         let root = Inode {
@@ -155,10 +137,6 @@ impl Tree {
         Ok(Self { store: store.to_owned(), inodes, next: ROOT.0 + 1, removals: 0 })
     }
 
-    /// An inode.
-    ///
-    /// # Errors
-    /// When there is none.
     pub fn inode(&self, ino: Ino) -> Result<&Inode, TreeError> {
         self.inodes.get(&ino).ok_or(TreeError::NotFound)
     }
@@ -167,10 +145,6 @@ impl Tree {
         self.inodes.get_mut(&ino).ok_or(TreeError::NotFound)
     }
 
-    /// A file.
-    ///
-    /// # Errors
-    /// When there is none of that number.
     pub fn file(&mut self, ino: Ino) -> Result<&mut LossyFile, TreeError> {
         match &mut self.inode_mut(ino)?.content {
             Content::File(file) => Ok(file),
@@ -178,10 +152,6 @@ impl Tree {
         }
     }
 
-    /// A directory.
-    ///
-    /// # Errors
-    /// When there is none of that number.
     pub fn directory(&self, ino: Ino) -> Result<&Directory, TreeError> {
         match &self.inode(ino)?.content {
             Content::Directory(directory) => Ok(directory),
@@ -198,28 +168,17 @@ impl Tree {
         }
     }
 
-    /// Which inode a name stands for.
-    ///
-    /// # Errors
-    /// When the name is not there.
     pub fn lookup(&self, parent: Ino, name: &OsStr) -> Result<Ino, TreeError> {
         self.directory(parent)?.entries.get(name).copied().ok_or(TreeError::NotFound)
     }
 
-    /// Makes an empty file, not opened.
-    ///
-    /// # Errors
-    /// When the name is taken.
+    /// Creates an empty file without opening it.
     pub fn create(&mut self, parent: Ino, name: &OsStr, mode: u16) -> Result<Ino, TreeError> {
         let ino = Ino(self.next);
         let path = self.store.join(ino.0.to_string());
         self.insert(parent, name, mode, Content::File(LossyFile::new(path)?))
     }
 
-    /// Makes an empty directory.
-    ///
-    /// # Errors
-    /// When the name is taken.
     pub fn create_directory(&mut self, parent: Ino, name: &OsStr, mode: u16) -> Result<Ino, TreeError> {
         self.insert(parent, name, mode, Content::Directory(Directory::default()))
     }
@@ -236,20 +195,12 @@ impl Tree {
         Ok(ino)
     }
 
-    /// Takes a file's name away.
-    ///
-    /// # Errors
-    /// When it is not there, or is a directory.
     pub fn unlink(&mut self, parent: Ino, name: &OsStr) -> Result<(), TreeError> {
         let ino = self.lookup(parent, name)?;
         self.file(ino)?;
         self.remove(parent, name)
     }
 
-    /// Takes an empty directory away.
-    ///
-    /// # Errors
-    /// When it is not there, or not empty.
     pub fn remove_directory(&mut self, parent: Ino, name: &OsStr) -> Result<(), TreeError> {
         let ino = self.lookup(parent, name)?;
         if !self.directory(ino)?.entries.is_empty() {
@@ -271,10 +222,7 @@ impl Tree {
         }
     }
 
-    /// Gives what `from` names the name `to`, in the same directory; what had that name loses it.
-    ///
-    /// # Errors
-    /// When `from` is not there, the directories differ, or `to` can't be replaced.
+    /// Renames within one directory, replacing an existing `to`.
     pub fn rename(&mut self, parent: Ino, from: &OsStr, to_parent: Ino, to: &OsStr) -> Result<(), TreeError> {
         let ino = self.lookup(parent, from)?;
         if parent != to_parent {
@@ -286,7 +234,7 @@ impl Tree {
         if let Ok(replaced) = self.lookup(parent, to) {
             match (&self.inode(ino)?.content, &self.inode(replaced)?.content) {
                 (Content::File(_), Content::File(_)) => {}
-                (Content::Directory(_), Content::Directory(there)) if there.entries.is_empty() => {}
+                (Content::Directory(_), Content::Directory(existing)) if existing.entries.is_empty() => {}
                 (Content::Directory(_), Content::Directory(_)) => return Err(TreeError::NotEmpty),
                 (Content::Directory(_), Content::File(_)) => return Err(TreeError::NotDirectory),
                 (Content::File(_), Content::Directory(_)) => return Err(TreeError::IsDirectory),
@@ -297,26 +245,18 @@ impl Tree {
         Ok(())
     }
 
-    /// A program opens it.
-    ///
-    /// # Errors
-    /// When it is not there.
     pub fn opened(&mut self, ino: Ino) -> Result<(), TreeError> {
         self.inode_mut(ino)?.opens += 1;
         Ok(())
     }
 
-    /// A program closes it.
     pub fn closed(&mut self, ino: Ino) {
         if let Some(inode) = self.inodes.get_mut(&ino) {
             inode.opens = inode.opens.saturating_sub(1);
         }
     }
 
-    /// Says that a file was changed now, or its mode set.
-    ///
-    /// # Errors
-    /// When it is not there.
+    /// Updates the modification time, and the mode if one is given.
     pub fn touch(&mut self, ino: Ino, mode: Option<u16>) -> Result<(), TreeError> {
         let inode = self.inode_mut(ino)?;
         inode.modified = SystemTime::now();
@@ -324,36 +264,29 @@ impl Tree {
         Ok(())
     }
 
-    /// A directory's entries reach the platter.
-    ///
-    /// # Errors
-    /// When it is none.
     pub fn sync_directory(&mut self, ino: Ino) -> Result<(), TreeError> {
         self.directory_mut(ino)?.sync();
         Ok(())
     }
 
-    /// The power goes.
-    ///
-    /// # Errors
-    /// When the backing storage fails.
-    pub fn cut(&mut self, loss: Loss, rng: &mut StdRng) -> io::Result<()> {
+    /// Reverts every file and directory to what survives a power cut.
+    pub fn power_cut(&mut self, loss: Loss, rng: &mut StdRng) -> io::Result<()> {
         let mut inos: Vec<Ino> = self.inodes.keys().copied().collect();
-        // The same seed must do the same.
+        // Sorted, so that the same seed has the same effect.
         inos.sort();
         for ino in inos {
             let Some(inode) = self.inodes.get_mut(&ino) else { continue };
             inode.opens = 0;
             match &mut inode.content {
-                Content::File(file) => file.cut(loss, rng)?,
-                Content::Directory(directory) => directory.cut(loss, rng),
+                Content::File(file) => file.power_cut(loss, rng)?,
+                Content::Directory(directory) => directory.power_cut(loss, rng),
             }
         }
         self.sweep();
         Ok(())
     }
 
-    /// Drops what has no name on the platter, none that programs see, and is not open.
+    /// Drops the inodes that are not open and have no current, pending or durable name.
     fn sweep(&mut self) {
         self.removals = 0;
         let mut reached = BTreeSet::from([ROOT]);
@@ -367,14 +300,14 @@ impl Tree {
         self.inodes.retain(|ino, inode| {
             let keep = inode.opens > 0 || reached.contains(ino);
             if !keep && matches!(inode.content, Content::File(_)) {
-                // Only room is lost if that fails.
+                // A failure only wastes space.
                 let _ = fs::remove_file(store.join(ino.0.to_string()));
             }
             keep
         });
     }
 
-    /// Removes everything below the root, from the platter too: an empty disk is put in.
+    /// Removes everything durably, as if the disk were replaced.
     pub fn wipe(&mut self) {
         if let Some(root) = self.inodes.get_mut(&ROOT) {
             root.content = Content::Directory(Directory::default());
@@ -383,12 +316,11 @@ impl Tree {
         self.sweep();
     }
 
-    /// How many bytes all files have.
     pub fn used(&self) -> u64 {
         self.files().map(|(_, file)| file.size()).sum()
     }
 
-    /// Bytes that a cut could forget.
+    /// The bytes that a power cut could lose.
     pub fn unsynced(&self) -> u64 {
         self.files().map(|(_, file)| file.unsynced()).sum()
     }
@@ -400,7 +332,7 @@ impl Tree {
         })
     }
 
-    /// All files by their paths below the root, in order.
+    /// All files with their paths from the root, sorted.
     pub fn paths(&self) -> Vec<(PathBuf, Ino)> {
         let mut found = Vec::new();
         let mut next = vec![(PathBuf::new(), ROOT)];
@@ -417,10 +349,7 @@ impl Tree {
         found
     }
 
-    /// Copies everything that programs see into an ordinary directory.
-    ///
-    /// # Errors
-    /// When that can't be written.
+    /// Copies the current files into an ordinary directory.
     pub fn export(&self, to: &Path) -> io::Result<()> {
         fs::create_dir_all(to)?;
         for (path, ino) in self.paths() {
@@ -434,7 +363,6 @@ impl Tree {
     }
 }
 
-/// Picks one of some things.
 pub fn pick<'a, T>(of: &'a [T], rng: &mut StdRng) -> Option<&'a T> {
     (!of.is_empty()).then(|| &of[rng.next_u32() as usize % of.len()])
 }
@@ -446,14 +374,14 @@ mod tests {
 
     use super::*;
 
-    struct Bench {
+    struct Fixture {
         tree: Tree,
         _dir: TempDir,
     }
 
-    fn tree() -> Bench {
+    fn tree() -> Fixture {
         let dir = TempDir::new().expect("a temporary directory can be made");
-        Bench { tree: Tree::new(dir.path()).expect("a tree can be made"), _dir: dir }
+        Fixture { tree: Tree::new(dir.path()).expect("a tree can be made"), _dir: dir }
     }
 
     fn names(tree: &Tree, ino: Ino) -> Vec<String> {
@@ -461,13 +389,13 @@ mod tests {
         directory.entries.keys().map(|name| name.to_string_lossy().into_owned()).collect()
     }
 
-    fn cut(tree: &mut Tree, loss: Loss, seed: u64) {
-        tree.cut(loss, &mut StdRng::seed_from_u64(seed)).expect("it can be cut");
+    fn power_cut(tree: &mut Tree, loss: Loss, seed: u64) {
+        tree.power_cut(loss, &mut StdRng::seed_from_u64(seed)).expect("the backing files can be written");
     }
 
     #[test]
     fn a_name_is_lost_until_its_directory_is_synced() {
-        let Bench { mut tree, _dir } = tree();
+        let Fixture { mut tree, _dir } = tree();
         let kept = tree.create(ROOT, OsStr::new("kept"), 0o644).unwrap();
         tree.file(kept).unwrap().write(0, b"bytes").unwrap();
         tree.file(kept).unwrap().sync();
@@ -477,23 +405,23 @@ mod tests {
         tree.file(lost).unwrap().sync();
         tree.unlink(ROOT, OsStr::new("kept")).unwrap();
         assert_eq!(names(&tree, ROOT), ["lost"]);
-        cut(&mut tree, Loss::Everything, 1);
+        power_cut(&mut tree, Loss::Everything, 1);
         assert_eq!(names(&tree, ROOT), ["kept"]);
         assert_eq!(tree.file(kept).unwrap().read(0, 10).unwrap(), b"bytes");
         assert!(matches!(tree.inode(lost), Err(TreeError::NotFound)));
     }
 
     #[test]
-    fn a_rename_is_done_whole_or_not_at_all() {
+    fn a_rename_is_atomic() {
         let mut kept = 0;
         for seed in 0..40 {
-            let Bench { mut tree, _dir } = tree();
+            let Fixture { mut tree, _dir } = tree();
             let old = tree.create(ROOT, OsStr::new("a"), 0o644).unwrap();
             tree.sync_directory(ROOT).unwrap();
             let new = tree.create(ROOT, OsStr::new("a.tmp"), 0o644).unwrap();
             tree.rename(ROOT, OsStr::new("a.tmp"), ROOT, OsStr::new("a")).unwrap();
             assert_eq!(tree.lookup(ROOT, OsStr::new("a")).unwrap(), new);
-            cut(&mut tree, Loss::Torn, seed);
+            power_cut(&mut tree, Loss::Torn, seed);
             let now = tree.lookup(ROOT, OsStr::new("a")).unwrap();
             assert!(now == old || now == new);
             kept += u32::from(now == new);
@@ -502,8 +430,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_open_stays_without_a_name_and_what_is_not_goes() {
-        let Bench { mut tree, _dir } = tree();
+    fn an_unlinked_file_exists_until_it_is_closed() {
+        let Fixture { mut tree, _dir } = tree();
         let open = tree.create(ROOT, OsStr::new("open"), 0o644).unwrap();
         tree.opened(open).unwrap();
         tree.unlink(ROOT, OsStr::new("open")).unwrap();
@@ -516,8 +444,8 @@ mod tests {
     }
 
     #[test]
-    fn directories_are_refused_what_they_cannot_do() {
-        let Bench { mut tree, _dir } = tree();
+    fn invalid_directory_operations_fail() {
+        let Fixture { mut tree, _dir } = tree();
         let dir = tree.create_directory(ROOT, OsStr::new("d"), 0o755).unwrap();
         tree.create(dir, OsStr::new("f"), 0o644).unwrap();
         assert!(matches!(tree.remove_directory(ROOT, OsStr::new("d")), Err(TreeError::NotEmpty)));

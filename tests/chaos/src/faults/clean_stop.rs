@@ -1,30 +1,30 @@
-//! SIGTERM: leaderships are handed over, and the process ends in order; killed when it takes longer than the fault lasts.
+//! SIGTERM: the node hands over its leaderships and shuts down cleanly. It is killed if that outlasts the
+//! fault.
 
 use rand::rngs::StdRng;
 
-use super::{Fallible, Fault, Field, Struck};
+use super::{Fallible, Fault, Injection, Testbed};
 
-/// See the module.
 #[derive(Default)]
 pub struct CleanStop {
     node: Option<u32>,
 }
 
 impl Fault for CleanStop {
-    fn strike(&mut self, field: &mut Field, rng: &mut StdRng) -> Fallible<Option<Struck>> {
-        let Some(node) = field.claim(None, "clean stop", rng) else { return Ok(None) };
+    fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>> {
+        let Some(node) = testbed.claim(None, "clean stop", rng) else { return Ok(None) };
         self.node = Some(node);
-        field.dying.insert(node, "it was told to end".to_owned());
-        field.cluster.request_shutdown(node)?;
-        Ok(Some(Struck::new(vec![node], "")))
+        testbed.may_exit.insert(node, "it received SIGTERM".to_owned());
+        testbed.cluster.request_shutdown(node)?;
+        Ok(Some(Injection::new(vec![node], "")))
     }
 
-    fn heal(&mut self, field: &mut Field, _: &mut StdRng) -> Fallible<()> {
+    fn heal(&mut self, testbed: &mut Testbed, _: &mut StdRng) -> Fallible<()> {
         if let Some(node) = self.node.take() {
-            field.cluster.kill(node)?;
-            field.dying.remove(&node);
-            field.cluster.start(node)?;
-            field.release(node);
+            testbed.cluster.kill(node)?;
+            testbed.may_exit.remove(&node);
+            testbed.cluster.start(node)?;
+            testbed.release(node);
         }
         Ok(())
     }

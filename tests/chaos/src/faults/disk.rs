@@ -1,4 +1,4 @@
-//! Disks that refuse, fill up, slow down, hang or rot.
+//! Disks that fail, fill up, slow down, hang or flip bits.
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,110 +6,105 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::{Fallible, Fault, Field, Struck, Wound};
+use super::{DataLoss, Fallible, Fault, Injection, Testbed};
 use crate::cluster::Role;
-use crate::disk::{Hang, Loss, Slow};
+use crate::disk::{Hang, Loss, Slowdown};
 
-/// What ails a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Sickness {
-    /// Writes, syncs or both fail with EIO. Afterwards the node is started as after a reboot: what failed to be synced is not
-    /// there any more.
+pub enum DiskFaultKind {
+    /// Writes, syncs or both fail with EIO. Healing restarts the node as a reboot would: data that failed to
+    /// sync is lost.
     Errors,
-    /// There is no room.
     Full,
-    /// It is slow.
     Slow,
-    /// Syncs, or syncs and writes, do not return.
+    /// Syncs, or syncs and writes, block.
     Hangs,
 }
 
-/// See the module.
-pub struct Sick {
-    sickness: Sickness,
+pub struct DiskFault {
+    kind: DiskFaultKind,
     node: Option<u32>,
 }
 
-impl Sick {
-    /// One that brings this.
-    pub fn new(sickness: Sickness) -> Self {
-        Self { sickness, node: None }
+impl DiskFault {
+    pub fn new(kind: DiskFaultKind) -> Self {
+        Self { kind, node: None }
     }
 }
 
-fn errors(field: &mut Field, node: u32, rng: &mut StdRng) -> String {
-    let (syncs, writes, words) = match rng.random_range(0..3) {
+fn inject_errors(testbed: &mut Testbed, node: u32, rng: &mut StdRng) -> String {
+    let (syncs, writes, description) = match rng.random_range(0..3) {
         0 => (true, false, "syncs fail"),
         1 => (false, true, "writes fail"),
         _ => (true, true, "writes and syncs fail"),
     };
-    field.dying.insert(node, format!("its disk failed: {words}"));
-    field.cluster.node(node).disk.ail(|ailments| {
-        ailments.fail_syncs = syncs;
-        ailments.fail_writes = writes;
+    testbed.may_exit.insert(node, format!("its disk failed: {description}"));
+    testbed.cluster.node(node).disk.update_faults(|faults| {
+        faults.fail_syncs = syncs;
+        faults.fail_writes = writes;
     });
-    words.to_owned()
+    description.to_owned()
 }
 
-fn full(field: &mut Field, node: u32, rng: &mut StdRng) -> String {
+fn fill(testbed: &mut Testbed, node: u32, rng: &mut StdRng) -> String {
     let left = rng.random_range(0..2 << 20);
-    field.dying.insert(node, "its disk was full".to_owned());
-    let disk = &field.cluster.node(node).disk;
-    let room = disk.used() + left;
-    disk.ail(|ailments| ailments.room = Some(room));
+    testbed.may_exit.insert(node, "its disk was full".to_owned());
+    let disk = &testbed.cluster.node(node).disk;
+    let capacity = disk.used() + left;
+    disk.update_faults(|faults| faults.capacity = Some(capacity));
     format!("{} KiB left", left / 1024)
 }
 
-fn slow(field: &Field, node: u32, rng: &mut StdRng) -> String {
-    let slow = Slow {
+fn slow_down(testbed: &Testbed, node: u32, rng: &mut StdRng) -> String {
+    let slow = Slowdown {
         sync: Duration::from_millis(rng.random_range(20..1_500)),
         bytes_per_second: rng.random_range(200_000..4_000_000),
     };
-    field.cluster.node(node).disk.ail(|ailments| ailments.slow = Some(slow));
+    testbed.cluster.node(node).disk.update_faults(|faults| faults.slow = Some(slow));
     format!("{} ms a sync, {} bytes/s", slow.sync.as_millis(), slow.bytes_per_second)
 }
 
-fn hangs(field: &Field, node: u32, rng: &mut StdRng) -> String {
-    let (hang, words) = match rng.random_bool(0.5) {
+fn hang_disk(testbed: &Testbed, node: u32, rng: &mut StdRng) -> String {
+    let (hang, description) = match rng.random_bool(0.5) {
         true => (Hang::Syncs, "syncs hang"),
         false => (Hang::Writes, "writes and syncs hang"),
     };
-    field.cluster.node(node).disk.ail(|ailments| ailments.hang = Some(hang));
-    words.to_owned()
+    testbed.cluster.node(node).disk.update_faults(|faults| faults.hang = Some(hang));
+    description.to_owned()
 }
 
-impl Fault for Sick {
-    fn strike(&mut self, field: &mut Field, rng: &mut StdRng) -> Fallible<Option<Struck>> {
-        let Some(node) = field.claim(None, "disk", rng) else { return Ok(None) };
+impl Fault for DiskFault {
+    fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>> {
+        let Some(node) = testbed.claim(None, "disk", rng) else { return Ok(None) };
         self.node = Some(node);
-        let detail = match self.sickness {
-            Sickness::Errors => errors(field, node, rng),
-            Sickness::Full => full(field, node, rng),
-            Sickness::Slow => slow(field, node, rng),
-            Sickness::Hangs => hangs(field, node, rng),
+        let detail = match self.kind {
+            DiskFaultKind::Errors => inject_errors(testbed, node, rng),
+            DiskFaultKind::Full => fill(testbed, node, rng),
+            DiskFaultKind::Slow => slow_down(testbed, node, rng),
+            DiskFaultKind::Hangs => hang_disk(testbed, node, rng),
         };
-        Ok(Some(Struck::new(vec![node], detail)))
+        Ok(Some(Injection::new(vec![node], detail)))
     }
 
-    fn heal(&mut self, field: &mut Field, rng: &mut StdRng) -> Fallible<()> {
+    fn heal(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<()> {
         let Some(node) = self.node.take() else { return Ok(()) };
-        field.cluster.node(node).disk.ail(|ailments| *ailments = Default::default());
-        if self.sickness == Sickness::Errors {
-            field.cluster.kill(node)?;
+        testbed.cluster.node(node).disk.update_faults(|faults| *faults = Default::default());
+        if self.kind == DiskFaultKind::Errors {
+            testbed.cluster.kill(node)?;
             let loss = if rng.random_bool(0.5) { Loss::Everything } else { Loss::Torn };
-            field.cluster.node_mut(node).disk.cut(loss, rng)?;
+            testbed.cluster.node_mut(node).disk.power_cut(loss, rng)?;
         }
-        // It may have ended just now, unseen yet.
-        let ended = field.cluster.deaths()?;
-        field.notice(ended);
-        field.dying.remove(&node);
-        field.cluster.start(node)?;
-        field.release(node);
+        // The node may have exited since the last check.
+        let exits = testbed.cluster.exits()?;
+        testbed.record_exits(exits);
+        testbed.may_exit.remove(&node);
+        testbed.cluster.start(node)?;
+        testbed.release(node);
         Ok(())
     }
 }
 
-/// A bit of a segment that is no longer written turns over while its node is down.
+/// Flips a bit in a synced part of a segment while its broker is down.
 #[derive(Default)]
 pub struct BitFlip {
     node: Option<u32>,
@@ -120,29 +115,34 @@ fn is_segment(path: &Path) -> bool {
 }
 
 impl Fault for BitFlip {
-    fn strike(&mut self, field: &mut Field, rng: &mut StdRng) -> Fallible<Option<Struck>> {
-        if field.is_wounded(Role::Broker) {
+    fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>> {
+        if testbed.has_data_loss(Role::Broker) {
             return Ok(None);
         }
-        let Some(node) = field.claim(Some(Role::Broker), "bit flip", rng) else { return Ok(None) };
+        let Some(node) = testbed.claim(Some(Role::Broker), "bit flip", rng) else { return Ok(None) };
         self.node = Some(node);
-        field.cluster.kill(node)?;
-        let flipped = field.cluster.node_mut(node).disk.flip_bit(is_segment, rng)?;
+        testbed.cluster.kill(node)?;
+        let flipped = testbed.cluster.node_mut(node).disk.flip_bit(is_segment, rng)?;
         let detail = match flipped {
-            Some(rot) => {
-                let detail = format!("bit {} of byte {} of {}", rot.bit, rot.at, rot.path.display());
-                field.wounds.push(Wound::Rot { node, rot });
+            Some(flipped_bit) => {
+                let detail = format!(
+                    "bit {} of byte {} of {}",
+                    flipped_bit.bit,
+                    flipped_bit.at,
+                    flipped_bit.path.display()
+                );
+                testbed.data_losses.push(DataLoss::FlippedBit { node, flipped_bit });
                 detail
             }
             None => "nothing to flip".to_owned(),
         };
-        Ok(Some(Struck::new(vec![node], detail)))
+        Ok(Some(Injection::new(vec![node], detail)))
     }
 
-    fn heal(&mut self, field: &mut Field, _: &mut StdRng) -> Fallible<()> {
+    fn heal(&mut self, testbed: &mut Testbed, _: &mut StdRng) -> Fallible<()> {
         if let Some(node) = self.node.take() {
-            field.cluster.start(node)?;
-            field.release(node);
+            testbed.cluster.start(node)?;
+            testbed.release(node);
         }
         Ok(())
     }

@@ -1,42 +1,41 @@
-//! Connections whose other end is gone without a word: a node is unplugged, dies and starts again, and nothing of that
-//! reaches its peers, who go on with what they believe to be open.
+//! Half-open connections: a node is cut off, killed and restarted, so its peers keep connections that are
+//! dead.
 
 use rand::rngs::StdRng;
 
-use super::{Fallible, Fault, Field, Struck};
-use crate::net::Place;
+use super::{Fallible, Fault, Injection, Testbed};
+use crate::net::Endpoint;
 
-/// See the module.
 #[derive(Default)]
 pub struct HalfOpen {
     node: Option<u32>,
-    cuts: Vec<(Place, Place)>,
+    cuts: Vec<(Endpoint, Endpoint)>,
 }
 
 impl Fault for HalfOpen {
-    fn strike(&mut self, field: &mut Field, rng: &mut StdRng) -> Fallible<Option<Struck>> {
-        let Some(node) = field.claim(None, "half-open", rng) else { return Ok(None) };
+    fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>> {
+        let Some(node) = testbed.claim(None, "half-open", rng) else { return Ok(None) };
         self.node = Some(node);
-        let here = Place::Node(node);
-        let nodes = field.cluster.nodes().iter().map(|other| Place::Node(other.id));
-        let others: Vec<Place> = nodes.filter(|other| *other != here).chain([Place::Clients]).collect();
+        let here = Endpoint::Node(node);
+        let nodes = testbed.cluster.nodes().iter().map(|other| Endpoint::Node(other.id));
+        let others: Vec<Endpoint> = nodes.filter(|other| *other != here).chain([Endpoint::Clients]).collect();
         for other in others {
             self.cuts.extend([(here, other), (other, here)]);
         }
         for (from, to) in &self.cuts {
-            field.cluster.net.cut(*from, *to)?;
+            testbed.cluster.net.cut(*from, *to)?;
         }
-        field.cluster.kill(node)?;
-        field.cluster.start(node)?;
-        Ok(Some(Struck::new(vec![node], "")))
+        testbed.cluster.kill(node)?;
+        testbed.cluster.start(node)?;
+        Ok(Some(Injection::new(vec![node], "")))
     }
 
-    fn heal(&mut self, field: &mut Field, _: &mut StdRng) -> Fallible<()> {
+    fn heal(&mut self, testbed: &mut Testbed, _: &mut StdRng) -> Fallible<()> {
         for (from, to) in std::mem::take(&mut self.cuts) {
-            field.cluster.net.mend(from, to)?;
+            testbed.cluster.net.restore(from, to)?;
         }
         if let Some(node) = self.node.take() {
-            field.release(node);
+            testbed.release(node);
         }
         Ok(())
     }

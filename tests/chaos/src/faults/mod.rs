@@ -1,6 +1,6 @@
-//! What can be done to a cluster. Each fault is a small file that strikes and heals; what they share is here.
+//! The kinds of faults, each in a file of its own, and the state that they share.
 //!
-//! A new fault: a file that implements [`Fault`], and a line in [`KINDS`].
+//! To add a fault, implement [`Fault`] and add a line to [`KINDS`].
 
 mod clean_stop;
 mod clock;
@@ -19,261 +19,260 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rand::rngs::StdRng;
 
+use self::disk::{DiskFault, DiskFaultKind};
+use self::kill::{Kill, KillTarget};
+use self::partition::{Partition, PartitionKind};
+use self::power::{PowerCut, PowerCutScope};
 use crate::Fallible;
-use crate::cluster::{Cluster, Death, Role};
-use crate::disk::{Rot, pick};
-use crate::eyes::{Eyes, Seen};
-use crate::weather::Weather;
+use crate::cluster::{Cluster, NodeExit, Role};
+use crate::cluster_view::{ClusterView, PartitionView};
+use crate::disk::{FlippedBit, pick};
+use crate::unavailability::FaultState;
 
-/// What a fault did.
+/// What a fault did, for the log and the history.
 #[derive(Debug)]
-pub struct Struck {
-    /// To whom.
+pub struct Injection {
     pub nodes: Vec<u32>,
-    /// In words.
     pub detail: String,
 }
 
-impl Struck {
-    /// What was done, to whom.
+impl Injection {
     pub fn new(nodes: Vec<u32>, detail: impl Into<String>) -> Self {
         Self { nodes, detail: detail.into() }
     }
 }
 
-/// A fault: made anew for every strike.
+/// A new value is created for every injection. An error from either method is a failure of this program or
+/// the system, and ends the run.
 pub trait Fault: Send {
-    /// Does it. `None` when there is nobody now to do it to.
-    ///
-    /// # Errors
-    /// When this program or the system below fails, which ends the run.
-    fn strike(&mut self, field: &mut Field, rng: &mut StdRng) -> Fallible<Option<Struck>>;
+    /// Returns `None` if there is no suitable target now.
+    fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>>;
 
-    /// Takes it back; what it broke can then recover.
-    ///
-    /// # Errors
-    /// As [`Self::strike`].
-    fn heal(&mut self, field: &mut Field, rng: &mut StdRng) -> Fallible<()>;
+    /// Ends the fault, so that the cluster can recover.
+    fn heal(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<()>;
 }
 
-/// A kind of fault.
-pub struct Kind {
-    /// One of few words, as recorded and as named on the command line.
+pub struct FaultKind {
+    /// As recorded in the history and named on the command line.
     pub name: &'static str,
-    /// How often it comes beside the others.
+    /// Its frequency relative to the other kinds.
     pub weight: u32,
-    /// How long it lasts, in milliseconds: the least and the most.
-    pub lasts_ms: (u64, u64),
-    /// Whether it needs disks that can fail and forget.
-    pub lossy: bool,
-    /// Whether it happens only when named on the command line.
-    pub on_demand: bool,
-    /// One of it.
+    /// The minimum and maximum duration, in milliseconds.
+    pub duration_ms: (u64, u64),
+    /// Whether it needs disks that support faults.
+    pub needs_lossy_disk: bool,
+    /// Whether it is injected only if named on the command line.
+    pub is_on_demand: bool,
     pub make: fn() -> Box<dyn Fault>,
 }
 
-const fn kind(name: &'static str, weight: u32, lasts_ms: (u64, u64), make: fn() -> Box<dyn Fault>) -> Kind {
-    Kind { name, weight, lasts_ms, lossy: false, on_demand: false, make }
+const fn kind(
+    name: &'static str,
+    weight: u32,
+    duration_ms: (u64, u64),
+    make: fn() -> Box<dyn Fault>,
+) -> FaultKind {
+    FaultKind { name, weight, duration_ms, needs_lossy_disk: false, is_on_demand: false, make }
 }
 
-const fn lossy(name: &'static str, weight: u32, lasts_ms: (u64, u64), make: fn() -> Box<dyn Fault>) -> Kind {
-    Kind { lossy: true, ..kind(name, weight, lasts_ms, make) }
+const fn disk_kind(
+    name: &'static str,
+    weight: u32,
+    duration_ms: (u64, u64),
+    make: fn() -> Box<dyn Fault>,
+) -> FaultKind {
+    FaultKind { needs_lossy_disk: true, ..kind(name, weight, duration_ms, make) }
 }
 
-/// All kinds.
-pub const KINDS: &[Kind] = &[
-    kind("kill", 14, (10, 6_000), || Box::new(kill::Kill::new(kill::Prey::Anyone))),
-    kind("kill-leader", 14, (10, 6_000), || Box::new(kill::Kill::new(kill::Prey::Leader))),
-    kind("kill-controller", 6, (10, 6_000), || Box::new(kill::Kill::new(kill::Prey::ActiveController))),
+pub const KINDS: &[FaultKind] = &[
+    kind("kill", 14, (10, 6_000), || Box::new(Kill::new(KillTarget::AnyNode))),
+    kind("kill-leader", 14, (10, 6_000), || Box::new(Kill::new(KillTarget::Leader))),
+    kind("kill-controller", 6, (10, 6_000), || Box::new(Kill::new(KillTarget::ActiveController))),
     kind("clean-stop", 5, (1_000, 8_000), || Box::new(clean_stop::CleanStop::default())),
     kind("pause", 8, (500, 12_000), || Box::new(pause::Pause::default())),
-    kind("partition", 6, (2_000, 12_000), || Box::new(partition::Partition::new(partition::Cut::Split))),
-    kind("isolate-leader", 5, (2_000, 12_000), || {
-        Box::new(partition::Partition::new(partition::Cut::Leader))
-    }),
-    kind("one-way", 8, (2_000, 12_000), || Box::new(partition::Partition::new(partition::Cut::OneWay))),
-    kind("bridge", 3, (2_000, 10_000), || Box::new(partition::Partition::new(partition::Cut::Bridge))),
+    kind("partition", 6, (2_000, 12_000), || Box::new(Partition::new(PartitionKind::Split))),
+    kind("isolate-leader", 5, (2_000, 12_000), || Box::new(Partition::new(PartitionKind::Leader))),
+    kind("one-way", 8, (2_000, 12_000), || Box::new(Partition::new(PartitionKind::OneWay))),
+    kind("bridge", 3, (2_000, 10_000), || Box::new(Partition::new(PartitionKind::Bridge))),
     kind("half-open", 4, (3_000, 10_000), || Box::new(half_open::HalfOpen::default())),
-    kind("clock", 5, (1_000, 15_000), || Box::new(clock::Step::default())),
+    kind("clock", 5, (1_000, 15_000), || Box::new(clock::ClockStep::default())),
     kind("slow-network", 4, (3_000, 12_000), || Box::new(slow_net::SlowNet::default())),
-    lossy("power-cut", 8, (10, 5_000), || Box::new(power::PowerCut::new(power::Reach::One))),
-    lossy("power-cut-all", 2, (10, 3_000), || Box::new(power::PowerCut::new(power::Reach::All))),
-    lossy("disk-error", 5, (500, 5_000), || Box::new(disk::Sick::new(disk::Sickness::Errors))),
-    lossy("disk-full", 3, (2_000, 8_000), || Box::new(disk::Sick::new(disk::Sickness::Full))),
-    lossy("disk-slow", 5, (2_000, 10_000), || Box::new(disk::Sick::new(disk::Sickness::Slow))),
-    Kind {
-        on_demand: true,
-        ..lossy("disk-hang", 5, (2_000, 15_000), || Box::new(disk::Sick::new(disk::Sickness::Hangs)))
+    disk_kind("power-cut", 8, (10, 5_000), || Box::new(PowerCut::new(PowerCutScope::One))),
+    disk_kind("power-cut-all", 2, (10, 3_000), || Box::new(PowerCut::new(PowerCutScope::All))),
+    disk_kind("disk-error", 5, (500, 5_000), || Box::new(DiskFault::new(DiskFaultKind::Errors))),
+    disk_kind("disk-full", 3, (2_000, 8_000), || Box::new(DiskFault::new(DiskFaultKind::Full))),
+    disk_kind("disk-slow", 5, (2_000, 10_000), || Box::new(DiskFault::new(DiskFaultKind::Slow))),
+    FaultKind {
+        is_on_demand: true,
+        ..disk_kind("disk-hang", 5, (2_000, 15_000), || Box::new(DiskFault::new(DiskFaultKind::Hangs)))
     },
     kind("wipe-broker", 3, (10, 4_000), || Box::new(replace::WipeBroker::default())),
     kind("replace-controller", 2, (10, 3_000), || Box::new(replace::ReplaceController::default())),
-    Kind { on_demand: true, ..lossy("bit-flip", 4, (10, 2_000), || Box::new(disk::BitFlip::default())) },
+    FaultKind {
+        is_on_demand: true,
+        ..disk_kind("bit-flip", 4, (10, 2_000), || Box::new(disk::BitFlip::default()))
+    },
 ];
 
-/// Something that is gone for ever until it was made again: of each role only one at a time is within the promise.
+/// Data that a node has lost and the cluster has not yet restored. The guarantees cover one such loss per
+/// role at a time.
 #[derive(Clone, Debug)]
-pub enum Wound {
-    /// A broker's replicas are gone or damaged; seen to be missing from in-sync replicas or not.
+pub enum DataLoss {
+    /// A broker's replicas are lost or damaged.
     Broker {
-        /// Whose.
         node: u32,
-        /// Whether its absence has been seen since: before that, metadata may be older than the wound.
-        seen: bool,
+        /// Whether the broker has been seen outside an ISR since: until then, metadata may predate the loss.
+        has_left_isr: bool,
     },
-    /// A bit of a broker's disk turned over. Until it is noticed nobody knows, and nothing else of a broker may be lost.
-    Rot {
-        /// Whose.
-        node: u32,
-        /// Which.
-        rot: Rot,
-    },
-    /// A controller's vote is gone.
+    /// A bit on a broker's disk was flipped. Until that is detected and repaired, no broker may lose other
+    /// data.
+    FlippedBit { node: u32, flipped_bit: FlippedBit },
+    /// A controller's disk, and with it its vote, is lost.
     Controller {
-        /// Whose.
         node: u32,
-        /// Whether it votes again, as another.
-        replaced: Arc<AtomicBool>,
+        /// Whether it is a voter again, with its new directory id.
+        is_replaced: Arc<AtomicBool>,
     },
 }
 
-/// What faults work on.
-pub struct Field {
-    /// The nodes.
+/// The cluster under test, with the bookkeeping of the active faults.
+pub struct Testbed {
     pub cluster: Cluster,
-    /// What can be seen of them.
-    pub eyes: Eyes,
-    /// Which nodes' processes a fault has for itself.
+    pub view: ClusterView,
+    /// Nodes whose process a fault has reserved, with the fault's name.
     claimed: BTreeMap<u32, &'static str>,
-    /// Nodes that may end by themselves, and why.
-    pub dying: BTreeMap<u32, String>,
-    /// What has yet to be made whole.
-    pub wounds: Vec<Wound>,
-    /// Nodes behind a narrow line.
+    /// Nodes that may exit by themselves, with the reason.
+    pub may_exit: BTreeMap<u32, String>,
+    pub data_losses: Vec<DataLoss>,
+    /// Nodes with a throttled link.
     pub slow_links: BTreeSet<u32>,
     /// Nodes whose wall clock is wrong.
     pub stepped_clocks: BTreeSet<u32>,
-    /// Set when the run ends, whatever came of it.
-    pub over: Arc<AtomicBool>,
-    /// Nodes that ended by themselves as they should have.
-    pub rightful_deaths: Vec<String>,
-    /// Nodes that ended by themselves for no reason that this program knows.
-    pub wrongful_deaths: Vec<String>,
+    /// Set when the run ends, whatever its outcome.
+    pub is_over: Arc<AtomicBool>,
+    /// Descriptions of exits that a fault explains.
+    pub expected_exits: Vec<String>,
+    /// Descriptions of exits that no fault explains, which are violations.
+    pub unexpected_exits: Vec<String>,
 }
 
-/// So many nodes of a role may be claimed at once: some must be left to hold against.
+/// How many nodes of a role may be claimed at once, so that enough remain to uphold the guarantees.
 const CLAIMED_MAX: [(Role, usize); 2] = [(Role::Controller, 1), (Role::Broker, 2)];
 
-impl Field {
-    /// A field without any fault.
-    pub fn new(cluster: Cluster, eyes: Eyes) -> Self {
+impl Testbed {
+    pub fn new(cluster: Cluster, view: ClusterView) -> Self {
         Self {
             cluster,
-            eyes,
+            view,
             claimed: BTreeMap::new(),
-            dying: BTreeMap::new(),
-            wounds: Vec::new(),
+            may_exit: BTreeMap::new(),
+            data_losses: Vec::new(),
             slow_links: BTreeSet::new(),
             stepped_clocks: BTreeSet::new(),
-            over: Arc::new(AtomicBool::new(false)),
-            rightful_deaths: Vec::new(),
-            wrongful_deaths: Vec::new(),
+            is_over: Arc::new(AtomicBool::new(false)),
+            expected_exits: Vec::new(),
+            unexpected_exits: Vec::new(),
         }
     }
 
-    /// Notes processes that ended by themselves.
-    pub fn notice(&mut self, deaths: Vec<Death>) {
-        for Death { node, status, log_tail } in deaths {
-            match self.dying.get(&node) {
-                Some(why) => self.rightful_deaths.push(format!("node {node} ended ({status}): {why}")),
-                None => {
-                    self.wrongful_deaths.push(format!("node {node} ended by itself ({status}):\n{log_tail}"))
-                }
+    /// Sorts exits into expected and unexpected ones.
+    pub fn record_exits(&mut self, exits: Vec<NodeExit>) {
+        for NodeExit { node, status, log_tail } in exits {
+            match self.may_exit.get(&node) {
+                Some(reason) => self.expected_exits.push(format!("node {node} exited ({status}): {reason}")),
+                None => self
+                    .unexpected_exits
+                    .push(format!("node {node} exited by itself ({status}):\n{log_tail}")),
             }
         }
     }
 
-    /// Whether something of this role is gone for ever and was not made again yet.
-    pub fn is_wounded(&self, role: Role) -> bool {
-        self.wounds.iter().any(|wound| match wound {
-            Wound::Broker { .. } | Wound::Rot { .. } => role == Role::Broker,
-            Wound::Controller { .. } => role == Role::Controller,
+    pub fn has_data_loss(&self, role: Role) -> bool {
+        self.data_losses.iter().any(|loss| match loss {
+            DataLoss::Broker { .. } | DataLoss::FlippedBit { .. } => role == Role::Broker,
+            DataLoss::Controller { .. } => role == Role::Controller,
         })
     }
 
-    /// Who is away and what is cut.
-    pub fn weather(&self) -> Weather {
+    pub fn fault_state(&self) -> FaultState {
         let idle = self.cluster.nodes().iter().map(|node| node.id).filter(|id| !self.cluster.is_active(*id));
-        let away = idle.chain(self.claimed.keys().copied()).chain(self.slow_links.iter().copied());
-        Weather { away: away.collect(), cuts: self.cluster.net.cuts().collect() }
+        let unavailable = idle.chain(self.claimed.keys().copied()).chain(self.slow_links.iter().copied());
+        FaultState { unavailable: unavailable.collect(), cuts: self.cluster.net.cuts().collect() }
     }
 
-    /// Nodes that run, are nobody's, and are few enough to be taken away, of a role or of any.
-    pub fn free(&self, role: Option<Role>) -> Vec<u32> {
+    /// The active, unclaimed nodes (of `role`, if given) whose role is below its limit of claims.
+    pub fn free_nodes(&self, role: Option<Role>) -> Vec<u32> {
         let claimed =
             |role: Role| self.claimed.keys().filter(|id| self.cluster.node(**id).role == role).count();
-        let room = |role: Role| CLAIMED_MAX.iter().any(|(of, most)| *of == role && claimed(role) < *most);
+        let is_below_limit =
+            |role: Role| CLAIMED_MAX.iter().any(|(of, most)| *of == role && claimed(role) < *most);
         let nodes = self.cluster.nodes().iter().filter(|node| role.is_none_or(|role| node.role == role));
         nodes
             .filter(|node| {
-                room(node.role) && !self.claimed.contains_key(&node.id) && self.cluster.is_active(node.id)
+                is_below_limit(node.role)
+                    && !self.claimed.contains_key(&node.id)
+                    && self.cluster.is_active(node.id)
             })
             .map(|node| node.id)
             .collect()
     }
 
-    /// One of the free nodes, claimed.
-    pub fn claim(&mut self, role: Option<Role>, why: &'static str, rng: &mut StdRng) -> Option<u32> {
-        let node = *pick(&self.free(role), rng)?;
-        self.claimed.insert(node, why);
+    /// Claims a random free node.
+    pub fn claim(&mut self, role: Option<Role>, reason: &'static str, rng: &mut StdRng) -> Option<u32> {
+        let node = *pick(&self.free_nodes(role), rng)?;
+        self.claimed.insert(node, reason);
         Some(node)
     }
 
-    /// A certain node, claimed if it is free.
-    pub fn claim_node(&mut self, node: u32, why: &'static str) -> Option<u32> {
-        if !self.free(None).contains(&node) {
+    /// Claims this node if it is free.
+    pub fn claim_node(&mut self, node: u32, reason: &'static str) -> Option<u32> {
+        if !self.free_nodes(None).contains(&node) {
             return None;
         }
-        self.claimed.insert(node, why);
+        self.claimed.insert(node, reason);
         Some(node)
     }
 
-    /// Gives a node back.
     pub fn release(&mut self, node: u32) {
         self.claimed.remove(&node);
     }
 
-    /// A broker that leads something, as far as can be seen, with what it leads.
-    pub fn leader(&self, rng: &mut StdRng) -> Option<(u32, Vec<Seen>)> {
-        let leaders: Vec<(u32, Vec<Seen>)> = self.eyes.leaderships().into_iter().collect();
+    /// A random broker that leads partitions, with those partitions.
+    pub fn random_leader(&self, rng: &mut StdRng) -> Option<(u32, Vec<PartitionView>)> {
+        let leaders: Vec<(u32, Vec<PartitionView>)> = self.view.leaderships().into_iter().collect();
         pick(&leaders, rng).cloned()
     }
 
-    /// Looks whether wounds have healed.
-    pub fn look_after_wounds(&mut self) {
-        if self.wounds.is_empty() {
+    /// Forgets the data losses that the cluster has repaired.
+    pub fn check_repairs(&mut self) {
+        if self.data_losses.is_empty() {
             return;
         }
-        let partitions = self.eyes.partitions();
-        let quorum = self.eyes.quorum();
-        self.wounds.retain_mut(|wound| match wound {
-            Wound::Broker { node, seen } => {
+        let partitions = self.view.partitions();
+        let quorum = self.view.quorum();
+        self.data_losses.retain_mut(|loss| match loss {
+            DataLoss::Broker { node, has_left_isr } => {
                 let Ok(partitions) = &partitions else { return true };
-                *seen |= partitions.iter().any(|p| p.replicas.contains(node) && !p.isr.contains(node));
-                !(*seen && partitions.iter().all(Seen::is_whole))
+                *has_left_isr |=
+                    partitions.iter().any(|p| p.replicas.contains(node) && !p.isr.contains(node));
+                !(*has_left_isr && partitions.iter().all(PartitionView::is_fully_replicated))
             }
-            Wound::Rot { node, rot } => {
-                let there = self.cluster.node(*node).disk.has(rot).unwrap_or(true);
-                there || !partitions.as_ref().is_ok_and(|all| all.iter().all(Seen::is_whole))
+            DataLoss::FlippedBit { node, flipped_bit } => {
+                let is_flipped = self.cluster.node(*node).disk.is_still_flipped(flipped_bit).unwrap_or(true);
+                is_flipped
+                    || !partitions
+                        .as_ref()
+                        .is_ok_and(|all| all.iter().all(PartitionView::is_fully_replicated))
             }
-            Wound::Controller { replaced, .. } => {
-                let caught_up = quorum.as_ref().is_ok_and(|quorum| {
+            DataLoss::Controller { is_replaced, .. } => {
+                let is_caught_up = quorum.as_ref().is_ok_and(|quorum| {
                     quorum.voters.iter().all(|voter| voter.lag.is_some_and(|lag| lag < LAG_MAX))
                 });
-                !(replaced.load(Ordering::SeqCst) && caught_up)
+                !(is_replaced.load(Ordering::SeqCst) && is_caught_up)
             }
         });
     }
 }
 
-/// A voter that lacks fewer entries than this has what matters.
+/// A voter that lags by fewer entries counts as caught up.
 const LAG_MAX: u64 = 50;

@@ -1,91 +1,95 @@
-//! Directions of the network that carry nothing for a while.
+//! Network partitions: some links drop everything, in one direction or both.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use super::{Fallible, Fault, Field, Struck};
+use super::{Fallible, Fault, Injection, Testbed};
 use crate::cluster::Role;
-use crate::net::Place;
+use crate::net::Endpoint;
 
-/// How the network is cut.
 #[derive(Clone, Copy, Debug)]
-pub enum Cut {
-    /// Nodes fall into two groups; clients reach one of them or both.
+pub enum PartitionKind {
+    /// The nodes form two groups; clients reach one of them or both.
     Split,
-    /// A broker that leads something is alone, or alone with the clients.
+    /// A leader is cut off from all other nodes or those of one role, and possibly from the clients.
     Leader,
-    /// Packets of one node to some others are lost, and not those that come back; or the other way round.
+    /// Packets from one node to some others are lost, but not those in the opposite direction; or the
+    /// reverse.
     OneWay,
-    /// Two groups that only one node can still reach both of.
+    /// Two groups, and one node that still reaches both.
     Bridge,
 }
 
-/// See the module.
 pub struct Partition {
-    cut: Cut,
-    cuts: Vec<(Place, Place)>,
+    kind: PartitionKind,
+    cuts: Vec<(Endpoint, Endpoint)>,
 }
 
 impl Partition {
-    /// One that cuts like this.
-    pub fn new(cut: Cut) -> Self {
-        Self { cut, cuts: Vec::new() }
+    pub fn new(kind: PartitionKind) -> Self {
+        Self { kind, cuts: Vec::new() }
     }
 }
 
-fn between(left: &[Place], right: &[Place]) -> Vec<(Place, Place)> {
+fn links_between(left: &[Endpoint], right: &[Endpoint]) -> Vec<(Endpoint, Endpoint)> {
     left.iter().flat_map(|a| right.iter().flat_map(move |b| [(*a, *b), (*b, *a)])).collect()
 }
 
-fn names(places: &[Place]) -> String {
-    places.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
+fn names(endpoints: &[Endpoint]) -> String {
+    endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
 
-fn node_ids(places: &[Place]) -> Vec<u32> {
-    let nodes = places.iter().filter_map(|place| match place {
-        Place::Node(id) => Some(*id),
-        Place::Clients => None,
+fn node_ids(endpoints: &[Endpoint]) -> Vec<u32> {
+    let nodes = endpoints.iter().filter_map(|endpoint| match endpoint {
+        Endpoint::Node(id) => Some(*id),
+        Endpoint::Clients => None,
     });
     nodes.collect()
 }
 
-fn split(all: &[Place], rng: &mut StdRng) -> (Vec<(Place, Place)>, Struck) {
+fn split(all: &[Endpoint], rng: &mut StdRng) -> (Vec<(Endpoint, Endpoint)>, Injection) {
     let small = rng.random_range(1..=all.len() / 2);
     let (left, right) = all.split_at(small);
     let mut right = right.to_vec();
     let detail = format!("{} from {}", names(left), names(&right));
     if rng.random_bool(0.5) {
-        right.push(Place::Clients);
+        right.push(Endpoint::Clients);
     }
-    (between(left, &right), Struck::new(node_ids(left), detail))
+    (links_between(left, &right), Injection::new(node_ids(left), detail))
 }
 
-fn one_way(all: &[Place], rng: &mut StdRng) -> (Vec<(Place, Place)>, Struck) {
-    let (one, others) = (all[0], &all[1..]);
+fn one_way(all: &[Endpoint], rng: &mut StdRng) -> (Vec<(Endpoint, Endpoint)>, Injection) {
+    let one = all[0];
+    let others = &all[1..];
     let some = rng.random_range(1..=others.len());
     let others = &others[..some];
     if rng.random_bool(0.5) {
         let cuts = others.iter().map(|other| (one, *other)).collect();
-        (cuts, Struck::new(node_ids(&[one]), format!("{one} to {}", names(others))))
+        (cuts, Injection::new(node_ids(&[one]), format!("{one} to {}", names(others))))
     } else {
         let cuts = others.iter().map(|other| (*other, one)).collect();
-        (cuts, Struck::new(node_ids(&[one]), format!("{} to {one}", names(others))))
+        (cuts, Injection::new(node_ids(&[one]), format!("{} to {one}", names(others))))
     }
 }
 
-fn bridge(all: &[Place]) -> (Vec<(Place, Place)>, Struck) {
-    let (middle, rest) = (all[0], &all[1..]);
+fn bridge(all: &[Endpoint]) -> (Vec<(Endpoint, Endpoint)>, Injection) {
+    let middle = all[0];
+    let rest = &all[1..];
     let (left, right) = rest.split_at(rest.len() / 2);
     let detail = format!("{} from {}, {middle} reaches both", names(left), names(right));
-    (between(left, right), Struck::new(node_ids(left), detail))
+    (links_between(left, right), Injection::new(node_ids(left), detail))
 }
 
 impl Partition {
-    fn leader(field: &Field, all: &[Place], rng: &mut StdRng) -> Option<(Vec<(Place, Place)>, Struck)> {
-        let (leader, leads) = field.leader(rng)?;
-        let one = Place::Node(leader);
-        let mut others: Vec<Place> = all.iter().copied().filter(|place| *place != one).collect();
+    fn isolate_leader(
+        testbed: &Testbed,
+        all: &[Endpoint],
+        rng: &mut StdRng,
+    ) -> Option<(Vec<(Endpoint, Endpoint)>, Injection)> {
+        let (leader, leads) = testbed.random_leader(rng)?;
+        let one = Endpoint::Node(leader);
+        let mut others: Vec<Endpoint> = all.iter().copied().filter(|endpoint| *endpoint != one).collect();
         let from = *["all", "all nodes", "the controllers", "the brokers"].choose(rng)?;
         let role = match from {
             "the controllers" => Some(Role::Controller),
@@ -93,38 +97,39 @@ impl Partition {
             _ => None,
         };
         if let Some(role) = role {
-            let of_role = field.cluster.ids(role);
-            others.retain(|place| node_ids(&[*place]).iter().any(|id| of_role.contains(id)));
+            let of_role = testbed.cluster.ids(role);
+            others.retain(|endpoint| node_ids(&[*endpoint]).iter().any(|id| of_role.contains(id)));
         }
         if from == "all" {
-            others.push(Place::Clients);
+            others.push(Endpoint::Clients);
         }
         let detail = format!("from {from}; it leads {} partitions", leads.len());
-        Some((between(&[one], &others), Struck::new(vec![leader], detail)))
+        Some((links_between(&[one], &others), Injection::new(vec![leader], detail)))
     }
 }
 
 impl Fault for Partition {
-    fn strike(&mut self, field: &mut Field, rng: &mut StdRng) -> Fallible<Option<Struck>> {
-        let mut all: Vec<Place> = field.cluster.nodes().iter().map(|node| Place::Node(node.id)).collect();
+    fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>> {
+        let mut all: Vec<Endpoint> =
+            testbed.cluster.nodes().iter().map(|node| Endpoint::Node(node.id)).collect();
         all.shuffle(rng);
-        let chosen = match self.cut {
-            Cut::Split => Some(split(&all, rng)),
-            Cut::OneWay => Some(one_way(&all, rng)),
-            Cut::Bridge => Some(bridge(&all)),
-            Cut::Leader => Self::leader(field, &all, rng),
+        let chosen = match self.kind {
+            PartitionKind::Split => Some(split(&all, rng)),
+            PartitionKind::OneWay => Some(one_way(&all, rng)),
+            PartitionKind::Bridge => Some(bridge(&all)),
+            PartitionKind::Leader => Self::isolate_leader(testbed, &all, rng),
         };
-        let Some((cuts, struck)) = chosen else { return Ok(None) };
+        let Some((cuts, injection)) = chosen else { return Ok(None) };
         for (from, to) in &cuts {
-            field.cluster.net.cut(*from, *to)?;
+            testbed.cluster.net.cut(*from, *to)?;
         }
         self.cuts = cuts;
-        Ok(Some(struck))
+        Ok(Some(injection))
     }
 
-    fn heal(&mut self, field: &mut Field, _: &mut StdRng) -> Fallible<()> {
+    fn heal(&mut self, testbed: &mut Testbed, _: &mut StdRng) -> Fallible<()> {
         for (from, to) in std::mem::take(&mut self.cuts) {
-            field.cluster.net.mend(from, to)?;
+            testbed.cluster.net.restore(from, to)?;
         }
         Ok(())
     }

@@ -1,28 +1,27 @@
-//! SIGSTOP and SIGCONT: a process that thinks no time has passed.
+//! SIGSTOP and SIGCONT: the process resumes with stale state.
 
 use rand::rngs::StdRng;
 
-use super::{Fallible, Fault, Field, Struck};
+use super::{Fallible, Fault, Injection, Testbed};
 
-/// See the module.
 #[derive(Default)]
 pub struct Pause {
     node: Option<u32>,
 }
 
 impl Fault for Pause {
-    fn strike(&mut self, field: &mut Field, rng: &mut StdRng) -> Fallible<Option<Struck>> {
-        let Some(node) = field.claim(None, "pause", rng) else { return Ok(None) };
+    fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>> {
+        let Some(node) = testbed.claim(None, "pause", rng) else { return Ok(None) };
         self.node = Some(node);
-        field.cluster.pause(node)?;
-        Ok(Some(Struck::new(vec![node], "")))
+        testbed.cluster.pause(node)?;
+        Ok(Some(Injection::new(vec![node], "")))
     }
 
-    fn heal(&mut self, field: &mut Field, _: &mut StdRng) -> Fallible<()> {
+    fn heal(&mut self, testbed: &mut Testbed, _: &mut StdRng) -> Fallible<()> {
         if let Some(node) = self.node.take() {
-            // A power cut of all may have ended it meanwhile, and started it again.
-            field.cluster.resume(node)?;
-            field.release(node);
+            // A power cut of all nodes may have restarted it in the meantime.
+            testbed.cluster.resume(node)?;
+            testbed.release(node);
         }
         Ok(())
     }

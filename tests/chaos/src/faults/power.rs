@@ -1,65 +1,64 @@
-//! Power that goes: a process dies, and what its disk had not synced is gone, or part of it.
+//! A power cut: the process is killed, and its disk loses all or some unsynced data.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::{Fallible, Fault, Field, Struck};
+use super::{Fallible, Fault, Injection, Testbed};
 use crate::disk::Loss;
 
-/// Whom the cut reaches.
 #[derive(Clone, Copy, Debug)]
-pub enum Reach {
-    /// One node.
+pub enum PowerCutScope {
     One,
     /// Every node at the same moment.
     All,
 }
 
-/// See the module.
 pub struct PowerCut {
-    reach: Reach,
+    scope: PowerCutScope,
     nodes: Vec<u32>,
 }
 
 impl PowerCut {
-    /// One that reaches so far.
-    pub fn new(reach: Reach) -> Self {
-        Self { reach, nodes: Vec::new() }
+    pub fn new(scope: PowerCutScope) -> Self {
+        Self { scope, nodes: Vec::new() }
     }
 }
 
 impl Fault for PowerCut {
-    fn strike(&mut self, field: &mut Field, rng: &mut StdRng) -> Fallible<Option<Struck>> {
+    fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>> {
         let loss = if rng.random_bool(0.5) { Loss::Everything } else { Loss::Torn };
-        let reached: Vec<u32> = match self.reach {
-            Reach::One => field.claim(None, "power cut", rng).into_iter().collect(),
-            // Also those that another fault has for itself, whatever it made of them.
-            Reach::All => field.cluster.nodes().iter().map(|node| node.id).collect(),
+        let nodes: Vec<u32> = match self.scope {
+            PowerCutScope::One => testbed.claim(None, "power cut", rng).into_iter().collect(),
+            // Includes nodes that other faults have claimed, whatever state they are in.
+            PowerCutScope::All => testbed.cluster.nodes().iter().map(|node| node.id).collect(),
         };
-        if reached.is_empty() {
+        if nodes.is_empty() {
             return Ok(None);
         }
-        self.nodes = reached.iter().copied().filter(|node| field.cluster.is_running(*node)).collect();
-        // Who ended by itself just before was not ended by this.
-        let ended = field.cluster.deaths()?;
-        field.notice(ended);
-        field.cluster.kill_at_once(&reached)?;
-        let mut at_stake = 0;
-        for node in reached {
-            at_stake += field.cluster.node_mut(node).disk.cut(loss, rng)?;
+        self.nodes = nodes.iter().copied().filter(|node| testbed.cluster.is_running(*node)).collect();
+        // A node that exited by itself just before must not be taken for killed.
+        let exits = testbed.cluster.exits()?;
+        testbed.record_exits(exits);
+        testbed.cluster.kill_at_once(&nodes)?;
+        let mut unsynced = 0;
+        for node in nodes {
+            unsynced += testbed.cluster.node_mut(node).disk.power_cut(loss, rng)?;
         }
-        let kept = match loss {
+        let description = match loss {
             Loss::Everything => "all lost",
             Loss::Torn => "torn",
         };
-        Ok(Some(Struck::new(self.nodes.clone(), format!("{} KiB unsynced, {kept}", at_stake / 1024))))
+        Ok(Some(Injection::new(
+            self.nodes.clone(),
+            format!("{} KiB unsynced, {description}", unsynced / 1024),
+        )))
     }
 
-    fn heal(&mut self, field: &mut Field, _: &mut StdRng) -> Fallible<()> {
+    fn heal(&mut self, testbed: &mut Testbed, _: &mut StdRng) -> Fallible<()> {
         for node in std::mem::take(&mut self.nodes) {
-            field.cluster.start(node)?;
-            if matches!(self.reach, Reach::One) {
-                field.release(node);
+            testbed.cluster.start(node)?;
+            if matches!(self.scope, PowerCutScope::One) {
+                testbed.release(node);
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Disks that are gone for ever: a broker comes back with nothing, a controller as another voter.
+//! Disk replacement: a broker restarts empty, a controller rejoins as a new voter.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use rand::rngs::StdRng;
 
-use super::{Fallible, Fault, Field, Struck, Wound};
+use super::{DataLoss, Fallible, Fault, Injection, Testbed};
 use crate::cluster::Role;
-use crate::eyes::Eyes;
+use crate::cluster_view::ClusterView;
 
 /// A broker's disk is replaced by an empty one.
 #[derive(Default)]
@@ -17,76 +17,79 @@ pub struct WipeBroker {
 }
 
 impl Fault for WipeBroker {
-    fn strike(&mut self, field: &mut Field, rng: &mut StdRng) -> Fallible<Option<Struck>> {
-        if field.is_wounded(Role::Broker) {
+    fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>> {
+        if testbed.has_data_loss(Role::Broker) {
             return Ok(None);
         }
-        let Some(node) = field.claim(Some(Role::Broker), "wipe", rng) else { return Ok(None) };
+        let Some(node) = testbed.claim(Some(Role::Broker), "wipe", rng) else { return Ok(None) };
         self.node = Some(node);
-        field.cluster.kill(node)?;
-        let lost = field.cluster.node(node).disk.used();
-        field.cluster.node_mut(node).disk.wipe()?;
-        field.wounds.push(Wound::Broker { node, seen: false });
-        Ok(Some(Struck::new(vec![node], format!("{} KiB gone", lost / 1024))))
+        testbed.cluster.kill(node)?;
+        let lost = testbed.cluster.node(node).disk.used();
+        testbed.cluster.node_mut(node).disk.wipe()?;
+        testbed.data_losses.push(DataLoss::Broker { node, has_left_isr: false });
+        Ok(Some(Injection::new(vec![node], format!("{} KiB lost", lost / 1024))))
     }
 
-    fn heal(&mut self, field: &mut Field, _: &mut StdRng) -> Fallible<()> {
+    fn heal(&mut self, testbed: &mut Testbed, _: &mut StdRng) -> Fallible<()> {
         if let Some(node) = self.node.take() {
-            field.cluster.start(node)?;
-            field.release(node);
+            testbed.cluster.start(node)?;
+            testbed.release(node);
         }
         Ok(())
     }
 }
 
-/// A controller's disk is replaced; an operator takes the old vote away and gives it a new one.
+/// A controller's disk is replaced; then the old voter is removed and the new one added, as an operator
+/// would.
 #[derive(Default)]
 pub struct ReplaceController {
     node: Option<(u32, Vec<u8>)>,
 }
 
-/// How often the operator tries.
-const PATIENCE: Duration = Duration::from_millis(700);
+const RETRY_INTERVAL: Duration = Duration::from_millis(700);
 
 impl Fault for ReplaceController {
-    fn strike(&mut self, field: &mut Field, rng: &mut StdRng) -> Fallible<Option<Struck>> {
-        let Ok(quorum) = field.eyes.quorum() else { return Ok(None) };
-        if field.is_wounded(Role::Controller)
-            || quorum.voters.len() != field.cluster.ids(Role::Controller).len()
+    fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>> {
+        let Ok(quorum) = testbed.view.quorum() else { return Ok(None) };
+        if testbed.has_data_loss(Role::Controller)
+            || quorum.voters.len() != testbed.cluster.ids(Role::Controller).len()
         {
             return Ok(None);
         }
-        let Some(node) = field.claim(Some(Role::Controller), "replace", rng) else { return Ok(None) };
+        let Some(node) = testbed.claim(Some(Role::Controller), "replace", rng) else { return Ok(None) };
         let Some(voter) = quorum.voters.iter().find(|voter| voter.id == node) else {
-            field.release(node);
+            testbed.release(node);
             return Ok(None);
         };
         self.node = Some((node, voter.directory_id.to_vec()));
-        field.cluster.kill(node)?;
-        field.cluster.node_mut(node).disk.wipe()?;
-        field.wounds.push(Wound::Controller { node, replaced: Arc::new(AtomicBool::new(false)) });
+        testbed.cluster.kill(node)?;
+        testbed.cluster.node_mut(node).disk.wipe()?;
+        testbed
+            .data_losses
+            .push(DataLoss::Controller { node, is_replaced: Arc::new(AtomicBool::new(false)) });
         let active = if quorum.leader_id == Some(node) { "it was active" } else { "" };
-        Ok(Some(Struck::new(vec![node], active)))
+        Ok(Some(Injection::new(vec![node], active)))
     }
 
-    fn heal(&mut self, field: &mut Field, _: &mut StdRng) -> Fallible<()> {
+    fn heal(&mut self, testbed: &mut Testbed, _: &mut StdRng) -> Fallible<()> {
         let Some((node, old)) = self.node.take() else { return Ok(()) };
-        field.cluster.start(node)?;
-        field.release(node);
-        let wounds = field.wounds.iter();
-        let mut replaced = wounds.filter_map(|wound| match wound {
-            Wound::Controller { node: of, replaced } if *of == node => Some(replaced.clone()),
+        testbed.cluster.start(node)?;
+        testbed.release(node);
+        let data_losses = testbed.data_losses.iter();
+        let mut is_replaced = data_losses.filter_map(|loss| match loss {
+            DataLoss::Controller { node: of, is_replaced } if *of == node => Some(is_replaced.clone()),
             _ => None,
         });
-        let Some(replaced) = replaced.next_back() else { return Ok(()) };
-        let address = field.cluster.net.addresses(node).controller.1;
-        let (eyes, over) = (field.eyes.clone(), field.over.clone());
+        let Some(is_replaced) = is_replaced.next_back() else { return Ok(()) };
+        let address = testbed.cluster.net.addresses(node).controller.1;
+        let view = testbed.view.clone();
+        let is_over = testbed.is_over.clone();
         std::thread::spawn(move || {
-            while !over.load(Ordering::SeqCst) && !replaced.load(Ordering::SeqCst) {
-                match give_vote(&eyes, node, &old, &address) {
-                    Ok(done) => replaced.store(done, Ordering::SeqCst),
-                    // Between two leaders nothing can be decided: try again.
-                    Err(_) => std::thread::sleep(PATIENCE),
+            while !is_over.load(Ordering::SeqCst) && !is_replaced.load(Ordering::SeqCst) {
+                match replace_voter(&view, node, &old, &address) {
+                    Ok(done) => is_replaced.store(done, Ordering::SeqCst),
+                    // Fails while there is no active controller: retry.
+                    Err(_) => std::thread::sleep(RETRY_INTERVAL),
                 }
             }
         });
@@ -94,13 +97,14 @@ impl Fault for ReplaceController {
     }
 }
 
-/// The next step of what `vltava quorum remove` and `vltava quorum add` do; whether that was the last.
-fn give_vote(eyes: &Eyes, node: u32, old: &[u8], address: &str) -> Result<bool, String> {
-    let quorum = eyes.quorum()?;
+/// Takes the next step of `vltava quorum remove` and `vltava quorum add`; returns whether the voter is
+/// replaced.
+fn replace_voter(view: &ClusterView, node: u32, old: &[u8], address: &str) -> Result<bool, String> {
+    let quorum = view.quorum()?;
     let voter = quorum.voters.iter().find(|voter| voter.id == node);
     match voter {
-        Some(voter) if voter.directory_id == old => eyes.remove_voter(node, old).map(|()| false),
+        Some(voter) if voter.directory_id == old => view.remove_voter(node, old).map(|()| false),
         Some(_) => Ok(true),
-        None => eyes.add_voter(node, address).map(|()| false),
+        None => view.add_voter(node, address).map(|()| false),
     }
 }

@@ -1,6 +1,6 @@
-//! The network between the nodes and the clients, and what can be done to it.
+//! The network between nodes and clients, whose links can be cut and throttled.
 //!
-//! Faults overlap: a direction that two of them cut is mended when both are over.
+//! Faults overlap: a link that two of them cut is restored when both have ended.
 
 mod netns;
 mod proxy;
@@ -14,16 +14,15 @@ use crate::Fallible;
 pub use netns::Namespaces;
 pub use proxy::Proxies;
 
-/// An end of a wire.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Place {
+pub enum Endpoint {
     /// A node, by its id.
     Node(u32),
-    /// All clients, and this program's own questions.
+    /// All clients, including this program's own queries.
     Clients,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(id) => write!(f, "{id}"),
@@ -32,108 +31,81 @@ impl fmt::Display for Place {
     }
 }
 
-/// How slow a node's network is, in both directions.
+/// The limits on a node's link, in both directions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Pace {
-    /// Bytes a second.
+pub struct Throttle {
     pub bytes_per_second: u32,
-    /// What each packet or chunk takes longer, in milliseconds. Namespaces have only what queues at that rate.
+    /// Added to each chunk by proxies. With namespaces, the only delay is queueing at the limited rate.
     pub delay_ms: u32,
 }
 
-/// Where a node listens, and where others find it.
+/// Each pair is the address that a listener binds and the one that it advertises.
 #[derive(Clone, Debug)]
 pub struct Addresses {
-    /// GRPC: (listens, found).
     pub grpc: (String, String),
-    /// KAFKA: (listens, found).
     pub kafka: (String, String),
-    /// CONTROLLER: (listens, found).
     pub controller: (String, String),
-    /// HTTP, which only this program asks.
+    /// Used only by this program.
     pub http: String,
 }
 
-/// One way to connect nodes.
-pub trait Wires: Send {
-    /// What this network is and can do, for people.
+pub trait NetworkBackend: Send {
+    /// What this backend is and can do, for the report.
     fn describe(&self) -> String;
-    /// A node's addresses.
     fn addresses(&self, node: u32) -> Addresses;
-    /// A command that runs `program` in the place of a node.
+    /// A command that runs `program` at a node's endpoint.
     fn command(&self, node: u32, program: &Path) -> Command;
-    /// A node's process runs under this id from now on.
+    /// Called with the process id whenever a node is started.
     fn started(&mut self, _node: u32, _pid: u32) {}
-    /// Whether bytes go from one end to the other.
-    ///
-    /// # Errors
-    /// When the system refuses to change that.
-    fn open(&mut self, from: Place, to: Place, open: bool) -> Fallible<()>;
-    /// Makes a node's network slow, or as fast as it can be.
-    ///
-    /// # Errors
-    /// When the system refuses.
-    fn pace(&mut self, node: u32, pace: Option<Pace>) -> Fallible<()>;
+    /// Opens or cuts the link in one direction.
+    fn set_link(&mut self, from: Endpoint, to: Endpoint, is_open: bool) -> Fallible<()>;
+    /// `None` removes the limits.
+    fn throttle(&mut self, node: u32, throttle: Option<Throttle>) -> Fallible<()>;
 }
 
-/// See the module.
 pub struct Net {
-    wires: Box<dyn Wires>,
-    cuts: BTreeMap<(Place, Place), u32>,
+    backend: Box<dyn NetworkBackend>,
+    cuts: BTreeMap<(Endpoint, Endpoint), u32>,
 }
 
 impl Net {
-    /// A whole network.
-    pub fn new(wires: Box<dyn Wires>) -> Self {
-        Self { wires, cuts: BTreeMap::new() }
+    pub fn new(backend: Box<dyn NetworkBackend>) -> Self {
+        Self { backend, cuts: BTreeMap::new() }
     }
 
-    /// The wires.
-    pub fn wires(&mut self) -> &mut dyn Wires {
-        &mut *self.wires
+    pub fn backend(&mut self) -> &mut dyn NetworkBackend {
+        &mut *self.backend
     }
 
-    /// A node's addresses.
     pub fn addresses(&self, node: u32) -> Addresses {
-        self.wires.addresses(node)
+        self.backend.addresses(node)
     }
 
-    /// Nothing passes in this direction any more.
-    ///
-    /// # Errors
-    /// When the system refuses.
-    pub fn cut(&mut self, from: Place, to: Place) -> Fallible<()> {
+    pub fn cut(&mut self, from: Endpoint, to: Endpoint) -> Fallible<()> {
         let cuts = self.cuts.entry((from, to)).or_default();
         *cuts += 1;
-        if *cuts == 1 { self.wires.open(from, to, false) } else { Ok(()) }
+        if *cuts == 1 { self.backend.set_link(from, to, false) } else { Ok(()) }
     }
 
-    /// Takes one cut of this direction back.
-    ///
-    /// # Errors
-    /// When the system refuses.
-    pub fn mend(&mut self, from: Place, to: Place) -> Fallible<()> {
+    /// Undoes one cut of this direction.
+    pub fn restore(&mut self, from: Endpoint, to: Endpoint) -> Fallible<()> {
         let Some(cuts) = self.cuts.get_mut(&(from, to)) else { return Ok(()) };
         *cuts -= 1;
         if *cuts > 0 {
             return Ok(());
         }
         self.cuts.remove(&(from, to));
-        self.wires.open(from, to, true)
+        self.backend.set_link(from, to, true)
     }
 
-    /// Directions that carry nothing.
-    pub fn cuts(&self) -> impl Iterator<Item = (Place, Place)> {
+    /// The links that are cut.
+    pub fn cuts(&self) -> impl Iterator<Item = (Endpoint, Endpoint)> {
         self.cuts.keys().copied()
     }
 
-    /// Mends everything.
-    ///
-    /// # Errors
-    /// When the system refuses.
-    pub fn mend_all(&mut self) -> Fallible<()> {
+    pub fn restore_all(&mut self) -> Fallible<()> {
         for ((from, to), _) in std::mem::take(&mut self.cuts) {
-            self.wires.open(from, to, true)?;
+            self.backend.set_link(from, to, true)?;
         }
         Ok(())
     }
@@ -145,9 +117,9 @@ mod tests {
 
     use super::*;
 
-    struct Noted(Arc<Mutex<Vec<(Place, Place, bool)>>>);
+    struct RecordingBackend(Arc<Mutex<Vec<(Endpoint, Endpoint, bool)>>>);
 
-    impl Wires for Noted {
+    impl NetworkBackend for RecordingBackend {
         fn describe(&self) -> String {
             String::new()
         }
@@ -158,28 +130,29 @@ mod tests {
         fn command(&self, _: u32, program: &Path) -> Command {
             Command::new(program)
         }
-        fn open(&mut self, from: Place, to: Place, open: bool) -> Fallible<()> {
-            self.0.lock().expect("nobody panics with it").push((from, to, open));
+        fn set_link(&mut self, from: Endpoint, to: Endpoint, is_open: bool) -> Fallible<()> {
+            self.0.lock().expect("the lock is not poisoned").push((from, to, is_open));
             Ok(())
         }
-        fn pace(&mut self, _: u32, _: Option<Pace>) -> Fallible<()> {
+        fn throttle(&mut self, _: u32, _: Option<Throttle>) -> Fallible<()> {
             Ok(())
         }
     }
 
     #[test]
-    fn a_direction_is_mended_when_the_last_cut_of_it_is_over() {
-        let noted = Arc::new(Mutex::new(Vec::new()));
-        let mut net = Net::new(Box::new(Noted(noted.clone())));
-        let (a, b) = (Place::Node(1), Place::Node(2));
+    fn a_link_is_restored_when_its_last_cut_ends() {
+        let calls = Arc::new(Mutex::new(Vec::new()));
+        let mut net = Net::new(Box::new(RecordingBackend(calls.clone())));
+        let a = Endpoint::Node(1);
+        let b = Endpoint::Node(2);
         net.cut(a, b).unwrap();
         net.cut(a, b).unwrap();
         net.cut(b, a).unwrap();
-        net.mend(a, b).unwrap();
-        assert_eq!(*noted.lock().unwrap(), [(a, b, false), (b, a, false)]);
-        net.mend(a, b).unwrap();
-        net.mend(a, b).unwrap();
-        net.mend_all().unwrap();
-        assert_eq!(noted.lock().unwrap()[2..], [(a, b, true), (b, a, true)]);
+        net.restore(a, b).unwrap();
+        assert_eq!(*calls.lock().unwrap(), [(a, b, false), (b, a, false)]);
+        net.restore(a, b).unwrap();
+        net.restore(a, b).unwrap();
+        net.restore_all().unwrap();
+        assert_eq!(calls.lock().unwrap()[2..], [(a, b, true), (b, a, true)]);
     }
 }

@@ -1,48 +1,47 @@
-//! Nodes in network namespaces of their own, on one bridge.
+//! Puts each node in a network namespace of its own, all on one bridge.
 //!
-//! A direction is cut by telling its sender a hardware address that nobody has: packets leave and are lost, as in a cable.
-//! No firewall is needed. Everything lies within the cage, so it needs no taking down.
+//! A link is cut by giving the sender an unused MAC address for the receiver, so packets are sent and lost
+//! without a firewall. Everything is inside the sandbox and needs no cleanup.
 
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::{Addresses, Pace, Place, Wires};
+use super::{Addresses, Endpoint, NetworkBackend, Throttle};
 use crate::Fallible;
-use crate::cage::run;
+use crate::sandbox::run;
 
-/// A range for tests of networks; here it exists only inside the cage.
+/// The range for network benchmarks; here it exists only inside the sandbox.
 const PREFIX: &str = "198.18.0";
 const CLIENTS: u32 = 254;
 const BRIDGE: &str = "chaos0";
 
-/// See the module.
 pub struct Namespaces {
     nodes: Vec<u32>,
 }
 
-fn address(place: Place) -> String {
-    match place {
-        Place::Node(id) => format!("{PREFIX}.{id}"),
-        Place::Clients => format!("{PREFIX}.{CLIENTS}"),
+fn address(endpoint: Endpoint) -> String {
+    match endpoint {
+        Endpoint::Node(id) => format!("{PREFIX}.{id}"),
+        Endpoint::Clients => format!("{PREFIX}.{CLIENTS}"),
     }
 }
 
-fn hardware(place: Place) -> String {
-    match place {
-        Place::Node(id) => format!("02:00:00:00:00:{id:02x}"),
-        Place::Clients => format!("02:00:00:00:00:{CLIENTS:02x}"),
+fn mac_address(endpoint: Endpoint) -> String {
+    match endpoint {
+        Endpoint::Node(id) => format!("02:00:00:00:00:{id:02x}"),
+        Endpoint::Clients => format!("02:00:00:00:00:{CLIENTS:02x}"),
     }
 }
 
-/// What no interface has.
-const NOBODY: &str = "02:00:00:00:ff:ff";
+/// No interface has this address.
+const UNUSED_MAC_ADDRESS: &str = "02:00:00:00:ff:ff";
 
 fn namespace(node: u32) -> String {
     format!("chaos{node}")
 }
 
-fn batch(namespace: Option<&str>, lines: &str) -> Fallible<()> {
+fn ip_batch(namespace: Option<&str>, lines: &str) -> Fallible<()> {
     let mut command = Command::new("ip");
     if let Some(namespace) = namespace {
         command.args(["-n", namespace]);
@@ -51,53 +50,51 @@ fn batch(namespace: Option<&str>, lines: &str) -> Fallible<()> {
     let mut stdin = child.stdin.take().ok_or("ip has no standard input")?;
     stdin.write_all(lines.as_bytes())?;
     drop(stdin);
-    let ran = child.wait_with_output()?;
-    if ran.status.success() {
+    let output = child.wait_with_output()?;
+    if output.status.success() {
         return Ok(());
     }
-    Err(format!("ip: {}\nwas told\n{lines}", String::from_utf8_lossy(&ran.stderr).trim()).into())
+    Err(format!("ip: {}\ninput:\n{lines}", String::from_utf8_lossy(&output.stderr).trim()).into())
 }
 
 impl Namespaces {
-    /// Lays the wires for these nodes.
-    ///
-    /// # Errors
-    /// When the kernel has no bridges or the like.
+    /// Creates the bridge and the namespaces.
     pub fn new(nodes: Vec<u32>) -> Fallible<Self> {
-        // Names of namespaces lie in a directory that others use too.
+        // The host's directory of namespace names is shared with other programs: hide it.
         std::fs::create_dir_all("/run/netns")?;
         run("mount", &["-t", "tmpfs", "vltava-chaos", "/run/netns"])?;
-        let places: Vec<Place> =
-            nodes.iter().map(|node| Place::Node(*node)).chain([Place::Clients]).collect();
-        let neighbours = |of: Place, device: &str| -> String {
-            let others = places.iter().filter(|other| **other != of);
-            others.map(|other| neighbour(*other, &hardware(*other), device)).collect()
+        let endpoints: Vec<Endpoint> =
+            nodes.iter().map(|node| Endpoint::Node(*node)).chain([Endpoint::Clients]).collect();
+        let neighbours = |of: Endpoint, device: &str| -> String {
+            let others = endpoints.iter().filter(|other| **other != of);
+            others.map(|other| neighbour(*other, &mac_address(*other), device)).collect()
         };
-        batch(
+        ip_batch(
             None,
             &format!(
                 "link add {BRIDGE} address {} type bridge\nlink set {BRIDGE} up\naddr add {}/24 dev {BRIDGE}\n{}",
-                hardware(Place::Clients),
-                address(Place::Clients),
-                neighbours(Place::Clients, BRIDGE)
+                mac_address(Endpoint::Clients),
+                address(Endpoint::Clients),
+                neighbours(Endpoint::Clients, BRIDGE)
             ),
         )?;
         for &node in &nodes {
-            let (name, place) = (namespace(node), Place::Node(node));
-            batch(
+            let name = namespace(node);
+            let endpoint = Endpoint::Node(node);
+            ip_batch(
                 None,
                 &format!(
                     "netns add {name}\nlink add port{node} type veth peer name eth0 address {} netns {name}\n\
                      link set port{node} master {BRIDGE}\nlink set port{node} up\n",
-                    hardware(place)
+                    mac_address(endpoint)
                 ),
             )?;
-            batch(
+            ip_batch(
                 Some(&name),
                 &format!(
                     "link set lo up\nlink set eth0 up\naddr add {}/24 dev eth0\n{}",
-                    address(place),
-                    neighbours(place, "eth0")
+                    address(endpoint),
+                    neighbours(endpoint, "eth0")
                 ),
             )?;
         }
@@ -105,19 +102,19 @@ impl Namespaces {
     }
 }
 
-fn neighbour(to: Place, hardware: &str, device: &str) -> String {
-    format!("neigh replace {} lladdr {hardware} nud permanent dev {device}\n", address(to))
+fn neighbour(to: Endpoint, mac_address: &str, device: &str) -> String {
+    format!("neigh replace {} lladdr {mac_address} nud permanent dev {device}\n", address(to))
 }
 
-fn shape(namespace: Option<&str>, device: &str, pace: Option<Pace>) -> Fallible<()> {
+fn set_qdisc(namespace: Option<&str>, device: &str, throttle: Option<Throttle>) -> Fallible<()> {
     let rate;
     let mut args = match namespace {
         Some(namespace) => vec!["-n", namespace],
         None => vec![],
     };
-    match pace {
-        Some(pace) => {
-            rate = format!("{}bps", pace.bytes_per_second);
+    match throttle {
+        Some(throttle) => {
+            rate = format!("{}bps", throttle.bytes_per_second);
             args.extend(["qdisc", "replace", "dev", device, "root", "tbf", "rate", &rate]);
             args.extend(["burst", "16kb", "latency", "2s"]);
         }
@@ -126,16 +123,16 @@ fn shape(namespace: Option<&str>, device: &str, pace: Option<Pace>) -> Fallible<
     run("tc", &args)
 }
 
-impl Wires for Namespaces {
+impl NetworkBackend for Namespaces {
     fn describe(&self) -> String {
         format!(
-            "{} network namespaces on a bridge (cuts in single directions, narrow links that queue; no pure delay or reordering)",
+            "{} network namespaces on a bridge (cuts in single directions, throttled links that queue; no pure delay or reordering)",
             self.nodes.len()
         )
     }
 
     fn addresses(&self, node: u32) -> Addresses {
-        let at = |port: u16| format!("{}:{port}", address(Place::Node(node)));
+        let at = |port: u16| format!("{}:{port}", address(Endpoint::Node(node)));
         let both = |port| (at(port), at(port));
         Addresses { grpc: both(7092), kafka: both(9092), controller: both(7093), http: at(8092) }
     }
@@ -146,16 +143,16 @@ impl Wires for Namespaces {
         command
     }
 
-    fn open(&mut self, from: Place, to: Place, open: bool) -> Fallible<()> {
-        let hardware = if open { hardware(to) } else { NOBODY.to_owned() };
+    fn set_link(&mut self, from: Endpoint, to: Endpoint, is_open: bool) -> Fallible<()> {
+        let mac_address = if is_open { mac_address(to) } else { UNUSED_MAC_ADDRESS.to_owned() };
         match from {
-            Place::Node(node) => batch(Some(&namespace(node)), &neighbour(to, &hardware, "eth0")),
-            Place::Clients => batch(None, &neighbour(to, &hardware, BRIDGE)),
+            Endpoint::Node(node) => ip_batch(Some(&namespace(node)), &neighbour(to, &mac_address, "eth0")),
+            Endpoint::Clients => ip_batch(None, &neighbour(to, &mac_address, BRIDGE)),
         }
     }
 
-    fn pace(&mut self, node: u32, pace: Option<Pace>) -> Fallible<()> {
-        shape(Some(&namespace(node)), "eth0", pace)?;
-        shape(None, &format!("port{node}"), pace)
+    fn throttle(&mut self, node: u32, throttle: Option<Throttle>) -> Fallible<()> {
+        set_qdisc(Some(&namespace(node)), "eth0", throttle)?;
+        set_qdisc(None, &format!("port{node}"), throttle)
     }
 }

@@ -1,6 +1,6 @@
-//! Nodes on loopback, each behind proxies for its listeners, for where namespaces are not allowed.
+//! Puts each node's listeners behind proxies on loopback, for machines that do not allow namespaces.
 //!
-//! Every connection goes through this program, which holds each direction back, slows it or delays it as the faults want.
+//! Every connection passes through this program, which can block, throttle or delay each direction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, TcpListener as StdListener};
@@ -15,38 +15,40 @@ use tokio::sync::watch;
 use vltava_tests::proxy::{self, End, Processes, Rules};
 use vltava_tests::turn;
 
-use super::{Addresses, Pace, Place, Wires};
+use super::{Addresses, Endpoint, NetworkBackend, Throttle};
 use crate::Fallible;
 
-/// What the faults want now.
+/// The cuts and throttles that are in effect.
 #[derive(Default)]
-struct Wanted {
-    cut: BTreeSet<(Place, Place)>,
-    paces: BTreeMap<Place, Pace>,
+struct LinkRules {
+    cut: BTreeSet<(Endpoint, Endpoint)>,
+    throttles: BTreeMap<Endpoint, Throttle>,
 }
 
-fn place(end: End) -> Place {
-    end.map_or(Place::Clients, Place::Node)
+fn endpoint(end: End) -> Endpoint {
+    end.map_or(Endpoint::Clients, Endpoint::Node)
 }
 
-impl Rules for Wanted {
+impl Rules for LinkRules {
     fn carries(&self, from: End, to: End) -> bool {
-        !self.cut.contains(&(place(from), place(to)))
+        !self.cut.contains(&(endpoint(from), endpoint(to)))
     }
 
     fn delay(&self, from: End, to: End, bytes: usize) -> Duration {
-        let Some(pace) = self.paces.get(&place(from)).or_else(|| self.paces.get(&place(to))) else {
+        let Some(throttle) =
+            self.throttles.get(&endpoint(from)).or_else(|| self.throttles.get(&endpoint(to)))
+        else {
             return Duration::ZERO;
         };
-        let takes = Duration::from_secs_f64(bytes as f64 / f64::from(pace.bytes_per_second.max(1)));
-        takes + Duration::from_millis(u64::from(pace.delay_ms))
+        let transfer_time =
+            Duration::from_secs_f64(bytes as f64 / f64::from(throttle.bytes_per_second.max(1)));
+        transfer_time + Duration::from_millis(u64::from(throttle.delay_ms))
     }
 }
 
-/// See the module.
 pub struct Proxies {
     addresses: BTreeMap<u32, Addresses>,
-    wanted: watch::Sender<Wanted>,
+    rules: watch::Sender<LinkRules>,
     processes: Processes,
 }
 
@@ -55,38 +57,34 @@ fn local(port: u16) -> String {
 }
 
 impl Proxies {
-    /// Proxies for these nodes, which run on `runtime`.
-    ///
-    /// # Errors
-    /// When no socket can be had.
-    ///
-    /// # Panics
-    /// When no port is free.
+    /// The proxies run on `runtime`.
     pub fn new(nodes: Vec<u32>, runtime: Handle) -> Fallible<Self> {
-        let (wanted, processes) = (watch::Sender::new(Wanted::default()), Processes::default());
+        let rules = watch::Sender::new(LinkRules::default());
+        let processes = Processes::default();
         let mut addresses = BTreeMap::new();
         for node in nodes {
             let pair = || -> Fallible<(String, String)> {
                 let listener = StdListener::bind((Ipv4Addr::LOCALHOST, 0))?;
                 listener.set_nonblocking(true)?;
-                let (found, listens) = (listener.local_addr()?.port(), turn::port());
-                let _inside = runtime.enter();
+                let advertised = listener.local_addr()?.port();
+                let bound = turn::port();
+                let _guard = runtime.enter();
                 let listener = TcpListener::from_std(listener)?;
-                runtime.spawn(proxy::stand(listener, (node, listens), processes.clone(), wanted.subscribe()));
-                Ok((local(listens), local(found)))
+                runtime.spawn(proxy::stand(listener, (node, bound), processes.clone(), rules.subscribe()));
+                Ok((local(bound), local(advertised)))
             };
             let addresses_of =
                 Addresses { grpc: pair()?, kafka: pair()?, controller: pair()?, http: local(turn::port()) };
             addresses.insert(node, addresses_of);
         }
-        Ok(Self { addresses, wanted, processes })
+        Ok(Self { addresses, rules, processes })
     }
 }
 
-impl Wires for Proxies {
+impl NetworkBackend for Proxies {
     fn describe(&self) -> String {
         format!(
-            "{} nodes on loopback behind proxies (cuts in single directions that hold bytes back, delays, narrow links; packets are never lost)",
+            "{} nodes on loopback behind proxies (cuts in single directions that hold bytes back, delays, throttled links; packets are never lost)",
             self.addresses.len()
         )
     }
@@ -103,22 +101,22 @@ impl Wires for Proxies {
         self.processes.lock().unwrap_or_else(PoisonError::into_inner).insert(node, pid);
     }
 
-    fn open(&mut self, from: Place, to: Place, open: bool) -> Fallible<()> {
-        self.wanted.send_modify(|wanted| {
-            if open {
-                wanted.cut.remove(&(from, to));
+    fn set_link(&mut self, from: Endpoint, to: Endpoint, is_open: bool) -> Fallible<()> {
+        self.rules.send_modify(|rules| {
+            if is_open {
+                rules.cut.remove(&(from, to));
             } else {
-                wanted.cut.insert((from, to));
+                rules.cut.insert((from, to));
             }
         });
         Ok(())
     }
 
-    fn pace(&mut self, node: u32, pace: Option<Pace>) -> Fallible<()> {
-        self.wanted.send_modify(|wanted| {
-            match pace {
-                Some(pace) => wanted.paces.insert(Place::Node(node), pace),
-                None => wanted.paces.remove(&Place::Node(node)),
+    fn throttle(&mut self, node: u32, throttle: Option<Throttle>) -> Fallible<()> {
+        self.rules.send_modify(|rules| {
+            match throttle {
+                Some(throttle) => rules.throttles.insert(Endpoint::Node(node), throttle),
+                None => rules.throttles.remove(&Endpoint::Node(node)),
             };
         });
         Ok(())
@@ -133,41 +131,42 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_connection_is_known_by_its_process_and_a_cut_direction_holds_bytes_back() {
+    async fn a_connection_is_identified_by_its_process_and_a_cut_link_blocks_bytes() {
         let mut proxies = Proxies::new(vec![1, 2], Handle::current()).unwrap();
-        let (listens, found) = proxies.addresses(2).grpc;
-        let server = TcpListener::bind(&listens).await.unwrap();
+        let (bound, advertised) = proxies.addresses(2).grpc;
+        let server = TcpListener::bind(&bound).await.unwrap();
         // This process stands in for node 1.
         proxies.started(1, std::process::id());
-        let (one, two) = (Place::Node(1), Place::Node(2));
-        let mut client = TcpStream::connect(&found).await.unwrap();
+        let one = Endpoint::Node(1);
+        let two = Endpoint::Node(2);
+        let mut client = TcpStream::connect(&advertised).await.unwrap();
         let (mut served, _) = server.accept().await.unwrap();
         let mut byte = [0];
         client.write_all(b"a").await.unwrap();
         served.read_exact(&mut byte).await.unwrap();
-        proxies.open(one, two, false).unwrap();
+        proxies.set_link(one, two, false).unwrap();
         client.write_all(b"b").await.unwrap();
         let held = tokio::time::timeout(Duration::from_millis(200), served.read_exact(&mut byte)).await;
-        assert!(held.is_err(), "a cut direction carries");
+        assert!(held.is_err(), "a cut link delivered bytes");
         served.write_all(b"c").await.unwrap();
         client.read_exact(&mut byte).await.unwrap();
-        assert_eq!(&byte, b"c", "the other direction does not");
-        proxies.open(one, two, true).unwrap();
+        assert_eq!(&byte, b"c", "the other direction is still open");
+        proxies.set_link(one, two, true).unwrap();
         served.read_exact(&mut byte).await.unwrap();
         assert_eq!(&byte, b"b");
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn what_is_no_nodes_connection_is_a_clients() {
+    async fn a_connection_of_no_node_counts_as_a_client() {
         let mut proxies = Proxies::new(vec![1, 2], Handle::current()).unwrap();
-        let (listens, found) = proxies.addresses(2).grpc;
-        let server = TcpListener::bind(&listens).await.unwrap();
-        proxies.open(Place::Clients, Place::Node(2), false).unwrap();
-        let mut client = TcpStream::connect(&found).await.unwrap();
+        let (bound, advertised) = proxies.addresses(2).grpc;
+        let server = TcpListener::bind(&bound).await.unwrap();
+        proxies.set_link(Endpoint::Clients, Endpoint::Node(2), false).unwrap();
+        let mut client = TcpStream::connect(&advertised).await.unwrap();
         client.write_all(b"a").await.unwrap();
         let made = tokio::time::timeout(Duration::from_millis(200), server.accept()).await;
-        assert!(made.is_err(), "a cut client connects");
-        proxies.open(Place::Clients, Place::Node(2), true).unwrap();
+        assert!(made.is_err(), "a client connected over a cut link");
+        proxies.set_link(Endpoint::Clients, Endpoint::Node(2), true).unwrap();
         let (mut served, _) = server.accept().await.unwrap();
         let mut byte = [0];
         served.read_exact(&mut byte).await.unwrap();

@@ -1,4 +1,4 @@
-//! Where a run's files lie; what runs that were cut short left behind is removed.
+//! The directory of a run's files. Directories that aborted runs left behind are removed.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -9,26 +9,22 @@ use rustix::fs::{FlockOperation, flock};
 use crate::Fallible;
 
 const PREFIX: &str = "vltava-chaos-";
-/// Says that a run's files are worth looking at.
+/// A marker file: the directory is kept for inspection.
 const KEEP: &str = "KEEP";
 const LOCK: &str = "lock";
 
-/// A run's directory.
-pub struct Site {
+pub struct RunDir {
     dir: PathBuf,
-    kept: bool,
+    is_kept: bool,
     _lock: File,
 }
 
-impl Site {
-    /// A new directory in `parent`, after removing those of runs that ended without tidying up.
-    ///
-    /// # Errors
-    /// When it can't be made.
-    pub fn make(parent: &Path, seed: u64) -> Fallible<Self> {
+impl RunDir {
+    /// Creates a directory in `parent`, after removing stale ones.
+    pub fn create(parent: &Path, seed: u64) -> Fallible<Self> {
         fs::create_dir_all(parent)?;
-        for stale in stale(parent)? {
-            eprintln!("removing what an earlier run left behind: {}", stale.display());
+        for stale in stale_dirs(parent)? {
+            eprintln!("removing the directory of an earlier run: {}", stale.display());
             fs::remove_dir_all(stale)?;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
@@ -36,27 +32,23 @@ impl Site {
         fs::create_dir(&dir)?;
         let lock = File::create(dir.join(LOCK))?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
-        Ok(Self { dir, kept: false, _lock: lock })
+        Ok(Self { dir, is_kept: false, _lock: lock })
     }
 
-    /// The directory.
     pub fn path(&self) -> &Path {
         &self.dir
     }
 
-    /// Keeps it when the run ends, and afterwards.
-    ///
-    /// # Errors
-    /// When that can't be noted.
+    /// Protects the directory from removal, by this run and by later ones.
     pub fn keep(&mut self) -> Fallible<()> {
-        self.kept = true;
+        self.is_kept = true;
         Ok(fs::write(self.dir.join(KEEP), "")?)
     }
 }
 
-impl Drop for Site {
+impl Drop for RunDir {
     fn drop(&mut self) {
-        if !self.kept
+        if !self.is_kept
             && let Err(error) = fs::remove_dir_all(&self.dir)
         {
             eprintln!("{} can't be removed: {error}", self.dir.display());
@@ -64,21 +56,21 @@ impl Drop for Site {
     }
 }
 
-/// Directories of runs that are not kept and that nobody holds.
-fn stale(parent: &Path) -> Fallible<Vec<PathBuf>> {
+/// The directories of runs that are neither kept nor locked.
+fn stale_dirs(parent: &Path) -> Fallible<Vec<PathBuf>> {
     let mut stale = Vec::new();
     for entry in fs::read_dir(parent)? {
         let path = entry?.path();
-        let ours = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(PREFIX));
-        if !ours || path.join(KEEP).exists() {
+        let is_run_dir = path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(PREFIX));
+        if !is_run_dir || path.join(KEEP).exists() {
             continue;
         }
-        let free = match File::open(path.join(LOCK)) {
+        let is_unlocked = match File::open(path.join(LOCK)) {
             Ok(lock) => flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok(),
-            // It is being made, or is no run.
+            // It is being created, or is not a run's directory.
             Err(_) => false,
         };
-        if free {
+        if is_unlocked {
             stale.push(path);
         }
     }
@@ -94,8 +86,8 @@ mod tests {
     #[test]
     fn stale_runs_are_removed_and_kept_ones_and_running_ones_are_not() {
         let parent = TempDir::new().expect("a temporary directory can be made");
-        let running = Site::make(parent.path(), 1).unwrap();
-        let mut kept = Site::make(parent.path(), 2).unwrap();
+        let running = RunDir::create(parent.path(), 1).unwrap();
+        let mut kept = RunDir::create(parent.path(), 2).unwrap();
         kept.keep().unwrap();
         let kept_dir = kept.path().to_owned();
         drop(kept);
@@ -104,7 +96,7 @@ mod tests {
         fs::write(left.join(LOCK), "").unwrap();
         let other = parent.path().join("other");
         fs::create_dir(&other).unwrap();
-        let next = Site::make(parent.path(), 4).unwrap();
+        let next = RunDir::create(parent.path(), 4).unwrap();
         assert!(running.path().exists() && kept_dir.exists() && other.exists() && !left.exists());
         let dir = next.path().to_owned();
         drop(next);

@@ -1,0 +1,240 @@
+//! The end of a run: all faults are healed, and the cluster must recover within a timeout, with no data
+//! missing.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::runtime::Runtime;
+use vltava_history::replicas;
+use vltava_load::moves::Wishes;
+
+use crate::Fallible;
+use crate::cluster::Role;
+use crate::cluster_view::PartitionView;
+use crate::faults::{DataLoss, Testbed};
+use crate::load::{Load, LoadOptions, Moves, Topic, read_everything};
+use crate::scribe::Scribe;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// How often the log says what is still pending.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// For the final read.
+const READ_TIMEOUT: Duration = Duration::from_secs(240);
+/// The length of a topic id in the name of a replica's directory.
+const TOPIC_ID_DIGITS: usize = 32;
+/// For a node's clean shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Restores all links and disks, and resumes or starts every node.
+pub fn heal(testbed: &mut Testbed) -> Fallible<()> {
+    testbed.cluster.net.restore_all()?;
+    let nodes: Vec<u32> = testbed.cluster.nodes().iter().map(|node| node.id).collect();
+    for node in nodes {
+        testbed.cluster.node(node).disk.update_faults(|faults| *faults = Default::default());
+        testbed.cluster.resume(node)?;
+        testbed.may_exit.remove(&node);
+        testbed.cluster.start(node)?;
+    }
+    Ok(())
+}
+
+pub fn wait_ready(testbed: &mut Testbed, timeout: Duration) -> Fallible<()> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        let waiting = unready_nodes(testbed);
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        if Instant::now() > deadline {
+            return Err(format!("not ready within {timeout:?}: {}", waiting.join("; ")).into());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn unready_nodes(testbed: &Testbed) -> Vec<String> {
+    testbed.cluster.nodes().iter().filter_map(|node| testbed.cluster.check_ready(node.id).err()).collect()
+}
+
+/// The conditions for a full recovery that are not met yet.
+fn unmet_conditions(testbed: &mut Testbed, load: &Load, healed_at: vltava_history::At) -> Vec<String> {
+    let mut unmet = unready_nodes(testbed);
+    match testbed.view.quorum() {
+        Ok(quorum) => {
+            let controllers = testbed.cluster.ids(Role::Controller).len();
+            if quorum.leader_id.is_none() || quorum.voters.len() != controllers {
+                unmet.push(format!(
+                    "the quorum has {} voters, leader {:?}",
+                    quorum.voters.len(),
+                    quorum.leader_id
+                ));
+            }
+        }
+        Err(error) => unmet.push(format!("the quorum can't be described: {error}")),
+    }
+    match testbed.view.partitions() {
+        Ok(partitions) => {
+            let broken = partitions.iter().filter(|partition| !partition.is_fully_replicated());
+            unmet.extend(broken.map(|PartitionView { topic, index, leader, replicas, isr, .. }| {
+                format!("{topic}-{index}: leader {leader:?}, in sync {isr:?} of {replicas:?}")
+            }));
+        }
+        Err(error) => unmet.push(format!("the metadata request failed: {error}")),
+    }
+    testbed.check_repairs();
+    // A flipped bit that no node has read need not be repaired.
+    let open = testbed.data_losses.iter().filter(|loss| !matches!(loss, DataLoss::FlippedBit { .. }));
+    unmet.extend(open.map(|loss| format!("not repaired: {loss:?}")));
+    let silent = load.pulse().silent_since(&load.topics, healed_at);
+    unmet.extend(
+        silent.iter().map(|topic| format!("{topic} has a partition without an ack since the last fault")),
+    );
+    if load.moves.as_ref().is_some_and(|moves| !moves.is_over()) {
+        unmet.push("replicas are still being moved".to_owned());
+    }
+    let silent = load.silent_committers(healed_at);
+    unmet.extend(silent.iter().map(|who| format!("{who} has committed nothing since the last fault")));
+    unmet
+}
+
+/// Returns how long the cluster took to recover fully, or logs a violation if that takes longer than
+/// `timeout`.
+pub fn wait_recovered(
+    testbed: &mut Testbed,
+    load: &Load,
+    scribe: &Scribe,
+    timeout: Duration,
+) -> Fallible<Option<Duration>> {
+    let began = Instant::now();
+    let healed_at = scribe.now();
+    load.moves.iter().for_each(Moves::end);
+    let mut log_at = began + LOG_INTERVAL;
+    loop {
+        let exits = testbed.cluster.exits()?;
+        testbed.record_exits(exits);
+        std::mem::take(&mut testbed.unexpected_exits).iter().for_each(|exit| scribe.violation(exit));
+        let unmet = unmet_conditions(testbed, load, healed_at);
+        if unmet.is_empty() {
+            scribe.say(&format!("recovered {:.1?} after the last fault", began.elapsed()));
+            return Ok(Some(began.elapsed()));
+        }
+        if began.elapsed() > timeout {
+            scribe.violation(&format!(
+                "not recovered within {timeout:?} of the last fault: {}",
+                unmet.join("; ")
+            ));
+            return Ok(None);
+        }
+        if Instant::now() > log_at {
+            log_at += LOG_INTERVAL;
+            scribe.say(&format!("not recovered yet: {}", unmet.join("; ")));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+#[derive(Default, Debug)]
+pub struct ReplicaComparison {
+    /// Records that all replicas of their partition agree on.
+    pub records: u64,
+    pub replicas: usize,
+}
+
+/// Stops the load, reads everything, shuts the nodes down cleanly and compares their disks.
+pub fn verify(
+    testbed: &mut Testbed,
+    load: Load,
+    options: &LoadOptions,
+    scribe: &Arc<Scribe>,
+    runtime: &Runtime,
+) -> Fallible<ReplicaComparison> {
+    scribe.say("stopping the load");
+    let wishes = load.moves.as_ref().map(|moves| moves.wishes.clone()).unwrap_or_default();
+    let topics = runtime.block_on(load.end());
+    scribe.say("reading everything");
+    runtime.block_on(read_everything(options, scribe, &topics, READ_TIMEOUT));
+    scribe.finish()?;
+    let partitions = testbed.view.partitions()?;
+    scribe.say("shutting the nodes down, comparing replicas");
+    let exits = testbed.cluster.exits()?;
+    testbed.record_exits(exits);
+    std::mem::take(&mut testbed.unexpected_exits).iter().for_each(|exit| scribe.violation(exit));
+    for role in [Role::Broker, Role::Controller] {
+        for node in testbed.cluster.ids(role) {
+            match testbed.cluster.terminate(node, SHUTDOWN_TIMEOUT) {
+                Ok(None | Some(0)) => {}
+                Ok(code) => scribe.violation(&format!("node {node} exited with {code:?} after SIGTERM")),
+                Err(error) => scribe.violation(&error.to_string()),
+            }
+        }
+    }
+    for (node, line) in testbed.cluster.panics() {
+        scribe.violation(&format!("node {node} panicked: {line}"));
+    }
+    for loss in std::mem::take(&mut testbed.data_losses) {
+        if let DataLoss::FlippedBit { node, flipped_bit } = loss {
+            scribe.say(&format!(
+                "restoring an undetected flipped bit on node {node}: {}",
+                flipped_bit.path.display()
+            ));
+            testbed.cluster.node_mut(node).disk.restore_bit(&flipped_bit)?;
+        }
+    }
+    let brokers = testbed.cluster.ids(Role::Broker).into_iter();
+    let dirs: Vec<(u32, PathBuf)> =
+        brokers.map(|id| (id, testbed.cluster.node(id).disk.path().join("log"))).collect();
+    check_placement(&dirs, &partitions, &wishes, scribe)?;
+    Ok(compare_replicas(&dirs, &topics, scribe))
+}
+
+/// Partitions must have the replicas that were requested last, and brokers must store no others.
+fn check_placement(
+    dirs: &[(u32, PathBuf)],
+    partitions: &[PartitionView],
+    wishes: &Wishes,
+    scribe: &Scribe,
+) -> Fallible<()> {
+    for PartitionView { topic, index, replicas, .. } in partitions {
+        if let Some(objection) = wishes.objection(topic, index.get(), replicas) {
+            scribe.violation(&objection);
+        }
+    }
+    for (node, dir) in dirs {
+        let assigned = partitions.iter().filter(|partition| partition.replicas.contains(node));
+        let assigned: BTreeSet<String> =
+            assigned.map(|partition| format!("{}-{}", partition.id, partition.index)).collect();
+        let mut stored = BTreeSet::new();
+        for entry in fs::read_dir(dir)? {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            // Other directories have no topic id in their names.
+            if name.split_once('-').is_some_and(|(id, _)| id.len() == TOPIC_ID_DIGITS) {
+                stored.insert(name);
+            }
+        }
+        if stored != assigned {
+            let extra: Vec<_> = stored.difference(&assigned).collect();
+            let missing: Vec<_> = assigned.difference(&stored).collect();
+            scribe.violation(&format!("node {node} still has {extra:?}, and lacks {missing:?}"));
+        }
+    }
+    Ok(())
+}
+
+fn compare_replicas(dirs: &[(u32, PathBuf)], topics: &[Topic], scribe: &Scribe) -> ReplicaComparison {
+    let mut comparison = ReplicaComparison::default();
+    for topic in topics {
+        for index in 0..topic.partitions.len() {
+            match replicas::compare(dirs, &format!("{}-{index}", topic.id)) {
+                Ok(agreed) => {
+                    comparison.records += agreed.records;
+                    comparison.replicas += agreed.replicas;
+                }
+                Err(error) => scribe.violation(&format!("replicas of {} differ: {error}", topic.name)),
+            }
+        }
+    }
+    comparison
+}
