@@ -4,68 +4,56 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 
+use vltava_cluster::{Listener, NodeConfig};
+
 use super::{Cluster, Network, Node, Role};
 
 impl Cluster {
     /// Writes a node's config file; `not_voters` are left out of the configured quorum.
     pub(super) fn write_config(&self, id: u32, not_voters: &[u32]) {
         let node = self.node(id);
-        let voters: Vec<String> = self
-            .nodes
-            .iter()
-            .filter(|node| node.role != Role::Broker && !not_voters.contains(&node.id))
-            .map(|node| format!("\"{}@127.0.0.1:{}\"", node.id, node.controller))
-            .collect();
-        let roles = match node.role {
-            Role::Controller => "\"controller\"",
-            Role::Broker => "\"broker\"",
-            Role::Both => "\"controller\", \"broker\"",
-        };
-        let mut advertised = Vec::new();
-        let mut listeners = vec![format!("\"HTTP://127.0.0.1:{}\"", node.http)];
+        let voters =
+            self.nodes.iter().filter(|node| node.role != Role::Broker && !not_voters.contains(&node.id));
+        let mut listeners = vec![Listener::local("HTTP", node.http, None)];
         if node.role != Role::Broker {
-            listeners.push(format!("\"CONTROLLER://127.0.0.1:{}\"", node.controller_listens));
-            advertised.push(format!("\"CONTROLLER://127.0.0.1:{}\"", node.controller));
+            listeners.push(Listener::local("CONTROLLER", node.controller_bind_port, Some(node.controller)));
         }
         if node.role != Role::Controller {
-            listeners.push(format!("\"GRPC://127.0.0.1:{}\"", node.grpc_listens));
-            advertised.push(format!("\"GRPC://127.0.0.1:{}\"", node.grpc));
+            listeners.push(Listener::local("GRPC", node.grpc_listens, Some(node.grpc)));
             let kafka = self.options.kafka.iter().zip(&node.kafka);
-            listeners.extend(kafka.map(|(name, port)| format!("\"{name}://127.0.0.1:{port}\"")));
+            listeners.extend(kafka.map(|(name, port)| Listener::local(name, *port, None)));
         }
-        let log_dirs: Vec<String> =
-            self.log_dirs(id).iter().map(|dir| format!("\"{}\"", dir.display())).collect();
-        let mut text = String::new();
-        let _ = writeln!(text, "node.id = {id}\nprocess.roles = [{roles}]");
-        let _ = writeln!(text, "log.dirs = [{}]", log_dirs.join(", "));
-        let _ = writeln!(text, "metadata.log.dir = \"{}\"", self.data(id).join("metadata").display());
-        let _ = writeln!(text, "controller.quorum.voters = [{}]", voters.join(", "));
-        let _ = writeln!(text, "listeners = [{}]", listeners.join(", "));
-        // Release 0.1.0 does not know the property, and nobody needs it for this name.
+        let config = NodeConfig {
+            id,
+            role: node.role,
+            log_dirs: self.log_dirs(id),
+            metadata_dir: self.data(id).join("metadata"),
+            voters: voters.map(|node| (node.id, format!("127.0.0.1:{}", node.controller))).collect(),
+            listeners,
+        };
+        let mut text = config.to_string();
+        // Release 0.1.0 does not know this property, and the name `KAFKA` does not need it.
         let is_mapped = node.lines.contains("listener.security.protocol.map");
         let named = self.options.kafka.iter().filter(|name| **name != "KAFKA" && !is_mapped);
-        let secured: Vec<_> = named.map(|name| format!("\"{name}:PLAINTEXT\"")).collect();
-        if !secured.is_empty() {
-            let _ = writeln!(text, "listener.security.protocol.map = [{}]", secured.join(", "));
+        let protocols: Vec<_> = named.map(|name| format!("\"{name}:PLAINTEXT\"")).collect();
+        if !protocols.is_empty() {
+            let _ = writeln!(text, "listener.security.protocol.map = [{}]", protocols.join(", "));
         }
-        let _ = writeln!(text, "advertised.listeners = [{}]", advertised.join(", "));
         let _ = writeln!(text, "{}\n{}", self.options.extra, node.lines);
         fs::write(self.config(id), text).expect("the config file can be written");
     }
 
-    /// Gives a node's config file lines of its own, in place of those that it had. They hold from its next start on.
+    /// Replaces the config lines that only this node has. They take effect at its next start.
     pub fn configure(&mut self, id: u32, lines: &str) {
         self.node_mut(id).lines = lines.to_owned();
         self.write_config(id, &[]);
     }
 
-    /// Gives a stopped node other ports, and writes them into all config files.
-    ///
-    /// # Panics
-    /// When it runs.
+    /// Gives a stopped node new ports, and rewrites all config files.
     pub fn move_node(&mut self, id: u32) {
-        assert!(!self.runs(id), "node {id} runs");
-        let (role, kafka) = (self.node(id).role, self.options.kafka);
+        assert!(!self.runs(id), "node {id} is running");
+        let role = self.node(id).role;
+        let kafka = self.options.kafka;
         let lines = std::mem::take(&mut self.node_mut(id).lines);
         *self.node_mut(id) = Node { lines, ..Node::new(id, role, Network::Direct, kafka) };
         for id in self.ids() {
@@ -73,8 +61,7 @@ impl Cluster {
         }
     }
 
-    /// A node's config file.
     pub fn config(&self, id: u32) -> PathBuf {
-        self.dir.path().join(format!("node{id}.toml"))
+        self.processes.config_file(id)
     }
 }
