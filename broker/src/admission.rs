@@ -14,7 +14,7 @@ use vltava_model::{BrokerEpoch, NodeId};
 use vltava_node::outage::Outage;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Phase {
+pub enum AdmissionPhase {
     /// The broker has not been unfenced since it started.
     Starting,
     Serving,
@@ -23,53 +23,53 @@ pub enum Phase {
 }
 
 pub struct Admission {
-    phase: watch::Sender<Phase>,
+    phase: watch::Sender<AdmissionPhase>,
     /// Rate-limits the log lines about rejected clients.
     outage: Mutex<Outage>,
 }
 
 impl Default for Admission {
     fn default() -> Self {
-        Self { phase: watch::Sender::new(Phase::Starting), outage: Mutex::default() }
+        Self { phase: watch::Sender::new(AdmissionPhase::Starting), outage: Mutex::default() }
     }
 }
 
 impl Admission {
-    pub fn phase(&self) -> Phase {
+    pub fn phase(&self) -> AdmissionPhase {
         *self.phase.borrow()
     }
 
-    pub fn phases(&self) -> watch::Receiver<Phase> {
+    pub fn phases(&self) -> watch::Receiver<AdmissionPhase> {
         self.phase.subscribe()
     }
 
     /// Updates the phase from a newly published image. `epoch` is that of the current registration: an
     /// earlier registration may also have ended unfenced.
-    pub fn follow(&self, image: &Image, node: NodeId, epoch: BrokerEpoch) {
+    pub fn update(&self, image: &Image, node: NodeId, epoch: BrokerEpoch) {
         match image.broker(node) {
             Some(broker) if broker.broker_epoch == epoch && broker.state != BrokerState::Fenced => {
-                self.set_phase(Phase::Serving);
+                self.set_phase(AdmissionPhase::Serving);
             }
-            None if self.phase() == Phase::Serving => self.set_phase(Phase::Left),
+            None if self.phase() == AdmissionPhase::Serving => self.set_phase(AdmissionPhase::Left),
             Some(_) | None => {}
         }
     }
 
     /// Records that the controller refuses to register this broker again.
     pub fn leave(&self) {
-        self.set_phase(Phase::Left);
+        self.set_phase(AdmissionPhase::Left);
     }
 
-    fn set_phase(&self, to: Phase) {
-        if to == Phase::Serving {
-            self.outage().over();
+    fn set_phase(&self, to: AdmissionPhase) {
+        if to == AdmissionPhase::Serving {
+            self.outage().reset();
         }
         self.phase.send_if_modified(|phase| std::mem::replace(phase, to) != to);
     }
 
     /// Records a rejected client. Returns how long clients have been rejected, if a log line is due.
     pub fn record_rejection(&self, why: &str) -> Option<Duration> {
-        self.outage().lasts(why)
+        self.outage().record_failure(why)
     }
 
     fn outage(&self) -> std::sync::MutexGuard<'_, Outage> {
@@ -78,8 +78,8 @@ impl Admission {
 }
 
 /// Waits until the broker has left the cluster.
-pub async fn left(mut phases: watch::Receiver<Phase>) {
-    if phases.wait_for(|phase| *phase == Phase::Left).await.is_err() {
+pub async fn wait_until_left(mut phases: watch::Receiver<AdmissionPhase>) {
+    if phases.wait_for(|phase| *phase == AdmissionPhase::Left).await.is_err() {
         // The broker was dropped, and closes its listeners itself.
         std::future::pending().await
     }
@@ -94,23 +94,23 @@ mod tests {
     fn clients_are_served_from_the_first_unfencing_until_the_broker_has_left() {
         let admission = Admission::default();
         let after = |broker| {
-            admission.follow(&registered(broker), ME, BrokerEpoch::new(7));
+            admission.update(&registered(broker), ME, BrokerEpoch::new(7));
             admission.phase()
         };
-        assert_eq!(after(None), Phase::Starting, "it is not registered");
+        assert_eq!(after(None), AdmissionPhase::Starting, "it is not registered");
         assert_eq!(
             after(Some((3, BrokerState::Active))),
-            Phase::Starting,
+            AdmissionPhase::Starting,
             "that epoch is the previous process's"
         );
-        assert_eq!(after(Some((7, BrokerState::Fenced))), Phase::Starting);
-        assert_eq!(after(Some((7, BrokerState::Active))), Phase::Serving);
-        assert_eq!(after(Some((7, BrokerState::Fenced))), Phase::Serving, "it has lost its session");
-        assert_eq!(after(Some((7, BrokerState::ShuttingDown))), Phase::Serving);
-        assert_eq!(after(None), Phase::Left);
-        assert_eq!(after(Some((7, BrokerState::Fenced))), Phase::Left);
-        assert_eq!(after(Some((7, BrokerState::Active))), Phase::Serving, "it has registered again");
+        assert_eq!(after(Some((7, BrokerState::Fenced))), AdmissionPhase::Starting);
+        assert_eq!(after(Some((7, BrokerState::Active))), AdmissionPhase::Serving);
+        assert_eq!(after(Some((7, BrokerState::Fenced))), AdmissionPhase::Serving, "it has lost its session");
+        assert_eq!(after(Some((7, BrokerState::ShuttingDown))), AdmissionPhase::Serving);
+        assert_eq!(after(None), AdmissionPhase::Left);
+        assert_eq!(after(Some((7, BrokerState::Fenced))), AdmissionPhase::Left);
+        assert_eq!(after(Some((7, BrokerState::Active))), AdmissionPhase::Serving, "it has registered again");
         admission.leave();
-        assert_eq!(admission.phase(), Phase::Left);
+        assert_eq!(admission.phase(), AdmissionPhase::Left);
     }
 }

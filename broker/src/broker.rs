@@ -8,20 +8,20 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
-use vltava_access::Door;
+use vltava_access::ListenerAccess;
 use vltava_metadata::Image;
 use vltava_model::{IncarnationId, MetadataOffset};
-use vltava_node::metrics::{Sample, Value};
+use vltava_node::metrics::{MetricValue, Sample};
 use vltava_proto::v1::DirectoryAssignment;
 use vltava_proto::v1::{AssignDirectoriesRequest, log_server};
 use vltava_storage::FilePoolMetrics;
-use vltava_threads::{Bell, JoinHandle, queue};
-use vltava_transport::{Listener, Places};
+use vltava_threads::{JoinHandle, Notifier, queue};
+use vltava_transport::{ConnectionLimits, Listener};
 
-use crate::admission::{Admission, Phase};
+use crate::admission::{Admission, AdmissionPhase};
 use crate::clock::Clock;
 use crate::controller_client::{ControllerChannel, ProducerIds, ReadIndex, producer_ids};
-use crate::damages::DamageTracker;
+use crate::damage_tracker::DamageTracker;
 use crate::directories::{Directories, OpenError, OpenInput};
 use crate::groups::topic::OFFSETS;
 use crate::groups::{GroupCoordinators, consumed, lag};
@@ -161,14 +161,15 @@ pub(crate) fn new_state(
     let published = watch::Sender::new(MetadataOffset::ZERO);
     let controller = Arc::new(ControllerChannel::default());
     let window = options.replica_window_bytes;
-    let places = Places::new(options.connections_max).per_address(options.connections_per_address);
+    let connection_limits =
+        ConnectionLimits::new(options.connections_max).per_address(options.connections_per_address);
     Ok(BrokerState {
         node_id: options.node_id,
-        clean_epoch: directories.left_cleanly(),
+        clean_epoch: directories.clean_shutdown_epoch(),
         read_index: ReadIndex::new(controller.clone(), published.subscribe()),
         producer_ids: Arc::new(ProducerIds::new(controller.clone(), registration.clone())),
         controller,
-        places,
+        connection_limits,
         admission: Admission::default(),
         memory: RequestMemory::new(options.queued_max_bytes),
         followers: Followers::new(registration.clone(), image.clone(), options.dialer.clone(), window),
@@ -200,7 +201,7 @@ fn start_shards(
     let mut handles = Vec::new();
     let mut threads = Vec::new();
     for index in 0..state.options.shards.max(1) {
-        let bell = Bell::new();
+        let bell = Notifier::new();
         let (sender, commands) = queue::bounded(&bell, state.options.shard_queue.max(1));
         let handle = ShardHandle::new(sender);
         let worker = Worker::new(state.clone(), handle.clone(), proposals.clone(), (bell, commands), origin);
@@ -272,7 +273,7 @@ async fn maintain(groups: Arc<GroupCoordinators>, shards: Shards) {
     let mut ticks = tokio::time::interval(MAINTENANCE_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut last_retention = Instant::now();
-    let mut asker = consumed::Asker::default();
+    let mut asker = consumed::ConsumedOffsetsFetcher::default();
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
@@ -287,7 +288,7 @@ async fn maintain(groups: Arc<GroupCoordinators>, shards: Shards) {
         }
         asker.refresh(&groups, retention).await;
         for shard in shards.iter() {
-            shard.send_patiently(Command::Maintain { retention }).await;
+            shard.send_waiting(Command::Maintain { retention }).await;
         }
         let directories = state.directories.clone();
         let reserving = vltava_threads::offload_waiting(move || directories.set_room_aside());
@@ -306,7 +307,7 @@ async fn watch_directories(state: Arc<BrokerState>, shards: Shards) {
         let failed = failures.borrow_and_update().clone();
         for directory in failed.difference(&known) {
             for shard in shards.iter() {
-                shard.send_patiently(Command::DirectoryFailed { directory: *directory }).await;
+                shard.send_waiting(Command::DirectoryFailed { directory: *directory }).await;
             }
         }
         known = failed;
@@ -330,7 +331,7 @@ async fn listen(services: Services, listener: Listener, stop: watch::Receiver<bo
     let reporting = tokio::spawn(async move {
         loop {
             let is_active = *activity.borrow_and_update();
-            if *phases.borrow_and_update() == Phase::Serving && is_active {
+            if *phases.borrow_and_update() == AdmissionPhase::Serving && is_active {
                 reporter.set_serving::<log_server::LogServer<LogService>>().await;
                 reporter.set_service_status("", tonic_health::ServingStatus::Serving).await;
             } else {
@@ -361,11 +362,11 @@ async fn stopped(mut stop: watch::Receiver<bool>) {
 }
 
 impl BrokerHandle {
-    /// Also serves the Kafka protocol. `door` has the listener's advertised name, and the
+    /// Also serves the Kafka protocol. `listener_access` has the listener's advertised name, and the
     /// [`Access`](vltava_access::Access) of the broker's options.
-    pub fn serve_kafka(&mut self, door: Door, listener: Listener) {
+    pub fn serve_kafka(&mut self, listener_access: ListenerAccess, listener: Listener) {
         let stop = stopped(self.stopping.subscribe());
-        self.tasks.spawn(kafka::serve(self.kafka.clone(), door, listener, stop));
+        self.tasks.spawn(kafka::serve(self.kafka.clone(), listener_access, listener, stop));
     }
 
     /// The readiness check. The error says why the broker is not ready.
@@ -410,7 +411,7 @@ impl BrokerHandle {
         samples.extend(self.services.groups.lags.load().samples(self.state.clock.now_ms()));
         samples.extend(self.services.transactions.open.load().samples(self.state.clock.now_ms()));
         samples.extend(file_samples(&self.state.directories.file_metrics()));
-        samples.extend(connections::samples(&self.state.places));
+        samples.extend(connections::samples(&self.state.connection_limits));
         let journals = self.state.directories.journal_metrics();
         let sum = |of: fn(&vltava_commitlog::durability::JournalMetricsSnapshot) -> u64| {
             journals.iter().map(|(_, metrics)| of(metrics)).sum::<u64>()
@@ -422,7 +423,7 @@ impl BrokerHandle {
         samples.push(Sample {
             name: "vltava_journal_sync_seconds_total",
             help: "Time spent in the groups' syncs, in seconds.",
-            value: Value::Counter(seconds),
+            value: MetricValue::Counter(seconds),
         });
         samples.push(counter(
             "vltava_journal_stalls_total",
@@ -434,7 +435,7 @@ impl BrokerHandle {
 
     /// Measures the size of the replicas and the free space of the disks.
     pub fn measure(&self) -> impl Future<Output = Vec<Directory>> + Send + use<> {
-        disks::look(self.state.clone(), |_, _| true)
+        disks::describe_directories(self.state.clone(), |_, _| true)
     }
 
     pub fn state(&self) -> &Arc<BrokerState> {
@@ -456,7 +457,7 @@ impl BrokerHandle {
         let mut closing = Vec::new();
         for shard in self.shards.iter() {
             let (done, closed) = oneshot::channel();
-            shard.send_patiently(Command::Close { done }).await;
+            shard.send_waiting(Command::Close { done }).await;
             closing.push(closed);
         }
         for closed in closing {
@@ -525,9 +526,9 @@ fn file_samples(files: &FilePoolMetrics) -> Vec<Sample> {
 }
 
 fn gauge(name: &'static str, help: &'static str, value: f64) -> Sample {
-    Sample { name, help, value: Value::Gauge(value) }
+    Sample { name, help, value: MetricValue::Gauge(value) }
 }
 
 fn counter(name: &'static str, help: &'static str, value: u64) -> Sample {
-    Sample { name, help, value: Value::Counter(value as f64) }
+    Sample { name, help, value: MetricValue::Counter(value as f64) }
 }

@@ -14,8 +14,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use vltava_commitlog::log::{
-    CompactError, Compacted, CompactionSettings, CompactionStats, CompactionStep, Compactor, Dirt, LogReader,
-    ReadError,
+    CompactError, CompactionResult, CompactionSettings, CompactionStats, CompactionStep, Compactor,
+    DirtyStats, LogReader, ReadError,
 };
 use vltava_model::DirectoryId;
 use vltava_model::configs::TopicConfig;
@@ -34,7 +34,7 @@ struct Candidate {
     handle: PartitionHandle,
     reader: LogReader,
     config: Arc<TopicConfig>,
-    dirt: Dirt,
+    dirt: DirtyStats,
     /// `None` while the cluster's time is uncertain.
     now_ms: Option<i64>,
 }
@@ -129,11 +129,11 @@ impl Cleaner {
             // The receiver is gone when the broker stops.
             let _ = sender.send(log.compactor(dirt.end, settings));
         });
-        handle.send_patiently(Command::Inspect { partition: handle.partition(), look }).await;
+        handle.send_waiting(Command::Inspect { partition: handle.partition(), look }).await;
         let Ok(mut compactor) = made.await else { return };
         let directories = self.state.directories.clone();
         let directory = self.directory;
-        compactor.limit_room(move || directories.spare_bytes(directory));
+        compactor.limit_space(move || directories.spare_bytes(directory));
         let mut next = Some(compactor);
         while let Some(compactor) = next.take() {
             let (rest, step) = step(compactor).await;
@@ -184,7 +184,7 @@ impl Cleaner {
             CompactError::Read(error) => {
                 scrubber::handle_read_error(&self.state, handle.shared(), reader, &error)
             }
-            CompactError::NoRoom => self.warn_out_of_space(handle),
+            CompactError::NoSpace => self.warn_out_of_space(handle),
             CompactError::Write(error) if is_full(&error) => self.warn_out_of_space(handle),
             // The partition may have been deleted, and its directory with it.
             CompactError::Write(error)
@@ -224,7 +224,7 @@ async fn candidate(state: &BrokerState, handle: &PartitionHandle) -> Option<Cand
         (_, None) => return None,
     };
     let own = reader.clone();
-    let looked = vltava_threads::offload(move || own.dirt(limit, appended_before)).await;
+    let looked = vltava_threads::offload(move || own.dirty_stats(limit, appended_before)).await;
     match looked.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic())) {
         Ok(dirt) => Some(Candidate { handle: handle.clone(), reader, config, dirt, now_ms }),
         Err(error) => {
@@ -239,12 +239,12 @@ fn has_elapsed(now_ms: Option<i64>, since: i64, duration_ms: u64) -> bool {
 }
 
 /// Whether a log has tombstones that consumers had time to see.
-fn has_old_tombstones(dirt: &Dirt, now_ms: Option<i64>) -> bool {
+fn has_old_tombstones(dirt: &DirtyStats, now_ms: Option<i64>) -> bool {
     dirt.clean_bytes > 0 && has_elapsed(now_ms, dirt.tombstones_due_ms, 0)
 }
 
 /// Whether a log should be compacted now. `can_remove_tombstones` is set if no other replica needs them.
-fn is_due(dirt: &Dirt, config: &TopicConfig, now_ms: Option<i64>, can_remove_tombstones: bool) -> bool {
+fn is_due(dirt: &DirtyStats, config: &TopicConfig, now_ms: Option<i64>, can_remove_tombstones: bool) -> bool {
     let is_dirty = dirt.dirty_ppm() > config.min_cleanable_dirty_ppm
         || dirt.oldest_ms.is_some_and(|oldest| has_elapsed(now_ms, oldest, config.max_compaction_lag_ms));
     (dirt.dirty_bytes > 0 && is_dirty) || (can_remove_tombstones && has_old_tombstones(dirt, now_ms))
@@ -263,11 +263,11 @@ async fn step(
     working.await.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic()))
 }
 
-async fn install(handle: &PartitionHandle, reader: &LogReader, compacted: Box<Compacted>) -> bool {
+async fn install(handle: &PartitionHandle, reader: &LogReader, compacted: Box<CompactionResult>) -> bool {
     let (reply, response) = oneshot::channel();
     let partition = handle.partition();
     let reader = reader.clone();
-    handle.send_patiently(Command::Install { partition, reader, compacted, reply }).await;
+    handle.send_waiting(Command::Install { partition, reader, compacted, reply }).await;
     response.await.unwrap_or(false)
 }
 
@@ -277,9 +277,9 @@ mod tests {
 
     use super::*;
 
-    fn dirt(clean_bytes: u64, dirty_bytes: u64) -> Dirt {
+    fn dirt(clean_bytes: u64, dirty_bytes: u64) -> DirtyStats {
         let oldest_ms = (dirty_bytes > 0).then_some(1_000);
-        Dirt { end: Offset::new(9), clean_bytes, dirty_bytes, oldest_ms, tombstones_due_ms: i64::MAX }
+        DirtyStats { end: Offset::new(9), clean_bytes, dirty_bytes, oldest_ms, tombstones_due_ms: i64::MAX }
     }
 
     #[test]
@@ -301,11 +301,11 @@ mod tests {
     #[test]
     fn expired_tombstones_make_an_idle_log_due() {
         let config = TopicConfig::default();
-        let kept = Dirt { tombstones_due_ms: 5_000, ..dirt(1_000, 0) };
+        let kept = DirtyStats { tombstones_due_ms: 5_000, ..dirt(1_000, 0) };
         let due = |now| is_due(&kept, &config, now, true);
         assert!(!due(Some(4_999)) && due(Some(5_000)) && !due(None));
         assert!(!is_due(&kept, &config, Some(5_000), false), "other replicas need them");
-        let marked_in_doubt = Dirt { tombstones_due_ms: i64::MIN, ..kept };
+        let marked_in_doubt = DirtyStats { tombstones_due_ms: i64::MIN, ..kept };
         assert!(
             is_due(&marked_in_doubt, &config, Some(0), true)
                 && !is_due(&marked_in_doubt, &config, None, true)

@@ -6,7 +6,9 @@ use std::time::Duration;
 use vltava_metadata::{ConfigTarget, Image, TopicImage};
 use vltava_model::configs::{self, CleanupPolicy, ClusterConfig, ConfigKey, ConfigScope, TopicConfig};
 use vltava_model::{ErrorCode, Level, Refusal};
-use vltava_node::config::{InForce, Kind, Origin, Property, instead_of_kafkas, properties};
+use vltava_node::config::{
+    EffectiveProperty, Origin, Property, PropertyKind, kafka_property_advice, properties,
+};
 use vltava_proto::v1::{ConfigEntry, ConfigSource};
 
 use crate::options::BrokerOptions;
@@ -34,19 +36,19 @@ pub fn cluster(image: &Image, options: &BrokerOptions) -> ClusterConfig {
 }
 
 /// A config's effective value, and the values that it overrides.
-pub struct Effective {
+pub struct EffectiveConfig {
     pub name: &'static str,
-    pub kind: Kind,
+    pub kind: PropertyKind,
     pub doc: &'static str,
     /// Whether it cannot be changed on this target at run time.
     pub is_read_only: bool,
     /// Every value that was set, and the default, by precedence. Never empty; the first is in effect.
-    pub layers: Vec<Layer>,
+    pub layers: Vec<ConfigLayer>,
 }
 
 /// The value of a config from one source.
 #[derive(Clone)]
-pub struct Layer {
+pub struct ConfigLayer {
     /// The config's name in that source.
     pub name: &'static str,
     /// `None` for a secret.
@@ -56,15 +58,15 @@ pub struct Layer {
     pub is_override: bool,
 }
 
-impl Effective {
-    pub fn holds(&self) -> &Layer {
+impl EffectiveConfig {
+    pub fn active_layer(&self) -> &ConfigLayer {
         &self.layers[0]
     }
 }
 
 /// All effective configs of a target, sorted by name. A broker target must be this broker: no other knows its
 /// config file.
-pub fn effective(image: &Image, options: &BrokerOptions, target: &ConfigTarget) -> Vec<Effective> {
+pub fn effective(image: &Image, options: &BrokerOptions, target: &ConfigTarget) -> Vec<EffectiveConfig> {
     // Configs that cannot be set per broker apply to a broker, too.
     let (scope, listed) = match target {
         ConfigTarget::Topic(_) => (ConfigScope::Topic, configs::all(ConfigScope::Topic)),
@@ -76,14 +78,14 @@ pub fn effective(image: &Image, options: &BrokerOptions, target: &ConfigTarget) 
     let is_shown = |(name, key): &(&str, &'static ConfigKey)| {
         !is_former(key) || image.configs().value(target, name).is_some()
     };
-    let shared = listed.into_iter().filter(is_shown).map(|(name, key)| Effective {
+    let shared = listed.into_iter().filter(is_shown).map(|(name, key)| EffectiveConfig {
         name,
-        kind: Kind::Shared(key),
+        kind: PropertyKind::Shared(key),
         doc: key.doc,
         is_read_only: key.name_on(scope).is_none(),
         layers: layers(image, options, target, key),
     });
-    let mut all: Vec<Effective> = shared.collect();
+    let mut all: Vec<EffectiveConfig> = shared.collect();
     if let ConfigTarget::Broker(_) = target {
         all.extend(options.properties.iter().filter_map(node_property));
         all.sort_unstable_by_key(|config| config.name);
@@ -96,14 +98,14 @@ fn is_former(key: &'static ConfigKey) -> bool {
 }
 
 /// A property of the node itself; `None` for those that it shares with the cluster.
-fn node_property(entry: &InForce) -> Option<Effective> {
-    let InForce { property: Property { name, kind, doc, .. }, value, origin } = entry;
-    if let Kind::Shared(_) = kind {
+fn node_property(entry: &EffectiveProperty) -> Option<EffectiveConfig> {
+    let EffectiveProperty { property: Property { name, kind, doc, .. }, value, origin } = entry;
+    if let PropertyKind::Shared(_) = kind {
         return None;
     }
     let source = if *origin == Origin::Default { ConfigSource::Default } else { ConfigSource::File };
-    let layer = Layer { name, value: value.clone(), source, is_override: *origin == Origin::Override };
-    Some(Effective { name, kind: *kind, doc, is_read_only: true, layers: vec![layer] })
+    let layer = ConfigLayer { name, value: value.clone(), source, is_override: *origin == Origin::Override };
+    Some(EffectiveConfig { name, kind: *kind, doc, is_read_only: true, layers: vec![layer] })
 }
 
 fn layers(
@@ -111,11 +113,11 @@ fn layers(
     options: &BrokerOptions,
     target: &ConfigTarget,
     key: &'static ConfigKey,
-) -> Vec<Layer> {
+) -> Vec<ConfigLayer> {
     let set = |target: &ConfigTarget, name: &str| image.configs().value(target, name).map(str::to_owned);
     let mut layers = Vec::new();
     let mut add = |name: &'static str, value: Option<String>, source: ConfigSource| {
-        let layer = |value| Layer { name, value: Some(value), source, is_override: false };
+        let layer = |value| ConfigLayer { name, value: Some(value), source, is_override: false };
         layers.extend(value.map(layer));
     };
     if let (ConfigTarget::Topic(_), Some(name)) = (target, key.topic_name) {
@@ -138,7 +140,8 @@ fn layers(
     add(name, set(&ConfigTarget::Cluster, name), ConfigSource::Cluster);
     add(name, options.static_configs.get(name).cloned(), ConfigSource::File);
     add(name, Some(key.default.to_owned()), ConfigSource::Default);
-    let is_override = |entry: &InForce| entry.property.name == name && entry.origin == Origin::Override;
+    let is_override =
+        |entry: &EffectiveProperty| entry.property.name == name && entry.origin == Origin::Override;
     if options.properties.iter().any(is_override) {
         let of_file = layers.iter_mut().filter(|layer| layer.source == ConfigSource::File);
         of_file.for_each(|layer| layer.is_override = true);
@@ -147,14 +150,15 @@ fn layers(
 }
 
 /// The value for groups that have none of their own: the node's property.
-fn group_defaults(options: &BrokerOptions, key: &'static ConfigKey) -> Vec<Layer> {
-    let named = |entry: &&InForce| entry.property.name.strip_prefix("group.") == Some(key.cluster_name);
+fn group_defaults(options: &BrokerOptions, key: &'static ConfigKey) -> Vec<ConfigLayer> {
+    let named =
+        |entry: &&EffectiveProperty| entry.property.name.strip_prefix("group.") == Some(key.cluster_name);
     let entry = options.properties.iter().find(named).and_then(node_property);
     entry.map_or_else(
         || {
             let value = Some(key.default.to_owned());
             let source = ConfigSource::Default;
-            vec![Layer { name: key.cluster_name, value, source, is_override: false }]
+            vec![ConfigLayer { name: key.cluster_name, value, source, is_override: false }]
         },
         |entry| entry.layers,
     )
@@ -199,13 +203,13 @@ pub fn check_changeable<'a>(names: impl IntoIterator<Item = &'a String>) -> Resu
             continue;
         }
         let property = properties().iter().find(|property| property.name == name.as_str());
-        if property.is_some_and(|property| !matches!(property.kind, Kind::Shared(_))) {
+        if property.is_some_and(|property| !matches!(property.kind, PropertyKind::Shared(_))) {
             let message = format!(
                 "{name} can't be changed while a node runs: set it in the node's config file and start the node again"
             );
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
-        if let Some(advice) = instead_of_kafkas(name).filter(|_| property.is_none()) {
+        if let Some(advice) = kafka_property_advice(name).filter(|_| property.is_none()) {
             let message = format!("there is no config {name}: {advice}");
             return Err(Refusal::new(ErrorCode::InvalidConfig, message));
         }
@@ -213,8 +217,8 @@ pub fn check_changeable<'a>(names: impl IntoIterator<Item = &'a String>) -> Resu
     Ok(())
 }
 
-fn config_entry(config: Effective) -> ConfigEntry {
-    let Layer { value, source, is_override, .. } = config.holds().clone();
+fn config_entry(config: EffectiveConfig) -> ConfigEntry {
+    let ConfigLayer { value, source, is_override, .. } = config.active_layer().clone();
     ConfigEntry {
         name: config.name.to_owned(),
         source: source.into(),
@@ -222,7 +226,7 @@ fn config_entry(config: Effective) -> ConfigEntry {
         read_only: config.is_read_only,
         overridden: is_override,
         secret: value.is_none(),
-        without_effect: matches!(config.kind, Kind::Shared(key) if !key.is_read),
+        without_effect: matches!(config.kind, PropertyKind::Shared(key) if !key.has_effect),
         value: value.unwrap_or_default(),
     }
 }

@@ -1,23 +1,23 @@
 //! The limit on client connections: the advice when it is exceeded, and its metrics.
 
-use vltava_node::metrics::{Sample, Value};
-use vltava_transport::Places;
+use vltava_node::metrics::{MetricValue, Sample};
+use vltava_transport::ConnectionLimits;
 
 /// The advice that is logged when the limit is reached.
 const ADVICE: &str = "raise the limit of open files, of which a quarter is for connections (`ulimit -n`, with systemd LimitNOFILE), or \
                       have `max.connections.per.ip` keep one address from taking all of them";
 
 /// The connection slots of one listener, by its name in the config file.
-pub fn places(all: &Places, listener: &str) -> Places {
+pub fn listener_limits(all: &ConnectionLimits, listener: &str) -> ConnectionLimits {
     all.for_listener(listener, ADVICE)
 }
 
-pub fn samples(places: &Places) -> Vec<Sample> {
+pub fn samples(connection_limits: &ConnectionLimits) -> Vec<Sample> {
     const LABELS: &[&str] = &["listener"];
     let mut open = Vec::new();
     let mut most = Vec::new();
     let mut refused = Vec::new();
-    for usage in places.usage() {
+    for usage in connection_limits.usage() {
         let label = || vec![usage.listener.clone()];
         open.push((label(), usage.open as f64));
         most.push((label(), usage.most as f64));
@@ -27,17 +27,17 @@ pub fn samples(places: &Places) -> Vec<Sample> {
         Sample {
             name: "vltava_connections_open",
             help: "Connections of clients and other brokers that are open.",
-            value: Value::Gauges { labels: LABELS, values: open },
+            value: MetricValue::Gauges { labels: LABELS, values: open },
         },
         Sample {
             name: "vltava_connections_max",
             help: "Connections that may be open at once.",
-            value: Value::Gauges { labels: LABELS, values: most },
+            value: MetricValue::Gauges { labels: LABELS, values: most },
         },
         Sample {
             name: "vltava_connections_refused_total",
             help: "Connections that were closed at once, because as many were open as may be.",
-            value: Value::Counters { labels: LABELS, values: refused },
+            value: MetricValue::Counters { labels: LABELS, values: refused },
         },
     ]
 }

@@ -73,7 +73,7 @@ pub struct Directories {
 
 impl Directories {
     /// The broker epoch of the last clean shutdown, if all directories have a marker with the same epoch.
-    pub fn left_cleanly(&self) -> Option<BrokerEpoch> {
+    pub fn clean_shutdown_epoch(&self) -> Option<BrokerEpoch> {
         let mut epochs = self.all.values().map(|directory| directory.clean_epoch);
         let first = epochs.next().flatten()?;
         epochs.all(|epoch| epoch == Some(first)).then_some(first)

@@ -7,9 +7,9 @@
 //! | [`admission`] | whether clients are served |
 //! | [`registration`] | identity and addresses, as registered with the controller |
 //! | [`shard`] | the threads that own partitions |
-//! | [`damages`] | damaged replicas |
+//! | [`damage_tracker`] | damaged replicas |
 //! | [`directories`] | log directories with their journals |
-//! | [`replication`], [`receipt`] | streams between brokers, and how much may be under way on them |
+//! | [`replication`], [`replication_window`] | streams between brokers, and how much may be under way on them |
 //! | [`controller_client`] | calls to the active controller |
 //! | [`quorum`] | the session with the active controller, the metadata follower, ISR changes |
 //! | [`coordinators`] | what all kinds of coordinators have in common |
@@ -23,10 +23,10 @@
 //! | [`peers`] | questions to other brokers |
 //! | [`scrubber`] | background scrubber |
 //! | [`cluster_time`], [`clock`] | the time that retention uses |
-//! | [`standstill`] | detection of hanging disks |
+//! | [`shard_calls`] | detection of hanging disks |
 //! | [`configs`], [`options`], [`metrics`] | effective configs, start options, metrics |
 //! | [`connections`] | the limit of clients' connections |
-//! | [`channel`], [`wake`] | connections to other brokers, wake-ups of waiting tasks |
+//! | [`channel`], [`wake_set`] | connections to other brokers, wake-ups of waiting tasks |
 //!
 //! Knows nothing of controllers' code, config files or command lines.
 
@@ -40,7 +40,7 @@ pub mod configs;
 pub mod connections;
 pub mod controller_client;
 pub mod coordinators;
-pub mod damages;
+pub mod damage_tracker;
 pub mod directories;
 pub mod groups;
 pub mod grpc;
@@ -50,20 +50,20 @@ pub mod metrics;
 pub mod options;
 pub mod peers;
 pub mod quorum;
-pub mod receipt;
 pub mod registration;
 pub mod replication;
+pub mod replication_window;
 pub mod request_memory;
 pub mod requests;
 pub mod scrubber;
 pub mod services;
 pub mod shard;
-pub mod standstill;
+pub mod shard_calls;
 pub mod state;
 #[cfg(test)]
 mod testing;
 pub mod transactions;
-pub mod wake;
+pub mod wake_set;
 
 pub use broker::{Broker, BrokerHandle, HandOver, StartError};
 pub use options::{

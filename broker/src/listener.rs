@@ -6,7 +6,7 @@ use std::time::Duration;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::{Health, HealthServer};
-use vltava_access::grpc::Gate;
+use vltava_access::grpc::AuthenticationLayer;
 use vltava_proto::codec::ADMIN_REQUEST_BYTES;
 use vltava_proto::v1::access_server::AccessServer;
 use vltava_proto::v1::admin_server::AdminServer;
@@ -19,7 +19,7 @@ use vltava_proto::v1::replica_server::ReplicaServer;
 use vltava_proto::v1::transaction_admin_server::TransactionAdminServer;
 use vltava_proto::v1::transaction_peer_server::TransactionPeerServer;
 use vltava_proto::v1::transactional_producer_server::TransactionalProducerServer;
-use vltava_transport::{Late, Listener, WithHolds, WithRequests};
+use vltava_transport::{LazyService, Listener, WithRequests, WithResponseGuards};
 
 use crate::channel::GRPC;
 use crate::channel::{CONNECTION_WINDOW, FRAME_BYTES, KEEPALIVE, MAX_MESSAGE_BYTES, REQUEST_WINDOW};
@@ -48,8 +48,8 @@ pub async fn serve(
     stop: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
     let state = services.state.clone();
-    let places = connections::places(&state.places, GRPC);
-    let gate = Gate::new(state.options.door.clone());
+    let connection_limits = connections::listener_limits(&state.connection_limits, GRPC);
+    let gate = AuthenticationLayer::new(state.options.listener_access.clone());
     Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE))
@@ -61,7 +61,7 @@ pub async fn serve(
         .layer(AdmissionLayer::new(state))
         .layer(gate)
         .add_routes(routes(services, health))
-        .serve_with_incoming_shutdown(listener.incoming(places), stop)
+        .serve_with_incoming_shutdown(listener.incoming(connection_limits), stop)
         .await
 }
 
@@ -101,13 +101,14 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     // Some tools support only the older reflection protocol.
     let reflection =
-        Late::new(|| descriptors().build_v1().expect("the descriptors are compiled into this binary"));
-    let older_reflection =
-        Late::new(|| descriptors().build_v1alpha().expect("the descriptors are compiled into this binary"));
+        LazyService::new(|| descriptors().build_v1().expect("the descriptors are compiled into this binary"));
+    let older_reflection = LazyService::new(|| {
+        descriptors().build_v1alpha().expect("the descriptors are compiled into this binary")
+    });
     Routes::new(health)
         .add_service(reflection)
         .add_service(older_reflection)
-        .add_service(WithHolds(WithRequests(log)))
+        .add_service(WithResponseGuards(WithRequests(log)))
         .add_service(WithRequests(replica))
         .add_service(groups)
         .add_service(admin)

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use vltava_node::metrics::{Distribution, Sample, Value};
+use vltava_node::metrics::{Distribution, MetricValue, Sample};
 
 use self::free_space::FreeSpace;
 
@@ -158,12 +158,12 @@ impl BrokerMetrics {
             Sample {
                 name: "vltava_broker_produce_seconds",
                 help: "From the arrival of a produce request to its acknowledgement, in seconds.",
-                value: Value::Histogram(self.produce_time.observed()),
+                value: MetricValue::Histogram(self.produce_time.snapshot()),
             },
         ]
     }
 }
 
 fn counter(name: &'static str, help: &'static str, counter: &Counter) -> Sample {
-    Sample { name, help, value: Value::Counter(counter.get() as f64) }
+    Sample { name, help, value: MetricValue::Counter(counter.get() as f64) }
 }

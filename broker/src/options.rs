@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use vltava_access::Door;
+use vltava_access::ListenerAccess;
 use vltava_model::{ClusterId, NodeId};
-use vltava_node::config::InForce;
+use vltava_node::config::EffectiveProperty;
 use vltava_storage::FilePool;
 use vltava_transport::Dialer;
 
@@ -121,12 +121,12 @@ pub struct BrokerOptions {
     /// Topic defaults and other configs of the config file, by Kafka's names.
     pub static_configs: BTreeMap<String, String>,
     /// All properties of the node, for describing configs.
-    pub properties: Vec<InForce>,
+    pub properties: Vec<EffectiveProperty>,
     /// Size of one journal file, in bytes.
     pub journal_file_bytes: u64,
     /// Who may connect to the GRPC listener, and as whom. All listeners share its
     /// [`Access`](vltava_access::Access).
-    pub door: Door,
+    pub listener_access: ListenerAccess,
     /// Connects to other nodes.
     pub dialer: Dialer,
     /// The current expiry of the listeners' certificates.

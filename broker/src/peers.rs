@@ -42,7 +42,7 @@ impl Peers {
 
     /// Sends a request to another broker, and waits for the response no longer than `timeout`. Fails with the
     /// broker's own error, or with `BROKER_NOT_AVAILABLE` if it does not respond.
-    pub async fn ask<T, F>(
+    pub async fn request<T, F>(
         &self,
         node: NodeId,
         timeout: Duration,

@@ -1,7 +1,7 @@
 //! Background scrubber: reads every log at a limited rate to find damage while another replica is still
 //! intact.
 //!
-//! A damaged replica is handled as if a client had found the damage (`damages`). If no other replica can
+//! A damaged replica is handled as if a client had found the damage (`damage_tracker`). If no other replica can
 //! replace it, it is left in place: its intact part stays readable. Knows nothing of segments.
 
 use std::sync::Arc;

@@ -17,12 +17,12 @@ use vltava_model::configs::TopicConfig;
 use vltava_model::{
     BrokerEpoch, ClusterId, DirectoryId, ErrorCode, MetadataOffset, NodeId, Refusal, TopicId, TopicPartition,
 };
-use vltava_transport::Places;
+use vltava_transport::ConnectionLimits;
 
-use crate::admission::{Admission, Phase};
+use crate::admission::{Admission, AdmissionPhase};
 use crate::clock::Clock;
 use crate::controller_client::{ControllerChannel, ProducerIds, ReadIndex};
-use crate::damages::DamageTracker;
+use crate::damage_tracker::DamageTracker;
 use crate::directories::Directories;
 use crate::metrics::BrokerMetrics;
 use crate::metrics::topics::TopicMetrics;
@@ -32,7 +32,7 @@ use crate::registration::Registration;
 use crate::replication::follower::Followers;
 use crate::request_memory::RequestMemory;
 use crate::shard::handle::PartitionHandle;
-use crate::standstill::ShardCalls;
+use crate::shard_calls::ShardCalls;
 use consumed_offsets::ConsumedOffsets;
 use verified_partitions::VerifiedPartitions;
 
@@ -54,7 +54,7 @@ pub struct BrokerState {
     /// Waits for the newest metadata.
     pub read_index: ReadIndex,
     /// The connection slots of all listeners.
-    pub places: Places,
+    pub connection_limits: ConnectionLimits,
     pub admission: Admission,
     pub memory: RequestMemory,
     /// Connections for requests to other brokers.
@@ -114,7 +114,7 @@ impl BrokerState {
 
     /// ACLs and quotas, according to the published image.
     pub fn access(&self) -> &Arc<Access> {
-        &self.options.door.access
+        &self.options.listener_access.access
     }
 
     /// The metadata that requests see.
@@ -134,9 +134,9 @@ impl BrokerState {
             }
             _ if self.controller.node().is_none() => "no session with an active controller",
             _ if !self.is_active() => "fenced by the controller",
-            Phase::Starting => "waiting for the metadata that unfence it",
-            Phase::Left => "not a part of the cluster any more",
-            Phase::Serving => return Ok(()),
+            AdmissionPhase::Starting => "waiting for the metadata that unfence it",
+            AdmissionPhase::Left => "not a part of the cluster any more",
+            AdmissionPhase::Serving => return Ok(()),
         };
         Err(why.to_owned())
     }
@@ -144,7 +144,7 @@ impl BrokerState {
     /// Fails with `BROKER_NOT_AVAILABLE` unless this broker serves clients, so that the client tries another
     /// broker. Persistent rejections are logged.
     pub fn admit_client(&self) -> Result<(), Refusal> {
-        if self.admission.phase() == Phase::Serving {
+        if self.admission.phase() == AdmissionPhase::Serving {
             return Ok(());
         }
         let why = self.check_ready().err().unwrap_or_else(|| "it is just starting".to_owned());
@@ -186,7 +186,7 @@ impl BrokerState {
 
     /// The error for a topic or partition that `image` lacks. Without current metadata it is
     /// `LEADER_NOT_AVAILABLE`: clients then refresh their metadata, and know that nothing was written.
-    pub fn missing(&self, image: &Image, code: ErrorCode, message: String) -> Refusal {
+    pub fn not_found_error(&self, image: &Image, code: ErrorCode, message: String) -> Refusal {
         match self.check_current(image) {
             Ok(()) => Refusal::new(code, message),
             Err(stale_metadata) => Refusal { code: ErrorCode::LeaderNotAvailable, ..stale_metadata },

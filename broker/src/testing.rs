@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use tonic::service::{Interceptor, InterceptorLayer};
-use vltava_access::Door;
+use vltava_access::ListenerAccess;
 use vltava_access::grpc::ON_BEHALF;
 use vltava_metadata::{BrokerImage, BrokerState as BrokerStatus, Image, PartitionImage, record};
 use vltava_model::batch::{BatchBuilder, Compression};
@@ -17,14 +17,14 @@ use vltava_model::{
     TopicPartition,
 };
 use vltava_storage::{FilePool, MemoryStorage};
-use vltava_threads::{Bell, queue};
+use vltava_threads::{Notifier, queue};
 use vltava_transport::Dialer;
 
 use crate::broker::new_state;
 use crate::channel::GRPC;
 use crate::directories::{Directories, OpenInput};
 use crate::options::{BrokerOptions, CompactionPace, GroupOptions, TransactionOptions};
-use crate::shard::command::{Acks, Assign, Command, Origin, Produce};
+use crate::shard::command::{Acks, AppendOrigin, Assign, Command, Produce};
 use crate::shard::handle::{PartitionHandle, ShardHandle};
 use crate::shard::shared::PartitionShared;
 use crate::shard::worker::Worker;
@@ -87,7 +87,7 @@ pub fn options(storage: &MemoryStorage) -> BrokerOptions {
         static_configs: BTreeMap::new(),
         properties: Vec::new(),
         journal_file_bytes: 1 << 16,
-        door: Door::open(GRPC),
+        listener_access: ListenerAccess::open(GRPC),
         dialer: Dialer::default(),
         certificates: Arc::new(Vec::new),
         fatal: Arc::new(|reason, what| panic!("{reason:?}: {what}")),
@@ -122,11 +122,11 @@ pub fn registered(broker: Option<(u64, BrokerStatus)>) -> Image {
 /// Makes a broker serve clients, regardless of its metadata.
 pub fn serve_clients(state: &BrokerState) {
     let epoch = state.broker_epoch();
-    state.admission.follow(&registered(Some((epoch.get(), BrokerStatus::Active))), ME, epoch);
+    state.admission.update(&registered(Some((epoch.get(), BrokerStatus::Active))), ME, epoch);
 }
 
 /// A layer for a controller's server that counts the requests which a broker forwards for its clients.
-pub fn count_passed_on(counter: &Arc<AtomicUsize>) -> InterceptorLayer<impl Interceptor + Clone + use<>> {
+pub fn count_forwarded(counter: &Arc<AtomicUsize>) -> InterceptorLayer<impl Interceptor + Clone + use<>> {
     let counter = counter.clone();
     InterceptorLayer::new(move |request: tonic::Request<()>| {
         counter.fetch_add(request.metadata().contains_key(ON_BEHALF).into(), Ordering::Relaxed);
@@ -135,7 +135,7 @@ pub fn count_passed_on(counter: &Arc<AtomicUsize>) -> InterceptorLayer<impl Inte
 }
 
 /// A partition with one replica, here.
-pub fn alone() -> PartitionImage {
+pub fn single_replica() -> PartitionImage {
     PartitionImage {
         replicas: vec![ME],
         isr: vec![ME],
@@ -153,7 +153,7 @@ pub async fn lead_internal(storage: &MemoryStorage, topic: &str) -> (Arc<BrokerS
     let records = [
         record::cluster(ClusterId::new(5)),
         record::level(Level::HIGHEST),
-        record::partition(partition, &alone()),
+        record::partition(partition, &single_replica()),
         record::topic_of_kind(partition.topic, topic, true),
     ];
     image.apply(MetadataOffset::ZERO, &records).unwrap();
@@ -162,9 +162,9 @@ pub async fn lead_internal(storage: &MemoryStorage, topic: &str) -> (Arc<BrokerS
     (state, handle)
 }
 
-/// Has the broker lead a partition that is [`alone`], on a shard that runs until [`Command::Close`].
+/// Has the broker lead a partition that is [`single_replica`], on a shard that runs until [`Command::Close`].
 pub async fn lead(state: &Arc<BrokerState>, partition: TopicPartition, topic: &str) -> PartitionHandle {
-    let bell = Bell::new();
+    let bell = Notifier::new();
     let (sender, commands) = queue::bounded(&bell, 64);
     let (proposals, proposed) = tokio::sync::mpsc::unbounded_channel();
     let shard = ShardHandle::new(sender);
@@ -179,7 +179,7 @@ pub async fn lead(state: &Arc<BrokerState>, partition: TopicPartition, topic: &s
     let assign = Assign {
         partition,
         topic_name: topic.into(),
-        image: Arc::new(alone()),
+        image: Arc::new(single_replica()),
         eligible: Vec::new(),
         config: Arc::new(TopicConfig { min_insync_replicas: 1, ..TopicConfig::default() }),
         cluster: ClusterConfig::default(),
@@ -187,7 +187,7 @@ pub async fn lead(state: &Arc<BrokerState>, partition: TopicPartition, topic: &s
         directory: state.directories.place(partition, None),
     };
     let (done, assigned) = tokio::sync::oneshot::channel();
-    shard.send_patiently(Command::Assign { partitions: vec![assign], done }).await;
+    shard.send_waiting(Command::Assign { partitions: vec![assign], done }).await;
     let _ = assigned.await;
     let handle = PartitionHandle::new(shared, shard);
     let mut partitions = (*state.partitions()).clone();
@@ -211,10 +211,10 @@ pub async fn produce(handle: &PartitionHandle, values: &[&[u8]]) -> usize {
         acks: Acks::All,
         deadline: Instant::now() + Duration::from_secs(20),
         expected_epoch: None,
-        origin: Origin::Client { joined_at: None },
+        origin: AppendOrigin::Client { joined_at: None },
         reply,
     };
-    handle.send_patiently(Command::Produce(Box::new(request))).await;
+    handle.send_waiting(Command::Produce(Box::new(request))).await;
     answer.await.unwrap().unwrap();
     length
 }

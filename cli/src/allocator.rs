@@ -6,7 +6,7 @@
 use std::io;
 use std::time::Duration;
 
-use vltava_threads::at_rest;
+use vltava_threads::set_idle_hook;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -27,7 +27,7 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(5);
 /// # Errors
 /// When no thread can be started.
 pub fn start_purging() -> io::Result<()> {
-    at_rest(purge);
+    set_idle_hook(purge);
     // A thread of its own, since all others may sleep for long.
     let run = || {
         loop {

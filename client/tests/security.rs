@@ -14,7 +14,7 @@ use vltava_client::{Admin, Client, ClientError, ClientOptions, ClientTlsOptions,
 use vltava_model::ErrorCode;
 use vltava_proto::v1::group_admin_server::{GroupAdmin, GroupAdminServer};
 use vltava_proto::v1::*;
-use vltava_transport::{ClientAuth, Listener, Places, ServerTls, ServerTlsOptions};
+use vltava_transport::{ClientAuth, ConnectionLimits, Listener, ServerTls, ServerTlsOptions};
 
 /// The limit for "at once", generous for a loaded machine.
 const AT_ONCE: Duration = Duration::from_secs(3);
@@ -106,7 +106,7 @@ async fn serve(tls: Option<ServerTlsOptions>, wants_login: bool) -> String {
         }
     };
     let server = Server::builder().add_service(GroupAdminServer::with_interceptor(FakeBroker, authenticate));
-    tokio::spawn(server.serve_with_incoming(listener.incoming(Places::new(100))));
+    tokio::spawn(server.serve_with_incoming(listener.incoming(ConnectionLimits::new(100))));
     address
 }
 

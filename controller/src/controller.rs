@@ -11,10 +11,10 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tonic_health::pb::health_server::{Health, HealthServer};
-use vltava_access::Door;
+use vltava_access::ListenerAccess;
 use vltava_model::IncarnationId;
-use vltava_raft_store::{Opened, RaftOptions, VoterId, raft_config};
-use vltava_storage::calls::{Finding, Standstill};
+use vltava_raft_store::{OpenedStore, RaftOptions, VoterId, raft_config};
+use vltava_storage::hang_detection::{DiskStatus, HangDetector};
 use vltava_transport::Listener;
 
 use crate::active_term::ActiveTerm;
@@ -74,7 +74,7 @@ struct ChannelEnds {
     leader_state: watch::Sender<LeaderState>,
     active_term: watch::Sender<Option<Arc<ActiveTerm>>>,
     jobs: mpsc::Receiver<Box<dyn Job>>,
-    failure: vltava_raft_store::Failure,
+    failure: vltava_raft_store::FailureWatch,
 }
 
 impl Controller {
@@ -87,7 +87,7 @@ impl Controller {
     async fn start_unboxed(options: ControllerOptions) -> Result<ControllerHandle, StartError> {
         let ControllerOptions { node_id, storage, directory, log_engine, cluster_id, .. } = options;
         let ControllerOptions { voters, listen, advertised, settings, fatal, .. } = options;
-        let ControllerOptions { door, dialer, first_user, .. } = options;
+        let ControllerOptions { listener_access, dialer, first_user, .. } = options;
         if let Some(user) = &first_user {
             user.check().map_err(|refusal| {
                 StartError::Settings(format!("the first user {}: {}", user.name, refusal.message))
@@ -109,7 +109,7 @@ impl Controller {
         });
         let addresses = Arc::new(Addresses::new(&voters));
         let network = Network::new(local.clone(), addresses.clone(), dialer.clone());
-        let Opened { log, machine, failure, closer } = opened;
+        let OpenedStore { log, machine, failure, closer } = opened;
         let raft = Raft::new(local.voter, Arc::new(config), network, log, machine)
             .await
             .map_err(|error| StartError::Raft(error.to_string()))?;
@@ -118,9 +118,10 @@ impl Controller {
         let (stop, stopping) = watch::channel(false);
         let fatal = while_running(fatal, stopping.clone());
         let (components, ends) = Components::new(raft, peers, identity, feed, settings, fatal, failure);
-        let access_updates = listener::update_access(door.access.clone(), components.local.published.clone());
+        let access_updates =
+            listener::update_access(listener_access.access.clone(), components.local.published.clone());
         let (disconnect, disconnect_receiver) = watch::channel(false);
-        let listener = components.serve(socket, door, stopping, disconnect_receiver);
+        let listener = components.serve(socket, listener_access, stopping, disconnect_receiver);
         let mut tasks = components.spawn(ends, voters, first_user);
         tasks.push(spawn_critical(components.fatal.clone(), access_updates));
         tracing::info!(voter = %components.local.voter, %address, "the controller runs");
@@ -148,7 +149,7 @@ impl Components {
         feed: Arc<Feed>,
         settings: ControllerSettings,
         fatal: FatalHook,
-        failure: vltava_raft_store::Failure,
+        failure: vltava_raft_store::FailureWatch,
     ) -> (Self, ChannelEnds) {
         let local = peers.local().clone();
         let members = Members::new(raft.clone(), local.clone(), peers.clone());
@@ -183,7 +184,7 @@ impl Components {
     fn serve(
         &self,
         socket: Listener,
-        door: Door,
+        listener_access: ListenerAccess,
         mut stop: watch::Receiver<bool>,
         disconnect: watch::Receiver<bool>,
     ) -> JoinHandle<()> {
@@ -192,7 +193,7 @@ impl Components {
             // A dropped sender also means stop.
             let _ = stop.wait_for(|stop| *stop).await;
         };
-        let serving = listener::serve(self.services(health), socket, door, stop, disconnect);
+        let serving = listener::serve(self.services(health), socket, listener_access, stop, disconnect);
         let fatal = self.fatal.clone();
         tokio::spawn(async move {
             if let Err(error) = serving.await {
@@ -289,7 +290,7 @@ impl Components {
                 fatal(),
                 observer::run(raft.clone(), local.clone(), peers.clone(), voters, self.leader_state.clone()),
             ),
-            spawn_critical(fatal(), heartbeats::run(raft.clone(), settings.heartbeat)),
+            spawn_critical(fatal(), heartbeats::run(raft.clone(), settings.heartbeat_interval)),
             spawn_critical(
                 fatal(),
                 discovery::run(raft.clone(), local.clone(), peers.clone(), self.leader_state.clone()),
@@ -387,12 +388,12 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-async fn watch_failure(mut failure: vltava_raft_store::Failure, fatal: FatalHook) {
-    let mut standstill = Standstill::new(DISK_TIMEOUT);
+async fn watch_failure(mut failure: vltava_raft_store::FailureWatch, fatal: FatalHook) {
+    let mut standstill = HangDetector::new(DISK_TIMEOUT);
     let why = loop {
         match tokio::time::timeout(DISK_CHECK_INTERVAL, failure.wait()).await {
             Ok(why) => break why,
-            Err(_) if standstill.look(failure.disk_call()) == Finding::Stands => {
+            Err(_) if standstill.check(failure.current_disk_call()) == DiskStatus::Stands => {
                 break format!("its disk has not answered for {DISK_TIMEOUT:?}");
             }
             Err(_) => {}

@@ -333,7 +333,7 @@ impl<'a> PartitionChange<'a> {
     fn update_elr(&self, after: &mut PartitionImage) {
         let PartitionImage { isr, emptied, .. } = &mut *after;
         emptied.retain(|node| !isr.contains(node));
-        if self.rules.is_enough(after.isr.len(), after.settled_replicas()) {
+        if self.rules.is_enough(after.isr.len(), after.effective_replica_count()) {
             after.elr.clear();
             after.last_known_elr.clear();
             return;

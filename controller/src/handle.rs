@@ -14,7 +14,7 @@ use crate::queue::Queue;
 use crate::raft::leadership::{LeaderState, Leadership};
 use crate::raft::local_node::LocalNode;
 use crate::raft::{Metrics, Raft};
-use crate::state_machine::Published;
+use crate::state_machine::PublishedMetadata;
 
 /// How long connections get to close by themselves at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -53,7 +53,7 @@ pub struct ControllerMetrics {
     /// The active controller, where it is known.
     pub leader: Option<NodeId>,
     /// Whether this is the active controller.
-    pub active: bool,
+    pub is_active: bool,
     pub last_log_index: Option<u64>,
     pub last_applied_index: Option<u64>,
     /// How many metadata records were applied.
@@ -79,7 +79,7 @@ pub struct ControllerMetrics {
 pub struct QuorumView {
     pub term: u64,
     /// Whether it is the leader of that term, possibly without a quorum.
-    pub leads: bool,
+    pub is_leader: bool,
     /// The last index of its log.
     pub last_index: Option<u64>,
     /// The last entry that it applied.
@@ -102,7 +102,7 @@ impl ControllerHandle {
     }
 
     /// The committed and applied state of this node.
-    pub fn published(&self) -> &Published {
+    pub fn published(&self) -> &PublishedMetadata {
         &self.local.published
     }
 
@@ -136,12 +136,14 @@ impl ControllerHandle {
         let leader_state = self.leader_state.borrow().clone();
         let image = self.local.published.image();
         let is_under_replicated = |of: &TopicPartition| {
-            image.partition(*of).is_some_and(|partition| partition.isr.len() < partition.settled_replicas())
+            image
+                .partition(*of)
+                .is_some_and(|partition| partition.isr.len() < partition.effective_replica_count())
         };
         ControllerMetrics {
             term: leader_state.term,
             leader: leader_state.leader(self.node_id()),
-            active: self.queue.active().is_ok(),
+            is_active: self.queue.active().is_ok(),
             last_log_index: raft.last_log_index,
             last_applied_index: raft.last_applied.map(|id| id.index),
             metadata_offset: image.offset(),
@@ -156,7 +158,7 @@ impl ControllerHandle {
                 .under_replicated_partitions()
                 .filter(is_under_replicated)
                 .count(),
-            reassigned_partitions: image.reassigned_partitions().count(),
+            reassigned_partitions: image.reassigning_partitions().count(),
         }
     }
 
@@ -164,7 +166,7 @@ impl ControllerHandle {
         let raft = self.raft_metrics.borrow();
         QuorumView {
             term: raft.current_term,
-            leads: raft.state.is_leader(),
+            is_leader: raft.state.is_leader(),
             last_index: raft.last_log_index,
             applied: raft.last_applied.map(Position::from),
         }
@@ -201,7 +203,7 @@ impl ControllerHandle {
             let _ = task.await;
         }
         if let Some(closer) = &self.closer {
-            closer.give_up();
+            closer.cancel_space_waits();
         }
         if let Some(raft) = self.raft.take() {
             let _ = raft.shutdown().await;
@@ -239,7 +241,7 @@ mod tests {
     use prost::Message;
     use rand::SeedableRng;
     use rand::rngs::StdRng;
-    use vltava_access::Door;
+    use vltava_access::ListenerAccess;
     use vltava_proto::v1::MetadataEntry;
     use vltava_raft_store::{Command, LogEngine};
     use vltava_storage::{CrashMode, MemoryStorage, RealStorage, Storage};
@@ -272,13 +274,13 @@ mod tests {
             listen: Listen::Bound(socket),
             advertised: address,
             settings: ControllerSettings::default(),
-            door: Door::open("CONTROLLER"),
+            listener_access: ListenerAccess::open("CONTROLLER"),
             dialer: Dialer::default(),
             first_user: None,
             fatal: Arc::new(move |why| sink.lock().unwrap().push(why)),
         };
         let handle = Controller::start(options).await.unwrap();
-        until(|| handle.metrics().active).await;
+        until(|| handle.metrics().is_active).await;
         (handle, fatal_errors)
     }
 
@@ -315,7 +317,7 @@ mod tests {
         let written = raft.client_write(Command(Bytes::from_static(b"\xff\xff"))).await;
         assert!(written.is_err());
         until(|| !fatal_errors.lock().unwrap().is_empty()).await;
-        until(|| !handle.metrics().active).await;
+        until(|| !handle.metrics().is_active).await;
         assert!(!handle.is_ready());
     }
 

@@ -55,7 +55,7 @@ pub use decide::FirstUser;
 pub use handle::{ControllerHandle, ControllerMetrics, QuorumView};
 pub use metadata_directory::StartError;
 pub use options::{ConfiguredVoter, ControllerOptions, ControllerSettings, FatalHook, Listen};
-pub use state_machine::Published;
+pub use state_machine::PublishedMetadata;
 pub use vltava_raft_store::Position;
 
 /// For fuzzing only: the decoders of messages from other controllers.

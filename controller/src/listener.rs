@@ -14,21 +14,21 @@ use tokio_stream::StreamExt;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tonic_health::pb::health_server::{Health, HealthServer};
-use vltava_access::grpc::Gate;
-use vltava_access::{Access, Door};
+use vltava_access::grpc::AuthenticationLayer;
+use vltava_access::{Access, ListenerAccess};
 use vltava_proto::codec::ADMIN_REQUEST_BYTES;
 use vltava_proto::v1::access_server::AccessServer;
 use vltava_proto::v1::admin_server::AdminServer;
 use vltava_proto::v1::controller_server::ControllerServer;
 use vltava_proto::v1::raft_server::RaftServer;
-use vltava_transport::{Connection, Late, Listener, PeerInfo, Places};
+use vltava_transport::{Connection, ConnectionLimits, LazyService, Listener, PeerInfo};
 
 use crate::raft::network::{KEEPALIVE, MAX_MESSAGE_BYTES};
 use crate::services::access::AccessService;
 use crate::services::admin::AdminService;
 use crate::services::controller::ControllerService;
 use crate::services::raft::Server as RaftService;
-use crate::state_machine::Published;
+use crate::state_machine::PublishedMetadata;
 
 /// Streams that one connection may have open.
 const STREAMS_MAX: u32 = 1_000;
@@ -118,7 +118,7 @@ impl Connected for AbortableConnection {
 ///
 /// Call this after Raft has started: it has then replayed what it knows to be committed. If the metadata is
 /// still empty, this is a new node, whose peers must get in to form the cluster.
-pub(crate) async fn update_access(access: Arc<Access>, published: Published) {
+pub(crate) async fn update_access(access: Arc<Access>, published: PublishedMetadata) {
     let mut offsets = published.offsets();
     let mut applied = None;
     loop {
@@ -127,7 +127,7 @@ pub(crate) async fn update_access(access: Arc<Access>, published: Published) {
         if !applied.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, &image)) {
             applied = Some(image.clone());
             let access = access.clone();
-            let result = vltava_threads::offload(move || access.follow(&image)).await;
+            let result = vltava_threads::offload(move || access.apply_metadata(&image)).await;
             result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         }
         if offsets.changed().await.is_err() {
@@ -144,11 +144,11 @@ pub(crate) struct Services<H> {
     pub health: H,
 }
 
-/// Serves the clients that `door` admits, until `stop` completes.
+/// Serves the clients that `listener_access` admits, until `stop` completes.
 pub(crate) async fn serve<H: Health>(
     services: Services<HealthServer<H>>,
     listener: Listener,
-    door: Door,
+    listener_access: ListenerAccess,
     stop: impl Future<Output = ()>,
     disconnect: watch::Receiver<bool>,
 ) -> Result<(), tonic::transport::Error> {
@@ -165,7 +165,7 @@ pub(crate) async fn serve<H: Health>(
     let access = AccessServer::new(services.access)
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let reflection = Late::new(|| {
+    let reflection = LazyService::new(|| {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(vltava_proto::DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -173,7 +173,7 @@ pub(crate) async fn serve<H: Health>(
             .expect("the descriptors are compiled into this binary")
     });
     let incoming = listener
-        .incoming(Places::new(CONNECTIONS_MAX).for_listener("CONTROLLER", LIMIT_ADVICE))
+        .incoming(ConnectionLimits::new(CONNECTIONS_MAX).for_listener("CONTROLLER", LIMIT_ADVICE))
         .map(move |connection| Ok::<_, io::Error>(AbortableConnection::new(connection?, disconnect.clone())));
     Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
@@ -182,7 +182,7 @@ pub(crate) async fn serve<H: Health>(
         .initial_connection_window_size(8 << 20)
         .max_concurrent_streams(STREAMS_MAX)
         .tcp_keepalive(Some(Duration::from_secs(30)))
-        .layer(Gate::new(door))
+        .layer(AuthenticationLayer::new(listener_access))
         .add_service(services.health)
         .add_service(reflection)
         .add_service(raft)

@@ -98,7 +98,7 @@ async fn probe_expected_brokers(active_term: &Arc<ActiveTerm>) {
 
 /// A plain connection is enough: a refusal comes before the TLS handshake.
 async fn is_connection_refused(address: String) -> bool {
-    let connected = tokio::time::timeout(PROBE_INTERVAL, vltava_transport::knock(&address)).await;
+    let connected = tokio::time::timeout(PROBE_INTERVAL, vltava_transport::probe(&address)).await;
     matches!(connected, Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 

@@ -8,13 +8,13 @@ use openraft::Vote;
 use openraft::storage::RaftLogStorage;
 use rand::RngExt;
 use vltava_model::{DirectoryId, NodeId};
-use vltava_raft_store::{LogEngine, OpenError, Opened, StoreOptions};
+use vltava_raft_store::{LogEngine, OpenError, OpenedStore, StoreOptions};
 use vltava_storage::Storage;
 
 use crate::feed::Feed;
 use crate::identity::{Identity, IdentityError};
 use crate::options::FatalHook;
-use crate::state_machine::{MetadataStateMachine, Published};
+use crate::state_machine::{MetadataStateMachine, PublishedMetadata};
 
 /// Why a controller does not start. A failed start leaves nothing behind that hinders the next one.
 #[derive(Debug, thiserror::Error)]
@@ -50,9 +50,9 @@ pub enum StartError {
 }
 
 pub(crate) struct MetadataDirectory {
-    pub opened: Opened<MetadataStateMachine>,
+    pub opened: OpenedStore<MetadataStateMachine>,
     pub identity: Identity,
-    pub published: Published,
+    pub published: PublishedMetadata,
     pub feed: Arc<Feed>,
 }
 
@@ -69,7 +69,7 @@ pub(crate) async fn open(
     feed_bytes: usize,
 ) -> Result<MetadataDirectory, StartError> {
     let DirectoryOptions { storage, directory, engine, node } = directory_options;
-    let published = Published::default();
+    let published = PublishedMetadata::default();
     let feed = Arc::new(Feed::new(feed_bytes));
     let machine = MetadataStateMachine::new(published.clone(), feed.clone());
     let disk = storage.clone();
@@ -106,7 +106,7 @@ pub(crate) async fn open(
     Ok(MetadataDirectory { opened, identity, published, feed })
 }
 
-async fn is_empty(opened: &mut Opened<MetadataStateMachine>) -> Result<bool, String> {
+async fn is_empty(opened: &mut OpenedStore<MetadataStateMachine>) -> Result<bool, String> {
     let state = opened.log.get_log_state().await.map_err(|error| error.to_string())?;
     let vote = opened.log.read_vote().await.map_err(|error| error.to_string())?;
     Ok(state.last_log_id.is_none() && vote.is_none())

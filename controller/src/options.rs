@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vltava_access::Door;
+use vltava_access::ListenerAccess;
 use vltava_model::{ClusterId, LevelRange, NodeId};
 use vltava_raft_store::LogEngine;
 use vltava_storage::Storage;
@@ -58,7 +58,7 @@ pub struct ControllerOptions {
     pub settings: ControllerSettings,
     /// Authentication and authorisation on the CONTROLLER listener. Its rules follow this controller's
     /// metadata.
-    pub door: Door,
+    pub listener_access: ListenerAccess,
     /// How this controller connects to others.
     pub dialer: Dialer,
     /// A user that the cluster begins with, if this controller forms it.
@@ -82,7 +82,7 @@ impl fmt::Debug for ControllerOptions {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ControllerSettings {
     /// `controller.quorum.heartbeat.interval.ms`: how often the leader sends heartbeats.
-    pub heartbeat: Duration,
+    pub heartbeat_interval: Duration,
     /// `controller.quorum.election.timeout.ms`: the leader's lease after its last message. After it a voter
     /// starts an election: at once if the connection to the leader broke, else after another half to whole
     /// timeout.
@@ -111,7 +111,7 @@ pub struct ControllerSettings {
 impl Default for ControllerSettings {
     fn default() -> Self {
         Self {
-            heartbeat: Duration::from_millis(200),
+            heartbeat_interval: Duration::from_millis(200),
             election_timeout: Duration::from_millis(1_000),
             request_timeout: Duration::from_millis(5_000),
             queue_capacity: 1_024,

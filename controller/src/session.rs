@@ -27,7 +27,7 @@ use crate::feed::{Feed, FeedResult};
 use crate::liveness::SessionId;
 use crate::queue::{Queue, QueueError};
 use crate::raft::local_node::LocalNode;
-use crate::state_machine::Published;
+use crate::state_machine::PublishedMetadata;
 use crate::timing::{SessionTiming, Timing};
 
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ const FEED_MESSAGE_BYTES: usize = 1 << 20;
 /// The state that all sessions share.
 pub(crate) struct Sessions {
     pub local: Arc<LocalNode>,
-    pub published: Published,
+    pub published: PublishedMetadata,
     pub feed: Arc<Feed>,
     pub queue: Queue,
     pub timing: Timing,

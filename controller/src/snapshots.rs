@@ -2,10 +2,10 @@
 //! creates or deletes topics has thousands of records.
 
 use crate::raft::Raft;
-use crate::state_machine::Published;
+use crate::state_machine::PublishedMetadata;
 
 /// Runs until Raft stops.
-pub(crate) async fn run(raft: Raft, published: Published, records_between: u64) {
+pub(crate) async fn run(raft: Raft, published: PublishedMetadata, records_between: u64) {
     let mut offsets = published.offsets();
     let mut last = offsets.borrow_and_update().get();
     let mut index_before = None;

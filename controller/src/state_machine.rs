@@ -16,12 +16,12 @@ use crate::feed::Feed;
 
 /// The committed and applied state of this node. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Published {
+pub struct PublishedMetadata {
     image: Arc<ArcSwap<Image>>,
     offset: watch::Sender<MetadataOffset>,
 }
 
-impl Published {
+impl PublishedMetadata {
     pub fn image(&self) -> Arc<Image> {
         self.image.load_full()
     }
@@ -64,12 +64,12 @@ impl ApplyOutcome {
 #[derive(Debug)]
 pub(crate) struct MetadataStateMachine {
     image: Image,
-    published: Published,
+    published: PublishedMetadata,
     feed: Arc<Feed>,
 }
 
 impl MetadataStateMachine {
-    pub(crate) fn new(published: Published, feed: Arc<Feed>) -> Self {
+    pub(crate) fn new(published: PublishedMetadata, feed: Arc<Feed>) -> Self {
         Self { image: Image::empty(), published, feed }
     }
 }
@@ -125,8 +125,8 @@ mod tests {
     use super::*;
     use vltava_metadata::record;
 
-    fn machine() -> (MetadataStateMachine, Published) {
-        let published = Published::default();
+    fn machine() -> (MetadataStateMachine, PublishedMetadata) {
+        let published = PublishedMetadata::default();
         (MetadataStateMachine::new(published.clone(), Arc::new(Feed::new(1 << 20))), published)
     }
 

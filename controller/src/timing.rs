@@ -7,12 +7,12 @@ use std::time::Duration;
 use vltava_metadata::Image;
 use vltava_model::configs::ClusterConfig;
 
-use crate::state_machine::Published;
+use crate::state_machine::PublishedMetadata;
 
 /// Reads the configs at each call, since they are dynamic.
 #[derive(Clone, Debug)]
 pub(crate) struct Timing {
-    published: Published,
+    published: PublishedMetadata,
     /// The values of the config file.
     file: Arc<BTreeMap<String, String>>,
 }
@@ -24,7 +24,7 @@ pub(crate) struct SessionTiming {
 }
 
 impl Timing {
-    pub(crate) fn new(published: Published, file: BTreeMap<String, String>) -> Self {
+    pub(crate) fn new(published: PublishedMetadata, file: BTreeMap<String, String>) -> Self {
         Self { published, file: Arc::new(file) }
     }
 

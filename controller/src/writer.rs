@@ -25,7 +25,7 @@ use crate::raft::leadership::{LeaderState, Leadership};
 use crate::raft::local_node::LocalNode;
 use crate::raft::peers::Peers;
 use crate::raft::{Raft, formation};
-use crate::state_machine::{ApplyOutcome, Published};
+use crate::state_machine::{ApplyOutcome, PublishedMetadata};
 use crate::timing::Timing;
 
 /// The most requests of one round.
@@ -36,7 +36,7 @@ const ACTIVATION_BACKOFF: Duration = Duration::from_millis(50);
 
 pub(crate) struct Writer {
     pub raft: Raft,
-    pub published: Published,
+    pub published: PublishedMetadata,
     pub jobs: mpsc::Receiver<Box<dyn Job>>,
     pub leader_state: watch::Receiver<LeaderState>,
     pub active_term: watch::Sender<Option<Arc<ActiveTerm>>>,

@@ -17,7 +17,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use vltava_access::grpc::on_behalf;
-use vltava_access::{Access, Caller, Door, Operation, Resource, Settings};
+use vltava_access::{Access, AccessSettings, Caller, ListenerAccess, Operation, Resource};
 use vltava_controller::FirstUser;
 use vltava_controller::decide::Decision;
 use vltava_metadata::record;
@@ -107,8 +107,8 @@ fn is_refused(response: &Result<(), Status>) -> bool {
 /// Access rules with this principal as the only super user.
 fn with_super_user(super_user: &str) -> Arc<Access> {
     let super_users = [Principal::user(super_user)].into();
-    let acls = acls::Settings { enabled: true, super_users, ..acls::Settings::default() };
-    Access::new(Settings { acls, ..Settings::default() })
+    let acls = acls::AuthorizerSettings { enabled: true, super_users, ..acls::AuthorizerSettings::default() };
+    Access::new(AccessSettings { acls, ..AccessSettings::default() })
 }
 
 fn allow_everyone(operation: Operation) -> Acl {
@@ -133,7 +133,7 @@ async fn every_method_checks_its_permission() {
         .collect();
     let access = with_super_user("admin");
     let mut cluster = Cluster::prepare(1, settings());
-    cluster.door = Door { access: access.clone(), ..Door::open("CONTROLLER") };
+    cluster.listener_access = ListenerAccess { access: access.clone(), ..ListenerAccess::open("CONTROLLER") };
     cluster.run(1).await.unwrap();
     cluster.active().await;
     let channel = channel(cluster.node(1).address);
@@ -190,7 +190,8 @@ async fn the_first_user_can_log_in() {
         scram::credential(ScramMechanism::Sha512, "secret", "salt".into(), scram::ITERATIONS).unwrap();
     let mut cluster = Cluster::prepare(1, settings());
     let mechanisms = vec![Mechanism::Plain];
-    cluster.door = Door { mechanisms, access: with_super_user("admin"), ..Door::open("CONTROLLER") };
+    cluster.listener_access =
+        ListenerAccess { mechanisms, access: with_super_user("admin"), ..ListenerAccess::open("CONTROLLER") };
     cluster.first_user = Some(FirstUser { name: "admin".into(), credentials: vec![credential] });
     cluster.run(1).await.unwrap();
     cluster.active().await;
@@ -245,7 +246,8 @@ async fn controllers_authenticate_by_certificate_and_fail_over() {
     );
     cluster.dialer = dialer(Some(keystore()));
     for id in 1..=3 {
-        cluster.door = Door { access: with_super_user("CN=node"), ..Door::open("CONTROLLER") };
+        cluster.listener_access =
+            ListenerAccess { access: with_super_user("CN=node"), ..ListenerAccess::open("CONTROLLER") };
         cluster.run(id).await.unwrap();
     }
     let first = cluster.active().await;
@@ -269,9 +271,13 @@ async fn a_cluster_forms_and_restarts_without_super_users_and_acls() {
     let mut cluster = Cluster::prepare(3, settings());
     for _ in 0..2 {
         for id in 1..=3 {
-            let acls = acls::Settings { enabled: true, allow_if_no_acl: true, ..acls::Settings::default() };
-            let access = Access::new(Settings { acls, ..Settings::default() });
-            cluster.door = Door { access, ..Door::open("CONTROLLER") };
+            let acls = acls::AuthorizerSettings {
+                enabled: true,
+                allow_if_no_acl: true,
+                ..acls::AuthorizerSettings::default()
+            };
+            let access = Access::new(AccessSettings { acls, ..AccessSettings::default() });
+            cluster.listener_access = ListenerAccess { access, ..ListenerAccess::open("CONTROLLER") };
             cluster.run(id).await.unwrap();
         }
         cluster.active().await;

@@ -254,7 +254,7 @@ async fn misaddressed_raft_calls_are_refused() {
             assert_eq!(error.code(), Code::InvalidArgument, "{request:?}: {error}");
         }
     }
-    assert_eq!((handle.metrics().term, handle.metrics().active), (term, true));
+    assert_eq!((handle.metrics().term, handle.metrics().is_active), (term, true));
     cluster.assert_no_fatal_errors();
 }
 

@@ -106,7 +106,7 @@ async fn the_level_is_raised_when_the_last_controller_is_new_and_stays_through_r
     cluster.wait_until_settled().await;
     assert_eq!(levels_of(&cluster), [Level::HIGHEST; 3]);
     let image = cluster.handle(1).unwrap().published().image();
-    assert!(image.topic_named(TOPIC).unwrap().internal);
+    assert!(image.topic_named(TOPIC).unwrap().is_internal);
 
     // A voter that is added later must be able to read the cluster's level.
     cluster.add_node(4);

@@ -113,7 +113,7 @@ async fn a_wiped_disk_does_not_vote_until_it_is_added_again() {
     // If it voted, it and one more would be a quorum of the three.
     cluster.kill(other).await;
     until("the leader notices that it has no quorum", async || {
-        (!cluster.handle(active).unwrap().metrics().active).then_some(())
+        (!cluster.handle(active).unwrap().metrics().is_active).then_some(())
     })
     .await;
     assert_eq!(cluster.handle(wiped).unwrap().metrics().last_log_index, None);
@@ -233,7 +233,7 @@ async fn a_leader_without_a_quorum_serves_nobody() {
         cluster.kill(*id).await;
     }
     until("it is no longer active", async || {
-        (!cluster.handle(active).unwrap().metrics().active).then_some(())
+        (!cluster.handle(active).unwrap().metrics().is_active).then_some(())
     })
     .await;
     assert!(!cluster.handle(active).unwrap().is_ready());
@@ -264,7 +264,7 @@ async fn an_unreachable_voter_does_not_depose_the_leader() {
     // It can still reach the others: if it started an election, it would depose the leader.
     let waited = Instant::now();
     until("several election timeouts", async || {
-        assert!(cluster.handle(active).unwrap().metrics().active);
+        assert!(cluster.handle(active).unwrap().metrics().is_active);
         (waited.elapsed() > settings().election_timeout * 4).then_some(())
     })
     .await;
@@ -285,11 +285,11 @@ async fn an_unreachable_voter_does_not_depose_the_leader() {
 async fn a_stale_pre_vote_does_not_depose_a_new_leader() {
     const KILLS: u64 = 3;
     let slow = ControllerSettings {
-        heartbeat: Duration::from_millis(250),
+        heartbeat_interval: Duration::from_millis(250),
         election_timeout: Duration::from_millis(1_000),
         ..settings()
     };
-    let latency = slow.heartbeat * 3 / 5;
+    let latency = slow.heartbeat_interval * 3 / 5;
     let election_timeout = slow.election_timeout;
     let mut cluster = Cluster::start_behind_proxies(5, slow).await;
     cluster.wait_until_settled().await;
@@ -498,7 +498,7 @@ async fn a_quorum_survives_a_rolling_change_of_addresses() {
 async fn controllers_that_are_far_apart_form_a_quorum() {
     let settings = ControllerSettings::default();
     let latency = Duration::from_millis(240);
-    assert!(latency > settings.heartbeat);
+    assert!(latency > settings.heartbeat_interval);
     let election_timeout = settings.election_timeout;
     let mut cluster = Cluster::prepare(3, settings);
     cluster.add_proxies().await;

@@ -21,7 +21,7 @@ pub const ADMIN_REQUEST_BYTES: usize = 1 << 20;
 
 /// The largest request to the `Log` service that carries no records, in bytes: enough for the offsets of a
 /// hundred thousand partitions. The service's own limit is that of batches.
-pub const LOG_QUESTION_BYTES: usize = 4 << 20;
+pub const LOG_REQUEST_BYTES: usize = 4 << 20;
 
 /// The size limit of a message type, in addition to the service's limit.
 fn length_max(message: TypeId) -> usize {
@@ -32,7 +32,7 @@ fn length_max(message: TypeId) -> usize {
         TypeId::of::<ListOffsetsRequest>(),
         TypeId::of::<MetadataRequest>(),
     ];
-    if small_requests.contains(&message) { LOG_QUESTION_BYTES } else { usize::MAX }
+    if small_requests.contains(&message) { LOG_REQUEST_BYTES } else { usize::MAX }
 }
 
 /// Buffers start small and grow to fit their message, so that a small message that is kept pins no large

@@ -55,7 +55,7 @@ impl From<ErrorDetail> for Refusal {
 }
 
 /// The gRPC status of a refusal.
-pub fn refused(refusal: Refusal) -> Status {
+pub fn from_refusal(refusal: Refusal) -> Status {
     from_detail(refusal.into())
 }
 

@@ -34,7 +34,7 @@ pub enum OpenError {
          release, or a later one",
         path.display()
     )]
-    Newer {
+    NewerFormat {
         path: PathBuf,
         /// The name of the field with the unknown value `number`.
         what: &'static str,

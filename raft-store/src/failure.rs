@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use vltava_storage::calls::Watch;
+use vltava_storage::hang_detection::CallTimer;
 
 use crate::space_wait::SpaceWaits;
 
 /// Reports the first failure; later ones are consequences.
 #[derive(Clone, Debug)]
-pub(crate) struct FailureReporter(Arc<watch::Sender<Option<String>>>, Arc<Watch>, SpaceWaits);
+pub(crate) struct FailureReporter(Arc<watch::Sender<Option<String>>>, Arc<CallTimer>, SpaceWaits);
 
 impl FailureReporter {
-    pub(crate) fn new() -> (Self, Failure) {
+    pub(crate) fn new() -> (Self, FailureWatch) {
         let (sender, receiver) = watch::channel(None);
-        let calls = Arc::new(Watch::default());
-        (Self(Arc::new(sender), calls.clone(), SpaceWaits::default()), Failure(receiver, calls))
+        let calls = Arc::new(CallTimer::default());
+        (Self(Arc::new(sender), calls.clone(), SpaceWaits::default()), FailureWatch(receiver, calls))
     }
 
     /// A full disk is not a failure; this tracks the waits for free space.
@@ -27,7 +27,7 @@ impl FailureReporter {
 
     /// Registers the calling thread as the log's thread: its disk calls are monitored from now on.
     pub(crate) fn monitor_current_thread(&self) {
-        self.1.attend();
+        self.1.track_current_thread();
     }
 
     /// Reports `why`, unless something was reported before.
@@ -45,9 +45,9 @@ impl FailureReporter {
 
 /// Observes the first storage failure.
 #[derive(Clone, Debug)]
-pub struct Failure(watch::Receiver<Option<String>>, Arc<Watch>);
+pub struct FailureWatch(watch::Receiver<Option<String>>, Arc<CallTimer>);
 
-impl Failure {
+impl FailureWatch {
     /// Why the store failed, if it did.
     pub fn get(&self) -> Option<String> {
         self.0.borrow().clone()
@@ -55,8 +55,8 @@ impl Failure {
 
     /// How long the log's current disk call has been running, if one is. The store cannot report a hanging
     /// call as a failure.
-    pub fn disk_call(&self) -> Option<Duration> {
-        self.1.waits()
+    pub fn current_disk_call(&self) -> Option<Duration> {
+        self.1.current_call_duration()
     }
 
     /// Waits for a failure and returns its reason. Pending for ever if there is none; cancel safe.

@@ -18,7 +18,7 @@
 //! | `log_thread`, `tail` | the one thread that owns the log; the newest entries in memory |
 //! | `state_machine` | [`StateMachine`]: what a user implements; [`MachineStore`]: its openraft adapter |
 //! | `snapshot_store` | snapshot files |
-//! | `failure` | [`Failure`]: how the process learns that it must stop |
+//! | `failure` | [`FailureWatch`]: how the process learns that it must stop |
 //! | `space_wait` | waits for space on a full disk |
 //! | `config` | [`raft_config`]: openraft's settings |
 //! | `inspect` | a description of a stopped node's directory |
@@ -63,11 +63,11 @@ pub use codec::{CodecError, decode_entry, encode_entry};
 pub use config::{RaftOptions, RaftOptionsError, raft_config};
 pub use engine::{LogEngine, LogEngineError};
 pub use error::OpenError;
-pub use failure::Failure;
+pub use failure::FailureWatch;
 pub use inspect::{Inspection, inspect};
 pub use memory_log::MemoryLog;
 pub use meta_log::{LogBounds, LogEntry, LogError, MAX_ENTRY_BYTES, MetaLog};
-pub use open::{Opened, StoreOptions, open, open_with_log};
+pub use open::{OpenedStore, StoreOptions, open, open_with_log};
 pub use sled_log::SledLog;
 pub use snapshot_store::{SnapshotFile, SnapshotStore, StoredSnapshot};
 pub use state_machine::{
@@ -75,7 +75,7 @@ pub use state_machine::{
 };
 pub use store::{LogCloser, LogStore, LogStoreOptions};
 pub use types::{
-    Applied, Command, Position, RaftEntry, RaftLogId, RaftMembership, RaftSnapshotMeta, RaftStorageError,
+    ApplyResult, Command, Position, RaftEntry, RaftLogId, RaftMembership, RaftSnapshotMeta, RaftStorageError,
     RaftVote, TypeConfig, VoteRecord, VoterId, VoterIdError, VoterNode,
 };
 pub use wal_log::{WalLog, WalOptions};

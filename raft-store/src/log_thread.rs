@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::sync::oneshot;
-use vltava_threads::{JoinHandle, Woken};
+use vltava_threads::{JoinHandle, WakeReason};
 
 use crate::failure::FailureReporter;
 use crate::meta_log::{LogBounds, LogEntry, LogError, MetaLog};
@@ -109,7 +109,7 @@ impl<L: MetaLog> LogThread<L> {
     fn save_committed(&mut self) {
         match self.log.save_committed() {
             // It is saved with the next change.
-            Err(LogError::NoRoom) => {}
+            Err(LogError::DiskFull) => {}
             // The next request gets the failure, too.
             saved => drop(self.report_failure(saved)),
         }
@@ -121,7 +121,7 @@ impl<L: MetaLog> LogThread<L> {
         let mut has_waited = false;
         loop {
             match change(&mut self.log) {
-                Err(LogError::NoRoom) if !self.failure.space_waits().is_given_up() => {}
+                Err(LogError::DiskFull) if !self.failure.space_waits().is_given_up() => {}
                 done => {
                     if has_waited && done.is_ok() {
                         tracing::info!("the metadata log has room again: changes go on");
@@ -167,7 +167,7 @@ impl<L: MetaLog> LogThread<L> {
             let woken = simulator.park(&|| !requests.is_empty() || requests.is_closed(), limit);
             return match (self.requests.try_recv(), woken) {
                 (Ok(request), _) => NextRequest::Request(request),
-                (Err(TryRecvError::Empty), Woken::TimedOut) => NextRequest::Idle,
+                (Err(TryRecvError::Empty), WakeReason::TimedOut) => NextRequest::Idle,
                 (Err(_), _) => NextRequest::Closed,
             };
         }
@@ -247,7 +247,7 @@ impl<L: MetaLog> LogThread<L> {
     fn report_failure<T>(&self, result: Result<T, LogError>) -> Result<T, SharedError> {
         result.map_err(|error| {
             // An abandoned change is not a failure: the store is closing.
-            if !matches!(error, LogError::NoRoom) {
+            if !matches!(error, LogError::DiskFull) {
                 self.failure.report(&format!("Raft log: {error}"));
             }
             Arc::new(error)

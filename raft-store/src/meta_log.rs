@@ -31,7 +31,7 @@ pub struct LogBounds {
     pub last: Option<Position>,
 }
 
-/// An error of a log. All but [`LogError::NoRoom`] are fatal: the owner must stop, because the state on disk
+/// An error of a log. All but [`LogError::DiskFull`] are fatal: the owner must stop, because the state on disk
 /// is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
@@ -50,7 +50,7 @@ pub enum LogError {
     Refused(String),
     /// The disk has no space for another file. Nothing has changed, so the call may be retried.
     #[error("there is no room on the disk for another file of the log")]
-    NoRoom,
+    DiskFull,
     /// An earlier error was fatal.
     #[error("the log failed before: {0}")]
     Failed(String),

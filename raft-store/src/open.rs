@@ -7,7 +7,7 @@ use vltava_storage::Storage;
 
 use crate::engine::{self, LogEngine};
 use crate::error::OpenError;
-use crate::failure::{Failure, FailureReporter};
+use crate::failure::{FailureReporter, FailureWatch};
 use crate::meta_log::MetaLog;
 use crate::sled_log::SledLog;
 use crate::snapshot_store::SnapshotStore;
@@ -62,20 +62,20 @@ impl std::fmt::Debug for StoreOptions {
 
 /// An open store.
 #[derive(Debug)]
-pub struct Opened<M> {
+pub struct OpenedStore<M> {
     /// For `Raft::new`.
     pub log: LogStore,
     /// For `Raft::new`; the state machine is restored from the newest snapshot.
     pub machine: MachineStore<M>,
     /// The caller must watch this, and stop the process on a failure.
-    pub failure: Failure,
+    pub failure: FailureWatch,
     /// Waits until the log is closed, after `log` and the `Raft` are dropped.
     pub closer: LogCloser,
 }
 
 /// Opens the Raft directory, or starts an empty one. Blocks: it reads and checks the whole log and the newest
 /// snapshot.
-pub fn open<M: StateMachine>(options: &StoreOptions, machine: M) -> Result<Opened<M>, OpenError> {
+pub fn open<M: StateMachine>(options: &StoreOptions, machine: M) -> Result<OpenedStore<M>, OpenError> {
     let StoreOptions { storage, directory, engine, wal, cache_bytes, log } = options;
     match engine::choose(&**storage, directory, *engine)? {
         LogEngine::Wal => {
@@ -96,7 +96,7 @@ pub fn open_with_log<L: MetaLog, M: StateMachine>(
     options: LogStoreOptions,
     log: L,
     machine: M,
-) -> Result<Opened<M>, OpenError> {
+) -> Result<OpenedStore<M>, OpenError> {
     let (snapshots, newest) = SnapshotStore::open(storage, &directory.join(SNAPSHOTS))?;
     let covered = newest.as_ref().and_then(|s| s.meta.last_log_id.map(|id| id.index));
     if let Some(purged) = log.bounds().purged
@@ -121,5 +121,5 @@ pub fn open_with_log<L: MetaLog, M: StateMachine>(
         })?;
     let (log, closer) = LogStore::start(log, durable, reporter, options)
         .map_err(OpenError::io("start a thread for", directory))?;
-    Ok(Opened { log, machine, failure, closer })
+    Ok(OpenedStore { log, machine, failure, closer })
 }

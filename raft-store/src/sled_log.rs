@@ -75,7 +75,7 @@ impl SledLog {
             return Err(LogError::Failed(why.clone()));
         }
         if !self.has_space(&ops)? {
-            return Err(LogError::NoRoom);
+            return Err(LogError::DiskFull);
         }
         next.change = self.record.change + 1;
         next.committed = self.pending_committed;

@@ -84,7 +84,7 @@ impl SnapshotStore {
                 }
                 Ok(_) => set_aside(disk, directory, name, "its name does not match its content")?,
                 Err(DecodeError::TooNew(number)) => {
-                    return Err(OpenError::Newer { path, what: "version", number });
+                    return Err(OpenError::NewerFormat { path, what: "version", number });
                 }
                 Err(why) => set_aside(disk, directory, name, &why.to_string())?,
             }
@@ -351,7 +351,7 @@ mod tests {
         fs::write(&path, &bytes).unwrap();
         let before = files(dir.path());
         let refused = SnapshotStore::open(RealStorage::shared(), dir.path()).unwrap_err();
-        assert!(matches!(refused, OpenError::Newer { number: 3, .. }), "{refused}");
+        assert!(matches!(refused, OpenError::NewerFormat { number: 3, .. }), "{refused}");
         assert_eq!((files(dir.path()), fs::read(&path).unwrap()), (before, bytes));
     }
 

@@ -16,7 +16,8 @@ use crate::failure::FailureReporter;
 use crate::snapshot_store::{SnapshotStore, StoredSnapshot};
 use crate::space_wait::RETRY_INTERVAL;
 use crate::types::{
-    Applied, Position, RaftEntry, RaftLogId, RaftMembership, RaftSnapshotMeta, RaftStorageError, TypeConfig,
+    ApplyResult, Position, RaftEntry, RaftLogId, RaftMembership, RaftSnapshotMeta, RaftStorageError,
+    TypeConfig,
 };
 
 /// A committed command could not be applied. The process must stop: its state is no longer what the log says.
@@ -101,7 +102,7 @@ impl<M: StateMachine> MachineStore<M> {
     }
 
     #[expect(clippy::result_large_err, reason = "openraft's traits want their error by value")]
-    fn apply_one(&mut self, entry: RaftEntry) -> Result<Applied, RaftStorageError> {
+    fn apply_one(&mut self, entry: RaftEntry) -> Result<ApplyResult, RaftStorageError> {
         let index = entry.log_id.index;
         // Also checks the first entry after a snapshot. The very first entry is not checked: tests may start
         // at any index.
@@ -127,7 +128,7 @@ impl<M: StateMachine> MachineStore<M> {
             }
         };
         self.applied = Some(entry.log_id);
-        Ok(Applied { index, outcome })
+        Ok(ApplyResult { index, outcome })
     }
 
     fn fatal<E: std::error::Error + 'static>(
@@ -147,7 +148,7 @@ impl<M: StateMachine> RaftStateMachine<TypeConfig> for MachineStore<M> {
         Ok((self.applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Applied>, RaftStorageError>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyResult>, RaftStorageError>
     where
         I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,

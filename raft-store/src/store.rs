@@ -59,7 +59,7 @@ pub struct LogCloser(vltava_threads::JoinHandle, SpaceWaits);
 
 impl LogCloser {
     /// Fails every wait for space on a full disk. Call it before shutting down a `Raft` that may be waiting.
-    pub fn give_up(&self) {
+    pub fn cancel_space_waits(&self) {
         self.1.give_up();
     }
 
@@ -147,7 +147,7 @@ impl LogStore {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(_)) => break,
                 Err(_) if self.failure.space_waits().is_given_up() => {
-                    return Err(Operation::WRITE_LOGS.error(&LogError::NoRoom));
+                    return Err(Operation::WRITE_LOGS.error(&LogError::DiskFull));
                 }
                 Err(_) if self.failure.space_waits().has_waiting_snapshot() => {}
                 Err(_) => remaining = remaining.saturating_sub(RETRY_INTERVAL),

@@ -15,7 +15,7 @@ openraft::declare_raft_types!(
     /// openraft's parameters in Vltava.
     pub TypeConfig:
         D = Command,
-        R = Applied,
+        R = ApplyResult,
         NodeId = VoterId,
         Node = VoterNode,
         Entry = openraft::Entry<TypeConfig>,
@@ -144,7 +144,7 @@ impl<'de> Deserialize<'de> for Command {
 
 /// The state machine's result for one entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Applied {
+pub struct ApplyResult {
     /// The index of the entry that was applied.
     pub index: u64,
     /// What [`crate::StateMachine::apply`] returned; empty for entries that carry no command.
@@ -269,9 +269,9 @@ mod tests {
         for bad in ["\"0\"", "\"0g\"", "\"é\"", "7"] {
             assert!(serde_json::from_str::<Command>(bad).is_err(), "{bad}");
         }
-        let applied = Applied { index: 9, outcome: command.0 };
+        let applied = ApplyResult { index: 9, outcome: command.0 };
         let text = serde_json::to_string(&applied).unwrap();
-        assert_eq!(serde_json::from_str::<Applied>(&text).unwrap(), applied);
+        assert_eq!(serde_json::from_str::<ApplyResult>(&text).unwrap(), applied);
     }
 
     #[test]

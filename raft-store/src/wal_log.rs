@@ -23,7 +23,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use vltava_storage::{Storage, StorageLock, is_full, set_room_aside, with_reserve};
+use vltava_storage::{Storage, StorageLock, create_reserve, is_full, with_reserve};
 
 use crate::error::OpenError;
 use crate::meta_log::{LogBounds, LogEntry, LogError, MetaLog, check_follows};
@@ -98,7 +98,7 @@ impl WalLog {
         open::open(storage, directory, options)
     }
 
-    /// Makes one change durable. Every error but [`LogError::NoRoom`] is fatal.
+    /// Makes one change durable. Every error but [`LogError::DiskFull`] is fatal.
     fn commit(&mut self, mut records: Vec<Record>) -> Result<(), LogError> {
         if let Some(why) = &self.failed {
             return Err(LogError::Failed(why.clone()));
@@ -108,7 +108,7 @@ impl WalLog {
         }
         let written = self.write(&records);
         written.inspect_err(|e| {
-            if !matches!(e, LogError::NoRoom) {
+            if !matches!(e, LogError::DiskFull) {
                 self.failed = Some(e.to_string());
             }
         })
@@ -182,12 +182,12 @@ impl WalLog {
     fn create_small(&self, header: FileHeader) -> Result<WalFile, LogError> {
         if header.capacity > SMALL_FILE_BYTES {
             // One large group must not use up the reserve and still fail.
-            return Err(LogError::NoRoom);
+            return Err(LogError::DiskFull);
         }
         let create = || WalFile::create(&*self.storage, &self.directory, header);
         let created = with_reserve(&*self.storage, &self.directory.join(ORIGIN), create);
         created.map_err(|source| match is_full(&source) {
-            true => LogError::NoRoom,
+            true => LogError::DiskFull,
             false => LogError::Io { action: "roll to a small new file of the log", source },
         })
     }
@@ -195,7 +195,7 @@ impl WalLog {
     /// Creates the reserve for a full disk, unless it exists or the disk is already full.
     fn set_room_aside(&self) -> std::io::Result<()> {
         let directory = self.directory.parent().unwrap_or(&self.directory);
-        match set_room_aside(&*self.storage, directory) {
+        match create_reserve(&*self.storage, directory) {
             Err(error) if is_full(&error) => Ok(()),
             set_aside => set_aside,
         }

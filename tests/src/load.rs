@@ -12,7 +12,7 @@ use vltava_client::Security;
 use vltava_client::producer::Acks;
 pub use vltava_history::check::Counts;
 use vltava_history::event::{self, ClientRef, Event, Outcome, PartitionRef, Produce, Retention, Role};
-use vltava_history::{Judgement, Kind};
+use vltava_history::{Judgement, ViolationKind};
 use vltava_load::workload::grpc::{self, PollErrors, RoundRobinOptions};
 use vltava_load::{Endpoints, RealTimeHarness, Run, Topic, TopicUse};
 use vltava_model::Offset;
@@ -161,7 +161,8 @@ impl ManualProducer {
     /// Has `send` write the next value and return its offset; an error is an unknown outcome. Returns whether
     /// the record was acknowledged.
     pub fn produce(&mut self, send: impl FnOnce(&[u8]) -> Result<Option<u64>, String>) -> bool {
-        let contents = self.run.recorder().place(self.partition).contents(self.client, self.next_seq, 100);
+        let contents =
+            self.run.recorder().partition_identity(self.partition).contents(self.client, self.next_seq, 100);
         let invoked = self.run.now();
         let result = send(&contents.value.unwrap_or_default());
         let is_acked = result.is_ok();
@@ -200,7 +201,7 @@ impl FinishedLoad {
         ));
         let history = &self.harness.history;
         let (verdict, problems) = history.check(run.now());
-        let foreign = verdict.violations.count(Kind::Corrupt);
+        let foreign = verdict.violations.count(ViolationKind::Corrupt);
         let is_only_foreign = (1..=foreign_max).contains(&foreign)
             && verdict.violations.total() == foreign
             && verdict.counts.verified == verdict.counts.acked;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
-use vltava_commitlog::log::{Log, LogConfig, LogPlace, RecoveryInput, TailBudget};
+use vltava_commitlog::log::{Log, LogConfig, LogContext, RecoveryInput, TailBudget};
 use vltava_model::batch::{Batch, BatchBuilder, Compression, ProducerStamp};
 use vltava_model::{
     BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,
@@ -20,8 +20,8 @@ use vltava_model::{
 };
 use vltava_partition::{
     Acks, Assignment, Durability, Effect, Event, FollowerProgress, FollowerSubscribe, LeaderData,
-    LeaderRecovery, LocalLog, Partition, PartitionState, Produce, ReplicaIdentity, Settings, StreamNumber,
-    Time, Token,
+    LeaderRecovery, LocalLog, Partition, PartitionSettings, PartitionState, Produce, ReplicaIdentity,
+    RequestToken, StreamNumber, Time,
 };
 use vltava_proto::v1::{
     FetchResponse, LeaderMessage, ProduceRequest, ProduceResponse, ReplicaData, produce_request,
@@ -51,7 +51,7 @@ fn identity(node: u32) -> ReplicaIdentity {
 impl Replica {
     /// One of three, led by node 1.
     fn open(node: u32) -> Self {
-        let place = LogPlace {
+        let place = LogContext {
             files: FilePool::new(Arc::new(Memory::default()), 100, std::thread::sleep),
             dir: "/log/topic-0".into(),
             partition: TopicPartition::new(TopicId::new(7), PartitionIndex::new(0)),
@@ -68,7 +68,7 @@ impl Replica {
             high_watermark: Offset::ZERO,
             epochs: log.epochs().clone(),
         };
-        let settings = Settings::new(2, Duration::from_secs(10), Durability::Synced);
+        let settings = PartitionSettings::new(2, Duration::from_secs(10), Durability::Synced);
         let machine = Partition::new(identity(node), local, settings);
         let mut replica = Self { log, machine, effects: Vec::new(), tokens: 0 };
         let nodes: Vec<NodeId> = (1..=3).map(NodeId::new).collect();
@@ -93,9 +93,9 @@ impl Replica {
         self.machine.step(event, Time::new(Duration::ZERO), &mut self.effects);
     }
 
-    fn token(&mut self) -> Token {
+    fn token(&mut self) -> RequestToken {
         self.tokens += 1;
-        Token::new(self.tokens)
+        RequestToken::new(self.tokens)
     }
 
     /// As a shard appends a client's batch; the effects are what the machine says of it.

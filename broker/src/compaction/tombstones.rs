@@ -39,7 +39,7 @@ impl Tombstones {
         self.removable.clear();
         for partition in partitions {
             let mut survey = before.remove(&partition).unwrap_or_default();
-            let below = survey.take(found.remove(&partition).unwrap_or_default());
+            let below = survey.record(found.remove(&partition).unwrap_or_default());
             self.removable.insert(partition, below);
             self.surveys.insert(partition, survey);
         }
@@ -127,7 +127,7 @@ async fn ask(
         describe(state, &request)?
     } else {
         let call = async |channel| ReplicaClient::new(channel).describe_compaction(request).await;
-        state.peers.ask(node, REQUEST_TIMEOUT, call).await?
+        state.peers.request(node, REQUEST_TIMEOUT, call).await?
     };
     let ends = response.compacted_end_offsets;
     match IncarnationId::from_slice(&response.incarnation_id) {

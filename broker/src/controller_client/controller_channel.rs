@@ -31,7 +31,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(150);
 
 /// The active controller and the connection to it.
 #[derive(Clone)]
-pub struct Target {
+pub struct ControllerTarget {
     pub node: NodeId,
     /// The connection for requests; the session has one of its own.
     pub channel: Channel,
@@ -41,7 +41,7 @@ pub struct Target {
 
 /// Shared access to the active controller.
 pub struct ControllerChannel {
-    current: watch::Sender<Option<Target>>,
+    current: watch::Sender<Option<ControllerTarget>>,
     refusal: ArcSwapOption<String>,
 }
 
@@ -53,7 +53,7 @@ impl Default for ControllerChannel {
 
 impl ControllerChannel {
     /// Sets or clears the active controller, and wakes waiting requests.
-    pub fn set(&self, target: Option<Target>) {
+    pub fn set(&self, target: Option<ControllerTarget>) {
         if target.is_some() {
             self.refusal.store(None);
         }
@@ -86,7 +86,7 @@ impl ControllerChannel {
     }
 
     /// Waits a limited time for an active controller, then fails with a retriable status.
-    pub async fn target(&self) -> Result<Target, Status> {
+    pub async fn target(&self) -> Result<ControllerTarget, Status> {
         let mut current = self.current.subscribe();
         let found = tokio::time::timeout(CONTROLLER_TIMEOUT, current.wait_for(Option::is_some)).await;
         match found {
@@ -99,7 +99,7 @@ impl ControllerChannel {
     /// authorised the caller; the controller only checks that the broker may act for the cluster.
     ///
     /// Fails with the controller's error, or with a retriable one if there is no controller.
-    pub async fn ask<Q, R, F>(
+    pub async fn forward<Q, R, F>(
         &self,
         caller: &Caller,
         message: &Q,

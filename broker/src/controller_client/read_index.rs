@@ -82,7 +82,7 @@ impl ReadIndex {
         let requested_at = Instant::now();
         let node = Caller::node();
         let request = DescribeClusterRequest {};
-        let response = self.controller.ask(&node, &request, |channel, request| async move {
+        let response = self.controller.forward(&node, &request, |channel, request| async move {
             controller_channel::admin(channel).describe_cluster(request).await
         });
         let offset = MetadataOffset::new(response.await.ok()?.metadata_offset);

@@ -13,14 +13,14 @@ use super::topic::{InternalTopic, partition_of};
 use crate::state::BrokerState;
 
 /// Timeout for one broker's response.
-pub const ANSWER: Duration = Duration::from_secs(2);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for partitions that are moving or loading.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// An item that coordinators list.
-pub trait Listed: Send + 'static {
+pub trait ListItem: Send + 'static {
     /// The plural name, for messages.
     const WHAT: &'static str;
 
@@ -29,7 +29,7 @@ pub trait Listed: Send + 'static {
 }
 
 /// One broker's part of a listing.
-pub struct Part<T> {
+pub struct ListingPart<T> {
     /// In any order.
     pub listed: Vec<T>,
     /// The partitions that it covers completely.
@@ -50,13 +50,13 @@ pub struct Listing<T> {
 ///
 /// # Errors
 /// `BROKER_NOT_AVAILABLE` without current metadata.
-pub async fn everywhere<T: Listed, F>(
+pub async fn list_cluster<T: ListItem, F>(
     state: &BrokerState,
     topic: &InternalTopic,
     ask: impl Fn(NodeId) -> F,
 ) -> Result<Listing<T>, Refusal>
 where
-    F: Future<Output = Result<Part<T>, Refusal>> + Send + 'static,
+    F: Future<Output = Result<ListingPart<T>, Refusal>> + Send + 'static,
 {
     let deadline = Instant::now() + LISTING_TIMEOUT;
     let mut listing = Listing::new();
@@ -75,7 +75,7 @@ where
     }
 }
 
-impl<T: Listed> Listing<T> {
+impl<T: ListItem> Listing<T> {
     const fn new() -> Self {
         Self { listed: Vec::new(), covered: BTreeSet::new(), missing: None }
     }
@@ -83,7 +83,7 @@ impl<T: Listed> Listing<T> {
     /// Queries the coordinators of the partitions that are not covered yet.
     async fn fetch_missing<F>(&mut self, topic: &TopicImage, ask: impl Fn(NodeId) -> F)
     where
-        F: Future<Output = Result<Part<T>, Refusal>> + Send + 'static,
+        F: Future<Output = Result<ListingPart<T>, Refusal>> + Send + 'static,
     {
         let mut coordinators = BTreeSet::new();
         let mut reason = "they are being loaded".to_owned();
@@ -112,7 +112,7 @@ impl<T: Listed> Listing<T> {
     }
 
     /// Adds the partitions that are not covered yet: one that moved meanwhile may be in two responses.
-    fn merge(&mut self, part: Part<T>, partitions: usize) {
+    fn merge(&mut self, part: ListingPart<T>, partitions: usize) {
         let covered = part.covered.into_iter().map(PartitionIndex::new);
         let new: BTreeSet<_> = covered.filter(|index| !self.covered.contains(index)).collect();
         let is_new = |listed: &T| {
@@ -135,7 +135,7 @@ mod tests {
     /// An id, and the broker that listed it.
     type TestItem = (&'static str, u32);
 
-    impl Listed for TestItem {
+    impl ListItem for TestItem {
         const WHAT: &'static str = "ids";
 
         fn id(&self) -> &str {
@@ -147,8 +147,8 @@ mod tests {
     fn an_item_that_moves_is_listed_once() {
         // With two partitions, `a` is in the second one and `b` in the first.
         let mut listing = Listing::<TestItem>::new();
-        listing.merge(Part { listed: vec![("a", 1)], covered: vec![1] }, 2);
-        listing.merge(Part { listed: vec![("b", 2), ("a", 2)], covered: vec![0, 1] }, 2);
+        listing.merge(ListingPart { listed: vec![("a", 1)], covered: vec![1] }, 2);
+        listing.merge(ListingPart { listed: vec![("b", 2), ("a", 2)], covered: vec![0, 1] }, 2);
         assert_eq!((listing.listed.as_slice(), listing.covered()), (&[("a", 1), ("b", 2)][..], vec![0, 1]));
     }
 }

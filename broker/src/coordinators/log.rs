@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use vltava_model::batch::{Batch, BatchBuilder, Compression, Record};
 use vltava_model::{ErrorCode, LeaderEpoch, Refusal};
 
-use crate::requests::append::{self, Append, Pending, Unappended};
+use crate::requests::append::{self, Append, AppendFailure, PendingAppend};
 use crate::requests::membership::Membership;
 use crate::requests::read::{self, Isolation, Limits, Position};
 use crate::requests::{Caller, TopicRef};
@@ -126,7 +126,7 @@ impl StateLog {
         batch: BatchBuilder,
         transaction: Option<Membership>,
         timeout: Duration,
-    ) -> Pending {
+    ) -> PendingAppend {
         let partition = self.handle.partition();
         let append = Append {
             topic: TopicRef::with_id(partition.topic),
@@ -137,12 +137,13 @@ impl StateLog {
             transaction,
         };
         let now = std::time::Instant::now();
-        append::begin_patiently(&self.state, &Caller::node(), &append, |_| Ok(batch.build()), now).await
+        append::begin_with_backpressure(&self.state, &Caller::node(), &append, |_| Ok(batch.build()), now)
+            .await
     }
 
     /// Waits until every in-sync replica has a batch.
-    pub async fn wait(&self, pending: Pending) -> AppendOutcome {
-        let Err(Unappended { refusal, is_in_doubt, .. }) = pending.outcome(&self.state).await else {
+    pub async fn wait(&self, pending: PendingAppend) -> AppendOutcome {
+        let Err(AppendFailure { refusal, is_in_doubt, .. }) = pending.outcome(&self.state).await else {
             return AppendOutcome::Durable;
         };
         tracing::debug!(partition = self.handle.shared().name(), %refusal, is_in_doubt, "a coordinator can't store records now");
@@ -209,7 +210,7 @@ mod tests {
         assert_eq!(log.store(record(), BATCH_BYTES, timeout).await, refused);
         assert_eq!(log.handle.shared().log_end(), Offset::new(1));
         let (done, closed) = tokio::sync::oneshot::channel();
-        log.handle.send_patiently(Command::Close { done }).await;
+        log.handle.send_waiting(Command::Close { done }).await;
         let _ = closed.await;
     }
 }

@@ -56,7 +56,7 @@ impl InternalTopic {
     /// The topic, if it exists. One of that name that a client created under an earlier release does not
     /// count.
     pub fn find<'i>(&self, image: &'i Image) -> Option<&'i Arc<TopicImage>> {
-        image.topic_named(self.name).filter(|topic| topic.internal)
+        image.topic_named(self.name).filter(|topic| topic.is_internal)
     }
 
     /// The partition of an id, if the topic exists.

@@ -45,7 +45,9 @@ impl Directories {
                 tracing::warn!(%partition, %error, "cannot save the journal's frames of a damaged replica");
                 let known = lock(&directory.points).known.get(&partition).copied();
                 let end = end_of(frames).filter(|end| Some(*end) > known);
-                self.save_points(&end.map(|end| (id, partition, end)).into_iter().collect::<Vec<_>>());
+                self.save_recovery_points(
+                    &end.map(|end| (id, partition, end)).into_iter().collect::<Vec<_>>(),
+                );
                 Ok(())
             }
             kept => kept,
@@ -77,7 +79,7 @@ impl Directories {
 
     /// Durably deletes a damaged replica with its journal frames and its recovery point, so that it can be
     /// opened empty. None of its writes may be in flight.
-    pub fn begin_anew(&self, id: DirectoryId, partition: TopicPartition) -> Result<(), RecreateError> {
+    pub fn recreate_replica(&self, id: DirectoryId, partition: TopicPartition) -> Result<(), RecreateError> {
         let journal = self.journal(id).ok_or(RecreateError::Journal)?;
         journal_deletion(&journal, &[partition]).map_err(|_| RecreateError::Journal)?;
         lock(&self.frames).remove(&partition);

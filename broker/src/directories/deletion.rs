@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use vltava_commitlog::directory::Deleted;
+use vltava_commitlog::directory::DeletedPartitions;
 use vltava_commitlog::durability::{EntryBody, Journal, JournalEntry, SubmitError};
 use vltava_metadata::Image;
 use vltava_model::{DirectoryId, LeaderEpoch, NodeId, Offset, TopicPartition};
 use vltava_storage::is_full;
-use vltava_threads::{Bell, lock, queue};
+use vltava_threads::{Notifier, lock, queue};
 
 use super::recovery_points::CheckpointSource;
 use super::{Directories, Directory};
@@ -21,7 +21,7 @@ const DELETIONS_PER_WAIT: usize = 512;
 
 /// The files of deleted partitions, by directory: see [`Directories::free`].
 #[must_use]
-pub struct DeletedFiles(Vec<(DirectoryId, Deleted)>);
+pub struct DeletedFiles(Vec<(DirectoryId, DeletedPartitions)>);
 
 impl Directories {
     /// Durably deletes partitions with their frames and recovery points. Their disk space is not freed yet.
@@ -154,7 +154,7 @@ pub(super) fn journal_deletion(
     partitions: &[TopicPartition],
 ) -> Result<(), JournalDeletionError> {
     for partitions in partitions.chunks(DELETIONS_PER_WAIT) {
-        let (done, finished) = queue::bounded(&Bell::new(), partitions.len());
+        let (done, finished) = queue::bounded(&Notifier::new(), partitions.len());
         for partition in partitions {
             let partition = *partition;
             let leader_epoch = LeaderEpoch::ZERO;
@@ -164,7 +164,7 @@ pub(super) fn journal_deletion(
             submitted.map_err(|refused| refused.error)?;
         }
         for _ in partitions {
-            match vltava_storage::calls::noted(|| finished.recv()) {
+            match vltava_storage::hang_detection::tracked(|| finished.recv()) {
                 Ok(Ok(_)) => {}
                 Ok(Err(_)) | Err(_) => return Err(JournalDeletionError::Failed),
             }

@@ -22,7 +22,7 @@ impl Directories {
     /// If the journal has everything that may be unsynced in the segments, as after a kill, it keeps those
     /// frames until the segments are synced in the background. Nothing is awaited then, so a node with
     /// thousands of logs starts sooner.
-    pub fn secure(
+    pub fn ensure_durable(
         &self,
         id: DirectoryId,
         partition: TopicPartition,
@@ -65,7 +65,7 @@ fn open_error(error: LogError) -> OpenLogError {
         LogError::Corrupt(damage) => OpenLogError::Damaged(damage.to_string()),
         LogError::Io(error) if NewerFormat::of(&error).is_some() => OpenLogError::Newer(error.to_string()),
         LogError::Io(error) => OpenLogError::Io(error),
-        LogError::NoRoom => OpenLogError::NoRoom,
+        LogError::DiskFull => OpenLogError::NoRoom,
         LogError::FailedBefore => OpenLogError::Io(std::io::Error::other(error)),
     }
 }

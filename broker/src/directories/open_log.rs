@@ -1,7 +1,9 @@
 //! Opens one partition's log, using its journal frames and its recovery point.
 
 use vltava_commitlog::durability::{RecoveredBody, RecoveredFrame};
-use vltava_commitlog::log::{Log, LogConfig, LogPlace, NewerFormat, RecoveryError, RecoveryInput, Scan};
+use vltava_commitlog::log::{
+    Log, LogConfig, LogContext, NewerFormat, RecoveryError, RecoveryInput, ScanMode,
+};
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{DirectoryId, Offset, TopicPartition};
 use vltava_storage::is_full;
@@ -55,7 +57,7 @@ impl Directories {
         id: DirectoryId,
         partition: TopicPartition,
         topic_name: &str,
-        settings: (LogConfig, Scan),
+        settings: (LogConfig, ScanMode),
         now_ms: i64,
     ) -> Result<Log, OpenLogError> {
         let frames = lock(&self.frames).remove(&partition).unwrap_or_default();
@@ -71,7 +73,7 @@ impl Directories {
         id: DirectoryId,
         partition: TopicPartition,
         topic_name: &str,
-        (config, scan): (LogConfig, Scan),
+        (config, scan): (LogConfig, ScanMode),
         frames: &[RecoveredFrame],
         now_ms: i64,
     ) -> Result<Log, OpenLogError> {
@@ -83,7 +85,7 @@ impl Directories {
             return Err(OpenLogError::Damaged(what));
         }
         let dir = lock(&directory.handle).create_partition(partition)?;
-        let place = LogPlace {
+        let place = LogContext {
             files: self.files.clone(),
             dir,
             partition,
@@ -104,7 +106,7 @@ impl Directories {
         }
         let mut log = opened?;
         if let Some(last) = lock(&directory.appends).of(partition) {
-            log.recall_last_append(last);
+            log.restore_last_append(last);
         }
         // This comes first: once the journal no longer shows the deletion, a stale recovery point would look
         // like lost records.

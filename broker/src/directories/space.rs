@@ -68,7 +68,7 @@ impl Directories {
     }
 
     /// Whether a partition's disk was too full at the last measurement. Does no I/O.
-    pub fn lacks_room(&self, partition: TopicPartition) -> bool {
+    pub fn is_disk_full(&self, partition: TopicPartition) -> bool {
         let Some(id) = self.of(partition) else { return false };
         lock(&self.get(id).space).is_some_and(|(_, free)| !self.is_enough(free))
     }
@@ -97,7 +97,7 @@ impl Directories {
     pub fn set_room_aside(&self) {
         for (id, directory) in self.all.iter().filter(|(id, _)| !self.has_failed(**id)) {
             // A separate statement, so that the lock is released before `fail` takes it.
-            let set_aside = lock(&directory.handle).set_room_aside();
+            let set_aside = lock(&directory.handle).create_reserve();
             if let Err(error) = set_aside {
                 tracing::error!(directory = %directory.path.display(), %error, "cannot restore the space reserve: the log directory goes offline");
                 self.fail(*id, &error.to_string());

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
-use vltava_commitlog::directory::{DirectoryError, LastEnd, LogDirectory};
+use vltava_commitlog::directory::{DirectoryError, LastShutdown, LogDirectory};
 use vltava_commitlog::durability::{Journal, JournalOptions, RecoverError};
 use vltava_commitlog::log::TailBudget;
 use vltava_model::{ClusterId, DirectoryId, NodeId};
@@ -121,25 +121,25 @@ impl Directories {
         // Only after the last fallible step, so that no partition is placed in a directory that was not
         // added.
         let mut placed = lock(&self.placed);
-        let unopened = match handle.last_end() {
-            LastEnd::Clean(_) => BTreeSet::new(),
+        let unopened = match handle.last_shutdown() {
+            LastShutdown::Clean(_) => BTreeSet::new(),
             _ => partitions.iter().copied().collect(),
         };
         partitions.into_iter().for_each(|partition| placed.insert(partition, id));
         drop(placed);
         lock(&self.frames).extend(frames);
         let directory = Directory {
-            points: Mutex::new(match handle.last_end() {
-                LastEnd::Damaged => RecoveryPoints::lost(),
-                LastEnd::Clean(_) | LastEnd::CleanButOpen(_) | LastEnd::Unknown => {
+            points: Mutex::new(match handle.last_shutdown() {
+                LastShutdown::Damaged => RecoveryPoints::lost(),
+                LastShutdown::Clean(_) | LastShutdown::CleanButOpen(_) | LastShutdown::Unknown => {
                     RecoveryPoints::read(&**storage, &path)
                 }
             }),
             appends: Mutex::new(LastAppends::read(&**storage, &path)),
             path,
             storage: storage.clone(),
-            clean_epoch: handle.left_cleanly(),
-            are_logs_closed: matches!(handle.last_end(), LastEnd::Clean(_)),
+            clean_epoch: handle.clean_shutdown_epoch(),
+            are_logs_closed: matches!(handle.last_shutdown(), LastShutdown::Clean(_)),
             has_left_logs: AtomicBool::new(false),
             unopened: Mutex::new(unopened),
             replay: Mutex::default(),

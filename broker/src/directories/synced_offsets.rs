@@ -57,7 +57,7 @@ impl Directories {
     }
 
     /// Durably saves recovery points. Returns those that were saved, for [`Log::recovery_point_saved`].
-    pub fn save_points(
+    pub fn save_recovery_points(
         &self,
         points: &[(DirectoryId, TopicPartition, Offset)],
     ) -> BTreeMap<TopicPartition, Offset> {

@@ -9,11 +9,11 @@ use std::time::Duration;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use vltava_commitlog::durability::{EntryBody, JournalEntry};
-use vltava_commitlog::log::{Log, LogConfig, Scan};
+use vltava_commitlog::log::{Log, LogConfig, ScanMode};
 use vltava_model::batch::{Batch, BatchBuilder, Compression};
 use vltava_model::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use vltava_storage::{CrashMode, MemoryStorage};
-use vltava_threads::{Bell, queue};
+use vltava_threads::{Notifier, queue};
 
 use super::*;
 
@@ -38,12 +38,12 @@ fn open(storage: &MemoryStorage) -> Directories {
 
 fn open_log(directories: &Directories, index: u32) -> Result<Log, OpenLogError> {
     let id = directories.place(partition(index), None).unwrap();
-    directories.open_log(id, partition(index), "t", (LogConfig::default(), Scan::Needed), 5)
+    directories.open_log(id, partition(index), "t", (LogConfig::default(), ScanMode::Needed), 5)
 }
 
 fn wait_done(directories: &Directories, entry: JournalEntry) {
     let id = directories.of(entry.partition).unwrap();
-    let (done, finished) = queue::bounded(&Bell::new(), 1);
+    let (done, finished) = queue::bounded(&Notifier::new(), 1);
     let journal = directories.journal(id).unwrap();
     journal.submit(vec![entry], Box::new(move |result| drop(done.send(result)))).unwrap();
     finished.recv().unwrap().unwrap();
@@ -98,14 +98,14 @@ fn a_crash_at_any_point_of_recreation_leaves_nothing_of_the_old_log() {
         point.files.iter().for_each(|file| file.sync_data().unwrap());
         log.synced(&point).unwrap();
         let id = directories.of(partition(index)).unwrap();
-        directories.save_points(&[(id, partition(index), log.recovery_point())]);
+        directories.save_recovery_points(&[(id, partition(index), log.recovery_point())]);
         append(&directories, log, index, 3);
     }
     drop(logs);
     let id = directories.of(partition(0)).unwrap();
     directories.mark_damaged(id, partition(0), "a bit").unwrap();
     let before = storage.operations();
-    directories.begin_anew(id, partition(0)).unwrap();
+    directories.recreate_replica(id, partition(0)).unwrap();
     let after = storage.operations();
     for operations in before..=after {
         for mode in CrashMode::ALL {
@@ -117,7 +117,7 @@ fn a_crash_at_any_point_of_recreation_leaves_nothing_of_the_old_log() {
                 let id = again.place(partition(0), None).unwrap();
                 if operations < after {
                     // The metadata keep saying that it must be recreated.
-                    again.begin_anew(id, partition(0)).unwrap();
+                    again.recreate_replica(id, partition(0)).unwrap();
                 }
                 let log = open_log(&again, 0).unwrap();
                 assert_eq!(
@@ -138,7 +138,7 @@ fn synced(directories: &Directories, batches: u64) -> DirectoryId {
     point.files.iter().for_each(|file| file.sync_data().unwrap());
     log.synced(&point).unwrap();
     let id = directories.of(partition(0)).unwrap();
-    directories.save_points(&[(id, partition(0), log.recovery_point())]);
+    directories.save_recovery_points(&[(id, partition(0), log.recovery_point())]);
     id
 }
 
@@ -152,7 +152,7 @@ fn a_recreated_log_keeps_its_records_through_further_crashes() {
         directories.replay_done();
         let id = synced(&directories, 6);
         let before = storage.operations();
-        directories.begin_anew(id, partition(0)).unwrap();
+        directories.recreate_replica(id, partition(0)).unwrap();
         for operations in before..=storage.operations() {
             let disk = survivor(&storage.at(operations), 1, CrashMode::Kill);
             let again = open(&disk);
@@ -205,7 +205,7 @@ fn a_damaged_journal_marks_its_replicas_damaged_and_startup_succeeds() {
     }
     assert!(disk.exists(&Path::new(DIR).join("journal.damaged")).unwrap());
     let again = open(&disk);
-    again.begin_anew(again.of(partition(0)).unwrap(), partition(0)).unwrap();
+    again.recreate_replica(again.of(partition(0)).unwrap(), partition(0)).unwrap();
     assert_eq!(open_log(&again, 0).unwrap().log_end(), Offset::ZERO);
     assert!(open_log(&again, 1).is_err());
 }
@@ -229,7 +229,7 @@ fn the_frames_of_a_damaged_replica_are_kept_until_it_is_restored() {
     }
     disk.remove(&Path::new(DIR).join(partition(0).to_string()).join("damaged")).unwrap();
     let again = open(&disk);
-    let log = again.open_log(id, partition(0), "t", (LogConfig::default(), Scan::All), 5).unwrap();
+    let log = again.open_log(id, partition(0), "t", (LogConfig::default(), ScanMode::All), 5).unwrap();
     assert_eq!(log.log_end(), Offset::new(5));
 }
 
@@ -268,7 +268,7 @@ fn a_newer_format_affects_only_its_replica_whose_frames_are_kept() {
         None => disk.remove(&state).unwrap(),
     }
     let again = open(&disk);
-    let log = again.open_log(id, partition(0), "t", (LogConfig::default(), Scan::Needed), 5).unwrap();
+    let log = again.open_log(id, partition(0), "t", (LogConfig::default(), ScanMode::Needed), 5).unwrap();
     assert_eq!(log.log_end(), Offset::new(5));
 }
 
@@ -283,19 +283,19 @@ fn lost_recovery_points_are_written_again_only_when_all_are_known() {
     for index in 0..2 {
         let mut log = open_log(&directories, index).unwrap();
         append(&directories, &mut log, index, 3);
-        directories.save_points(&[(id, partition(index), log.log_end())]);
+        directories.save_recovery_points(&[(id, partition(index), log.log_end())]);
     }
     drop(directories);
     let file = storage.open(&Path::new(DIR).join(recovery_points::FILE)).unwrap();
     file.write_at(20, &[0xff; 4]).unwrap();
 
     let directories = open(&storage);
-    directories.save_points(&[(id, partition(0), Offset::new(3))]);
+    directories.save_recovery_points(&[(id, partition(0), Offset::new(3))]);
     drop(directories);
     let directories = open(&storage);
     assert_eq!((of(&directories, 0), of(&directories, 1)), (None, None));
     for index in 0..2 {
-        directories.save_points(&[(id, partition(index), Offset::new(3))]);
+        directories.save_recovery_points(&[(id, partition(index), Offset::new(3))]);
     }
     drop(directories);
     let directories = open(&storage);
@@ -312,7 +312,7 @@ fn an_empty_log_does_not_keep_lost_recovery_points_lost() {
     let id = directories.place(partition(0), None).unwrap();
     let mut log = open_log(&directories, 0).unwrap();
     append(&directories, &mut log, 0, 3);
-    directories.save_points(&[(id, partition(0), log.log_end())]);
+    directories.save_recovery_points(&[(id, partition(0), log.log_end())]);
     open_log(&directories, 1).unwrap();
     drop((log, directories));
     let file = storage.open(&Path::new(DIR).join(recovery_points::FILE)).unwrap();
@@ -320,7 +320,7 @@ fn an_empty_log_does_not_keep_lost_recovery_points_lost() {
 
     let directories = open(&storage);
     let logs = [open_log(&directories, 0).unwrap(), open_log(&directories, 1).unwrap()];
-    directories.save_points(&[(id, partition(0), logs[0].log_end())]);
+    directories.save_recovery_points(&[(id, partition(0), logs[0].log_end())]);
     drop((logs, directories));
     let points = open(&storage);
     let of = |index| lock(&points.get(id).points).of(partition(index));
@@ -352,7 +352,7 @@ async fn a_registration_does_not_block_the_runtime_while_a_shard_uses_the_direct
 
 fn secure(directories: &Directories, log: &mut Log, index: u32, journaling: Journaling) -> Option<Offset> {
     let id = directories.of(partition(index)).unwrap();
-    directories.secure(id, partition(index), log, journaling).unwrap()
+    directories.ensure_durable(id, partition(index), log, journaling).unwrap()
 }
 
 /// After a kill the journal has everything that the segments may lack: startup waits for no sync, and the
@@ -476,7 +476,7 @@ fn with_a_damaged_shutdown_marker_a_torn_tail_counts_as_damage() {
         }
         storage.flip_bit(&path, 500, 1);
         let directories = open(&storage);
-        assert_eq!(directories.left_cleanly(), None);
+        assert_eq!(directories.clean_shutdown_epoch(), None);
         let opened = open_log(&directories, 0);
         let is_damaged = matches!(opened, Err(OpenLogError::Damaged(_)));
         assert_eq!(is_damaged, is_mark_damaged, "{:?}", opened.map(|log| log.log_end()));
@@ -496,7 +496,7 @@ fn logs_left_to_the_journal_lose_nothing_and_the_shutdown_stays_clean() {
     directories.close(Some(BrokerEpoch::new(7)));
     drop(directories);
     let again = open(&survivor(&storage, 1, CrashMode::LoseUnsynced));
-    assert_eq!(again.left_cleanly(), Some(BrokerEpoch::new(7)));
+    assert_eq!(again.clean_shutdown_epoch(), Some(BrokerEpoch::new(7)));
     assert_eq!(open_log(&again, 0).unwrap().log_end(), Offset::new(3));
 }
 
@@ -515,17 +515,17 @@ fn a_shutdown_is_not_clean_if_logs_were_not_opened_since_a_crash() {
     stopped_at_once.close(Some(BrokerEpoch::new(7)));
     drop(stopped_at_once);
     let again = open(&disk);
-    assert_eq!(again.left_cleanly(), None);
+    assert_eq!(again.clean_shutdown_epoch(), None);
     let mut log = open_log(&again, 0).unwrap();
     assert_eq!(log.log_end(), Offset::new(2));
-    again.secure(id, partition(0), &mut log, Journaling::Each).unwrap();
+    again.ensure_durable(id, partition(0), &mut log, Journaling::Each).unwrap();
     again.replay_done();
-    again.save_points(&[(id, partition(0), log.close_clean().unwrap())]);
+    again.save_recovery_points(&[(id, partition(0), log.close_clean().unwrap())]);
     again.close(Some(BrokerEpoch::new(8)));
     drop(again);
     // The log is unchanged, so a shutdown is clean even without opening it.
     open(&disk).close(Some(BrokerEpoch::new(9)));
-    assert_eq!(open(&disk).left_cleanly(), Some(BrokerEpoch::new(9)));
+    assert_eq!(open(&disk).clean_shutdown_epoch(), Some(BrokerEpoch::new(9)));
 }
 
 #[test]
@@ -540,5 +540,5 @@ fn a_replica_found_damaged_at_startup_does_not_prevent_a_clean_shutdown() {
     again.replay_done();
     again.close(Some(BrokerEpoch::new(4)));
     drop(again);
-    assert_eq!(open(&storage).left_cleanly(), Some(BrokerEpoch::new(4)));
+    assert_eq!(open(&storage).clean_shutdown_epoch(), Some(BrokerEpoch::new(4)));
 }

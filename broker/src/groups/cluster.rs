@@ -13,19 +13,19 @@ use crate::options::groups::config;
 
 /// A metadata image as a [`Cluster`].
 #[derive(Debug)]
-pub struct Seen {
+pub struct ClusterView {
     image: Arc<Image>,
     /// The lower and upper limits of group configs.
     allowed: (GroupConfigs, GroupConfigs),
 }
 
-impl Seen {
+impl ClusterView {
     pub fn new(image: &Arc<Image>, options: &GroupOptions) -> Arc<Self> {
         Arc::new(Self { image: image.clone(), allowed: options.allowed })
     }
 }
 
-impl Cluster for Seen {
+impl Cluster for ClusterView {
     fn topic(&self, name: &str) -> Option<Topic> {
         let topic = self.image.topic_named(name)?;
         Some(Topic { id: topic.id, partitions: topic.partition_count() })

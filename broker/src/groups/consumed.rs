@@ -38,11 +38,11 @@ struct RetainedTopic {
 
 /// Fetches committed offsets from the coordinators, and logs once for each group why retention waits for it.
 #[derive(Default)]
-pub struct Asker {
+pub struct ConsumedOffsetsFetcher {
     warned: BTreeSet<(TopicId, GroupId, &'static str)>,
 }
 
-impl Asker {
+impl ConsumedOffsetsFetcher {
     /// Refreshes the retention limits of partitions that are led here: all of them when `is_due`, else those
     /// on a full disk.
     pub async fn refresh(&mut self, groups: &Arc<GroupCoordinators>, is_due: bool) {
@@ -85,7 +85,7 @@ impl Asker {
                     read.into_iter().collect::<Option<Vec<_>>>().and_then(|all| all.into_iter().min())
                 {
                     let groups = config.retention_until_consumed.clone();
-                    consumed.insert(*partition, ConsumedOffset { groups, lowest, asked_at });
+                    consumed.insert(*partition, ConsumedOffset { groups, lowest, requested_at: asked_at });
                 }
             }
         }
@@ -103,7 +103,8 @@ impl Asker {
 fn retained_topics(state: &BrokerState, is_due: bool) -> BTreeMap<TopicId, RetainedTopic> {
     let mut waiting: BTreeMap<TopicId, RetainedTopic> = BTreeMap::new();
     for (partition, handle) in state.partitions().iter() {
-        if handle.shared().leader_epoch().is_none() || !(is_due || state.directories.lacks_room(*partition)) {
+        if handle.shared().leader_epoch().is_none() || !(is_due || state.directories.is_disk_full(*partition))
+        {
             continue;
         }
         let config = state.topic_config(partition.topic);
@@ -139,7 +140,8 @@ async fn fetch_commits(
                 return list_remote(&coordinators.state, node, groups, &topics).await;
             }
             // The broker's maintenance waits for this, and a coordinator may be waiting for replicas.
-            let found = tokio::time::timeout(RESPONSE_TIMEOUT, here(&coordinators, groups, &topics)).await;
+            let found =
+                tokio::time::timeout(RESPONSE_TIMEOUT, list_local(&coordinators, groups, &topics)).await;
             found.map_err(|_| {
                 Refusal::new(ErrorCode::RequestTimedOut, "this broker's coordinators take too long")
             })
@@ -169,13 +171,13 @@ async fn list_remote(
         let mut peer = GroupPeerClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         peer.list_committed(request).await
     };
-    let response = state.peers.ask(node, RESPONSE_TIMEOUT, call).await?;
+    let response = state.peers.request(node, RESPONSE_TIMEOUT, call).await?;
     Ok(response.groups.into_iter().map(from_proto).collect())
 }
 
 /// The committed offsets of locally coordinated groups, for those of `topics` whose retention waits for them.
 /// Groups that are unavailable now are omitted.
-pub async fn here(
+pub async fn list_local(
     coordinators: &GroupCoordinators,
     groups: impl IntoIterator<Item = GroupId>,
     topics: &[TopicId],
@@ -198,7 +200,7 @@ pub async fn here(
         let ids: BTreeMap<Arc<str>, TopicId> = ids.map(|(name, topic)| (name.clone(), *topic)).collect();
         let id = group.clone();
         let commits = requests::ask(coordinators, &caller, Operation::Describe, &group, move |turn| {
-            *turn.told_at = turn.context.now;
+            *turn.reported_at = turn.context.now;
             let mut commits = Commits::new();
             for (key, committed) in turn.groups.all_lowest_offsets(&id) {
                 // An offset without a topic id may belong to an earlier topic of that name.

@@ -11,16 +11,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use vltava_coordinator::transactions::Producer;
-use vltava_coordinator::{Committed, Context, Coordinator, GroupId, OffsetKey, Output, Record, Settings};
+use vltava_coordinator::{
+    Context, Coordinator, GroupId, OffsetAndMetadata, OffsetKey, Output, Record, Settings,
+};
 use vltava_kafka::DecodeError;
 use vltava_metadata::Image;
 use vltava_model::batch::{self, Batch, ProducerStamp, TransactionResult};
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, Refusal, Time};
 
-use super::cluster::Seen;
+use super::cluster::ClusterView;
 use super::consumed;
-use super::job::{Job, MarkerRequest, Turn, Waiting};
+use super::job::{Job, MarkerRequest, PendingGroupReplies, Turn};
 use super::{records, store, topic};
 use crate::coordinators::host::{Host, RETRY_BACKOFF};
 use crate::coordinators::job::ExecutedJob;
@@ -38,7 +40,7 @@ pub struct GroupHost {
     settings: Arc<Settings>,
     log: StateLog,
     started_at: Instant,
-    waiting: Waiting,
+    waiting: PendingGroupReplies,
     /// The member count of all groups of the broker, and this coordinator's share of it.
     all_members: Arc<AtomicUsize>,
     members: usize,
@@ -66,7 +68,7 @@ fn rewinds_offset(
         Record::Group { .. } | Record::Consumer { .. } => return false,
     };
     // Retention does not rely on an offset of an earlier topic of that name.
-    let is_rewind = |known: &Committed| {
+    let is_rewind = |known: &OffsetAndMetadata| {
         value.is_none_or(|new| new.offset < known.offset && new.topic_id == known.topic_id)
     };
     before.committed(group, key).is_some_and(is_rewind) && is_waited_for(group, key)
@@ -104,7 +106,7 @@ impl Host for GroupHost {
     async fn load(&self) -> Result<Coordinator, Refusal> {
         let started = Instant::now();
         let mut groups = Coordinator::new(self.settings.clone());
-        groups.see(Seen::new(&self.state.image(), &self.state.options.groups));
+        groups.set_cluster(ClusterView::new(&self.state.image(), &self.state.options.groups));
         let mut count = 0;
         if !seeded(SeededBug::ForgetsGroups) {
             count = self.log.read(|batch, record| replay(&mut groups, batch, record)).await?;
@@ -125,7 +127,7 @@ impl Host for GroupHost {
 impl GroupHost {
     pub fn new(log: StateLog, settings: Arc<Settings>, all_members: Arc<AtomicUsize>) -> Self {
         let started_at = Instant::now();
-        let waiting = Waiting::default();
+        let waiting = PendingGroupReplies::default();
         let last_reported_at = Time::default();
         Self {
             state: log.state.clone(),
@@ -162,7 +164,7 @@ impl GroupHost {
         // The groups may have been loaded with an older image; they detect differences on their own.
         let mut published = self.state.metadata_published();
         let mut applied_image = self.state.image();
-        groups.see(Seen::new(&applied_image, &self.state.options.groups));
+        groups.set_cluster(ClusterView::new(&applied_image, &self.state.options.groups));
         loop {
             if jobs.is_empty() {
                 let due = groups.next_tick().map(|due| self.started_at + due.since_start());
@@ -248,7 +250,7 @@ impl GroupHost {
         let now = self.now();
         let wall_ms = self.state.clock.now_ms();
         let mut context = Context { now, wall_ms, random: &mut random, members };
-        groups.see(Seen::new(image, &self.state.options.groups));
+        groups.set_cluster(ClusterView::new(image, &self.state.options.groups));
         if !resized.is_empty() {
             groups.topics_changed(&mut context, resized, &mut output);
         }
@@ -263,7 +265,7 @@ impl GroupHost {
             output: &mut output,
             waiting,
             markers: &mut markers,
-            told_at: last_reported_at,
+            reported_at: last_reported_at,
         };
         while turn.output.records.len() < MAX_RECORDS_PER_TURN
             && let Some(job) = jobs.pop_front()
@@ -276,7 +278,7 @@ impl GroupHost {
             let changes = &turn.output.records[records..];
             if changes.iter().all(|record| record.size() <= record_max) {
                 let is_rewind = changes.iter().any(|change| rewinds_offset(&before, change, is_waited_for));
-                let after = is_rewind.then(|| self.started_at + turn.told_at.since_start() + VALIDITY);
+                let after = is_rewind.then(|| self.started_at + turn.reported_at.since_start() + VALIDITY);
                 all_executed.extend(complete.map(|complete| ExecutedJob { complete, after }));
                 continue;
             }
@@ -344,7 +346,7 @@ mod tests {
     #[test]
     fn only_offsets_that_retention_relies_on_count_as_rewinds() {
         let change = |offset: Option<u64>| {
-            let value = offset.map(|offset| Committed {
+            let value = offset.map(|offset| OffsetAndMetadata {
                 offset: Offset::new(offset),
                 leader_epoch: None,
                 metadata: "".into(),

@@ -10,7 +10,7 @@ use crate::coordinators::job::{self, ReplyTo, StateMachine};
 pub type Job = job::Job<Coordinator>;
 
 /// Responses that wait for other members.
-pub type Waiting = job::PendingReplies<Reply>;
+pub type PendingGroupReplies = job::PendingReplies<Reply>;
 
 impl StateMachine for Coordinator {
     type Turn<'a> = Turn<'a>;
@@ -32,9 +32,9 @@ pub struct Turn<'a> {
     /// Responses, and records to store.
     pub output: &'a mut Output,
     /// Requests whose response is delayed.
-    pub waiting: &'a mut Waiting,
+    pub waiting: &'a mut PendingGroupReplies,
     /// End markers to append; the groups apply them once the log has them.
     pub markers: &'a mut Vec<MarkerRequest>,
     /// When committed offsets were last reported to retention.
-    pub told_at: &'a mut Time,
+    pub reported_at: &'a mut Time,
 }

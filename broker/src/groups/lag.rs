@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_access::ThrottledClient;
-use vltava_coordinator::{Committed, Coordinator, GroupId, OffsetKey};
+use vltava_coordinator::{Coordinator, GroupId, OffsetAndMetadata, OffsetKey};
 use vltava_model::{Offset, TopicPartition};
-use vltava_node::metrics::{Sample, Value};
+use vltava_node::metrics::{MetricValue, Sample};
 use vltava_proto::v1::{AbandonedGroup, LagReason};
 
 use super::reader::{Reader, Readers};
@@ -75,7 +75,7 @@ pub async fn run(groups: Arc<GroupCoordinators>) {
 }
 
 /// Committed offsets in the order of the metrics' series, each with the partition's reader.
-type Commits = BTreeMap<(GroupId, OffsetKey), (Committed, Reader)>;
+type Commits = BTreeMap<(GroupId, OffsetKey), (OffsetAndMetadata, Reader)>;
 
 /// The first [`MAX_SERIES`] committed offsets, and the total count.
 fn commits(groups: &Coordinator) -> (Commits, usize) {
@@ -117,9 +117,9 @@ async fn measure(groups: &GroupCoordinators, last: &Lags) -> Lags {
         last.all.iter().map(|lag| ((lag.partition, lag.offset), lag.backlog)).collect();
     let mut lags = Vec::with_capacity(all.len());
     let mut queries = Vec::with_capacity(all.len());
-    for ((group, key), (Committed { offset, .. }, reader)) in all {
+    for ((group, key), (OffsetAndMetadata { offset, .. }, reader)) in all {
         let Some(topic) = image.topic_named(&key.topic) else { continue };
-        let partition = topic.name_partition(key.partition);
+        let partition = topic.topic_partition(key.partition);
         let before = known.get(&(partition, offset)).filter(is_final).copied();
         let from = if before.is_some() { None } else { Some(offset) };
         queries.push(Query { partition, from, client_id: reader.client_id() });
@@ -161,7 +161,7 @@ impl Lags {
     pub fn samples(&self, now_ms: i64) -> Vec<Sample> {
         let seconds =
             |lag: &Lag| Some((lag.labels(), lag.backlog.age_ms(lag.offset, now_ms)? as f64 / 1000.0));
-        let gauges = |labels, values| Value::Gauges { labels, values };
+        let gauges = |labels, values| MetricValue::Gauges { labels, values };
         vec![
             Sample {
                 name: "vltava_group_lag_records",
@@ -176,7 +176,7 @@ impl Lags {
             Sample {
                 name: "vltava_group_lag_left_out",
                 help: "Partitions of groups whose lag is not shown, since there are too many.",
-                value: Value::Gauge(self.left_out as f64),
+                value: MetricValue::Gauge(self.left_out as f64),
             },
             Sample {
                 name: "vltava_group_lag_reason_records",
@@ -194,7 +194,7 @@ impl Lags {
     /// Groups without members that have old unread records, the one with the oldest record first.
     pub fn abandoned(&self, now_ms: i64) -> Vec<AbandonedGroup> {
         let mut groups: BTreeMap<&GroupId, AbandonedGroup> = BTreeMap::new();
-        for lag in self.all.iter().filter(|lag| lag.reader == Reader::Nobody) {
+        for lag in self.all.iter().filter(|lag| lag.reader == Reader::NoMembers) {
             let group_lag = groups.entry(&lag.group).or_default();
             group_lag.lag += lag.records();
             group_lag.lag_ms = group_lag.lag_ms.max(lag.backlog.age_ms(lag.offset, now_ms).unwrap_or(0));
@@ -250,7 +250,7 @@ mod tests {
             key: key(partition),
             partition: TopicPartition::new(TopicId::new(1), PartitionIndex::new(partition)),
             offset: Offset::new(offset),
-            reader: Reader::Nobody,
+            reader: Reader::NoMembers,
             backlog: Backlog { timestamp_ms, ..super::super::reader::tests::backlog(10) },
         };
         let all = vec![lag(0, 4, Some(1_000)), lag(1, 10, None), lag(2, 9, None)];
@@ -260,7 +260,7 @@ mod tests {
         assert_eq!(lags.abandoned(601_000), [group]);
         let samples = lags.samples(3_500);
         let figures = |at: usize| match &samples[at].value {
-            Value::Gauges { labels, values } => {
+            MetricValue::Gauges { labels, values } => {
                 assert_eq!(*labels, LABELS);
                 values.iter().map(|(labels, value)| (labels[2].clone(), *value)).collect::<Vec<_>>()
             }
@@ -268,8 +268,8 @@ mod tests {
         };
         assert_eq!(figures(0), [("0".into(), 6.0), ("1".into(), 0.0), ("2".into(), 1.0)]);
         assert_eq!(figures(1), [("0".into(), 2.5), ("1".into(), 0.0)], "that of 2 is not known");
-        assert_eq!(samples[2].value, Value::Gauge(7.0));
-        let Value::Gauges { values, .. } = &samples[3].value else { panic!("{:?}", samples[3]) };
+        assert_eq!(samples[2].value, MetricValue::Gauge(7.0));
+        let MetricValue::Gauges { values, .. } = &samples[3].value else { panic!("{:?}", samples[3]) };
         let reasons: Vec<_> =
             values.iter().map(|(labels, value)| (&*labels[2], &*labels[3], *value)).collect();
         assert_eq!(reasons, [("0", "no-members", 6.0), ("2", "no-members", 1.0)]);
@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn series_are_limited() {
         let mut groups = Coordinator::new(Arc::new(Settings::default()));
-        let value = Committed {
+        let value = OffsetAndMetadata {
             offset: Offset::ZERO,
             leader_epoch: None,
             metadata: "".into(),

@@ -11,7 +11,7 @@
 //! | [`reader`] | the member that reads a partition, and the reason for its lag |
 //! | [`records`] | stored records, in Kafka's own formats, since tools read the topic themselves |
 //! | [`store`] | appends the groups' changes |
-//! | [`facts`] | the records of consumer groups (KIP-848) |
+//! | [`consumer_records`] | the records of consumer groups (KIP-848) |
 //! | [`cluster`] | the coordinators' view of the metadata |
 //! | [`topic`] | `__consumer_offsets`: its name and configs |
 //!
@@ -19,7 +19,7 @@
 
 pub mod cluster;
 pub mod consumed;
-pub mod facts;
+pub mod consumer_records;
 pub mod host;
 pub mod job;
 pub mod lag;

@@ -18,7 +18,7 @@ pub fn log(caller: &Caller, request: &str, group: &GroupId, changes: &[String]) 
 }
 
 /// Describes a partition's offset before and after a change.
-pub fn described(partition: &str, before: Option<u64>, after: Option<u64>) -> String {
+pub fn describe_change(partition: &str, before: Option<u64>, after: Option<u64>) -> String {
     format!("offset of {partition}: {} -> {}", format_offset(before), format_offset(after))
 }
 
@@ -65,7 +65,7 @@ fn log_commit(caller: &Caller, group: &GroupId, changes: Vec<(String, Option<Off
     let is_rewind = changes.iter().any(|(_, before, after)| after < before);
     let changes = changes.into_iter();
     let changes = changes.map(|(partition, before, after)| {
-        described(&partition, before.map(Offset::get), after.map(Offset::get))
+        describe_change(&partition, before.map(Offset::get), after.map(Offset::get))
     });
     let changes: Vec<String> = changes.collect();
     match is_rewind {

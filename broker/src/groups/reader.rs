@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vltava_coordinator::{OffsetKey, SeenGroup};
+use vltava_coordinator::{GroupDescription, OffsetKey};
 use vltava_model::Offset;
 use vltava_proto::v1::LagReason;
 
@@ -21,7 +21,7 @@ const CONSUMER: &str = "consumer";
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reader {
     /// The group has no members.
-    Nobody,
+    NoMembers,
     /// The group is rebalancing, or its members are not consumers.
     Unknown,
     /// The member with this `client.id`.
@@ -35,7 +35,7 @@ pub struct Readers {
 }
 
 impl Readers {
-    pub fn of(group: &SeenGroup) -> Self {
+    pub fn of(group: &GroupDescription) -> Self {
         let mut clients = BTreeMap::new();
         if *group.protocol_type == *CONSUMER {
             for member in &group.members {
@@ -49,7 +49,7 @@ impl Readers {
         match self.clients.get(key) {
             Some(client) => Reader::Client(client.clone()),
             None if self.has_members => Reader::Unknown,
-            None => Reader::Nobody,
+            None => Reader::NoMembers,
         }
     }
 }
@@ -58,7 +58,7 @@ impl Reader {
     pub fn client_id(&self) -> Option<Arc<str>> {
         match self {
             Self::Client(id) => Some(id.clone()),
-            Self::Nobody | Self::Unknown => None,
+            Self::NoMembers | Self::Unknown => None,
         }
     }
 
@@ -67,7 +67,7 @@ impl Reader {
         let next = backlog.first_record.unwrap_or(committed);
         if backlog.records(committed) == 0 {
             LagReason::None
-        } else if *self == Self::Nobody {
+        } else if *self == Self::NoMembers {
             LagReason::NoMembers
         } else if backlog.last_stable.is_some_and(|stable| stable <= next) {
             LagReason::OpenTransaction
@@ -104,8 +104,8 @@ pub(super) mod tests {
         let member = Reader::Client("app".into());
         let reason = |reader: &Reader, at: u64, backlog| reader.lag_reason(Offset::new(at), &backlog);
         assert_eq!(reason(&member, 4, backlog(10)), LagReason::None, "it is only slow");
-        assert_eq!(reason(&Reader::Nobody, 4, backlog(10)), LagReason::NoMembers);
-        assert_eq!(reason(&Reader::Nobody, 10, backlog(10)), LagReason::None, "there is nothing to read");
+        assert_eq!(reason(&Reader::NoMembers, 4, backlog(10)), LagReason::NoMembers);
+        assert_eq!(reason(&Reader::NoMembers, 10, backlog(10)), LagReason::None, "there is nothing to read");
         let open = Backlog { last_stable: Some(Offset::new(6)), is_throttled: true, ..backlog(10) };
         assert_eq!(reason(&member, 6, open), LagReason::OpenTransaction);
         assert_eq!(reason(&member, 5, open), LagReason::Throttled, "there is a record before it");

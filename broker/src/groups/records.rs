@@ -2,7 +2,7 @@
 //! directly, and know no other format.
 
 use bytes::Bytes;
-use vltava_coordinator::{Committed, GroupId, GroupRecord, MemberRecord, OffsetKey, Record};
+use vltava_coordinator::{GroupId, GroupRecord, MemberRecord, OffsetAndMetadata, OffsetKey, Record};
 use vltava_kafka::messages::group_metadata_key::GroupMetadataKey;
 use vltava_kafka::messages::group_metadata_value::{GroupMetadataValue, MemberMetadata};
 use vltava_kafka::messages::offset_commit_key::OffsetCommitKey;
@@ -10,7 +10,7 @@ use vltava_kafka::messages::offset_commit_value::OffsetCommitValue;
 use vltava_kafka::{DecodeError, GroupRecordKey, RecordKey, Versioned};
 use vltava_model::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
-use super::facts::{self, from_millis, to_millis};
+use super::consumer_records::{self, from_millis, to_millis};
 
 const OFFSET_VERSION: i16 = 4;
 /// The last version that has an expiry time.
@@ -28,7 +28,7 @@ pub fn encode(record: Record) -> (Bytes, Option<Bytes>) {
             let value = value.map(|group| group_value(group).to_bytes(GROUP_VERSION));
             (GroupMetadataKey { group: group.to_string() }.to_bytes(), value)
         }
-        Record::Consumer { group, fact } => facts::encode(&group, fact),
+        Record::Consumer { group, fact } => consumer_records::encode(&group, fact),
     }
 }
 
@@ -41,7 +41,7 @@ fn offset_key(group: &GroupId, key: &OffsetKey) -> Bytes {
     key.to_bytes()
 }
 
-fn offset_value(committed: Committed) -> Bytes {
+fn offset_value(committed: OffsetAndMetadata) -> Bytes {
     let version = if committed.expires_ms.is_some() { EXPIRING_OFFSET_VERSION } else { OFFSET_VERSION };
     let value = OffsetCommitValue {
         offset: committed.offset.get() as i64,
@@ -93,7 +93,7 @@ pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Record>, Decode
             Record::Group { group: GroupId::from(key.group), value: value.map(read_group).transpose()? }
         }
         Ok(key) => {
-            let fact = facts::decode(key, value)?;
+            let fact = consumer_records::decode(key, value)?;
             return Ok(fact.map(|(group, fact)| Record::Consumer { group, fact }));
         }
         Err(DecodeError::UnknownRecord(_)) => return Ok(None),
@@ -102,9 +102,9 @@ pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Record>, Decode
     Ok(Some(record))
 }
 
-fn read_offset(value: Bytes) -> Result<Committed, DecodeError> {
+fn read_offset(value: Bytes) -> Result<OffsetAndMetadata, DecodeError> {
     let value = OffsetCommitValue::from_bytes(value)?;
-    Ok(Committed {
+    Ok(OffsetAndMetadata {
         offset: Offset::new(u64::try_from(value.offset).unwrap_or_default()),
         leader_epoch: u32::try_from(value.leader_epoch).ok().map(LeaderEpoch::new),
         metadata: value.metadata.into(),
@@ -147,8 +147,8 @@ mod tests {
 
     use super::*;
 
-    fn committed() -> Committed {
-        Committed {
+    fn committed() -> OffsetAndMetadata {
+        OffsetAndMetadata {
             offset: Offset::new(17),
             leader_epoch: Some(LeaderEpoch::new(3)),
             metadata: "m".into(),
@@ -185,7 +185,8 @@ mod tests {
         let offset = |value| Record::Offset { group: "g".into(), key: key.clone(), value };
         let id = None;
         let stamp = Some(100);
-        let expiring = Committed { leader_epoch: None, expires_ms: stamp, topic_id: id, ..committed() };
+        let expiring =
+            OffsetAndMetadata { leader_epoch: None, expires_ms: stamp, topic_id: id, ..committed() };
         let stored = [
             (offset(Some(committed())), Some(4)),
             (offset(Some(expiring)), Some(1)),

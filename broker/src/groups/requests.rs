@@ -5,7 +5,7 @@
 //! 1. It chooses a random id, and joins by [`consumer_heartbeat`] with [`Standing::Joining`]. The response
 //!    has its epoch and its partitions.
 //! 2. Then it sends [`Standing::Member`] with that epoch after the interval in each response, and *at once*
-//!    when [`changed`] returns. So a rebalance takes only as long as the members need to revoke partitions,
+//!    when [`wait_for_assignment_change`] returns. So a rebalance takes only as long as the members need to revoke partitions,
 //!    not a heartbeat interval. Each heartbeat lists its partitions in `owned`.
 //! 3. A response with an assignment lists all partitions that it may own. It stops reading the others,
 //!    commits their offsets, and at once sends a heartbeat without them, since other members wait for that.
@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 #[cfg(doc)]
 use vltava_coordinator::Standing;
 use vltava_coordinator::{
-    Client, ConsumerHeartbeat, ConsumerHeartbeatResult, GroupId, Heartbeat, Join, JoinRefused, Joined,
-    MemberId, Reply, Sync, Synced,
+    Client, ConsumerHeartbeat, ConsumerHeartbeatResult, GroupId, Heartbeat, Join, JoinError, JoinResult,
+    MemberId, Reply, Sync, SyncResult,
 };
 use vltava_metadata::Image;
 use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal};
@@ -171,7 +171,7 @@ pub async fn join(
     caller: &Caller,
     group: &GroupId,
     join: Join,
-) -> Result<Result<Joined, JoinRefused>, Refusal> {
+) -> Result<Result<JoinResult, JoinError>, Refusal> {
     let queue = queue(groups, caller, Operation::Read, group)?;
     let id = group.clone();
     let job = Job::deferred(move |turn, reply| {
@@ -190,7 +190,7 @@ pub async fn sync(
     caller: &Caller,
     group: &GroupId,
     sync: Sync,
-) -> Result<Result<Synced, ErrorCode>, Refusal> {
+) -> Result<Result<SyncResult, ErrorCode>, Refusal> {
     let queue = queue(groups, caller, Operation::Read, group)?;
     let id = group.clone();
     let job = Job::deferred(move |turn, reply| {
@@ -253,7 +253,7 @@ pub async fn consumer_heartbeat(
     let response = ask(groups, caller, Operation::Read, group, move |turn| {
         let is_listed = |topic: &str| {
             internal_topics == InternalTopics::Matched
-                || image.topic_named(topic).is_none_or(|topic| !topic.internal)
+                || image.topic_named(topic).is_none_or(|topic| !topic.is_internal)
         };
         let is_visible =
             |topic: &str| is_listed(topic) && may(&requester, Operation::Describe, &Resource::Topic(topic));
@@ -266,7 +266,7 @@ pub async fn consumer_heartbeat(
 ///
 /// # Errors
 /// `UNKNOWN_MEMBER_ID` when it is not a member (any more); otherwise like [`ask`].
-pub async fn changed(
+pub async fn wait_for_assignment_change(
     groups: &GroupCoordinators,
     caller: &Caller,
     group: &GroupId,

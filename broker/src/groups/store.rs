@@ -96,7 +96,7 @@ fn batches(pending: Vec<Record>, batch_max: usize, now_ms: i64) -> Vec<BatchBuil
 
 #[cfg(test)]
 mod tests {
-    use vltava_coordinator::{Committed, OffsetKey};
+    use vltava_coordinator::{OffsetAndMetadata, OffsetKey};
     use vltava_model::{Offset, PartitionIndex, ProducerEpoch, ProducerId};
 
     use super::*;
@@ -111,7 +111,7 @@ mod tests {
 
     fn pending(producer: u64, partition: u32) -> Record {
         let producer = Producer { id: ProducerId::new(producer), epoch: ProducerEpoch::ZERO };
-        let value = Committed {
+        let value = OffsetAndMetadata {
             offset: Offset::ZERO,
             leader_epoch: None,
             metadata: "".into(),

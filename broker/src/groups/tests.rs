@@ -116,7 +116,7 @@ impl SingleBroker {
 
     async fn close(self) {
         let (done, closed) = tokio::sync::oneshot::channel();
-        self.log.send_patiently(Command::Close { done }).await;
+        self.log.send_waiting(Command::Close { done }).await;
         let _ = closed.await;
     }
 }

@@ -1,6 +1,6 @@
 //! `__consumer_offsets`: its name and configs, and offsets of deleted topics.
 
-use vltava_coordinator::{Committed, OffsetKey};
+use vltava_coordinator::{OffsetAndMetadata, OffsetKey};
 use vltava_metadata::Image;
 use vltava_model::TopicPartition;
 
@@ -24,7 +24,7 @@ fn spec(options: &BrokerOptions) -> TopicSpec {
 }
 
 /// Whether an offset belongs to a deleted topic or partition, even if another topic has the name now.
-pub fn is_gone(image: &Image, key: &OffsetKey, committed: &Committed) -> bool {
+pub fn is_gone(image: &Image, key: &OffsetKey, committed: &OffsetAndMetadata) -> bool {
     image.topic_named(&key.topic).is_none_or(|topic| {
         committed.topic_id.is_some_and(|id| id != topic.id)
             || image.partition(TopicPartition::new(topic.id, key.partition)).is_none()

@@ -4,7 +4,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
-use vltava_metadata::access::{acl_to, filter_of, operation_of, quota_to, resource_of};
+use vltava_metadata::access::{
+    acl_to_proto, filter_from_proto, operation_from_proto, quota_to_proto, resource_from_proto,
+};
 use vltava_model::access::acl::CLUSTER;
 use vltava_model::access::{AclFilter, ResourceType, ScramMechanism};
 use vltava_model::{ErrorCode, Refusal};
@@ -95,9 +97,10 @@ async fn describe_acls(
     caller: &Caller,
     request: DescribeAclsRequest,
 ) -> Result<DescribeAclsResponse, Refusal> {
-    let filter = request.filter.as_ref().map_or(Ok(AclFilter::default()), filter_of).map_err(invalid)?;
+    let filter =
+        request.filter.as_ref().map_or(Ok(AclFilter::default()), filter_from_proto).map_err(invalid)?;
     let acls = access::describe_acls(state, caller, &filter, Freshness::Current)?;
-    Ok(DescribeAclsResponse { acls: acls.iter().map(acl_to).collect() })
+    Ok(DescribeAclsResponse { acls: acls.iter().map(acl_to_proto).collect() })
 }
 
 async fn check(
@@ -110,16 +113,16 @@ async fn check(
         "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         host => host.parse().map_err(|_| invalid(format!("'{host}' is no IP address")))?,
     };
-    let operation = operation_of(request.operation).map_err(invalid)?;
+    let operation = operation_from_proto(request.operation).map_err(invalid)?;
     if operation == Operation::All {
         return Err(invalid("nobody asks for All: name one operation"));
     }
-    let resource = resource(resource_of(request.resource).map_err(invalid)?, &request.name)?;
+    let resource = resource(resource_from_proto(request.resource).map_err(invalid)?, &request.name)?;
     let explained = access::explain(state, caller, (&principal, host), operation, &resource)?;
     Ok(CheckAccessResponse {
         allowed: explained.allowed,
         reason: explained.reason,
-        acl: explained.acl.as_ref().map(acl_to),
+        acl: explained.acl.as_ref().map(acl_to_proto),
     })
 }
 
@@ -160,6 +163,6 @@ async fn describe_quotas(
     _: DescribeQuotasRequest,
 ) -> Result<DescribeQuotasResponse, Refusal> {
     let quotas = access::describe_quotas(state, caller, Freshness::Current)?;
-    let quotas = quotas.iter().map(|(entity, key, value)| quota_to(entity, *key, Some(*value)));
+    let quotas = quotas.iter().map(|(entity, key, value)| quota_to_proto(entity, *key, Some(*value)));
     Ok(DescribeQuotasResponse { quotas: quotas.collect() })
 }

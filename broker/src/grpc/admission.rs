@@ -92,7 +92,7 @@ where
     fn call(&mut self, request: Request<A>) -> Self::Future {
         let is_client = !is_always_served(request.uri().path());
         if is_client && let Err(refusal) = self.state.admit_client() {
-            return Box::pin(ready(Ok(status::refused(refusal).into_http())));
+            return Box::pin(ready(Ok(status::from_refusal(refusal).into_http())));
         }
         let state = self.state.clone();
         let handling = self.inner.call(request);
@@ -111,7 +111,7 @@ fn retriable_without_metadata(state: &BrokerState, response: Response<Body>) -> 
     let refused = Status::from_header_map(response.headers()).map(|status| status.code());
     match (refused, state.check_metadata(&state.image())) {
         (Some(Code::Unauthenticated | Code::PermissionDenied), Err(unknown)) => {
-            status::refused(unknown).into_http()
+            status::from_refusal(unknown).into_http()
         }
         _ => response,
     }
@@ -127,7 +127,7 @@ struct ClientBody {
 
 impl ClientBody {
     fn new(body: Body, state: Arc<BrokerState>) -> Self {
-        Self { body, left: Box::pin(admission::left(state.admission.phases())), has_ended: false }
+        Self { body, left: Box::pin(admission::wait_until_left(state.admission.phases())), has_ended: false }
     }
 }
 
@@ -166,7 +166,7 @@ impl http_body::Body for ClientBody {
 fn trailers() -> HeaderMap {
     let message = "the broker has left the cluster: ask another broker";
     let refusal = Refusal::new(ErrorCode::BrokerNotAvailable, message);
-    let mut headers = std::mem::take(status::refused(refusal).into_http::<()>().headers_mut());
+    let mut headers = std::mem::take(status::from_refusal(refusal).into_http::<()>().headers_mut());
     headers.remove(CONTENT_TYPE);
     headers
 }

@@ -15,7 +15,7 @@ pub fn only_committed(batches: Bytes, aborted: &[AbortedTransaction]) -> Result<
         let rest = &batches[at..];
         let header = BatchHeader::peek(rest)?.ok_or(BatchError::Truncated { have, need: HEADER_BYTES })?;
         let end = at + header.length.min(have);
-        if header.is_control || aborted.has(&header) {
+        if header.is_control || aborted.contains(&header) {
             kept.extend_from_slice(&batches[copied..at]);
             copied = end;
         }

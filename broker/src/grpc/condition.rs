@@ -98,7 +98,7 @@ async fn describe_remote(state: &BrokerState, node: NodeId) -> Result<BrokerCond
         let mut broker = ConditionClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         broker.describe_brokers(DescribeBrokersRequest { here: true }).await
     };
-    let response = state.peers.ask(node, PEER_TIMEOUT, call).await?;
+    let response = state.peers.request(node, PEER_TIMEOUT, call).await?;
     let found = response.brokers.into_iter().find(|found| found.broker_id == node.get());
     found.ok_or_else(|| {
         let message = format!("another broker responds at the address of broker {node}");

@@ -101,7 +101,7 @@ async fn describe_remote(
     let count = targets.len();
     let call =
         async |channel| AdminClient::new(channel).describe_configs(DescribeConfigsRequest { targets }).await;
-    let response = state.peers.ask(node, PEER_TIMEOUT, call).await;
+    let response = state.peers.request(node, PEER_TIMEOUT, call).await;
     let response = response.map_err(|refusal| unknown(&refusal.message))?;
     if response.targets.len() == count {
         Ok(response.targets)

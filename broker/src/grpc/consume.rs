@@ -11,7 +11,7 @@ use vltava_proto::status;
 use vltava_proto::v1::ConsumeRequest;
 
 use super::fetch::{self, BudgetedResponse, FetchParams, RecordSource};
-use super::plain::Unpacking;
+use super::plain::Unpacker;
 use super::{await_metadata, login, quotas};
 use crate::requests::{Caller, Operation, Resource, authorise, may, read};
 use crate::state::BrokerState;
@@ -32,7 +32,7 @@ pub async fn serve(
     let first = inbound.message().await?.ok_or_else(missing_start)?;
     let start = first.start.ok_or_else(missing_start)?;
     await_metadata(&state, &caller, &start.topic_id, &start.topic, Some(start.partition)).await;
-    let params = fetch::parse_request(&state, &caller, &start).map_err(status::refused)?;
+    let params = fetch::parse_request(&state, &caller, &start).map_err(status::from_refusal)?;
     let (out, responses) = mpsc::channel(OUT_QUEUE);
     tokio::spawn(async move {
         if let Err(status) = run((state, caller), inbound, params, first.grant_bytes, &out).await {
@@ -101,7 +101,7 @@ fn check(caller: &Caller, topic: &str) -> Result<(), Status> {
     if may(caller, Operation::Read, &topic) {
         return Ok(());
     }
-    authorise(caller, Operation::Read, &topic).map_err(status::refused)
+    authorise(caller, Operation::Read, &topic).map_err(status::from_refusal)
 }
 
 async fn run(
@@ -114,14 +114,14 @@ async fn run(
     let shared = params.position.handle.shared().clone();
     let mut grant = Grant { bytes: granted.into(), unacknowledged: 0 };
     let max_bytes = params.position.max_bytes;
-    let mut rest: Option<Box<Unpacking>> = None;
+    let mut rest: Option<Box<Unpacker>> = None;
     let mut rest_permit = None;
     let mut is_input_closed = false;
     // The client's quota allows no records before this time.
     let mut not_before: Option<Instant> = None;
     let mut logged_out = std::pin::pin!(login::end(&caller));
     loop {
-        let moved = shared.moved();
+        let moved = shared.changed();
         // Read grants even while there is more to send: unread messages could exhaust the connection's
         // window.
         while !is_input_closed && let Some(received) = try_receive(&mut inbound).await {
@@ -139,12 +139,12 @@ async fn run(
             let source = match rest.take() {
                 Some(rest) => Some(RecordSource::Rest(rest)),
                 None => {
-                    let slice = read::read(&state, &params.position).await.map_err(status::refused)?;
+                    let slice = read::read(&state, &params.position).await.map_err(status::from_refusal)?;
                     Some(slice).filter(|slice| !slice.bytes.is_empty()).map(RecordSource::Stored)
                 }
             };
             if let Some(source) = source {
-                let (response, more) = fetch::respond(&params, source).await.map_err(status::refused)?;
+                let (response, more) = fetch::respond(&params, source).await.map_err(status::from_refusal)?;
                 rest = more;
                 // A response that only advances the offset needs no grant.
                 if response.bytes > 0 {

@@ -14,7 +14,7 @@ use vltava_proto::v1::{
 };
 
 use super::metadata;
-use crate::admission::Phase;
+use crate::admission::AdmissionPhase;
 use crate::requests::{Caller, Operation, Resource, authorise, may};
 use crate::state::BrokerState;
 
@@ -32,7 +32,7 @@ pub async fn topics(
     request: DescribeTopicsRequest,
 ) -> Result<DescribeTopicsResponse, Refusal> {
     let image = state.image();
-    let has_left = state.admission.phase() == Phase::Left;
+    let has_left = state.admission.phase() == AdmissionPhase::Left;
     if has_left || request.names.is_empty() || metadata::lacks_topic(&image, caller, &request.names) {
         state.check_current(&image)?;
     }
@@ -61,7 +61,7 @@ pub async fn topics(
                 configs: configs.map(|(k, v)| (k.to_owned(), v.to_owned())).collect(),
                 partitions: partitions(&topic, &offsets),
                 error: None,
-                internal: topic.internal,
+                internal: topic.is_internal,
                 min_insync_replicas: Some(state.topic_config(topic.id).min_insync_replicas),
             }
         }
@@ -76,7 +76,7 @@ fn partitions(topic: &TopicImage, offsets: &OffsetRanges) -> Vec<PartitionDescri
     topic
         .partitions()
         .map(|(index, partition)| {
-            let found = offsets.get(&topic.name_partition(index));
+            let found = offsets.get(&topic.topic_partition(index));
             PartitionDescription {
                 metadata: Some(metadata::partition_metadata(index, partition)),
                 log_start_offset: found.map(|(start, _)| *start),
@@ -100,10 +100,10 @@ async fn offsets<'a>(
             let Some(leader) = partition.leader else { continue };
             if leader != state.node_id {
                 by_leader.entry(leader).or_default().push(index);
-            } else if let Some(handle) = state.partition(topic.name_partition(index)) {
+            } else if let Some(handle) = state.partition(topic.topic_partition(index)) {
                 let shared = handle.shared();
                 let offsets = (shared.log_start().get(), shared.high_watermark().get());
-                known.insert(topic.name_partition(index), offsets);
+                known.insert(topic.topic_partition(index), offsets);
             }
         }
         for (leader, indexes) in by_leader {
@@ -131,7 +131,7 @@ async fn remote_offsets(
     let results = list_leader_offsets(state, leader, topic, earliest.chain(latest).collect()).await.ok()?;
     let (earliest, latest) = results.split_at_checked(indexes.len())?;
     let pairs = earliest.iter().zip(latest).filter_map(|(earliest, latest)| {
-        let key = topic.name_partition(PartitionIndex::new(earliest.partition));
+        let key = topic.topic_partition(PartitionIndex::new(earliest.partition));
         Some((key, (earliest.offset?, latest.offset?)))
     });
     Some(pairs.collect())
@@ -152,7 +152,7 @@ pub async fn list_leader_offsets(
     let request =
         ListOffsetsRequest { topic: topic.name.to_string(), partitions, topic_id, ..Default::default() };
     let call = async |channel| LogClient::new(channel).list_offsets(request).await;
-    Ok(state.peers.ask(leader, PEER_TIMEOUT, call).await?.partitions)
+    Ok(state.peers.request(leader, PEER_TIMEOUT, call).await?.partitions)
 }
 
 /// Fails if the image is not current.

@@ -82,7 +82,7 @@ async fn describe_remote(
         let mut admin = AdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         admin.describe_log_dirs(request).await
     };
-    let response = state.peers.ask(node, PEER_TIMEOUT, call).await?;
+    let response = state.peers.request(node, PEER_TIMEOUT, call).await?;
     let found = response.brokers.into_iter().find(|found| found.broker_id == node.get());
     found.ok_or_else(|| {
         let message = format!("another broker responds at the address of broker {node}");
@@ -92,7 +92,7 @@ async fn describe_remote(
 
 async fn describe_local(state: &Arc<BrokerState>, request: &DescribeLogDirsRequest) -> BrokerLogDirs {
     let without_replicas = request.without_replicas;
-    let directories = disks::look(state.clone(), |_, _| true).await;
+    let directories = disks::describe_directories(state.clone(), |_, _| true).await;
     let log_dirs = directories.into_iter().map(|directory| LogDir {
         directory_id: directory.id.to_bytes().to_vec().into(),
         path: directory.path,

@@ -9,7 +9,7 @@ use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
 use vltava_proto::v1::{FetchRequest, FetchResponse, IsolationLevel, RecordFormat};
 
 use super::committed::only_committed;
-use super::plain::{RecordChunk, RecordsError, Unpacking};
+use super::plain::{RecordChunk, RecordsError, Unpacker};
 use super::{quotas, topic_ref};
 use crate::request_memory::{self, MemoryPermit};
 use crate::requests::read::{self, Isolation, Limits, Position, Slice};
@@ -97,7 +97,7 @@ pub enum RecordSource {
     /// Just read from the log.
     Stored(Slice),
     /// Left over from the previous response.
-    Rest(Box<Unpacking>),
+    Rest(Box<Unpacker>),
 }
 
 /// Builds a response in the client's format, within the position's `max_bytes`. Also returns the records that
@@ -105,10 +105,10 @@ pub enum RecordSource {
 pub async fn respond(
     params: &FetchParams,
     source: RecordSource,
-) -> Result<(FetchResponse, Option<Box<Unpacking>>), Refusal> {
+) -> Result<(FetchResponse, Option<Box<Unpacker>>), Refusal> {
     let shared = params.position.handle.shared();
     let response = FetchResponse {
-        high_watermark: shared.readable(params.position.isolation).get(),
+        high_watermark: shared.readable_end(params.position.isolation).get(),
         log_start_offset: shared.log_start().get(),
         ..FetchResponse::default()
     };
@@ -129,13 +129,13 @@ pub async fn respond(
             let size = bytes.len() as u64;
             return Ok((FetchResponse { next_offset, bytes: size, batches: bytes, ..response }, None));
         }
-        RecordSource::Stored(Slice { bytes, next, .. }) => Box::new(Unpacking::new(bytes, from, next)?),
+        RecordSource::Stored(Slice { bytes, next, .. }) => Box::new(Unpacker::new(bytes, from, next)?),
         RecordSource::Rest(rest) => rest,
     };
     // A few bytes may decompress to many, which must not block a runtime worker.
     let unpack = move || {
         let mut unpacker = unpacker;
-        let chunk = unpacker.answer(max_bytes)?;
+        let chunk = unpacker.next_chunk(max_bytes)?;
         Ok::<_, RecordsError>((chunk, Some(unpacker).filter(|rest| !rest.is_done())))
     };
     let unpacked = vltava_threads::offload(unpack).await;

@@ -15,7 +15,7 @@ use vltava_proto::v1::{
     FollowerMessage, InitProducerRequest, InitProducerResponse, LeaderMessage, ListOffsetsRequest,
     ListOffsetsResponse, MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse,
 };
-use vltava_transport::Holds;
+use vltava_transport::ResponseGuards;
 
 use super::{await_metadata, caller_of, consume, fetch, metadata, offsets, produce};
 use crate::requests::append::authorise_producer;
@@ -41,7 +41,7 @@ impl LogService {
 }
 
 /// A response whose messages hold memory permits until they are sent.
-fn with_holds<T>(holds: Holds, message: T) -> Response<T> {
+fn with_holds<T>(holds: ResponseGuards, message: T) -> Response<T> {
     let mut response = Response::new(message);
     response.extensions_mut().insert(holds);
     response
@@ -84,8 +84,9 @@ impl Log for LogService {
         let request = request.into_inner();
         await_metadata(&self.state, &caller, &request.topic_id, &request.topic, Some(request.partition))
             .await;
-        let (fetched, permit) = fetch::fetch(&self.state, &caller, request).await.map_err(status::refused)?;
-        let holds = Holds::default();
+        let (fetched, permit) =
+            fetch::fetch(&self.state, &caller, request).await.map_err(status::from_refusal)?;
+        let holds = ResponseGuards::default();
         holds.hold(permit);
         Ok(with_holds(holds, fetched))
     }
@@ -96,7 +97,7 @@ impl Log for LogService {
     ) -> Result<Response<Self::ConsumeStream>, Status> {
         let caller = caller_of(&request);
         let responses = consume::serve(self.state.clone(), caller, request.into_inner()).await?;
-        let holds = Holds::default();
+        let holds = ResponseGuards::default();
         let held = holds.clone();
         let responses = ReceiverStream::new(responses).map(move |budgeted| {
             let (response, permit) = budgeted?;
@@ -126,7 +127,7 @@ impl Log for LogService {
         }
         metadata::build_response(&self.state, &caller, request.get_ref())
             .map(Response::new)
-            .map_err(status::refused)
+            .map_err(status::from_refusal)
     }
 
     async fn watch_metadata(
@@ -142,8 +143,8 @@ impl Log for LogService {
         &self,
         request: Request<InitProducerRequest>,
     ) -> Result<Response<InitProducerResponse>, Status> {
-        authorise_producer(&caller_of(&request)).map_err(status::refused)?;
-        let producer_id = self.state.producer_ids.next().await.map_err(status::refused)?;
+        authorise_producer(&caller_of(&request)).map_err(status::from_refusal)?;
+        let producer_id = self.state.producer_ids.next().await.map_err(status::from_refusal)?;
         Ok(Response::new(InitProducerResponse { producer_id: producer_id.get(), producer_epoch: 0 }))
     }
 }
@@ -169,7 +170,7 @@ impl Replica for ReplicaService {
         request: Request<Streaming<FollowerMessage>>,
     ) -> Result<Response<Self::ReplicateStream>, Status> {
         authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
-            .map_err(status::refused)?;
+            .map_err(status::from_refusal)?;
         let responses = replication::leader::serve(self.state.clone(), request.into_inner()).await?;
         Ok(Response::new(ReceiverStream::new(responses)))
     }
@@ -179,7 +180,9 @@ impl Replica for ReplicaService {
         request: Request<DescribeCompactionRequest>,
     ) -> Result<Response<DescribeCompactionResponse>, Status> {
         authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
-            .map_err(status::refused)?;
-        compaction::describe(&self.state, &request.into_inner()).map(Response::new).map_err(status::refused)
+            .map_err(status::from_refusal)?;
+        compaction::describe(&self.state, &request.into_inner())
+            .map(Response::new)
+            .map_err(status::from_refusal)
     }
 }

@@ -98,7 +98,7 @@ fn topic_metadata(state: &BrokerState, topic: &TopicImage) -> TopicMetadata {
             .map(|(index, partition)| partition_metadata(index, partition))
             .collect(),
         error: None,
-        internal: topic.internal,
+        internal: topic.is_internal,
         max_message_bytes: Some(max_bytes),
     }
 }
@@ -140,7 +140,7 @@ pub fn watch(
                 Ok(_) => {}
                 Err(refusal) if last.is_none() => {
                     // The client may have disconnected.
-                    let _ = out.send(Err(status::refused(refusal))).await;
+                    let _ = out.send(Err(status::from_refusal(refusal))).await;
                     return;
                 }
                 // A topic is missing while this broker catches up: the client is notified afterwards.

@@ -8,7 +8,7 @@ macro_rules! unary {
         $handler($context, &caller, $request.into_inner())
             .await
             .map(tonic::Response::new)
-            .map_err(vltava_proto::status::refused)
+            .map_err(vltava_proto::status::from_refusal)
     }};
 }
 

@@ -8,7 +8,7 @@ use vltava_proto::v1::{
 
 use super::fetch::isolation;
 use super::topic_ref;
-use crate::requests::offsets::{self, At};
+use crate::requests::offsets::{self, OffsetSpec};
 use crate::requests::read::Isolation;
 use crate::requests::{Caller, Operation, TopicRef, target};
 use crate::state::BrokerState;
@@ -42,9 +42,9 @@ async fn find_offset(
     let partition = PartitionIndex::new(query.partition);
     let handle = target::partition(state, caller, Operation::Describe, topic, partition)?;
     let at = match query.at {
-        Some(offset_query::At::Earliest(_)) => At::Earliest,
-        Some(offset_query::At::Latest(_)) | None => At::Latest,
-        Some(offset_query::At::TimestampMs(timestamp)) => At::Timestamp(timestamp),
+        Some(offset_query::At::Earliest(_)) => OffsetSpec::Earliest,
+        Some(offset_query::At::Latest(_)) | None => OffsetSpec::Latest,
+        Some(offset_query::At::TimestampMs(timestamp)) => OffsetSpec::Timestamp(timestamp),
     };
     let found = offsets::find(state, &handle, None, at, isolation).await?;
     Ok(OffsetAnswer {

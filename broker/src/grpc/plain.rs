@@ -91,7 +91,7 @@ pub fn encode(plain: &PlainRecords, now_ms: i64, is_transactional: bool) -> Resu
 }
 
 /// Unpacks stored batches into chunks of bounded size: they may decompress to thousands of times their size.
-pub struct Unpacking {
+pub struct Unpacker {
     batches: std::vec::IntoIter<Batch>,
     /// The batch that is being read.
     open: Option<Records>,
@@ -111,7 +111,7 @@ pub struct RecordChunk {
     pub bytes: usize,
 }
 
-impl Unpacking {
+impl Unpacker {
     /// `batches` are whole and end at `end`; records before `from` are skipped.
     pub fn new(batches: Bytes, from: Offset, end: Offset) -> Result<Self, RecordsError> {
         let batches = Batch::split(batches, usize::MAX)?.into_iter();
@@ -119,7 +119,7 @@ impl Unpacking {
     }
 
     /// The next records, within `max_bytes` of memory plus one batch; at least one record, if any is left.
-    pub fn answer(&mut self, max_bytes: usize) -> Result<RecordChunk, RecordsError> {
+    pub fn next_chunk(&mut self, max_bytes: usize) -> Result<RecordChunk, RecordsError> {
         let mut chunk = RecordChunk::default();
         // The records keep the whole decompressed batch alive.
         let mut unpacked = 0;
@@ -222,10 +222,10 @@ mod tests {
     fn a_chunk_may_end_within_a_batch_and_the_next_continues_there() {
         let stored = [batch(0, 5, &[7; 1000]), batch(5, 1, &[7; 50_000]), batch(6, 2, b"x")].concat();
         assert!(stored.len() < 1000);
-        let mut all = Unpacking::new(stored.into(), Offset::new(1), Offset::new(8)).unwrap();
+        let mut all = Unpacker::new(stored.into(), Offset::new(1), Offset::new(8)).unwrap();
         let mut chunks = Vec::new();
         while !all.is_done() {
-            let chunk = all.answer(2500).unwrap();
+            let chunk = all.next_chunk(2500).unwrap();
             assert!(chunk.bytes <= 2500 || chunk.records.len() == 1);
             let wire: usize = chunk.records.iter().map(prost::Message::encoded_len).sum();
             assert!(wire <= chunk.bytes);
@@ -239,17 +239,17 @@ mod tests {
     fn no_chunk_retains_several_large_batches_for_a_few_records() {
         // The end of one batch, and what follows it.
         let stored = [batch(0, 100, &[7; 1000]), batch(100, 100, &[7; 1000])].concat();
-        let mut all = Unpacking::new(stored.into(), Offset::new(99), Offset::new(200)).unwrap();
-        let first = all.answer(50_000).unwrap();
+        let mut all = Unpacker::new(stored.into(), Offset::new(99), Offset::new(200)).unwrap();
+        let first = all.next_chunk(50_000).unwrap();
         assert_eq!((offsets(&first), first.next.get()), (vec![99], 100));
-        assert_eq!(offsets(&all.answer(usize::MAX).unwrap()), (100..200).collect::<Vec<_>>());
+        assert_eq!(offsets(&all.next_chunk(usize::MAX).unwrap()), (100..200).collect::<Vec<_>>());
         assert!(all.is_done());
     }
 
     #[test]
     fn small_records_count_as_what_they_take_in_memory() {
-        let mut all = Unpacking::new(batch(0, 10_000, b""), Offset::ZERO, Offset::new(10_000)).unwrap();
-        let chunk = all.answer(100_000).unwrap();
+        let mut all = Unpacker::new(batch(0, 10_000, b""), Offset::ZERO, Offset::new(10_000)).unwrap();
+        let chunk = all.next_chunk(100_000).unwrap();
         assert!(chunk.records.len() * size_of::<v1::Record>() <= 100_000);
         assert!(chunk.records.len() > 100);
     }

@@ -34,13 +34,13 @@ struct PendingAppend {
     correlation_id: u64,
     /// Errors after which the producer must abort its transaction; empty without one.
     aborts: &'static [ErrorCode],
-    append: append::Pending,
+    append: append::PendingAppend,
 }
 
 impl PendingAppend {
     async fn response(self, state: &BrokerState) -> ProduceResponse {
         let correlation_id = self.correlation_id;
-        match self.append.answer(state).await {
+        match self.append.wait(state).await {
             Ok(appended) => ProduceResponse {
                 correlation_id,
                 base_offset: appended.base_offset.map(Offset::get),
@@ -141,7 +141,7 @@ pub async fn stream(
         let append = match prepare_append(&transactions, &caller, &request, payload.as_ref()).await {
             Ok(append) => {
                 let encoded = |now_ms| encoded(payload, now_ms, append.transaction.is_some());
-                append::begin_patiently(state, &caller, &append, encoded, now).await
+                append::begin_with_backpressure(state, &caller, &append, encoded, now).await
             }
             Err(refusal) => append::refused(refusal),
         };
@@ -232,7 +232,7 @@ async fn join_transaction(
     let memberships =
         admission::admit(transactions, caller, &transactional_id.into(), producer, &[partition], true)
             .await?;
-    Ok(memberships.into_iter().next().unwrap_or(Membership::Unasked))
+    Ok(memberships.into_iter().next().unwrap_or(Membership::Unverified))
 }
 
 fn encoded(payload: Option<Payload>, now_ms: i64, is_transactional: bool) -> Result<Bytes, Refusal> {

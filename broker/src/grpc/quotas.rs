@@ -18,7 +18,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Records produced or fetched bytes. Returns how long the next request must wait.
 pub fn record_bytes(caller: &Caller, key: QuotaKey, bytes: usize) -> Duration {
-    caller.access.used(key, caller, bytes as f64).min(WAIT_MAX)
+    caller.access.record_usage(key, caller, bytes as f64).min(WAIT_MAX)
 }
 
 /// Waits if the client is over its quota. The request runs afterwards, so it has no effect if the client
@@ -32,7 +32,7 @@ pub async fn wait(caller: &Caller, key: QuotaKey) {
 
 /// Limits the size of one response to the burst that the client's quota allows.
 pub fn limit_to_burst(caller: &Caller, bytes: usize) -> usize {
-    let most = caller.access.most_at_once(QuotaKey::ConsumerByteRate, caller);
+    let most = caller.access.burst_limit(QuotaKey::ConsumerByteRate, caller);
     // The cast saturates.
     most.map_or(bytes, |most| bytes.min(most as usize))
 }

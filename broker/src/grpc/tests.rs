@@ -25,7 +25,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::service::Routes;
 use tonic::transport::{Channel, Server};
 use tonic::{Request, Status, Streaming};
-use vltava_access::{Access, Door, Settings};
+use vltava_access::{Access, AccessSettings, ListenerAccess};
 use vltava_coordinator::transactions::{Init, Producer, Request as TransactionRequest};
 use vltava_coordinator::{Commit, CommitOffset, GroupId, OffsetKey};
 use vltava_metadata::{Image, record};
@@ -37,11 +37,11 @@ use vltava_model::{
 use vltava_proto::v1::{MetadataRecord, ProducerIdentity};
 use vltava_security::sasl::scram;
 use vltava_storage::MemoryStorage;
-use vltava_transport::{Dialer, Listener, Places};
+use vltava_transport::{ConnectionLimits, Dialer, Listener};
 
 use crate::broker::new_state;
 use crate::channel::GRPC;
-use crate::controller_client::controller_channel::Target;
+use crate::controller_client::controller_channel::ControllerTarget;
 use crate::groups::requests as groups;
 use crate::groups::topic::OFFSETS;
 use crate::options::BrokerOptions;
@@ -85,12 +85,12 @@ struct Broker {
 }
 
 impl Broker {
-    async fn start(settings: Settings) -> Self {
+    async fn start(settings: AccessSettings) -> Self {
         let storage = MemoryStorage::new();
         let directories = Arc::new(testing::open(&storage));
         directories.replay_done();
-        let door = Door { access: Access::new(settings), ..Door::open(GRPC) };
-        let options = BrokerOptions { door, ..testing::options(&storage) };
+        let listener_access = ListenerAccess { access: Access::new(settings), ..ListenerAccess::open(GRPC) };
+        let options = BrokerOptions { listener_access, ..testing::options(&storage) };
         let state = Arc::new(new_state(options, directories).unwrap());
         let logs = lead_topics(&state).await;
         let mut tasks = JoinSet::new();
@@ -98,10 +98,10 @@ impl Broker {
         tasks.spawn(services.groups.clone().run());
         tasks.spawn(services.transactions.clone().run());
         let forwarded = Arc::<AtomicUsize>::default();
-        let counting = testing::count_passed_on(&forwarded);
+        let counting = testing::count_forwarded(&forwarded);
         // A controller that rejects every request at once.
         let controller = serve(&mut tasks, |listener| async move {
-            let incoming = listener.incoming(Places::new(10));
+            let incoming = listener.incoming(ConnectionLimits::new(10));
             Server::builder()
                 .layer(counting)
                 .add_routes(Routes::default())
@@ -110,7 +110,7 @@ impl Broker {
         });
         let channel = controller.await;
         let committed = state.image().offset();
-        state.controller.set(Some(Target { node: NodeId::new(2), channel, committed }));
+        state.controller.set(Some(ControllerTarget { node: NodeId::new(2), channel, committed }));
         testing::serve_clients(&state);
         let own = services.clone();
         let channel = serve(&mut tasks, |listener| async move {
@@ -130,14 +130,14 @@ impl Broker {
     fn set_access_without_users(&self, records: &[MetadataRecord]) {
         let image = self.state.image();
         let image = image.replayed(image.offset(), records).unwrap();
-        self.state.access().follow(image.access());
+        self.state.access().apply_metadata(image.access());
     }
 
     /// Adds records to the metadata, for all parts of the broker to see.
     fn publish(&self, records: &[MetadataRecord]) {
         let image = self.state.image();
         let image = image.replayed(image.offset(), records).unwrap();
-        self.state.access().follow(image.access());
+        self.state.access().apply_metadata(image.access());
         let offset = image.offset();
         self.state.image.store(Arc::new(image));
         self.state.published.send_replace(offset);
@@ -175,7 +175,7 @@ impl Broker {
     async fn close(self) {
         for log in &self.logs {
             let (done, closed) = tokio::sync::oneshot::channel();
-            log.send_patiently(Command::Close { done }).await;
+            log.send_waiting(Command::Close { done }).await;
             let _ = closed.await;
         }
     }
@@ -201,7 +201,7 @@ async fn lead_topics(state: &Arc<BrokerState>) -> Vec<PartitionHandle> {
     });
     let mut records = vec![record::cluster(ClusterId::new(5)), record::level(Level::HIGHEST)];
     for (partition, name, internal) in topics {
-        records.push(record::partition(partition, &testing::alone()));
+        records.push(record::partition(partition, &testing::single_replica()));
         records.push(record::topic_of_kind(partition.topic, name, internal));
     }
     let mut image = Image::empty();

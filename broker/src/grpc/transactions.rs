@@ -28,8 +28,8 @@ use vltava_proto::v1::{
 use super::caller_of;
 use crate::requests::{Caller, Operation, Resource, authorise};
 use crate::transactions::TransactionCoordinators;
-use crate::transactions::markers::{self, End};
-use crate::transactions::requests::{self, Join};
+use crate::transactions::markers::{self, MarkerSpec};
+use crate::transactions::requests::{self, TransactionJoin};
 
 #[derive(Clone)]
 pub struct TransactionService {
@@ -46,9 +46,9 @@ impl TransactionService {
 macro_rules! forwarded {
     ($self:ident, $request:ident, $handler:path) => {{
         authorise(&caller_of(&$request), Operation::ClusterAction, &Resource::Cluster)
-            .map_err(status::refused)?;
+            .map_err(status::from_refusal)?;
         let result = $handler(&$self.transactions, &Caller::node(), $request.into_inner()).await;
-        result.map(Response::new).map_err(status::refused)
+        result.map(Response::new).map_err(status::from_refusal)
     }};
 }
 
@@ -59,10 +59,10 @@ impl TransactionPeer for TransactionService {
         request: Request<EndTransactionRequest>,
     ) -> Result<Response<EndTransactionResponse>, Status> {
         authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
-            .map_err(status::refused)?;
-        let (end, partitions) = End::from_proto(request.get_ref())
+            .map_err(status::from_refusal)?;
+        let (end, partitions) = MarkerSpec::from_proto(request.get_ref())
             .ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a topic id or an epoch is invalid"))?;
-        let results = markers::here(&self.transactions, end, partitions).await;
+        let results = markers::end_local(&self.transactions, end, partitions).await;
         let error_codes = results.into_iter().map(markers::to_code).collect();
         Ok(Response::new(EndTransactionResponse { error_codes }))
     }
@@ -72,18 +72,18 @@ impl TransactionPeer for TransactionService {
         request: Request<JoinTransactionRequest>,
     ) -> Result<Response<JoinTransactionResponse>, Status> {
         authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
-            .map_err(status::refused)?;
+            .map_err(status::from_refusal)?;
         let request = request.into_inner();
         let epoch = markers::epoch(request.producer_epoch).ok_or_else(|| {
             status::status(ErrorCode::InvalidRequest, "a producer epoch must be below 32,768")
         })?;
-        let join = Join {
+        let join = TransactionJoin {
             producer: Producer { id: ProducerId::new(request.producer_id), epoch },
             partitions: request.partitions.into_iter().map(offset_key).collect(),
             adds: !request.verify_only,
         };
-        let joined = requests::join_here(&self.transactions, &request.transactional_id.into(), join).await;
-        joined.map(|()| Response::new(JoinTransactionResponse {})).map_err(status::refused)
+        let joined = requests::join_local(&self.transactions, &request.transactional_id.into(), join).await;
+        joined.map(|()| Response::new(JoinTransactionResponse {})).map_err(status::from_refusal)
     }
 
     async fn forward_init(

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
-use vltava_access::{Caller, Door};
+use vltava_access::{Caller, ListenerAccess};
 use vltava_kafka::messages::api_versions_response::ApiVersionsResponse;
 use vltava_kafka::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use vltava_kafka::messages::sasl_authenticate_response::SaslAuthenticateResponse;
@@ -23,7 +23,7 @@ use vltava_kafka::messages::sasl_handshake_response::SaslHandshakeResponse;
 use vltava_kafka::{ApiKey, Request};
 use vltava_model::ErrorCode;
 use vltava_security::principal::{Principal, UnmappedName};
-use vltava_security::sasl::{Refusal, Step};
+use vltava_security::sasl::{ExchangeStep, LoginFailure};
 use vltava_transport::Connection;
 
 use super::context::{Context, Reply};
@@ -91,17 +91,20 @@ impl From<FrameError> for AuthenticationError {
 /// Drives a connection until it may send requests. On an error it must be closed.
 pub async fn authenticate_connection(
     server: &Arc<KafkaServer>,
-    door: &Door,
+    listener_access: &ListenerAccess,
     connection: &mut Connection,
 ) -> Result<AuthenticatedClient, AuthenticationError> {
     let host = connection.peer().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical());
-    let mut authenticating = pin!(tokio::time::timeout(LOGIN_TIMEOUT, admit(server, door, host, connection)));
+    let mut authenticating =
+        pin!(tokio::time::timeout(LOGIN_TIMEOUT, admit(server, listener_access, host, connection)));
     // Without TLS and logins this completes at once, and the connection never counts as unauthenticated.
     let result = match poll_fn(|context| Poll::Ready(authenticating.as_mut().poll(context))).await {
         Poll::Ready(result) => result,
         Poll::Pending => {
-            let _address_slot =
-                door.access.stranger(host).ok_or(AuthenticationError::TooManyUnauthenticated)?;
+            let _address_slot = listener_access
+                .access
+                .admit_unauthenticated(host)
+                .ok_or(AuthenticationError::TooManyUnauthenticated)?;
             let mut slot =
                 server.unauthenticated.acquire().ok_or(AuthenticationError::TooManyUnauthenticated)?;
             tokio::select! {
@@ -115,34 +118,34 @@ pub async fn authenticate_connection(
 
 async fn admit(
     server: &Arc<KafkaServer>,
-    door: &Door,
+    listener_access: &ListenerAccess,
     host: IpAddr,
     connection: &mut Connection,
 ) -> Result<AuthenticatedClient, AuthenticationError> {
-    let wait = door.access.connected(host);
+    let wait = listener_access.access.record_connection(host);
     if !wait.is_zero() {
         // If it were closed at once, the client would reconnect at once.
         tokio::time::sleep(wait).await;
         return Err(AuthenticationError::ConnectionRateExceeded);
     }
     connection.handshake().await?;
-    let principal = match door.needs_login() {
+    let principal = match listener_access.needs_login() {
         // The principal is not known yet: on this listener a certificate alone is no login.
         true => Principal::anonymous(),
-        false => door.principal_of(connection.certificate().as_deref())?,
+        false => listener_access.principal_of(connection.certificate().as_deref())?,
     };
     let caller = Caller {
         principal,
         client_id: None,
-        listener: door.listener.clone(),
+        listener: listener_access.listener.clone(),
         host,
         connection: Caller::next_connection(),
         expires: None,
         session: None,
-        access: door.access.clone(),
+        access: listener_access.access.clone(),
     };
-    if door.needs_login() {
-        return log_in(server, door, caller, connection).await;
+    if listener_access.needs_login() {
+        return log_in(server, listener_access, caller, connection).await;
     }
     Ok(AuthenticatedClient { caller, session: None })
 }
@@ -150,18 +153,18 @@ async fn admit(
 /// Handles requests until the client has logged in.
 async fn log_in(
     server: &Arc<KafkaServer>,
-    door: &Door,
+    listener_access: &ListenerAccess,
     mut caller: Caller,
     connection: &mut Connection,
 ) -> Result<AuthenticatedClient, AuthenticationError> {
-    let mut login = Login::new(&door.mechanisms);
+    let mut login = Login::new(&listener_access.mechanisms);
     loop {
         let length = frames::read_length(connection, LOGIN_REQUEST_MAX).await?;
         let length = length.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
         let (buffers, next) = if login.uses_raw_tokens() {
             let mut message = vec![0; length];
             connection.read_exact(&mut message).await?;
-            handle_raw_token(&mut login, door, caller.host, message.into()).await
+            handle_raw_token(&mut login, listener_access, caller.host, message.into()).await
         } else {
             let number = frames::read_key(connection, length).await?;
             let key = request::key(number, length)?;
@@ -175,7 +178,7 @@ async fn log_in(
                     (Some(versions::unsupported(&context).await), LoginAction::Continue)
                 }
                 None => return Err(AuthenticationError::LoginRequired(key.name())),
-                Some(request) => handle_login_request(&mut login, door, &context, request).await,
+                Some(request) => handle_login_request(&mut login, listener_access, &context, request).await,
             };
             (reply.map(pieces), next)
         };
@@ -191,7 +194,7 @@ async fn log_in(
             LoginAction::Accept(session) => {
                 caller.principal = session.principal.clone();
                 caller.expires = session.expires;
-                caller.session = door.access.session(session.principal.name(), session.mechanism);
+                caller.session = listener_access.access.session(session.principal.name(), session.mechanism);
                 return Ok(AuthenticatedClient { caller, session: Some(session) });
             }
             LoginAction::Refuse(cause) => {
@@ -218,7 +221,7 @@ fn is_login_api(key: ApiKey) -> bool {
 /// Handles a request during a login. Without a response the connection is just closed.
 pub async fn handle_login_request(
     login: &mut Login,
-    door: &Door,
+    listener_access: &ListenerAccess,
     context: &Context,
     request: Request,
 ) -> (Option<Reply>, LoginAction) {
@@ -239,12 +242,13 @@ pub async fn handle_login_request(
             )
         }
         Request::SaslHandshake(request) => {
-            let begin = |mechanism| door.access.begin(mechanism);
+            let begin = |mechanism| listener_access.access.begin(mechanism);
             let (mut response, next) = login.handshake(&request.mechanism, context.version, begin);
             (Some(context.reply(&mut response)), next)
         }
         Request::SaslAuthenticate(request) => {
-            let (response, next) = step(login, door, context.caller.host, request.auth_bytes).await;
+            let (response, next) =
+                step(login, listener_access, context.caller.host, request.auth_bytes).await;
             (response.map(|mut response| context.reply(&mut response)), next)
         }
         _ => (None, LoginAction::Refuse(format!("{} during the login", context.key.name()))),
@@ -255,11 +259,11 @@ pub async fn handle_login_request(
 /// connection.
 async fn handle_raw_token(
     login: &mut Login,
-    door: &Door,
+    listener_access: &ListenerAccess,
     host: IpAddr,
     message: Bytes,
 ) -> (Option<Vec<Bytes>>, LoginAction) {
-    let (response, next) = step(login, door, host, message).await;
+    let (response, next) = step(login, listener_access, host, message).await;
     let buffers = response.filter(|response| response.error_code == NONE).map(|response| {
         let length = u32::try_from(response.auth_bytes.len()).unwrap_or(u32::MAX);
         vec![Bytes::copy_from_slice(&length.to_be_bytes()), response.auth_bytes]
@@ -269,7 +273,7 @@ async fn handle_raw_token(
 
 async fn step(
     login: &mut Login,
-    door: &Door,
+    listener_access: &ListenerAccess,
     host: IpAddr,
     message: Bytes,
 ) -> (Option<SaslAuthenticateResponse>, LoginAction) {
@@ -277,13 +281,13 @@ async fn step(
         let (response, next) = login::unexpected();
         return (Some(response), next);
     };
-    let step = door.access.step(exchange, message).await;
+    let step = listener_access.access.step(exchange, message).await;
     match &step {
-        Step::Continue { .. } => {}
-        Step::Done { name, .. } => door.audit_login(host, mechanism, Ok(name)),
-        Step::Refused(refusal) => door.audit_login(host, mechanism, Err(refusal)),
+        ExchangeStep::Continue { .. } => {}
+        ExchangeStep::Done { name, .. } => listener_access.audit_login(host, mechanism, Ok(name)),
+        ExchangeStep::Refused(refusal) => listener_access.audit_login(host, mechanism, Err(refusal)),
     }
-    if let Step::Refused(busy @ Refusal::Busy) = step {
+    if let ExchangeStep::Refused(busy @ LoginFailure::Busy) = step {
         // Clients retry after a broken connection, but give up permanently after a refusal.
         return (None, LoginAction::Refuse(busy.to_string()));
     }

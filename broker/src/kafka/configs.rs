@@ -18,12 +18,12 @@ use vltava_kafka::messages::list_config_resources_response::{ConfigResource, Lis
 use vltava_metadata::ConfigTarget;
 use vltava_model::configs::{self, ConfigKind, ConfigScope};
 use vltava_model::{ErrorCode, NodeId, Refusal};
-use vltava_node::config::Kind;
+use vltava_node::config::PropertyKind;
 use vltava_proto::v1::{self, ConfigSource};
 
 use super::context::Context;
 use super::{errors, fields};
-use crate::configs::{self as broker_configs, Effective};
+use crate::configs::{self as broker_configs, EffectiveConfig};
 use crate::requests::{Operation, Resource, TopicRef, admin, authorise, may, target};
 
 /// Kafka's config resource types.
@@ -49,7 +49,7 @@ pub fn source(source: ConfigSource) -> i8 {
 }
 
 /// Kafka's code for a config's type.
-fn kind(kind: Kind) -> i8 {
+fn kind(kind: PropertyKind) -> i8 {
     const BOOLEAN: i8 = 1;
     const STRING: i8 = 2;
     const INT: i8 = 3;
@@ -58,7 +58,7 @@ fn kind(kind: Kind) -> i8 {
     const LIST: i8 = 7;
     const PASSWORD: i8 = 9;
     match kind {
-        Kind::Shared(key) => match key.kind {
+        PropertyKind::Shared(key) => match key.kind {
             ConfigKind::Boolean => BOOLEAN,
             ConfigKind::List(_) | ConfigKind::Groups | ConfigKind::Replicas => LIST,
             ConfigKind::Ratio => DOUBLE,
@@ -66,12 +66,16 @@ fn kind(kind: Kind) -> i8 {
             ConfigKind::Integer { max, .. } if max <= i32::MAX.into() => INT,
             ConfigKind::Integer { .. } | ConfigKind::Limit { .. } => LONG,
         },
-        Kind::Boolean => BOOLEAN,
-        Kind::Integer { max, .. } | Kind::Bytes { max, .. } if max <= i32::MAX.into() => INT,
-        Kind::Integer { .. } | Kind::Bytes { .. } | Kind::Millis { .. } => LONG,
-        Kind::Text | Kind::Identity | Kind::Directory | Kind::File | Kind::Word(_) => STRING,
-        Kind::Principals | Kind::MappingRules => STRING,
-        Kind::Secret | Kind::Pem => PASSWORD,
+        PropertyKind::Boolean => BOOLEAN,
+        PropertyKind::Integer { max, .. } | PropertyKind::Bytes { max, .. } if max <= i32::MAX.into() => INT,
+        PropertyKind::Integer { .. } | PropertyKind::Bytes { .. } | PropertyKind::Millis { .. } => LONG,
+        PropertyKind::Text
+        | PropertyKind::Identity
+        | PropertyKind::Directory
+        | PropertyKind::File
+        | PropertyKind::Word(_) => STRING,
+        PropertyKind::Principals | PropertyKind::MappingRules => STRING,
+        PropertyKind::Secret | PropertyKind::Pem => PASSWORD,
         _ => LIST,
     }
 }
@@ -131,7 +135,10 @@ pub async fn describe(context: &Context, request: DescribeConfigsRequest) -> Des
     }
 }
 
-fn effective(context: &Context, requested: &DescribeConfigsResource) -> Result<Vec<Effective>, Refusal> {
+fn effective(
+    context: &Context,
+    requested: &DescribeConfigsResource,
+) -> Result<Vec<EffectiveConfig>, Refusal> {
     let state = &context.state;
     let target = resource(requested.resource_type, &requested.resource_name)?;
     check_visible(context, &target)?;
@@ -150,8 +157,12 @@ fn effective(context: &Context, requested: &DescribeConfigsResource) -> Result<V
     Ok(configs)
 }
 
-fn describe_config(config: &Effective, synonyms: bool, documentation: bool) -> DescribeConfigsResourceResult {
-    let current = config.holds();
+fn describe_config(
+    config: &EffectiveConfig,
+    synonyms: bool,
+    documentation: bool,
+) -> DescribeConfigsResourceResult {
+    let current = config.active_layer();
     DescribeConfigsResourceResult {
         name: config.name.to_owned(),
         value: current.value.clone(),
@@ -165,7 +176,7 @@ fn describe_config(config: &Effective, synonyms: bool, documentation: bool) -> D
     }
 }
 
-fn synonym(layer: &broker_configs::Layer) -> DescribeConfigsSynonym {
+fn synonym(layer: &broker_configs::ConfigLayer) -> DescribeConfigsSynonym {
     DescribeConfigsSynonym {
         name: layer.name.to_owned(),
         value: layer.value.clone(),
@@ -295,7 +306,7 @@ fn alter_list(
         return Err(Refusal::new(ErrorCode::InvalidConfig, message));
     }
     let mut items: Vec<&str> = known
-        .holds()
+        .active_layer()
         .value
         .iter()
         .flat_map(|value| value.split(','))

@@ -14,7 +14,7 @@ use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
-use vltava_access::{Caller, Door};
+use vltava_access::{Caller, ListenerAccess};
 use vltava_kafka::{ApiKey, Request};
 use vltava_transport::{Connection, client_log};
 
@@ -49,25 +49,25 @@ struct InFlightRequest {
 }
 
 struct ConnectionState {
-    door: Arc<Door>,
+    listener_access: Arc<ListenerAccess>,
     caller: Caller,
     reauthentication: Reauthentication,
     mute: Mute,
 }
 
 /// Serves until the client disconnects or sends a request that gets no response.
-pub async fn run(server: Arc<KafkaServer>, door: Arc<Door>, mut connection: Connection) {
+pub async fn run(server: Arc<KafkaServer>, listener_access: Arc<ListenerAccess>, mut connection: Connection) {
     let state = &server.services.state;
     let client = connection.peer().map_or_else(|| "?".to_owned(), |address| address.to_string());
     let host = connection.peer().map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip());
     let AuthenticatedClient { caller, session } =
-        match authentication::authenticate_connection(&server, &door, &mut connection).await {
+        match authentication::authenticate_connection(&server, &listener_access, &mut connection).await {
             Ok(authenticated) => authenticated,
             Err(cause) => return log_rejection(&client, host, &cause),
         };
     let user_deleted = caller.user_deleted();
     let reauthentication = Reauthentication::new(session);
-    let mut peer = ConnectionState { door, caller, reauthentication, mute: Mute::default() };
+    let mut peer = ConnectionState { listener_access, caller, reauthentication, mute: Mute::default() };
     let (mut input, output) = tokio::io::split(connection);
     let (queue, in_flight) = mpsc::channel(IN_FLIGHT_MAX);
     let reading = async {
@@ -169,7 +169,8 @@ async fn read_requests(
                 (_, None) => (versions::unsupported(&context), None),
                 (RequestRole::Login(login), Some(request)) => {
                     let (reply, next) =
-                        authentication::handle_login_request(login, &peer.door, &context, request).await;
+                        authentication::handle_login_request(login, &peer.listener_access, &context, request)
+                            .await;
                     peer.apply_login_step(reply, next)
                 }
                 (RequestRole::Request, Some(request)) => {

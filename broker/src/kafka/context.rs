@@ -47,7 +47,7 @@ impl Context {
     /// Records usage against a quota. Returns whether it is exceeded: the client is then throttled after the
     /// response.
     pub fn record_usage(&self, key: QuotaKey, amount: f64) -> bool {
-        let wait = self.caller.access.used(key, &self.caller, amount);
+        let wait = self.caller.access.record_usage(key, &self.caller, amount);
         self.throttle.add(wait);
         !wait.is_zero()
     }

@@ -146,7 +146,7 @@ async fn read(
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(MAX_WAIT);
     // A request without partitions ends a session.
     let may_wait = !positions.is_empty() && early_results.iter().all(Option::is_none);
-    let burst = context.caller.access.most_at_once(QuotaKey::ConsumerByteRate, &context.caller);
+    let burst = context.caller.access.burst_limit(QuotaKey::ConsumerByteRate, &context.caller);
     let limits = Limits {
         min_bytes: if may_wait { request.min_bytes.max(0) as usize } else { 0 },
         // The cast saturates.

@@ -15,7 +15,7 @@ use vltava_kafka::messages::sasl_authenticate_response::SaslAuthenticateResponse
 use vltava_kafka::messages::sasl_handshake_response::SaslHandshakeResponse;
 use vltava_model::ErrorCode;
 use vltava_security::principal::Principal;
-use vltava_security::sasl::{Exchange, Mechanism, Step};
+use vltava_security::sasl::{Exchange, ExchangeStep, Mechanism};
 
 use super::errors::NONE;
 
@@ -130,17 +130,21 @@ impl Login {
     }
 
     /// Turns the mechanism's result into a response.
-    pub fn apply_step(&mut self, step: Step, now: Instant) -> (SaslAuthenticateResponse, LoginAction) {
+    pub fn apply_step(
+        &mut self,
+        step: ExchangeStep,
+        now: Instant,
+    ) -> (SaslAuthenticateResponse, LoginAction) {
         let LoginState::Authenticating { mechanism, exchange, .. } = &mut self.state else {
             return unexpected();
         };
         let mechanism = *mechanism;
         match step {
-            Step::Continue { exchange: next, response } => {
+            ExchangeStep::Continue { exchange: next, response } => {
                 *exchange = Some(next);
                 (success(response), LoginAction::Continue)
             }
-            Step::Done { name, response, session_lifetime } => {
+            ExchangeStep::Done { name, response, session_lifetime } => {
                 let principal = Principal::user(&name);
                 if let Some(owner) = self.owner.as_ref().filter(|owner| **owner != principal) {
                     let message =
@@ -152,7 +156,7 @@ impl Login {
                 response.session_lifetime_ms = session_lifetime.map_or(0, milliseconds);
                 (response, LoginAction::Accept(LoginSession { principal, mechanism, expires }))
             }
-            Step::Refused(refusal) => {
+            ExchangeStep::Refused(refusal) => {
                 (failed(mechanism.refusal()), LoginAction::Refuse(format!("{mechanism}: {refusal}")))
             }
         }
@@ -244,7 +248,7 @@ impl Reauthentication {
 #[cfg(test)]
 mod tests {
     use vltava_model::access::ScramMechanism;
-    use vltava_security::sasl::{Nonce, Refusal};
+    use vltava_security::sasl::{LoginFailure, Nonce};
 
     use super::*;
 
@@ -254,9 +258,9 @@ mod tests {
         Exchange::begin(mechanism, Nonce::new([0; 24]))
     }
 
-    fn done(name: &str, lifetime: Option<u64>) -> Step {
+    fn done(name: &str, lifetime: Option<u64>) -> ExchangeStep {
         let session_lifetime = lifetime.map(Duration::from_secs);
-        Step::Done { name: name.to_owned(), response: b"v=".to_vec(), session_lifetime }
+        ExchangeStep::Done { name: name.to_owned(), response: b"v=".to_vec(), session_lifetime }
     }
 
     /// A login whose mechanism is chosen.
@@ -274,7 +278,8 @@ mod tests {
         let now = Instant::now();
         let (mechanism, exchange) = login.exchange().expect("a message is waited for");
         assert_eq!(mechanism, Mechanism::Plain);
-        let (response, next) = login.apply_step(Step::Continue { exchange, response: b"r=".to_vec() }, now);
+        let (response, next) =
+            login.apply_step(ExchangeStep::Continue { exchange, response: b"r=".to_vec() }, now);
         assert_eq!(
             (response.error_code, &response.auth_bytes[..], next),
             (0, &b"r="[..], LoginAction::Continue)
@@ -333,7 +338,7 @@ mod tests {
 
     #[test]
     fn a_client_learns_only_that_its_login_has_failed() {
-        let step = Step::Refused(Refusal::UnknownUser("eve".to_owned()));
+        let step = ExchangeStep::Refused(LoginFailure::UnknownUser("eve".to_owned()));
         let (response, next) = chosen(1).apply_step(step, Instant::now());
         assert_eq!(refused(&next, response.error_code), Some(ErrorCode::SaslAuthenticationFailed));
         assert_eq!(response.error_message, Some(Mechanism::Plain.refusal()));

@@ -232,7 +232,7 @@ fn describe(context: &Context, image: &Image, topic: &TopicImage) -> MetadataRes
         error_code: NONE,
         name: Some(topic.name.to_string()),
         topic_id: topic.id.to_bytes(),
-        is_internal: topic.internal,
+        is_internal: topic.is_internal,
         partitions: topic
             .partitions()
             .map(|(index, partition)| {
@@ -339,7 +339,7 @@ pub async fn partitions(
         response.topics.push(DescribeTopicPartitionsResponseTopic {
             name: Some(name.clone()),
             topic_id: topic.id.to_bytes(),
-            is_internal: topic.internal,
+            is_internal: topic.is_internal,
             partitions,
             topic_authorized_operations: authorized_operations::for_topic(&context.caller, &name),
             ..DescribeTopicPartitionsResponseTopic::default()

@@ -63,7 +63,7 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
-use vltava_access::Door;
+use vltava_access::ListenerAccess;
 use vltava_transport::{Connection, Listener};
 
 use self::server::KafkaServer;
@@ -71,14 +71,19 @@ use crate::admission;
 use crate::connections;
 
 /// Accepts connections while this broker serves clients, until `stop` completes; then closes the open ones.
-pub async fn serve(server: Arc<KafkaServer>, door: Door, listener: Listener, stop: impl Future<Output = ()>) {
+pub async fn serve(
+    server: Arc<KafkaServer>,
+    listener_access: ListenerAccess,
+    listener: Listener,
+    stop: impl Future<Output = ()>,
+) {
     let state = server.services.state.clone();
     // A reset looks like a broker that is down: clients try another one, or retry. After an orderly close,
     // some assume that the port requires TLS, or stay with this broker.
     let mut incoming = listener
-        .incoming(connections::places(&server.places, &door.listener))
+        .incoming(connections::listener_limits(&server.connection_limits, &listener_access.listener))
         .reset_while(move || state.admit_client().is_err());
-    let door = Arc::new(door);
+    let listener_access = Arc::new(listener_access);
     let mut connections = JoinSet::new();
     let mut stop = std::pin::pin!(stop);
     loop {
@@ -86,7 +91,7 @@ pub async fn serve(server: Arc<KafkaServer>, door: Door, listener: Listener, sto
             () = &mut stop => break,
             // The stream never ends or fails.
             Some(Ok(connection)) = incoming.next() => {
-                connections.spawn(run(server.clone(), door.clone(), connection));
+                connections.spawn(run(server.clone(), listener_access.clone(), connection));
             }
             Some(ended) = connections.join_next(), if !connections.is_empty() => {
                 if let Err(error) = ended && error.is_panic() {
@@ -99,12 +104,12 @@ pub async fn serve(server: Arc<KafkaServer>, door: Door, listener: Listener, sto
 }
 
 /// Serves a connection until this broker leaves the cluster.
-async fn run(server: Arc<KafkaServer>, door: Arc<Door>, connection: Connection) {
-    let left = admission::left(server.services.state.admission.phases());
+async fn run(server: Arc<KafkaServer>, listener_access: Arc<ListenerAccess>, connection: Connection) {
+    let left = admission::wait_until_left(server.services.state.admission.phases());
     tokio::select! {
         // Polled first, so that no request that arrives afterwards gets a response.
         biased;
         () = left => {}
-        () = connection::run(server, door, connection) => {}
+        () = connection::run(server, listener_access, connection) => {}
     }
 }

@@ -13,22 +13,22 @@ use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal};
 use super::context::Context;
 use super::errors::{self, NONE};
 use super::fields::{epoch, isolation, offset, partition};
-use crate::requests::offsets::{self, At, Found};
+use crate::requests::offsets::{self, OffsetLookup, OffsetSpec};
 use crate::requests::read::Isolation;
 use crate::requests::{Operation, TopicRef, target};
 
 /// Converts a timestamp; negative ones are Kafka's special values. There is no tiered storage.
-fn parse_timestamp(timestamp: i64) -> Result<Option<At>, Refusal> {
+fn parse_timestamp(timestamp: i64) -> Result<Option<OffsetSpec>, Refusal> {
     match timestamp {
-        -1 => Ok(Some(At::Latest)),
-        -2 | -4 => Ok(Some(At::Earliest)),
-        -3 => Ok(Some(At::MaxTimestamp)),
+        -1 => Ok(Some(OffsetSpec::Latest)),
+        -2 | -4 => Ok(Some(OffsetSpec::Earliest)),
+        -3 => Ok(Some(OffsetSpec::MaxTimestamp)),
         // The latest tiered offset, and the earliest one that awaits upload.
         -5 | -6 => Ok(None),
         other if other < 0 => {
             Err(Refusal::new(ErrorCode::InvalidRequest, format!("timestamp {other} is invalid")))
         }
-        other => Ok(Some(At::Timestamp(other))),
+        other => Ok(Some(OffsetSpec::Timestamp(other))),
     }
 }
 
@@ -76,7 +76,7 @@ async fn find(
     topic: TopicRef<'_>,
     requested: &ListOffsetsPartition,
     isolation: Isolation,
-) -> Result<Found, Refusal> {
+) -> Result<OffsetLookup, Refusal> {
     let handle = target::partition(
         &context.state,
         &context.caller,
@@ -89,7 +89,7 @@ async fn find(
             let expected = epoch(requested.current_leader_epoch);
             offsets::find(&context.state, &handle, expected, at, isolation).await
         }
-        None => Ok(Found::default()),
+        None => Ok(OffsetLookup::default()),
     }
 }
 

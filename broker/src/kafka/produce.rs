@@ -18,7 +18,7 @@ use super::context::{Context, PendingReply, Reply};
 use super::errors;
 use super::fields::{self, offset};
 use super::metadata;
-use crate::requests::append::{self, Append, Appended, Unappended};
+use crate::requests::append::{self, Append, AppendFailure, AppendResult};
 use crate::requests::membership::Membership;
 use crate::requests::{Operation, TopicRef, target};
 use crate::shard::command::Acks;
@@ -35,7 +35,7 @@ const ADDS_PARTITIONS: i16 = 12;
 struct TopicAppends {
     name: String,
     id: [u8; 16],
-    partitions: Vec<(i32, append::Pending)>,
+    partitions: Vec<(i32, append::PendingAppend)>,
 }
 
 /// Submits every batch to its shard; the returned future responds when all are done. Transactional batches
@@ -60,7 +60,7 @@ async fn memberships(
     for topic in &request.topic_data {
         let topic_ref = to_topic_ref(context, &topic.topic_id, &topic.name);
         for data in &topic.partition_data {
-            memberships.push(Membership::Unasked);
+            memberships.push(Membership::Unverified);
             let header = data.records.as_deref().and_then(|records| BatchHeader::peek(records).ok()?);
             let stamp = header.filter(|header| header.is_transactional).and_then(|header| header.producer());
             // Invalid batches are skipped here: the append reports their errors.
@@ -156,7 +156,7 @@ fn submit(
     (acks, timeout, transaction): (Acks, Duration, Option<Membership>),
     (partition, records): (i32, Option<Bytes>),
     now: Instant,
-) -> append::Pending {
+) -> append::PendingAppend {
     let Ok(partition) = u32::try_from(partition) else {
         let message = format!("partition {partition} is negative");
         return append::refused(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
@@ -187,7 +187,7 @@ async fn await_results(
         let mut partition_responses = Vec::with_capacity(topic.partitions.len());
         for (index, pending) in topic.partitions {
             let mut result = pending.outcome(&context.state).await;
-            if let Err(Unappended { refusal, .. }) = &mut result {
+            if let Err(AppendFailure { refusal, .. }) = &mut result {
                 // Producers send no epoch: it has changed since the transaction's coordinator was asked.
                 if matches!(refusal.code, ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownLeaderEpoch) {
                     refusal.code = ErrorCode::NotLeaderOrFollower;
@@ -216,7 +216,7 @@ async fn await_results(
     }
 }
 
-fn partition_response(index: i32, result: Result<Appended, Unappended>) -> PartitionProduceResponse {
+fn partition_response(index: i32, result: Result<AppendResult, AppendFailure>) -> PartitionProduceResponse {
     let blank =
         PartitionProduceResponse { index, base_offset: -1, error_message: None, ..Default::default() };
     match result {
@@ -226,7 +226,7 @@ fn partition_response(index: i32, result: Result<Appended, Unappended>) -> Parti
             log_start_offset: offset(appended.log_start),
             ..blank
         },
-        Err(Unappended { refusal, records, .. }) => PartitionProduceResponse {
+        Err(AppendFailure { refusal, records, .. }) => PartitionProduceResponse {
             error_code: errors::code(&refusal),
             log_start_offset: refusal.log_start.map_or(-1, offset),
             current_leader: errors::new_leader(&refusal).map_or_else(

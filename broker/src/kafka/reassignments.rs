@@ -21,7 +21,7 @@ use vltava_proto::v1::{self, NamedPartition, PartitionReassignment};
 use super::context::Context;
 use super::errors::{self, NONE};
 use super::topics::{Outcome, brokers, outcome};
-use crate::requests::several::in_order;
+use crate::requests::item_results::merge_in_order;
 use crate::requests::{Operation, Resource, admin, authorise};
 
 /// Starts or cancels reassignments; each partition succeeds or fails independently.
@@ -40,7 +40,7 @@ pub async fn alter(
     let (overall, outcomes) = match admin::reassign_partitions(state, &context.caller, forwarded).await {
         Ok(response) => {
             let outcomes = response.results.into_iter().map(|result| outcome(result.error));
-            ((NONE, None), in_order(refused, outcomes.collect()))
+            ((NONE, None), merge_in_order(refused, outcomes.collect()))
         }
         // Java's client expects a result for each partition, even after a top-level error.
         Err(refusal) => (refusal_outcome(refusal.clone()), vec![refusal_outcome(refusal); refused.len()]),
@@ -188,19 +188,20 @@ mod tests {
     use vltava_model::{ClusterId, Level, MetadataOffset, NodeId, TopicId, TopicPartition};
 
     use super::*;
-    use crate::testing::alone;
+    use crate::testing::single_replica;
 
     /// The topic `orders`: partition 0 is on brokers 1 and 2, partition 1 is being reassigned from those to
     /// 2, 3 and 4.
     fn image() -> Image {
         let nodes = |ids: &[u32]| ids.iter().copied().map(NodeId::new).collect::<Vec<_>>();
-        let stays = PartitionImage { replicas: nodes(&[1, 2]), directories: vec![None; 2], ..alone() };
+        let stays =
+            PartitionImage { replicas: nodes(&[1, 2]), directories: vec![None; 2], ..single_replica() };
         let moves = PartitionImage {
             replicas: nodes(&[1, 2, 3, 4]),
             directories: vec![None; 4],
             adding: nodes(&[3, 4]),
             removing: nodes(&[1]),
-            ..alone()
+            ..single_replica()
         };
         let topic = TopicId::new(1);
         let mut records = vec![record::cluster(ClusterId::new(5)), record::level(Level::HIGHEST)];
@@ -236,7 +237,7 @@ mod tests {
             forwarded.into_iter().map(|it| (it.partition.map(|of| of.partition), it.target)).collect();
         assert_eq!(forwarded, [(Some(0), Some(target(3))), (Some(1), None)]);
         let decided = vec![(NONE, None), (85, Some("nothing to cancel".to_owned()))];
-        let response = by_topic(requested.topics, in_order(refused, decided));
+        let response = by_topic(requested.topics, merge_in_order(refused, decided));
         let codes: Vec<_> =
             response[0].partitions.iter().map(|of| (of.partition_index, of.error_code)).collect();
         assert_eq!(codes, [(0, 0), (-1, 3), (1, 85), (7, 39)]);

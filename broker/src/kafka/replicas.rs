@@ -93,7 +93,7 @@ async fn active_producers(context: &Context, topic: &str, index: i32) -> Result<
     let index = partition(index)?;
     let handle =
         target::partition(&context.state, &context.caller, Operation::Read, TopicRef::named(topic), index)?;
-    let led = handle.shared().lead(None);
+    let led = handle.shared().check_leader(None);
     led.map_err(|code| target::explain(&context.state, handle.partition(), code))?;
     inspect::log(&context.state, &handle, producer_states).await
 }
@@ -129,7 +129,7 @@ pub async fn log_dirs(context: &Context, request: DescribeLogDirsRequest) -> Des
         of_topic.is_none_or(|indexes| indexes.is_some_and(|all| all.contains(&(index.get() as i32))))
     };
     let is_cordoned = state.image().is_cordoned(state.node_id);
-    let results = disks::look(state, is_selected).await.into_iter().map(|directory| {
+    let results = disks::describe_directories(state, is_selected).await.into_iter().map(|directory| {
         let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
         for replica in &directory.replicas {
             topics.entry(&replica.topic).or_default().push(DescribeLogDirsPartition {

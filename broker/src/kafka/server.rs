@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use vltava_transport::Places;
+use vltava_transport::ConnectionLimits;
 
 use super::fetch_sessions::FetchSessions;
 use super::unauthenticated::UnauthenticatedConnections;
@@ -18,7 +18,7 @@ const UNAUTHENTICATED_SHARE: usize = 4;
 pub struct KafkaServer {
     pub services: Services,
     /// Limits the Kafka connections.
-    pub places: Places,
+    pub connection_limits: ConnectionLimits,
     pub unauthenticated: UnauthenticatedConnections,
     pub unsupported_clients: UnsupportedClients,
     sessions: Mutex<FetchSessions>,
@@ -27,10 +27,12 @@ pub struct KafkaServer {
 impl KafkaServer {
     pub fn new(services: Services) -> Self {
         let all = services.state.options.connections_max;
-        let places_max = (all - all / GRPC_SHARE).max(1);
+        let connections_max = (all - all / GRPC_SHARE).max(1);
         Self {
-            places: services.state.places.at_most(places_max),
-            unauthenticated: UnauthenticatedConnections::new((places_max / UNAUTHENTICATED_SHARE).max(1)),
+            connection_limits: services.state.connection_limits.at_most(connections_max),
+            unauthenticated: UnauthenticatedConnections::new(
+                (connections_max / UNAUTHENTICATED_SHARE).max(1),
+            ),
             unsupported_clients: UnsupportedClients::default(),
             sessions: Mutex::default(),
             services,

@@ -9,7 +9,7 @@ mod quotas;
 
 use std::sync::Arc;
 
-use vltava_access::{Access, Settings};
+use vltava_access::{Access, AccessSettings};
 use vltava_metadata::{Image, record};
 use vltava_model::access::{Acl, QuotaEntity, QuotaKey, ScramMechanism};
 use vltava_model::{ClusterId, Level};
@@ -25,9 +25,9 @@ use crate::state::BrokerState;
 use crate::testing;
 
 /// With an authorizer.
-fn settings() -> Settings {
-    let acls = acls::Settings { enabled: true, ..acls::Settings::default() };
-    Settings { acls, ..Settings::default() }
+fn settings() -> AccessSettings {
+    let acls = acls::AuthorizerSettings { enabled: true, ..acls::AuthorizerSettings::default() };
+    AccessSettings { acls, ..AccessSettings::default() }
 }
 
 /// A user's SCRAM credential.
@@ -48,7 +48,7 @@ fn follow(access: &Access, records: impl IntoIterator<Item = MetadataRecord>) {
     let records: Vec<_> = first.into_iter().chain(records).collect();
     let empty = Image::empty();
     let image = empty.replayed(empty.offset(), &records).expect("the records are valid");
-    access.follow(image.access());
+    access.apply_metadata(image.access());
 }
 
 /// The state of a broker that uses `access`.
@@ -57,7 +57,7 @@ fn state_with(access: &Arc<Access>, change: impl FnOnce(&mut crate::BrokerOption
     let directories = Arc::new(testing::open(&storage));
     directories.replay_done();
     let mut options = testing::options(&storage);
-    options.door.access = access.clone();
+    options.listener_access.access = access.clone();
     change(&mut options);
     Arc::new(new_state(options, directories).expect("its directories are new"))
 }

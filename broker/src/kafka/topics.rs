@@ -200,8 +200,8 @@ pub fn created(context: &Context, topic: v1::CreatedTopic) -> CreatableTopicResu
     let target = ConfigTarget::Topic(topic.name.as_str().into());
     let configs = broker_configs::effective(&image, &context.state.options, &target).into_iter();
     let configs = configs.map(|config| CreatableTopicConfigs {
-        config_source: source(config.holds().source),
-        value: config.holds().value.clone(),
+        config_source: source(config.active_layer().source),
+        value: config.active_layer().value.clone(),
         name: config.name.to_owned(),
         read_only: false,
         is_sensitive: false,

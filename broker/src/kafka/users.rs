@@ -113,7 +113,7 @@ impl CredentialChanges {
         let iterations = u32::try_from(requested.iterations).unwrap_or_default();
         let credential =
             scram::credential_of_salted(mechanism, &requested.salted_password, requested.salt, iterations);
-        self.set.push(credential.map_err(|why: scram::Unacceptable| {
+        self.set.push(credential.map_err(|why: scram::ScramCredentialError| {
             Refusal::new(ErrorCode::UnacceptableCredential, why.to_string())
         })?);
         Ok(())

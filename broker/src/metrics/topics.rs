@@ -8,7 +8,7 @@ use std::array;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use vltava_node::metrics::{Sample, Value};
+use vltava_node::metrics::{MetricValue, Sample};
 
 use super::traffic::{FIGURES, Figure, Figures, TopicTraffic};
 
@@ -219,7 +219,8 @@ impl TopicMetrics {
         let figures = METRIC_NAMES.into_iter().zip(series).zip(broker.into_iter().zip(others));
         let samples = figures.flat_map(|((names, mut values), (broker, others))| {
             values.push((vec![OTHERS.to_owned()], others as f64));
-            let shown = [Value::Counter(broker as f64), Value::Counters { labels: &["topic"], values }];
+            let shown =
+                [MetricValue::Counter(broker as f64), MetricValue::Counters { labels: &["topic"], values }];
             names.into_iter().zip(shown).map(|((name, help), value)| Sample { name, help, value })
         });
         samples.collect()
@@ -243,8 +244,10 @@ mod tests {
     fn fetched(topics: &TopicMetrics, exists: impl Fn(&str) -> bool) -> (f64, BTreeMap<String, f64>) {
         let samples = topics.samples(exists);
         let value = |name| &samples.iter().find(|sample| sample.name == name).unwrap().value;
-        let Value::Counter(broker) = value("vltava_broker_fetched_bytes_total") else { panic!("a counter") };
-        let Value::Counters { values, .. } = value("vltava_topic_fetched_bytes_total") else {
+        let MetricValue::Counter(broker) = value("vltava_broker_fetched_bytes_total") else {
+            panic!("a counter")
+        };
+        let MetricValue::Counters { values, .. } = value("vltava_topic_fetched_bytes_total") else {
             panic!("one for each topic")
         };
         (*broker, values.iter().map(|(labels, value)| (labels[0].clone(), *value)).collect())
@@ -274,10 +277,10 @@ mod tests {
         assert_eq!(samples.len(), 2 * expected.len());
         for (samples, (figure, count)) in samples.chunks(2).zip(expected) {
             assert_eq!(samples[0].name, format!("vltava_broker_{figure}_total"));
-            assert_eq!(samples[0].value, Value::Counter(count));
+            assert_eq!(samples[0].value, MetricValue::Counter(count));
             assert_eq!(samples[1].name, format!("vltava_topic_{figure}_total"));
             let values = vec![(vec!["orders".to_owned()], count), (vec![OTHERS.to_owned()], 0.0)];
-            assert_eq!(samples[1].value, Value::Counters { labels: &["topic"], values });
+            assert_eq!(samples[1].value, MetricValue::Counters { labels: &["topic"], values });
         }
     }
 

@@ -142,7 +142,7 @@ impl Traffic {
     }
 
     /// The time since the last fetch, as of the last measurement; zero unless this broker leads.
-    pub fn not_fetched(&self) -> Duration {
+    pub fn time_since_fetch(&self) -> Duration {
         self.leading().as_ref().map_or(Duration::ZERO, |leading| leading.now.since(leading.fetches.1))
     }
 
@@ -181,13 +181,13 @@ mod tests {
         let at = |seconds| Time::new(Duration::from_secs(seconds));
         let not_fetched = |seconds| {
             traffic.measure(true, at(seconds));
-            traffic.not_fetched().as_secs()
+            traffic.time_since_fetch().as_secs()
         };
         assert_eq!((not_fetched(10), not_fetched(25)), (0, 15));
         // An empty fetch also shows that a consumer is there.
         traffic.fetched(0, 0);
         assert_eq!((not_fetched(30), not_fetched(70)), (0, 40));
         traffic.measure(false, at(80));
-        assert_eq!(traffic.not_fetched(), Duration::ZERO);
+        assert_eq!(traffic.time_since_fetch(), Duration::ZERO);
     }
 }

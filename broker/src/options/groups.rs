@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use vltava_coordinator::{Assignor, ConsumerSettings, GroupConfigs, Migration, Settings};
 use vltava_model::configs::table::{ASSIGNMENT_INTERVAL_MS, HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS};
-use vltava_node::config::{GroupsConfig, Range};
+use vltava_node::config::{DurationRange, GroupsConfig};
 
 /// The node's configs about groups. The defaults are Kafka's.
 #[derive(Clone, Debug)]
@@ -58,7 +58,7 @@ impl From<&GroupsConfig> for GroupOptions {
             offsets_topic_replicas,
             offsets_topic_segment_bytes,
         } = config;
-        let allowed = |bound: fn(&Range) -> Duration| GroupConfigs {
+        let allowed = |bound: fn(&DurationRange) -> Duration| GroupConfigs {
             session_timeout: Some(bound(&consumer_session_timeout.allowed)),
             heartbeat_interval: Some(bound(&consumer_heartbeat_interval.allowed)),
             assignment_interval: Some(bound(&consumer_assignment_interval.allowed)),

@@ -8,7 +8,7 @@ use tonic::Status;
 use vltava_model::MetadataOffset;
 use vltava_proto::v1::{ReplicaReport, ReportReplicasRequest};
 
-use crate::damages::DamageReport;
+use crate::damage_tracker::DamageReport;
 use crate::state::BrokerState;
 
 /// The delay before an unconfirmed report is sent again.

@@ -91,7 +91,7 @@ async fn deliver(
 
 async fn send_outcome(proposal: &Proposal, outcome: IsrOutcome) {
     let command = Command::IsrResponse { partition: proposal.partition, proposal: proposal.id, outcome };
-    proposal.shard.send_patiently(command).await;
+    proposal.shard.send_waiting(command).await;
 }
 
 fn outcome(result: AlterPartitionResult) -> IsrOutcome {

@@ -98,7 +98,7 @@ impl Locator {
         }
         let found = choice.choose(self.configured.len());
         match &found {
-            Some(_) => self.outage.over(),
+            Some(_) => self.outage.reset(),
             None => self.report(&responses),
         }
         found
@@ -116,7 +116,7 @@ impl Locator {
         let responses: Vec<_> =
             responses.iter().map(|(address, response)| format!("{address}: {response}")).collect();
         let responses = responses.join("; ");
-        if let Some(lasted) = self.outage.lasts(&responses) {
+        if let Some(lasted) = self.outage.record_failure(&responses) {
             tracing::warn!("no active controller for {} s: {responses}", lasted.as_secs());
         }
     }

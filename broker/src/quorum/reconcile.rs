@@ -180,7 +180,7 @@ impl Reconciler {
         let mut waiting = Vec::new();
         for (shard, partitions) in by_shard {
             let (done, finished) = oneshot::channel();
-            self.shards.get(shard).send_patiently(Command::Remove { partitions, done }).await;
+            self.shards.get(shard).send_waiting(Command::Remove { partitions, done }).await;
             waiting.push(finished);
         }
         wait_all(waiting).await;
@@ -196,7 +196,7 @@ impl Reconciler {
         let me = self.state.node_id;
         for topic in changes.reconfigured.iter().filter_map(|id| self.image.topic(*id)) {
             for (index, partition) in topic.partitions().filter(|(_, partition)| partition.has_replica(me)) {
-                of.insert(topic.name_partition(index), partition.clone());
+                of.insert(topic.topic_partition(index), partition.clone());
             }
         }
         if self.is_level_raised() {
@@ -205,7 +205,7 @@ impl Reconciler {
                 for (index, partition) in
                     topic.partitions().filter(|(_, partition)| partition.has_replica(me))
                 {
-                    of.insert(topic.name_partition(index), partition.clone());
+                    of.insert(topic.topic_partition(index), partition.clone());
                 }
             }
         }
@@ -278,7 +278,7 @@ impl Reconciler {
         let mut waiting = Vec::new();
         for (shard, partitions) in by_shard {
             let (done, finished) = oneshot::channel();
-            self.shards.get(shard).send_patiently(Command::Assign { partitions, done }).await;
+            self.shards.get(shard).send_waiting(Command::Assign { partitions, done }).await;
             waiting.push(finished);
         }
         wait_all(waiting).await;
@@ -320,11 +320,11 @@ impl Reconciler {
         }
         self.state.configs.store(Arc::new(resolved));
         // First, so that no request sees a new topic under the old ACLs.
-        self.state.access().follow(image.access());
+        self.state.access().apply_metadata(image.access());
         self.state.image.store(Arc::new(image.clone()));
         self.state.published.send_replace(image.offset());
         // Last, so that admitted clients find everything published.
-        self.state.admission.follow(image, self.state.node_id, self.state.broker_epoch());
+        self.state.admission.update(image, self.state.node_id, self.state.broker_epoch());
     }
 }
 

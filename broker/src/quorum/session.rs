@@ -20,14 +20,14 @@ use vltava_proto::v1::{
     BrokerMessage, BrokerState as WireState, ControllerMessage, Heartbeat, RegisterBroker, Registered,
     broker_message, controller_message,
 };
-use vltava_storage::calls::{Finding, Standstill};
+use vltava_storage::hang_detection::{DiskStatus, HangDetector};
 
 use super::locate::{ActiveController, Locator};
 use super::reconcile::FeedEvent;
 use crate::channel::{self, MAX_MESSAGE_BYTES};
 use crate::clock::wall_ms;
 use crate::configs;
-use crate::controller_client::controller_channel::Target;
+use crate::controller_client::controller_channel::ControllerTarget;
 use crate::options::FatalReason;
 use crate::state::BrokerState;
 
@@ -57,7 +57,7 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
     let mut backoff = BACKOFF_MIN;
     let max_term = AtomicU64::new(0);
     let mut reported = None;
-    let mut standstill = Standstill::new(stall_max(&state));
+    let mut standstill = HangDetector::new(stall_max(&state));
     loop {
         wait_while_disk_hangs(&state, &mut standstill).await;
         if let Some(located) = locator
@@ -102,9 +102,9 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
 
 /// Waits while a shard is stuck in a disk call. Without a session the controller fences this broker, and
 /// others lead.
-async fn wait_while_disk_hangs(state: &BrokerState, standstill: &mut Standstill) {
+async fn wait_while_disk_hangs(state: &BrokerState, standstill: &mut HangDetector) {
     let mut is_logged = false;
-    while look(state, standstill) == Finding::Stands {
+    while look(state, standstill) == DiskStatus::Stands {
         if !is_logged {
             let waited = state.shard_calls.longest().unwrap_or_default();
             tracing::error!(
@@ -137,9 +137,9 @@ fn fatal_error(status: &Status) -> Option<(FatalReason, String)> {
     }
 }
 
-fn look(state: &BrokerState, standstill: &mut Standstill) -> Finding {
+fn look(state: &BrokerState, standstill: &mut HangDetector) -> DiskStatus {
     standstill.set_limit(stall_max(state));
-    standstill.look(state.shard_calls.longest())
+    standstill.check(state.shard_calls.longest())
 }
 
 fn stall_max(state: &BrokerState) -> Duration {
@@ -166,7 +166,7 @@ async fn session(
     feed: &mpsc::Sender<FeedEvent>,
     control: &mut SessionControl,
     max_term: &AtomicU64,
-    standstill: &mut Standstill,
+    standstill: &mut HangDetector,
 ) -> Result<(), Status> {
     let lazy = || {
         let channel = channel::lazy(&state.options.dialer, &located.address);
@@ -193,7 +193,11 @@ async fn session(
     tracing::info!(controller = %located.node, broker_epoch = registered.broker_epoch, "registered");
     let target_high = MetadataOffset::new(registered.high_watermark);
     forward(feed, FeedEvent::Registered { high_watermark: target_high })?;
-    state.controller.set(Some(Target { node: located.node, channel: lazy()?, committed: target_high }));
+    state.controller.set(Some(ControllerTarget {
+        node: located.node,
+        channel: lazy()?,
+        committed: target_high,
+    }));
 
     let mut timing = SessionTiming::of(registered.heartbeat_interval_ms, registered.session_timeout_ms);
     let mut beat = heartbeat_timer(Instant::now(), timing);
@@ -216,7 +220,7 @@ async fn session(
                 handle_message(state, feed, control, message)?;
             }
             _ = beat.tick() => {
-                if look(state, standstill) == Finding::Stands {
+                if look(state, standstill) == DiskStatus::Stands {
                     return Err(Status::unavailable("a disk does not answer this broker"));
                 }
                 if last_message.elapsed() > timing.timeout {

@@ -28,8 +28,8 @@ use vltava_transport::{Dialer, WithResponses};
 
 use crate::channel::broker_address;
 use crate::channel::{self, MAX_MESSAGE_BYTES};
-use crate::receipt::{ReleasedBytes, WindowPermit};
 use crate::registration::Registration;
+use crate::replication_window::{ReleasedBytes, WindowPermit};
 use crate::shard::command::{Command, LeaderResponse};
 use crate::shard::handle::ShardHandle;
 
@@ -253,7 +253,7 @@ async fn run(stream: Arc<Stream>, context: Arc<FollowerContext>) {
         let ended = connection(&stream, &context, &mut slots, &mut backoff).await;
         for followed in slots.by_slot.into_values() {
             let lost = Command::StreamLost { partition: followed.partition, epoch: followed.epoch };
-            followed.shard.send_patiently(lost).await;
+            followed.shard.send_waiting(lost).await;
         }
         match ended {
             Ok(StreamEnd::Idle) => {
@@ -429,7 +429,7 @@ async fn receive(stream: &Arc<Stream>, slots: &mut Slots, message: LeaderMessage
             continue;
         };
         let command = batches(stream, followed, data)?;
-        followed.shard.send_patiently(command).await;
+        followed.shard.send_waiting(command).await;
     }
     for mark in message.watermarks {
         let Some(followed) = slots.by_slot.get(&mark.slot) else { continue };
@@ -455,7 +455,7 @@ async fn receive(stream: &Arc<Stream>, slots: &mut Slots, message: LeaderMessage
 
 async fn send_to_shard(followed: &FollowedPartition, response: LeaderResponse) {
     let command = Command::LeaderResponse { partition: followed.partition, epoch: followed.epoch, response };
-    followed.shard.send_patiently(command).await;
+    followed.shard.send_waiting(command).await;
 }
 
 /// The total size of the batches in `pieces`, in bytes.
@@ -513,7 +513,7 @@ async fn handle_reply(slots: &mut Slots, reply: FollowReply) {
             tokio::spawn(async move {
                 tokio::time::sleep(REFUSED_BACKOFF).await;
                 let lost = Command::StreamLost { partition: followed.partition, epoch: followed.epoch };
-                followed.shard.send_patiently(lost).await;
+                followed.shard.send_waiting(lost).await;
             });
             return;
         }

@@ -33,7 +33,7 @@ use subscription::Subscription;
 use crate::shard::command::{Command, Subscribe, SubscribeOutcome};
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
-use crate::wake::WakeSet;
+use crate::wake_set::WakeSet;
 
 /// How many messages may wait for the connection.
 const OUT_QUEUE: usize = 4;
@@ -175,7 +175,7 @@ impl StreamReader {
 
     async fn report_gone(&self, slot: u32, handle: &PartitionHandle) {
         let partition = handle.partition();
-        handle.send_patiently(Command::FollowerGone { partition, slot, wake: self.wake.clone() }).await;
+        handle.send_waiting(Command::FollowerGone { partition, slot, wake: self.wake.clone() }).await;
     }
 
     async fn handle_suspension(&self, suspension: &Suspension) -> Result<(), Status> {
@@ -191,7 +191,7 @@ impl StreamReader {
         let leader_epoch = LeaderEpoch::new(suspension.leader_epoch);
         let event =
             FollowerSuspended { follower: ReplicaIdentity { node, broker_epoch, directory }, leader_epoch };
-        handle.send_patiently(Command::FollowerSuspended { partition, suspension: event }).await;
+        handle.send_waiting(Command::FollowerSuspended { partition, suspension: event }).await;
         let log_start = handle.shared().log_start();
         // Check after reading the offset: a shard gives up leadership before it publishes later offsets.
         if handle.shared().leader_epoch() != Some(leader_epoch) {
@@ -218,7 +218,7 @@ impl StreamReader {
             durable_end: Offset::new(progress.synced_end_offset),
         };
         let partition = accepted.handle.partition();
-        accepted.handle.send_patiently(Command::FollowerProgress { partition, progress, log_start }).await;
+        accepted.handle.send_waiting(Command::FollowerProgress { partition, progress, log_start }).await;
     }
 
     async fn follow(&mut self, follow: Follow) -> Result<(), Status> {
@@ -274,7 +274,7 @@ impl StreamReader {
             wake: self.wake.clone(),
             reply,
         }));
-        handle.send_patiently(command).await;
+        handle.send_waiting(command).await;
         match response.await {
             Ok(SubscribeOutcome::Accepted { from, high_watermark, log_start, reader }) => {
                 let subscription = Subscription {

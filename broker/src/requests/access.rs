@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use vltava_access::Explained;
+use vltava_access::ExplainedDecision;
 use vltava_metadata::Image;
-use vltava_metadata::access::{acl_of, acl_to, credential_to, filter_to, quota_to};
+use vltava_metadata::access::{
+    acl_from_proto, acl_to_proto, credential_to_proto, filter_to_proto, quota_to_proto,
+};
 use vltava_model::access::{Acl, AclFilter, QuotaEntity, QuotaKey, ScramCredential, ScramMechanism};
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1;
@@ -59,7 +61,7 @@ pub async fn create_acls(
     caller: &Caller,
     acls: Vec<Acl>,
 ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-    let request = v1::CreateAclsRequest { acls: acls.iter().map(acl_to).collect() };
+    let request = v1::CreateAclsRequest { acls: acls.iter().map(acl_to_proto).collect() };
     let created = admin::create_acls(state, caller, request).await?;
     Ok(created.results.into_iter().map(|result| outcome(result.error)).collect())
 }
@@ -74,7 +76,7 @@ pub async fn delete_acls(
     caller: &Caller,
     filters: Vec<AclFilter>,
 ) -> Result<Vec<Result<Vec<Acl>, Refusal>>, Refusal> {
-    let filters = filters.iter().map(filter_to).collect();
+    let filters = filters.iter().map(filter_to_proto).collect();
     let request = v1::DeleteAclsRequest { filters, validate_only: false };
     let deleted = admin::delete_acls(state, caller, request).await?;
     Ok(deleted.results.into_iter().map(deleted_acls).collect())
@@ -82,7 +84,7 @@ pub async fn delete_acls(
 
 fn deleted_acls(result: v1::AclResult) -> Result<Vec<Acl>, Refusal> {
     outcome(result.error)?;
-    let acls = result.deleted.iter().map(acl_of).collect::<Result<_, _>>();
+    let acls = result.deleted.iter().map(acl_from_proto).collect::<Result<_, _>>();
     acls.map_err(|fault| Refusal::new(ErrorCode::UnknownServerError, fault.to_string()))
 }
 
@@ -94,7 +96,7 @@ pub fn explain(
     (principal, host): (&Principal, IpAddr),
     operation: Operation,
     resource: &Resource<'_>,
-) -> Result<Explained, Refusal> {
+) -> Result<ExplainedDecision, Refusal> {
     authorise(caller, Operation::Describe, &Resource::Cluster)?;
     Ok(state.access().explain(principal, host, operation, resource))
 }
@@ -140,7 +142,7 @@ pub async fn alter_users(
     delete: Vec<(String, ScramMechanism)>,
 ) -> Result<Vec<(String, Result<(), Refusal>)>, Refusal> {
     let request = v1::AlterUsersRequest {
-        set: set.iter().map(|(name, credential)| credential_to(name, credential)).collect(),
+        set: set.iter().map(|(name, credential)| credential_to_proto(name, credential)).collect(),
         delete: delete.into_iter().map(removed_credential).collect(),
     };
     let altered = admin::alter_users(state, caller, request).await?;
@@ -175,7 +177,7 @@ pub async fn alter_quotas(
     quotas: Vec<(QuotaEntity, QuotaKey, Option<f64>)>,
     validate_only: bool,
 ) -> Result<(), Refusal> {
-    let quotas = quotas.iter().map(|(entity, key, value)| quota_to(entity, *key, *value)).collect();
+    let quotas = quotas.iter().map(|(entity, key, value)| quota_to_proto(entity, *key, *value)).collect();
     admin::alter_quotas(state, caller, v1::AlterQuotasRequest { quotas, validate_only }).await.map(drop)
 }
 

@@ -9,7 +9,7 @@ use vltava_proto::status;
 use vltava_proto::v1::{self, ConfigResource};
 use vltava_transport::client_log;
 
-use super::several::{in_order, set_aside};
+use super::item_results::{merge_in_order, remove_refused};
 use super::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use crate::configs::{check_allowed, check_changeable};
 use crate::controller_client::controller_channel;
@@ -51,7 +51,7 @@ macro_rules! forward {
     ($state:ident, $caller:ident, $request:ident, $service:ident::$method:ident) => {
         $state
             .controller
-            .ask($caller, &$request, |controller, request| async move {
+            .forward($caller, &$request, |controller, request| async move {
                 controller_channel::$service(controller).$method(request).await
             })
             .await
@@ -78,14 +78,14 @@ pub async fn create_topics(
     caller: &Caller,
     mut request: v1::CreateTopicsRequest,
 ) -> Result<v1::CreateTopicsResponse, Refusal> {
-    let refused = set_aside(&mut request.topics, |topic| {
+    let refused = remove_refused(&mut request.topics, |topic| {
         let refusal = authorise_create(caller, &topic.name).err()?;
         let name = topic.name.clone();
         Some(v1::CreatedTopic { name, error: Some(refusal.into()), ..v1::CreatedTopic::default() })
     });
     if request.topics.is_empty() && !refused.is_empty() {
         let metadata_offset = state.image().offset().get();
-        return Ok(v1::CreateTopicsResponse { topics: in_order(refused, Vec::new()), metadata_offset });
+        return Ok(v1::CreateTopicsResponse { topics: merge_in_order(refused, Vec::new()), metadata_offset });
     }
     request.topic_ids = request.topics.iter().map(random_topic_id).collect();
     let started_at = Instant::now();
@@ -102,7 +102,10 @@ pub async fn create_topics(
             }
             Err(refusal) => return Err(refusal),
             Ok(v1::CreateTopicsResponse { topics, metadata_offset }) => {
-                return Ok(v1::CreateTopicsResponse { topics: in_order(refused, topics), metadata_offset });
+                return Ok(v1::CreateTopicsResponse {
+                    topics: merge_in_order(refused, topics),
+                    metadata_offset,
+                });
             }
         }
     }
@@ -138,7 +141,7 @@ pub async fn delete_topics(
     caller: &Caller,
     mut request: v1::DeleteTopicsRequest,
 ) -> Result<v1::DeleteTopicsResponse, Refusal> {
-    let mut refused = set_aside(&mut request.names, |name| {
+    let mut refused = remove_refused(&mut request.names, |name| {
         let refusal = authorise(caller, Operation::Delete, &Resource::Topic(name)).err()?;
         Some(failed_topic(name, refusal))
     });
@@ -149,7 +152,7 @@ pub async fn delete_topics(
         state.read_index.catch_up().await;
         image = state.image();
     }
-    refused.extend(set_aside(&mut request.topic_ids, |id| {
+    refused.extend(remove_refused(&mut request.topic_ids, |id| {
         let id = TopicId::from_slice(id).map(TopicRef::with_id);
         let id = id.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id has 16 bytes"));
         let found = id.and_then(|id| target::topic(state, &image, caller, Operation::Delete, id));
@@ -157,11 +160,11 @@ pub async fn delete_topics(
     }));
     if request.names.is_empty() && request.topic_ids.is_empty() && !refused.is_empty() {
         let metadata_offset = image.offset().get();
-        return Ok(v1::DeleteTopicsResponse { topics: in_order(refused, Vec::new()), metadata_offset });
+        return Ok(v1::DeleteTopicsResponse { topics: merge_in_order(refused, Vec::new()), metadata_offset });
     }
     let deleted: Result<_, Refusal> = forward_and_wait!(state, caller, request, admin::delete_topics);
     let v1::DeleteTopicsResponse { topics, metadata_offset } = deleted?;
-    Ok(v1::DeleteTopicsResponse { topics: in_order(refused, topics), metadata_offset })
+    Ok(v1::DeleteTopicsResponse { topics: merge_in_order(refused, topics), metadata_offset })
 }
 
 fn failed_topic(name: &str, refusal: Refusal) -> v1::TopicResult {

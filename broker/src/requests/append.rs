@@ -11,7 +11,7 @@ use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
 use super::membership::{self, Membership};
 use super::validation::{self, InvalidBatch, RecordError};
 use super::{Caller, Operation, Resource, TopicRef, authorise, authorise_any_topic, may, target};
-use crate::shard::command::{Acks, Command, Origin, Produce, Produced, Unacknowledged};
+use crate::shard::command::{Acks, AppendOrigin, Command, Produce, ProduceAck, ProduceFailure};
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 
@@ -46,7 +46,7 @@ pub struct Append<'a> {
 
 /// An accepted batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendResult {
     /// The offset of the first record; `None` with `acks=0`.
     pub base_offset: Option<Offset>,
     /// The first offset that can be read.
@@ -57,7 +57,7 @@ pub struct Appended {
 
 /// A batch that was not acknowledged.
 #[derive(Debug)]
-pub struct Unappended {
+pub struct AppendFailure {
     pub refusal: Refusal,
     /// The offending records, unless the batch as a whole is at fault.
     pub records: Vec<RecordError>,
@@ -65,49 +65,49 @@ pub struct Unappended {
     pub is_in_doubt: bool,
 }
 
-impl From<InvalidBatch> for Unappended {
+impl From<InvalidBatch> for AppendFailure {
     fn from(InvalidBatch { refusal, records }: InvalidBatch) -> Self {
         Self { refusal, records, is_in_doubt: false }
     }
 }
 
 /// An append in flight. Results must be awaited in request order.
-pub struct Pending(Result<QueuedAppend, Box<InvalidBatch>>);
+pub struct PendingAppend(Result<QueuedAppend, Box<InvalidBatch>>);
 
 /// A request that is queued at its shard.
 struct QueuedAppend {
     handle: PartitionHandle,
-    reply: oneshot::Receiver<Result<Produced, Unacknowledged>>,
+    reply: oneshot::Receiver<Result<ProduceAck, ProduceFailure>>,
     append_time_ms: Option<i64>,
     /// With `acks=0` the write is not awaited, so the offset is meaningless.
     is_fire_and_forget: bool,
     arrived_at: Instant,
 }
 
-impl Pending {
+impl PendingAppend {
     /// Waits for the result. After an error the batch may or may not be in the log.
-    pub async fn answer(self, state: &BrokerState) -> Result<Appended, Refusal> {
+    pub async fn wait(self, state: &BrokerState) -> Result<AppendResult, Refusal> {
         self.outcome(state).await.map_err(|unappended| unappended.refusal)
     }
 
-    /// Like [`Self::answer`], but the error says whether the log may have the batch, and which records are
+    /// Like [`Self::wait`], but the error says whether the log may have the batch, and which records are
     /// invalid.
-    pub async fn outcome(self, state: &BrokerState) -> Result<Appended, Unappended> {
+    pub async fn outcome(self, state: &BrokerState) -> Result<AppendResult, AppendFailure> {
         let QueuedAppend { handle, reply, append_time_ms, is_fire_and_forget, arrived_at } =
-            self.0.map_err(|invalid| Unappended::from(*invalid))?;
+            self.0.map_err(|invalid| AppendFailure::from(*invalid))?;
         // A shard that drops the sender has closed the partition.
-        let closed = Unacknowledged::InDoubt(ErrorCode::NotLeaderOrFollower);
+        let closed = ProduceFailure::InDoubt(ErrorCode::NotLeaderOrFollower);
         let produced = reply.await.unwrap_or(Err(closed)).map_err(|unacknowledged| {
             let code = unacknowledged.code();
             let refusal = target::explain(state, handle.partition(), code);
             // This lets Kafka's producers tell a log that lost their state to retention from one that has not
             // seen them yet: they reset.
             let log_start = (code == ErrorCode::UnknownProducerId).then(|| handle.shared().log_start());
-            let is_in_doubt = matches!(unacknowledged, Unacknowledged::InDoubt(_));
-            Unappended { refusal: Refusal { log_start, ..refusal }, records: Vec::new(), is_in_doubt }
+            let is_in_doubt = matches!(unacknowledged, ProduceFailure::InDoubt(_));
+            AppendFailure { refusal: Refusal { log_start, ..refusal }, records: Vec::new(), is_in_doubt }
         })?;
         state.metrics.produce_time.observe(arrived_at.elapsed());
-        Ok(Appended {
+        Ok(AppendResult {
             base_offset: (!is_fire_and_forget).then_some(produced.base_offset),
             log_start: produced.log_start,
             append_time_ms,
@@ -123,7 +123,7 @@ pub fn begin(
     append: &Append<'_>,
     encoded: impl FnOnce(i64) -> Result<Bytes, Refusal>,
     now: Instant,
-) -> Pending {
+) -> PendingAppend {
     let queued = prepare(state, caller, append, encoded, now).and_then(|(queued, command)| {
         queued.handle.send(command).map_err(|full| {
             state.metrics.refused_full_queue.add(1);
@@ -132,30 +132,30 @@ pub fn begin(
         })?;
         Ok(queued)
     });
-    Pending(queued.map_err(Box::new))
+    PendingAppend(queued.map_err(Box::new))
 }
 
 /// Like [`begin`], but waits while the shard's queue is full, which applies backpressure to a stream.
-pub async fn begin_patiently(
+pub async fn begin_with_backpressure(
     state: &Arc<BrokerState>,
     caller: &Caller,
     append: &Append<'_>,
     encoded: impl FnOnce(i64) -> Result<Bytes, Refusal>,
     now: Instant,
-) -> Pending {
+) -> PendingAppend {
     match prepare(state, caller, append, encoded, now) {
         Ok((queued, command)) => {
-            queued.handle.send_patiently(command).await;
-            Pending(Ok(queued))
+            queued.handle.send_waiting(command).await;
+            PendingAppend(Ok(queued))
         }
-        Err(invalid) => Pending(Err(Box::new(invalid))),
+        Err(invalid) => PendingAppend(Err(Box::new(invalid))),
     }
 }
 
 /// A request that was rejected before its partition was resolved, so that it keeps its place among the
 /// others.
-pub fn refused(refusal: Refusal) -> Pending {
-    Pending(Err(Box::new(refusal.into())))
+pub fn refused(refusal: Refusal) -> PendingAppend {
+    PendingAppend(Err(Box::new(refusal.into())))
 }
 
 /// Validates a request, and builds the command for its shard.
@@ -192,9 +192,13 @@ fn prepare(
         validation::validate(batch, &config, wall_ms, max)?;
     let timeout = if append.timeout.is_zero() { DEFAULT_TIMEOUT } else { append.timeout.min(MAX_TIMEOUT) };
     let (expected_epoch, origin) = match append.transaction {
-        Some(Membership::Confirmed(end)) => (Some(end.epoch), Origin::Client { joined_at: Some(end.offset) }),
-        Some(Membership::Offsets(end)) => (Some(end.epoch), Origin::Groups { joined_at: end.offset }),
-        Some(Membership::Unasked) | None => (append.expected_epoch, Origin::Client { joined_at: None }),
+        Some(Membership::Confirmed(end)) => {
+            (Some(end.epoch), AppendOrigin::Client { joined_at: Some(end.offset) })
+        }
+        Some(Membership::Offsets(end)) => (Some(end.epoch), AppendOrigin::Groups { joined_at: end.offset }),
+        Some(Membership::Unverified) | None => {
+            (append.expected_epoch, AppendOrigin::Client { joined_at: None })
+        }
     };
     let (sender, reply) = oneshot::channel();
     let command = Command::Produce(Box::new(Produce {

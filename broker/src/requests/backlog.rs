@@ -112,7 +112,7 @@ async fn measure_on(state: &Arc<BrokerState>, leader: NodeId, queries: &[Query])
     let mut responses = Vec::with_capacity(queries.len());
     for queries in queries.chunks(PARTITIONS_PER_REQUEST) {
         let more = match leader == state.node_id {
-            true => here(state, queries.to_vec()).await,
+            true => measure_local(state, queries.to_vec()).await,
             false => measure_remote(state, leader, queries).await,
         };
         if more.len() != queries.len() {
@@ -130,7 +130,7 @@ async fn measure_remote(state: &BrokerState, leader: NodeId, queries: &[Query]) 
         let mut peer = GroupPeerClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         peer.measure_backlogs(MeasureBacklogsRequest { partitions }).await
     };
-    match state.peers.ask(leader, RESPONSE_TIMEOUT, call).await {
+    match state.peers.request(leader, RESPONSE_TIMEOUT, call).await {
         Ok(response) => response.partitions.iter().map(Backlog::from_proto).collect(),
         Err(refusal) => {
             tracing::debug!(%leader, %refusal, "can't fetch backlogs from a leader");
@@ -140,7 +140,7 @@ async fn measure_remote(state: &BrokerState, leader: NodeId, queries: &[Query]) 
 }
 
 /// Measures partitions that are led here: one result for each query, in order.
-pub async fn here(state: &Arc<BrokerState>, queries: Vec<Query>) -> Vec<Option<Backlog>> {
+pub async fn measure_local(state: &Arc<BrokerState>, queries: Vec<Query>) -> Vec<Option<Backlog>> {
     let mut responses = Vec::with_capacity(queries.len());
     let mut lookups = Vec::new();
     let throttled: BTreeSet<String> =
@@ -180,7 +180,7 @@ pub async fn here(state: &Arc<BrokerState>, queries: Vec<Query>) -> Vec<Option<B
 /// epoch.
 fn leader_backlog(handle: &PartitionHandle) -> Option<(Backlog, LogReader)> {
     let shared = handle.shared();
-    let (_, epoch_start, reader) = shared.lead(None).ok()?;
+    let (_, epoch_start, reader) = shared.check_leader(None).ok()?;
     let log_start = shared.log_start();
     let end = shared.high_watermark();
     // Read after the high watermark, so that it is lower only if a transaction is open.
@@ -193,7 +193,7 @@ fn leader_backlog(handle: &PartitionHandle) -> Option<(Backlog, LogReader)> {
         invisible: 0,
         last_stable,
         is_throttled: false,
-        not_fetched: shared.traffic().not_fetched(),
+        not_fetched: shared.traffic().time_since_fetch(),
     };
     (end >= epoch_start).then_some((backlog, reader))
 }

@@ -42,7 +42,7 @@ pub struct Replica {
 }
 
 /// Describes this broker's log directories, with the replicas that `is_wanted` selects.
-pub async fn look(
+pub async fn describe_directories(
     state: Arc<BrokerState>,
     is_wanted: impl Fn(&str, PartitionIndex) -> bool + Send + 'static,
 ) -> Vec<Directory> {
@@ -123,11 +123,13 @@ mod tests {
     #[tokio::test]
     async fn a_leader_reports_recent_client_throughput() {
         let (state, handle) = testing::lead_internal(&MemoryStorage::new(), "orders").await;
-        let load = async || look(state.clone(), |_, _| true).await[0].replicas[0].client_bytes_per_second;
-        handle.send_patiently(Command::Maintain { retention: false }).await;
+        let load = async || {
+            describe_directories(state.clone(), |_, _| true).await[0].replicas[0].client_bytes_per_second
+        };
+        handle.send_waiting(Command::Maintain { retention: false }).await;
         testing::produce(&handle, &[&[b'x'; 500_000]]).await;
         assert_eq!(load().await, 0);
-        handle.send_patiently(Command::Maintain { retention: false }).await;
+        handle.send_waiting(Command::Maintain { retention: false }).await;
         // The shard has measured by the time it acknowledges this.
         testing::produce(&handle, &[b"x"]).await;
         // Averaged over at least ten seconds.

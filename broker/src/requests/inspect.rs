@@ -37,7 +37,7 @@ pub async fn epoch_end(
     expected: Option<LeaderEpoch>,
     wanted: LeaderEpoch,
 ) -> Result<Option<EpochEnd>, Refusal> {
-    handle.shared().lead(expected).map_err(|code| explain(state, handle.partition(), code))?;
+    handle.shared().check_leader(expected).map_err(|code| explain(state, handle.partition(), code))?;
     let look = move |log: &Log| log.epochs().end_for_reader(wanted, log.log_end());
     self::log(state, handle, look).await
 }

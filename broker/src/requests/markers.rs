@@ -9,14 +9,14 @@ use vltava_model::batch::EndMarker;
 use vltava_model::{ErrorCode, LeaderEpoch, ProducerId, Refusal, TopicPartition};
 
 use super::{Caller, Operation, TopicRef, target};
-use crate::shard::command::{Acks, Command, Origin, Produce, Produced, Unacknowledged};
+use crate::shard::command::{Acks, AppendOrigin, Command, Produce, ProduceAck, ProduceFailure};
 use crate::state::BrokerState;
 
 /// A marker append in flight.
 pub struct PendingMarker {
     partition: TopicPartition,
     producer: ProducerId,
-    receiver: oneshot::Receiver<Result<Produced, Unacknowledged>>,
+    receiver: oneshot::Receiver<Result<ProduceAck, ProduceFailure>>,
 }
 
 impl PendingMarker {
@@ -26,7 +26,7 @@ impl PendingMarker {
     /// See [`transactions::markers`](crate::transactions::markers).
     pub async fn wait(self, state: &BrokerState) -> Result<(), Refusal> {
         // A shard that drops the sender has closed the partition.
-        let closed = Unacknowledged::InDoubt(ErrorCode::NotLeaderOrFollower);
+        let closed = ProduceFailure::InDoubt(ErrorCode::NotLeaderOrFollower);
         let written = self.receiver.await.unwrap_or(Err(closed));
         // Before the coordinator gets the response and lets the next transaction begin.
         state.verified_partitions.forget(self.partition, self.producer);
@@ -54,9 +54,9 @@ pub async fn begin(
         acks: Acks::All,
         deadline: Instant::now() + timeout,
         expected_epoch,
-        origin: Origin::Coordinator { marker, rule },
+        origin: AppendOrigin::Coordinator { marker, rule },
         reply,
     };
-    handle.send_patiently(Command::Produce(Box::new(produce))).await;
+    handle.send_waiting(Command::Produce(Box::new(produce))).await;
     Ok(PendingMarker { partition, producer: marker.producer, receiver })
 }

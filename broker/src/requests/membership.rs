@@ -20,7 +20,7 @@ use crate::state::verified_partitions::LogEnd;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {
     /// Not verified: a batch is accepted only if the transaction is already open here.
-    Unasked,
+    Unverified,
     /// Confirmed by a request that was sent at this log end.
     Confirmed(LogEnd),
     /// The same, for offsets that the group coordinator writes: they have no sequence numbers of their own.
@@ -37,7 +37,7 @@ pub fn log_end(
     expected: Option<LeaderEpoch>,
 ) -> Result<LogEnd, Refusal> {
     let shared = handle.shared();
-    let led = shared.lead(expected).map_err(|code| target::explain(state, handle.partition(), code));
+    let led = shared.check_leader(expected).map_err(|code| target::explain(state, handle.partition(), code));
     let (epoch, ..) = led?;
     Ok(LogEnd { epoch, offset: shared.log_end() })
 }

@@ -13,7 +13,7 @@
 //! | [`disks`] | sizes of logs, free space |
 //! | [`admin`] | requests to the active controller |
 //! | [`access`] | access control lists, users and quotas |
-//! | [`several`] | requests with several items, of which the caller may be authorised for only some |
+//! | [`item_results`] | requests with several items, of which the caller may be authorised for only some |
 //!
 //! A request hands its work to the owner of the partition and waits: it changes nothing itself, since it may
 //! be cancelled at any await.
@@ -24,11 +24,11 @@ pub mod append;
 pub mod backlog;
 pub mod disks;
 pub mod inspect;
+pub mod item_results;
 pub mod markers;
 pub mod membership;
 pub mod offsets;
 pub mod read;
-pub mod several;
 pub mod target;
 mod unread;
 pub mod validation;

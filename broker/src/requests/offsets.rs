@@ -14,7 +14,7 @@ use crate::state::BrokerState;
 
 /// Which offset to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum At {
+pub enum OffsetSpec {
     /// The first offset that can be read.
     Earliest,
     /// The end of what can be read: the high watermark, or the last stable offset.
@@ -27,7 +27,7 @@ pub enum At {
 
 /// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct OffsetLookup {
     /// `None` when no record is that late.
     pub offset: Option<Offset>,
     /// Set for a lookup by timestamp.
@@ -41,36 +41,38 @@ pub async fn find(
     state: &BrokerState,
     handle: &PartitionHandle,
     expected_epoch: Option<LeaderEpoch>,
-    at: At,
+    at: OffsetSpec,
     isolation: Isolation,
-) -> Result<Found, Refusal> {
+) -> Result<OffsetLookup, Refusal> {
     let shared = handle.shared();
     let explain = |code| explain(state, handle.partition(), code);
-    let (epoch, epoch_start, reader) = shared.lead(expected_epoch).map_err(explain)?;
-    let found = |offset| Found { offset: Some(offset), timestamp_ms: None, leader_epoch: Some(epoch) };
+    let (epoch, epoch_start, reader) = shared.check_leader(expected_epoch).map_err(explain)?;
+    let found = |offset| OffsetLookup { offset: Some(offset), timestamp_ms: None, leader_epoch: Some(epoch) };
     // Before the high watermark is read: it may reach the epoch meanwhile.
     let is_behind = is_behind(shared, epoch_start);
     match at {
-        At::Earliest => Ok(found(shared.log_start())),
-        At::Latest | At::MaxTimestamp if is_behind => Err(explain(ErrorCode::OffsetNotAvailable)),
-        At::Latest => Ok(found(shared.readable(isolation))),
-        At::Timestamp(_) | At::MaxTimestamp => {
-            let committed = shared.readable(isolation);
+        OffsetSpec::Earliest => Ok(found(shared.log_start())),
+        OffsetSpec::Latest | OffsetSpec::MaxTimestamp if is_behind => {
+            Err(explain(ErrorCode::OffsetNotAvailable))
+        }
+        OffsetSpec::Latest => Ok(found(shared.readable_end(isolation))),
+        OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {
+            let committed = shared.readable_end(isolation);
             let searched = reader.clone();
             let search = move || match at {
-                At::Timestamp(timestamp) => reader.offset_for_timestamp(timestamp, committed),
+                OffsetSpec::Timestamp(timestamp) => reader.offset_for_timestamp(timestamp, committed),
                 _ => reader.offset_of_latest_timestamp(committed),
             };
             let hit = vltava_threads::offload(search).await;
             match hit {
-                Ok(Ok(Some(hit))) => Ok(Found {
+                Ok(Ok(Some(hit))) => Ok(OffsetLookup {
                     offset: Some(hit.offset),
                     timestamp_ms: Some(hit.timestamp_ms),
                     leader_epoch: hit.leader_epoch,
                 }),
                 // An acknowledged record above the high watermark may match.
                 Ok(Ok(None)) if is_behind => Err(explain(ErrorCode::OffsetNotAvailable)),
-                Ok(Ok(None)) => Ok(Found::default()),
+                Ok(Ok(None)) => Ok(OffsetLookup::default()),
                 Ok(Err(error)) => Err(unreadable(handle, &searched, &error)),
                 Err(error) => std::panic::resume_unwind(error.into_panic()),
             }
@@ -103,7 +105,7 @@ pub async fn delete_records(
 ) -> Result<Offset, Refusal> {
     let handle = target::partition(state, caller, Operation::Delete, topic, partition)?;
     let explain = |code| explain(state, handle.partition(), code);
-    let (_, epoch_start, _) = handle.shared().lead(None).map_err(explain)?;
+    let (_, epoch_start, _) = handle.shared().check_leader(None).map_err(explain)?;
     if !state.topic_config(handle.partition().topic).cleanup.delete {
         let message = "the topic is compacted only (cleanup.policy=compact): write a record without a value to delete a key";
         return Err(Refusal::new(ErrorCode::PolicyViolation, message.to_owned()));

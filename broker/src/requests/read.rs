@@ -77,7 +77,7 @@ pub async fn read_any(
     loop {
         // Register before checking, so that no wakeup is missed.
         let mut moved: Vec<_> =
-            positions.iter().map(|position| Box::pin(position.handle.shared().moved())).collect();
+            positions.iter().map(|position| Box::pin(position.handle.shared().changed())).collect();
         let is_expired = limits.deadline <= Instant::now();
         if is_expired || is_enough(positions, &mut measured, limits).await {
             let results = read_all(state, positions, grant(limits.max_bytes)).await;
@@ -105,11 +105,11 @@ async fn is_enough(positions: &[Position], measured: &mut [AvailableBytes], limi
     let mut bytes = 0;
     for (position, measured) in positions.iter().zip(measured) {
         let shared = position.handle.shared();
-        let Ok((_, _, reader)) = shared.lead(position.epoch) else { return true };
+        let Ok((_, _, reader)) = shared.check_leader(position.epoch) else { return true };
         if position.offset < shared.log_start() || position.offset > shared.log_end() {
             return true;
         }
-        let committed = shared.readable(position.isolation);
+        let committed = shared.readable_end(position.isolation);
         while measured.up_to < committed && measured.bytes < position.max_bytes.max(1) {
             if min_bytes <= 1 {
                 return true;
@@ -188,8 +188,8 @@ fn count_records(mut batches: &[u8]) -> u64 {
 async fn read_committed(state: &Arc<BrokerState>, position: &Position) -> Result<Slice, Refusal> {
     let shared = position.handle.shared();
     let explain = |code| explain(state, position.handle.partition(), code);
-    let (_, _, reader) = shared.lead(position.epoch).map_err(explain)?;
-    let committed = shared.readable(position.isolation);
+    let (_, _, reader) = shared.check_leader(position.epoch).map_err(explain)?;
+    let committed = shared.readable_end(position.isolation);
     let start = shared.log_start();
     let end = shared.log_end();
     if position.offset < start {
@@ -224,7 +224,7 @@ async fn read_committed(state: &Arc<BrokerState>, position: &Position) -> Result
 pub async fn confirm_leadership(state: &Arc<BrokerState>, position: &Position) -> Result<(), Refusal> {
     let partition = position.handle.partition();
     let is_current = state.read_index.catch_up_once().await;
-    position.handle.shared().lead(position.epoch).map_err(|code| explain(state, partition, code))?;
+    position.handle.shared().check_leader(position.epoch).map_err(|code| explain(state, partition, code))?;
     if is_current {
         return Ok(());
     }

@@ -50,7 +50,7 @@ pub fn topic<'i>(
     requested: TopicRef<'_>,
 ) -> Result<&'i Arc<TopicImage>, Refusal> {
     let topic = find(state, image, caller, operation, requested)?;
-    if topic.internal && is_modifying(operation) && !caller.is_node() {
+    if topic.is_internal && is_modifying(operation) && !caller.is_node() {
         return Err(Refusal::internal_topic(&topic.name));
     }
     Ok(topic)
@@ -75,12 +75,12 @@ fn find<'i>(
         authorise(caller, operation, &Resource::Topic(requested.name))?;
         return image.topic_named(requested.name).ok_or_else(|| {
             let message = format!("no topic is named '{}': see `vltava topics list`", requested.name);
-            state.missing(image, ErrorCode::UnknownTopicOrPartition, message)
+            state.not_found_error(image, ErrorCode::UnknownTopicOrPartition, message)
         });
     };
-    let topic = image
-        .topic(id)
-        .ok_or_else(|| state.missing(image, ErrorCode::UnknownTopicId, format!("no topic has id {id}")))?;
+    let topic = image.topic(id).ok_or_else(|| {
+        state.not_found_error(image, ErrorCode::UnknownTopicId, format!("no topic has id {id}"))
+    })?;
     let resource = Resource::Topic(&topic.name);
     authorise(caller, operation, &resource).map_err(|refusal| {
         if may(caller, Operation::Describe, &resource) {
@@ -115,7 +115,7 @@ pub fn partition(
         return Err(explain(state, key, ErrorCode::NotLeaderOrFollower));
     }
     let message = format!("topic '{}' has no partition {partition}", topic.name);
-    Err(state.missing(&image, ErrorCode::UnknownTopicOrPartition, message))
+    Err(state.not_found_error(&image, ErrorCode::UnknownTopicOrPartition, message))
 }
 
 /// Turns an error code about a partition into a refusal with a message and the current leader.
@@ -145,10 +145,10 @@ pub fn explain(state: &BrokerState, partition: TopicPartition, code: ErrorCode) 
         ErrorCode::RequestTimedOut => {
             format!("{what} was not replicated in time: the batch may or may not survive")
         }
-        ErrorCode::KafkaStorageError if let Some(damage) = state.damages.what(partition) => {
+        ErrorCode::KafkaStorageError if let Some(damage) = state.damages.description(partition) => {
             format!("{what} is damaged on node {} and not served there: {damage}", state.node_id)
         }
-        ErrorCode::KafkaStorageError if state.directories.lacks_room(partition) => {
+        ErrorCode::KafkaStorageError if state.directories.is_disk_full(partition) => {
             format!(
                 "the disk of node {} is full: {what} takes no writes there until it has room",
                 state.node_id

@@ -44,7 +44,7 @@ impl Unread {
                 bytes = bytes.get(header.length..).unwrap_or_default();
                 let begin = header.base_offset.max(from);
                 let last = header.last_offset();
-                if header.is_control || aborted.has(&header) {
+                if header.is_control || aborted.contains(&header) {
                     unread.invisible += (last.get() + 1).saturating_sub(begin.get());
                     continue;
                 }

@@ -129,7 +129,7 @@ fn compress(
         None if summary.is_portable => return Ok(batch),
         None => {
             let reason = format!("anew, since not every client could read the {sent} data that were sent");
-            (batch.compressed_anew()?, reason)
+            (batch.recompressed()?, reason)
         }
     };
     let bytes = batch.bytes().len();
@@ -243,7 +243,7 @@ mod tests {
         let linked = include_bytes!("../../../crates/model/src/batch/fixtures/linked-lz4.batch");
         let sent = Batch::parse(bytes::Bytes::from_static(linked)).unwrap();
         let stored = validate(sent.clone(), &TopicConfig::default(), 1, MAX).unwrap().batch;
-        assert_eq!(stored, sent.clone().compressed_anew().unwrap());
+        assert_eq!(stored, sent.clone().recompressed().unwrap());
         assert!(stored.validate_records().unwrap().is_portable);
         let refusal = validate(sent, &TopicConfig::default(), 1, 490).unwrap_err().refusal;
         assert_eq!(refusal.code, ErrorCode::MessageTooLarge);

@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tokio::sync::oneshot;
-use vltava_commitlog::log::{Compacted, EpochRule, Log, LogReader};
+use vltava_commitlog::log::{CompactionResult, EpochRule, Log, LogReader};
 use vltava_metadata::PartitionImage;
 use vltava_model::batch::{Batch, EndMarker};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::{BrokerEpoch, DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
 
 use super::shared::PartitionShared;
-use crate::damages::Cause;
-use crate::receipt::WindowPermit;
-use crate::wake::WakeSet;
+use crate::damage_tracker::Cause;
+use crate::replication_window::WindowPermit;
+use crate::wake_set::WakeSet;
 
 /// When an append is acknowledged.
 pub use vltava_partition::Acks;
@@ -23,7 +23,7 @@ use vltava_partition::{
 
 /// The source of an append, for the checks of transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum AppendOrigin {
     /// A client, or this broker itself.
     Client {
         /// The log end when the transaction coordinator was asked whether the partition is part of the
@@ -53,21 +53,21 @@ pub struct Produce {
     pub deadline: Instant,
     /// The leader epoch that the client expects.
     pub expected_epoch: Option<LeaderEpoch>,
-    pub origin: Origin,
+    pub origin: AppendOrigin,
     /// The append continues even if the receiver is dropped.
-    pub reply: oneshot::Sender<Result<Produced, Unacknowledged>>,
+    pub reply: oneshot::Sender<Result<ProduceAck, ProduceFailure>>,
 }
 
 /// Why an append was not acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Unacknowledged {
+pub enum ProduceFailure {
     /// Nothing was written.
     Refused(ErrorCode),
     /// The batch may be in the log, and may stay there.
     InDoubt(ErrorCode),
 }
 
-impl Unacknowledged {
+impl ProduceFailure {
     /// The error for a client.
     pub const fn code(self) -> ErrorCode {
         match self {
@@ -78,7 +78,7 @@ impl Unacknowledged {
 
 /// An acknowledged append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Produced {
+pub struct ProduceAck {
     pub base_offset: Offset,
     pub log_start: Offset,
 }
@@ -225,14 +225,14 @@ pub enum Command {
     Inspect {
         partition: TopicPartition,
         /// Sends its result itself.
-        look: Box<dyn FnOnce(&Log) + Send>,
+        callback: Box<dyn FnOnce(&Log) + Send>,
     },
     /// Replaces segments by a compacted one.
     Install {
         partition: TopicPartition,
         /// A reader of the log that was compacted: the partition may have another one by now.
         reader: LogReader,
-        compacted: Box<Compacted>,
+        compacted: Box<CompactionResult>,
         /// Whether it was installed.
         reply: oneshot::Sender<bool>,
     },

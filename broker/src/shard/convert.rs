@@ -9,7 +9,7 @@ use vltava_model::Offset;
 use vltava_model::batch::Batch;
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_partition::{
-    Assignment, Durability, LeaderRecovery, LocalLog, PartitionState, Settings, UncleanElection,
+    Assignment, Durability, LeaderRecovery, LocalLog, PartitionSettings, PartitionState, UncleanElection,
 };
 
 use super::command::Assign;
@@ -82,7 +82,7 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
 }
 
 /// The state machine's part of the topic's and the cluster's configs.
-pub(super) fn settings(assign: &Assign) -> Settings {
+pub(super) fn settings(assign: &Assign) -> PartitionSettings {
     let durability = if assign.config.is_synced() { Durability::Synced } else { Durability::Relaxed };
     let unclean_election = match assign.config.unclean_leader_election {
         true => UncleanElection::Allowed,
@@ -104,10 +104,10 @@ pub(super) fn settings(assign: &Assign) -> Settings {
     } = assign.cluster;
     let lag_max = Duration::from_millis(replica_lag_time_max_ms);
     let stall_max = Duration::from_millis(replica_stall_time_max_ms);
-    Settings {
+    PartitionSettings {
         unclean_election,
         stall_time_max: stall_max.min(lag_max),
-        ..Settings::new(assign.config.min_insync_replicas, lag_max, durability)
+        ..PartitionSettings::new(assign.config.min_insync_replicas, lag_max, durability)
     }
 }
 
@@ -123,7 +123,7 @@ pub fn partition_state(image: &PartitionImage) -> PartitionState {
         leader_epoch: image.leader_epoch,
         partition_epoch: image.partition_epoch,
         replicas: image.replicas.clone(),
-        adding: image.replicas.len() - image.settled_replicas(),
+        adding: image.replicas.len() - image.effective_replica_count(),
         isr: image.isr.clone(),
         elr: image.elr.clone(),
         recovery: match image.leader_recovery {

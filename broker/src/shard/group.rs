@@ -6,7 +6,7 @@ use std::io;
 use vltava_commitlog::durability::{JournalEntry, SubmitError};
 use vltava_commitlog::log::{SyncPoint, UnsavedEpochs};
 use vltava_model::{DirectoryId, TopicPartition};
-use vltava_partition::{LogPosition, Token};
+use vltava_partition::{LogPosition, RequestToken};
 use vltava_threads::queue::Sender;
 
 use crate::directories::Directories;
@@ -32,7 +32,7 @@ pub enum Completion {
         directory: DirectoryId,
         partition: TopicPartition,
         /// Identifies the host, which may have been replaced since.
-        host: Token,
+        host: RequestToken,
         point: SyncPoint,
         /// The log end when the sync began.
         up_to: LogPosition,
@@ -42,7 +42,7 @@ pub enum Completion {
     Epochs {
         partition: TopicPartition,
         /// Identifies the host, which may have been replaced since.
-        host: Token,
+        host: RequestToken,
         epochs: UnsavedEpochs,
         outcome: io::Result<()>,
         /// The sync of a relaxed log whose completion waits for this save.
@@ -141,7 +141,7 @@ pub fn take_marks(stash: &mut VecDeque<Completion>, partition: TopicPartition) -
 mod tests {
     use vltava_model::epochs::LeaderEpochs;
     use vltava_model::{BrokerEpoch, NodeId, Offset, PartitionIndex, TopicId};
-    use vltava_partition::{Durability, LocalLog, Partition, ReplicaIdentity, Settings};
+    use vltava_partition::{Durability, LocalLog, Partition, PartitionSettings, ReplicaIdentity};
 
     use super::*;
 
@@ -158,7 +158,7 @@ mod tests {
             high_watermark: Offset::ZERO,
             epochs: LeaderEpochs::new(),
         };
-        let settings = Settings::new(1, std::time::Duration::from_secs(1), Durability::Synced);
+        let settings = PartitionSettings::new(1, std::time::Duration::from_secs(1), Durability::Synced);
         let up_to = Partition::new(local, log, settings).log_position();
         Durable { partition: of(partition), up_to }
     }

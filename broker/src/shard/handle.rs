@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_model::TopicPartition;
-use vltava_threads::queue::{Refused, Sender};
+use vltava_threads::queue::{SendError, Sender};
 
 use super::command::Command;
 use super::shared::PartitionShared;
@@ -32,19 +32,19 @@ impl ShardHandle {
     /// it the one-shot channel on which the caller waits.
     pub fn send(&self, command: Command) -> Result<(), QueueFull> {
         match self.queue.send(command) {
-            Ok(()) | Err(Refused::Disconnected(_)) => Ok(()),
-            Err(Refused::Full(_)) => Err(QueueFull),
+            Ok(()) | Err(SendError::Disconnected(_)) => Ok(()),
+            Err(SendError::Full(_)) => Err(QueueFull),
         }
     }
 
     /// Queues a command that must not be lost, and waits while the queue is full. The wait is the
     /// backpressure on the stream that it came from.
-    pub async fn send_patiently(&self, command: Command) {
+    pub async fn send_waiting(&self, command: Command) {
         let mut command = command;
         loop {
             match self.queue.send(command) {
-                Ok(()) | Err(Refused::Disconnected(_)) => return,
-                Err(Refused::Full(back)) => command = back,
+                Ok(()) | Err(SendError::Disconnected(_)) => return,
+                Err(SendError::Full(back)) => command = back,
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
@@ -82,8 +82,8 @@ impl PartitionHandle {
         self.shard.send(command)
     }
 
-    /// As [`ShardHandle::send_patiently`].
-    pub async fn send_patiently(&self, command: Command) {
-        self.shard.send_patiently(command).await;
+    /// As [`ShardHandle::send_waiting`].
+    pub async fn send_waiting(&self, command: Command) {
+        self.shard.send_waiting(command).await;
     }
 }

@@ -15,23 +15,23 @@ use vltava_commitlog::log::{Log, LogReader};
 use vltava_model::batch::Batch;
 use vltava_model::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
 use vltava_partition::{
-    Ability, Effect, Event, FollowerProgress, FollowerSubscribe, LeaderData, Partition, ReplicaIdentity,
-    Standing as Role, Time, Token,
+    AppendStatus, Effect, Event, FollowerProgress, FollowerSubscribe, LeaderData, Partition, ReplicaIdentity,
+    ReplicaRole as Role, RequestToken, Time,
 };
 
 use self::flush::{EpochSaveState, FlushState};
-use super::command::{Assign, Produced, Subscribe, Unacknowledged};
+use super::command::{Assign, ProduceAck, ProduceFailure, Subscribe};
 use super::convert::{are_contiguous, assignment, local_log, log_config, settings};
 use super::group::Durable;
 use super::shared::PartitionShared;
 use super::turn::{Ack, Shortage, Turn};
 use crate::replication::follower::ProgressReport;
-use crate::wake::WakeSet;
+use crate::wake_set::WakeSet;
 
 /// A request that waits for its response.
 enum PendingRequest {
     Produce {
-        reply: oneshot::Sender<Result<Produced, Unacknowledged>>,
+        reply: oneshot::Sender<Result<ProduceAck, ProduceFailure>>,
         /// The batch's base offset; `None` if the state machine assigned none.
         place: Option<Offset>,
     },
@@ -42,7 +42,7 @@ enum PendingRequest {
 /// A follower's stream, to be woken when there is something to send.
 struct Subscriber {
     follower: NodeId,
-    subscription: Token,
+    subscription: RequestToken,
     slot: u32,
     wake: Arc<WakeSet>,
 }
@@ -89,9 +89,9 @@ pub struct Host {
     reader: LogReader,
     directory: DirectoryId,
     /// Distinguishes this host from earlier hosts of the same partition.
-    id: Token,
+    id: RequestToken,
     assign: Assign,
-    pending_requests: BTreeMap<Token, PendingRequest>,
+    pending_requests: BTreeMap<RequestToken, PendingRequest>,
     subscribers: Vec<Subscriber>,
     following: Option<NodeId>,
     flush: FlushState,
@@ -147,7 +147,7 @@ impl Host {
     }
 
     /// Distinguishes this host from earlier hosts of the same partition.
-    pub fn id(&self) -> Token {
+    pub fn id(&self) -> RequestToken {
         self.id
     }
 
@@ -158,7 +158,7 @@ impl Host {
 
     /// The newest leader epoch that this replica has seen.
     pub fn newest_epoch(&self) -> LeaderEpoch {
-        let acted_in = match self.machine.standing() {
+        let acted_in = match self.machine.role() {
             Role::Leading { epoch, .. } | Role::Following { epoch, .. } => Some(epoch),
             Role::Idle | Role::Failed => None,
         };
@@ -202,7 +202,7 @@ impl Host {
     }
 
     fn is_leader(&self) -> bool {
-        matches!(self.machine.standing(), Role::Leading { .. })
+        matches!(self.machine.role(), Role::Leading { .. })
     }
 
     /// Applies committed metadata.
@@ -311,7 +311,7 @@ impl Host {
 
     /// Reports this replica's progress to the leader.
     fn report(&self, turn: &mut Turn<'_>) {
-        if let Role::Following { leader, epoch } = self.machine.standing() {
+        if let Role::Following { leader, epoch } = self.machine.role() {
             let offsets = self.machine.offsets();
             let report = ProgressReport {
                 epoch,
@@ -437,7 +437,7 @@ impl Host {
         if self.suspended_since.replace(turn.now).is_none() {
             let what = if self.is_leader() { "leading" } else { "following" };
             tracing::warn!(partition = self.shared.name(), why, "{what} is suspended");
-            self.step(turn, Event::Ability(Ability::Hindered), Payload::default());
+            self.step(turn, Event::AppendStatusChanged(Ability::Blocked), Payload::default());
         }
     }
 
@@ -446,7 +446,7 @@ impl Host {
         if is_over && turn.state.directories.has_room(self.directory) {
             self.suspended_since = None;
             tracing::info!(partition = self.shared.name(), "appends resume");
-            self.step(turn, Event::Ability(Ability::Able), Payload::default());
+            self.step(turn, Event::AppendStatusChanged(Ability::Writable), Payload::default());
         }
         self.step(turn, Event::Tick, Payload::default());
     }

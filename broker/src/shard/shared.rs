@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use vltava_commitlog::log::{LogReader, NewerFormat, ReadError};
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
 
-use crate::damages::Cause;
+use crate::damage_tracker::Cause;
 use crate::metrics::traffic::{TopicTraffic, Traffic};
 
 /// Which records a reader gets: Kafka's `isolation.level`.
@@ -27,7 +27,7 @@ pub enum Isolation {
 
 /// This broker's role for a partition.
 #[derive(Clone)]
-pub enum Standing {
+pub enum ReplicaRole {
     Leading {
         epoch: LeaderEpoch,
         /// The log end at the election. Until the high watermark reaches it, the end that clients may see is
@@ -62,7 +62,7 @@ pub fn is_missing(error: &io::Error) -> bool {
 pub struct PartitionShared {
     partition: TopicPartition,
     traffic: Traffic,
-    standing: ArcSwap<Standing>,
+    standing: ArcSwap<ReplicaRole>,
     log_start: AtomicU64,
     high_watermark: AtomicU64,
     first_unstable: AtomicU64,
@@ -78,7 +78,7 @@ impl PartitionShared {
         Self {
             partition,
             traffic: Traffic::of(topic),
-            standing: ArcSwap::from_pointee(Standing::Offline),
+            standing: ArcSwap::from_pointee(ReplicaRole::Offline),
             log_start: AtomicU64::new(0),
             high_watermark: AtomicU64::new(0),
             first_unstable: AtomicU64::new(STABLE),
@@ -107,23 +107,25 @@ impl PartitionShared {
         &self.traffic
     }
 
-    pub fn standing(&self) -> Arc<Standing> {
+    pub fn role(&self) -> Arc<ReplicaRole> {
         self.standing.load_full()
     }
 
     /// The log's reader in any role; `None` if the replica is offline.
     pub fn reader(&self) -> Option<LogReader> {
         match &**self.standing.load() {
-            Standing::Leading { reader, .. } | Standing::Following { reader, .. } => Some(reader.clone()),
-            Standing::Offline => None,
+            ReplicaRole::Leading { reader, .. } | ReplicaRole::Following { reader, .. } => {
+                Some(reader.clone())
+            }
+            ReplicaRole::Offline => None,
         }
     }
 
     /// The epoch in which this broker leads, if it does.
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         match **self.standing.load() {
-            Standing::Leading { epoch, .. } => Some(epoch),
-            Standing::Following { .. } | Standing::Offline => None,
+            ReplicaRole::Leading { epoch, .. } => Some(epoch),
+            ReplicaRole::Following { .. } | ReplicaRole::Offline => None,
         }
     }
 
@@ -147,7 +149,7 @@ impl PartitionShared {
     }
 
     /// The first offset that a reader does not get yet.
-    pub fn readable(&self, isolation: Isolation) -> Offset {
+    pub fn readable_end(&self, isolation: Isolation) -> Offset {
         match isolation {
             Isolation::ReadUncommitted => self.high_watermark(),
             Isolation::ReadCommitted => self.last_stable(),
@@ -164,7 +166,7 @@ impl PartitionShared {
     }
 
     /// Completes at the next change of role or watermark. Call it before reading the state, then await it.
-    pub fn moved(&self) -> tokio::sync::futures::Notified<'_> {
+    pub fn changed(&self) -> tokio::sync::futures::Notified<'_> {
         self.moved.notified()
     }
 
@@ -188,7 +190,7 @@ impl PartitionShared {
     }
 
     /// Called by the shard.
-    pub fn set_standing(&self, standing: Standing) {
+    pub fn set_role(&self, standing: ReplicaRole) {
         self.standing.store(Arc::new(standing));
         self.moved.notify_waiters();
     }
@@ -217,15 +219,18 @@ impl PartitionShared {
 
     /// Checks that this broker leads in the epoch that the client expects, and returns the epoch, its start
     /// offset and a reader. The error tells the client to refresh its metadata or to retry.
-    pub fn lead(&self, expected: Option<LeaderEpoch>) -> Result<(LeaderEpoch, Offset, LogReader), ErrorCode> {
+    pub fn check_leader(
+        &self,
+        expected: Option<LeaderEpoch>,
+    ) -> Result<(LeaderEpoch, Offset, LogReader), ErrorCode> {
         match &**self.standing.load() {
-            Standing::Leading { epoch, epoch_start, reader } => match expected {
+            ReplicaRole::Leading { epoch, epoch_start, reader } => match expected {
                 Some(asked) if asked < *epoch => Err(ErrorCode::FencedLeaderEpoch),
                 Some(asked) if asked > *epoch => Err(ErrorCode::UnknownLeaderEpoch),
                 _ => Ok((*epoch, *epoch_start, reader.clone())),
             },
-            Standing::Following { .. } => Err(ErrorCode::NotLeaderOrFollower),
-            Standing::Offline => Err(ErrorCode::KafkaStorageError),
+            ReplicaRole::Following { .. } => Err(ErrorCode::NotLeaderOrFollower),
+            ReplicaRole::Offline => Err(ErrorCode::KafkaStorageError),
         }
     }
 }

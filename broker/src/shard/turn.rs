@@ -9,17 +9,17 @@ use std::time::{Duration, Instant};
 
 use vltava_commitlog::log::{LogError, NewerFormat, SyncPoint, UnsavedEpochs};
 use vltava_model::{DirectoryId, ErrorCode, NodeId, Offset, TopicPartition};
-use vltava_partition::{Acked, Effect, LogPosition, Time, Token};
+use vltava_partition::{AckOffsets, Effect, LogPosition, RequestToken, Time};
 use vltava_threads::queue::{Receiver, Sender};
 
 use super::group::{self, Completion, JournalGroups};
 use super::handle::ShardHandle;
 use super::shared::is_missing;
-use crate::damages::Cause;
+use crate::damage_tracker::Cause;
 use crate::replication::follower::ProgressReport;
 use crate::shard::proposal::Proposals;
 use crate::state::BrokerState;
-use crate::wake::WakeSet;
+use crate::wake_set::WakeSet;
 
 /// The delay before a group that a full journal refused is submitted again.
 pub(super) const RESUBMIT_DELAY: Duration = Duration::from_millis(1);
@@ -58,7 +58,7 @@ pub enum Shortage {
 }
 
 /// The result of a request.
-pub(super) type Ack = (Token, Result<Acked, ErrorCode>);
+pub(super) type Ack = (RequestToken, Result<AckOffsets, ErrorCode>);
 
 /// The buffers, queues and timers that a shard keeps between turns for its hosts.
 pub(super) struct TurnResources {
@@ -92,9 +92,9 @@ impl TurnResources {
 
 impl Turn<'_> {
     /// A unique id for a request.
-    pub fn token(&mut self) -> Token {
+    pub fn token(&mut self) -> RequestToken {
         self.resources.tokens += 1;
-        Token::new(self.resources.tokens)
+        RequestToken::new(self.resources.tokens)
     }
 
     /// Converts an instant to the state machines' time.
@@ -173,7 +173,7 @@ impl Turn<'_> {
                 let what = format!("a file is missing: {error}");
                 self.resources.deferred.push(DeferredWork::Damaged(partition, Cause::Damage, what));
             }
-            LogError::NoRoom => {
+            LogError::DiskFull => {
                 // In this order: until it is rebuilt, the state machine assumes a change that was not made.
                 self.rebuild_later(partition);
                 self.suspend_appends_later(partition, Shortage::DiskSpace);
@@ -207,7 +207,7 @@ impl Turn<'_> {
     /// Starts the sync of a relaxed log; `false` if the journal is too busy.
     pub fn sync(
         &mut self,
-        (directory, partition, host): (DirectoryId, TopicPartition, Token),
+        (directory, partition, host): (DirectoryId, TopicPartition, RequestToken),
         point: SyncPoint,
         up_to: LogPosition,
     ) -> bool {
@@ -226,7 +226,7 @@ impl Turn<'_> {
     /// is too busy.
     pub fn save_epochs(
         &mut self,
-        (directory, partition, host): (DirectoryId, TopicPartition, Token),
+        (directory, partition, host): (DirectoryId, TopicPartition, RequestToken),
         epochs: UnsavedEpochs,
         flushed: Option<(SyncPoint, LogPosition)>,
     ) -> bool {
@@ -237,7 +237,7 @@ impl Turn<'_> {
             // The shard may have exited.
             let _ = done.send(Completion::Epochs { partition, host, epochs, outcome, flushed });
         };
-        journal.at_leisure(Box::new(save)).is_ok()
+        journal.run_in_background(Box::new(save)).is_ok()
     }
 
     /// Submits the pending groups and waits briefly for completions. Returns how many groups of `partition`

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use vltava_model::{DirectoryId, ErrorCode, Offset, TopicPartition};
 use vltava_partition::{Event, Time};
-use vltava_threads::Bell;
+use vltava_threads::Notifier;
 use vltava_threads::queue::{self, Disconnected, Receiver};
 
-use super::command::{Assign, Command, LeaderResponse, Produce, SubscribeOutcome, Unacknowledged};
+use super::command::{Assign, Command, LeaderResponse, Produce, ProduceFailure, SubscribeOutcome};
 use super::group::{Completion, JournalGroups};
 use super::handle::ShardHandle;
 use super::host::{Host, Payload};
@@ -35,7 +35,7 @@ pub struct Worker {
     shard: ShardHandle,
     proposals: Proposals,
     /// Rings for commands and for completions.
-    bell: Bell,
+    bell: Notifier,
     commands: Receiver<Command>,
     resources: TurnResources,
     hosts: HashMap<TopicPartition, Host>,
@@ -62,7 +62,7 @@ impl Worker {
         state: Arc<BrokerState>,
         shard: ShardHandle,
         proposals: Proposals,
-        (bell, commands): (Bell, Receiver<Command>),
+        (bell, commands): (Notifier, Receiver<Command>),
         origin: Instant,
     ) -> Self {
         // Bounded by the groups that the journals accept.
@@ -312,7 +312,7 @@ impl Worker {
                     self.with_host(partition, |host, turn| host.delete_records(turn, before, reply));
                 }
             }
-            Command::Inspect { partition, look } => {
+            Command::Inspect { partition, callback: look } => {
                 // If the partition is gone, the callback is dropped, and with it the channel on which the
                 // caller waits.
                 self.with_host(partition, |host, _| look(host.log()));
@@ -370,7 +370,7 @@ impl Worker {
                 self.with_host(partition, |host, turn| host.step(turn, event, Payload::default()));
             }
             Command::IsrResponse { partition, proposal, outcome } => {
-                let event = Event::IsrAnswered { proposal, outcome };
+                let event = Event::IsrResponse { proposal, outcome };
                 self.with_host(partition, |host, turn| host.step(turn, event, Payload::default()));
             }
         }
@@ -383,7 +383,7 @@ impl Worker {
                 if !self.with_host(partition, |host, turn| host.produce(turn, &mut requests)) {
                     for request in requests.drain(..) {
                         // The caller may be gone.
-                        let refused = Unacknowledged::Refused(ErrorCode::NotLeaderOrFollower);
+                        let refused = ProduceFailure::Refused(ErrorCode::NotLeaderOrFollower);
                         let _ = request.reply.send(Err(refused));
                     }
                 }

@@ -20,13 +20,13 @@ pub struct ConsumedOffset {
     pub groups: Arc<[Arc<str>]>,
     /// The lowest offset that they have committed.
     pub lowest: Offset,
-    pub asked_at: Instant,
+    pub requested_at: Instant,
 }
 
 impl ConsumedOffset {
     /// The offset below which retention may delete now if the partition waits for `groups`.
     pub fn deletable_below(&self, groups: &[Arc<str>], now: Instant) -> Offset {
-        let is_valid = now.saturating_duration_since(self.asked_at) < VALIDITY;
+        let is_valid = now.saturating_duration_since(self.requested_at) < VALIDITY;
         if is_valid && groups.iter().all(|group| self.groups.contains(group)) {
             self.lowest
         } else {
@@ -44,7 +44,7 @@ mod tests {
         let groups = |names: &[&str]| names.iter().map(|name| (*name).into()).collect::<Arc<[Arc<str>]>>();
         let asked_at = Instant::now();
         let lowest = Offset::new(7);
-        let answer = ConsumedOffset { groups: groups(&["audit", "billing"]), lowest, asked_at };
+        let answer = ConsumedOffset { groups: groups(&["audit", "billing"]), lowest, requested_at: asked_at };
         let allowed = |names: &[&str], later| answer.deletable_below(&groups(names), asked_at + later).get();
         assert_eq!(allowed(&["billing", "audit"], Duration::ZERO), 7);
         assert_eq!(allowed(&["billing"], Duration::ZERO), 7);

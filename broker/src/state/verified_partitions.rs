@@ -44,7 +44,7 @@ impl VerifiedPartitions {
     }
 
     /// Call before sending the verification request.
-    pub fn ask(&self, partition: TopicPartition, producer: Producer, asked_at: LogEnd) {
+    pub fn begin_verification(&self, partition: TopicPartition, producer: Producer, asked_at: LogEnd) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= ENTRIES_MAX {
             all.clear();
@@ -89,7 +89,7 @@ mod tests {
         let log_end = LogEnd { epoch: first, offset: Offset::new(5) };
         let known = |epoch, leader| verified.confirmed(partition, producer(epoch), leader);
 
-        verified.ask(partition, producer(0), log_end);
+        verified.begin_verification(partition, producer(0), log_end);
         assert_eq!(known(0, first), None, "no response yet");
         assert!(verified.confirm(partition, producer(0), log_end));
         assert_eq!(known(0, first), Some(log_end));
@@ -97,7 +97,7 @@ mod tests {
         verified.forget(partition, ProducerId::new(7));
         assert_eq!(known(0, first), None);
 
-        verified.ask(partition, producer(0), log_end);
+        verified.begin_verification(partition, producer(0), log_end);
         verified.forget(partition, ProducerId::new(7));
         assert!(
             !verified.confirm(partition, producer(0), log_end),

@@ -6,7 +6,7 @@ use vltava_coordinator::{OffsetKey, TransactionalId};
 use vltava_model::Refusal;
 
 use super::TransactionCoordinators;
-use super::requests::{self, Join};
+use super::requests::{self, TransactionJoin};
 use crate::requests::membership::{Membership, check_level, log_end};
 use crate::requests::{Caller, Operation, Resource, authorise};
 use crate::shard::handle::PartitionHandle;
@@ -16,7 +16,7 @@ use crate::state::verified_partitions::LogEnd;
 const ATTEMPTS: usize = 3;
 
 /// Verifies that locally led partitions are part of a producer's transaction, before its batches are
-/// appended. Returns the membership of each, in order. `adds` adds them to it, as [`Join::adds`].
+/// appended. Returns the membership of each, in order. `adds` adds them to it, as [`TransactionJoin::adds`].
 ///
 /// # Errors
 /// When they are not part of it, or the coordinator is unavailable.
@@ -32,7 +32,7 @@ pub async fn admit(
     let state = &coordinators.state;
     check_level(state)?;
     let verified = &state.verified_partitions;
-    let mut memberships = vec![Membership::Unasked; partitions.len()];
+    let mut memberships = vec![Membership::Unverified; partitions.len()];
     let mut remaining: Vec<usize> = (0..partitions.len()).collect();
     // A producer continues as soon as its last transaction is decided, and the coordinator lets it once the
     // markers are written. If a marker was written since the verification began, the log would reject the
@@ -45,7 +45,7 @@ pub async fn admit(
             let Ok(end) = log_end(state, &partitions[index], None) else { continue };
             let known = verified.confirmed(partition, producer, end.epoch);
             if known.is_none() {
-                verified.ask(partition, producer, end);
+                verified.begin_verification(partition, producer, end);
                 unverified.push((index, end));
             }
             memberships[index] = Membership::Confirmed(known.unwrap_or(end));
@@ -54,7 +54,7 @@ pub async fn admit(
             break;
         }
         let keys = unverified.iter().map(|(index, _)| partition_key(&partitions[*index])).collect();
-        requests::join(coordinators, id, Join { producer, partitions: keys, adds }).await?;
+        requests::join(coordinators, id, TransactionJoin { producer, partitions: keys, adds }).await?;
         let is_open =
             |(index, end): &(usize, LogEnd)| verified.confirm(partitions[*index].partition(), producer, *end);
         remaining = unverified

@@ -17,7 +17,7 @@ use vltava_model::batch::EndMarker;
 use vltava_model::{ErrorClass, ErrorCode, Refusal, TopicPartition};
 
 use super::TransactionCoordinators;
-use super::requests::{self, Join};
+use super::requests::{self, TransactionJoin};
 use crate::groups::job::{Job, MarkerRequest};
 use crate::groups::requests as groups;
 use crate::groups::topic::OFFSETS;
@@ -130,7 +130,11 @@ async fn join(
     let partition = OFFSETS.partition(&state.image(), group.as_str());
     let partition = partition.ok_or_else(|| groups::not_coordinator(state, group))?.partition;
     let partitions = vec![OffsetKey { topic: OFFSETS.name.into(), partition }];
-    let join = Join { producer: transaction.producer, partitions, adds: transaction.version == Version::V2 };
+    let join = TransactionJoin {
+        producer: transaction.producer,
+        partitions,
+        adds: transaction.version == Version::V2,
+    };
     requests::join(coordinators, &transaction.id, join).await.map_err(|refusal| match refusal.code.class() {
         ErrorClass::GiveUp => refusal,
         // The client has the right group coordinator; the original code would make it search for that again.

@@ -13,7 +13,7 @@ use vltava_proto::v1::{
     AbortHangingTransactionRequest, ListOpenTransactionsRequest, NamedPartition, OpenTransaction,
 };
 
-use super::markers::{self, End};
+use super::markers::{self, MarkerSpec};
 use super::{TransactionCoordinators, check_topic, partitions};
 use crate::requests::{Caller, Operation, Resource, authorise};
 
@@ -54,9 +54,9 @@ pub async fn abort(
         coordinator_epoch: LeaderEpoch::new(open.coordinator_epoch.unwrap_or(0)),
     };
     // A producer that has moved on has a later epoch there, and the partition rejects this marker.
-    let end = End { marker, rule: EpochRule::Kept };
+    let end = MarkerSpec { marker, rule: EpochRule::Kept };
     let written = match leader == state.node_id {
-        true => markers::here(coordinators, end, vec![target]).await,
+        true => markers::end_local(coordinators, end, vec![target]).await,
         false => markers::end_remote(state, leader, end, &[target]).await,
     };
     match written.into_iter().next().unwrap_or(Err(ErrorCode::RequestTimedOut)) {

@@ -63,11 +63,18 @@ impl TransactionHost {
             lacks_ids |= id.is_none();
             id
         };
-        let context = Context { now: self.now(), wall_ms: state.clock.now_ms(), fresh: &mut fresh };
+        let context =
+            Context { now: self.now(), wall_ms: state.clock.now_ms(), next_producer_id: &mut fresh };
         let waiting = &mut self.waiting;
         let mut turn = Turn { transactions, context, output: &mut output, waiting };
         for MarkerOutcomes { id, number, outcomes } in written {
-            turn.transactions.written(&mut turn.context, id, *number, outcomes.clone(), turn.output);
+            turn.transactions.on_marker_outcomes(
+                &mut turn.context,
+                id,
+                *number,
+                outcomes.clone(),
+                turn.output,
+            );
         }
         for job in jobs.drain(..) {
             let complete = job.run(&mut turn);

@@ -10,11 +10,11 @@ use vltava_proto::v1::{ListTransactionsRequest, ListTransactionsResponse, Listed
 
 use super::{TOPIC, TransactionCoordinators, requests};
 use crate::channel::MAX_MESSAGE_BYTES;
-use crate::coordinators::listing::{self, ANSWER, Listed, Part};
+use crate::coordinators::listing::{self, ListItem, ListingPart, RESPONSE_TIMEOUT};
 use crate::requests::{Caller, Operation, Resource, may};
 use crate::state::BrokerState;
 
-impl Listed for ListedTransaction {
+impl ListItem for ListedTransaction {
     const WHAT: &'static str = "transactional ids";
 
     fn id(&self) -> &str {
@@ -66,10 +66,10 @@ async fn list_cluster(
                 true => list_local(&coordinators, &request).await,
                 false => list_remote(&coordinators.state, node, request).await?,
             };
-            Ok::<_, Refusal>(Part { listed: response.transactions, covered: response.covered })
+            Ok::<_, Refusal>(ListingPart { listed: response.transactions, covered: response.covered })
         }
     };
-    let found = listing::everywhere(&coordinators.state, &TOPIC, ask).await?;
+    let found = listing::list_cluster(&coordinators.state, &TOPIC, ask).await?;
     let covered = found.covered();
     Ok(ListTransactionsResponse { transactions: found.listed, covered, error: found.missing.map(Into::into) })
 }
@@ -83,7 +83,7 @@ async fn list_remote(
         let mut admin = TransactionAdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         admin.list_transactions(request).await
     };
-    state.peers.ask(node, ANSWER, call).await
+    state.peers.request(node, RESPONSE_TIMEOUT, call).await
 }
 
 async fn list_local(

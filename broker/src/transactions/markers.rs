@@ -41,7 +41,7 @@ pub struct MarkerOutcomes {
 
 /// How a transaction ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct End {
+pub struct MarkerSpec {
     pub marker: EndMarker,
     /// Whether the marker bumps the producer's epoch.
     pub rule: EpochRule,
@@ -72,7 +72,7 @@ enum Destination {
 
 fn destination(image: &Image, is_current: bool, key: &OffsetKey) -> Destination {
     let found = image.topic_named(&key.topic).and_then(|topic| {
-        let partition = topic.name_partition(key.partition);
+        let partition = topic.topic_partition(key.partition);
         Some((partition, image.partition(partition)?.leader))
     });
     match found {
@@ -91,8 +91,8 @@ pub fn write(
     marker: Marker,
     written: &mpsc::Sender<MarkerOutcomes>,
 ) -> Option<MarkerOutcomes> {
-    let Marker { id, number, producer, commits, version, partitions } = marker;
-    let end = End {
+    let Marker { id, number, producer, is_commit: commits, version, partitions } = marker;
+    let end = MarkerSpec {
         marker: EndMarker {
             producer: producer.id,
             epoch: producer.epoch,
@@ -130,7 +130,7 @@ pub fn write(
         let id = id.clone();
         tokio::spawn(async move {
             let results = match leader == coordinators.state.node_id {
-                true => here(&coordinators, end, partitions).await,
+                true => end_local(&coordinators, end, partitions).await,
                 false => end_remote(&coordinators.state, leader, end, &partitions).await,
             };
             let outcomes = keys.into_iter().zip(results.into_iter().map(outcome)).collect();
@@ -174,9 +174,9 @@ pub async fn end(
 }
 
 /// Ends a transaction in partitions that are led here: one result for each, in order.
-pub async fn here(
+pub async fn end_local(
     coordinators: &Arc<TransactionCoordinators>,
-    end: End,
+    end: MarkerSpec,
     partitions: Vec<TopicPartition>,
 ) -> Vec<Result<(), ErrorCode>> {
     let mut results = vec![Err(ErrorCode::RequestTimedOut); partitions.len()];
@@ -201,12 +201,12 @@ pub async fn here(
 pub async fn end_remote(
     state: &BrokerState,
     leader: NodeId,
-    end: End,
+    end: MarkerSpec,
     partitions: &[TopicPartition],
 ) -> Vec<Result<(), ErrorCode>> {
     let request = end.to_proto(partitions);
     let call = async |channel| TransactionPeerClient::new(channel).end_transaction(request).await;
-    match state.peers.ask(leader, RESPONSE_TIMEOUT, call).await {
+    match state.peers.request(leader, RESPONSE_TIMEOUT, call).await {
         Ok(EndTransactionResponse { error_codes }) if error_codes.len() == partitions.len() => {
             error_codes.into_iter().map(read_code).collect()
         }
@@ -231,7 +231,7 @@ fn read_code(number: i32) -> Result<(), ErrorCode> {
     Err(code.unwrap_or(ErrorCode::UnknownServerError))
 }
 
-impl End {
+impl MarkerSpec {
     fn to_proto(self, partitions: &[TopicPartition]) -> EndTransactionRequest {
         let EndMarker { producer, epoch, result, coordinator_epoch } = self.marker;
         EndTransactionRequest {
@@ -294,11 +294,14 @@ mod tests {
         };
         let partitions = vec![TopicPartition::new(TopicId::new(5), PartitionIndex::new(2))];
         for rule in [EpochRule::Kept, EpochRule::Raised] {
-            let end = End { marker, rule };
-            assert_eq!(End::from_proto(&end.to_proto(&partitions)), Some((end, partitions.clone())));
+            let end = MarkerSpec { marker, rule };
+            assert_eq!(MarkerSpec::from_proto(&end.to_proto(&partitions)), Some((end, partitions.clone())));
         }
-        let request = End { marker, rule: EpochRule::Kept }.to_proto(&partitions);
-        assert_eq!(End::from_proto(&EndTransactionRequest { producer_epoch: 40_000, ..request }), None);
+        let request = MarkerSpec { marker, rule: EpochRule::Kept }.to_proto(&partitions);
+        assert_eq!(
+            MarkerSpec::from_proto(&EndTransactionRequest { producer_epoch: 40_000, ..request }),
+            None
+        );
         for result in [Ok(()), Err(ErrorCode::InvalidProducerEpoch), Err(ErrorCode::NotEnoughReplicas)] {
             assert_eq!(read_code(to_code(result)), result);
         }

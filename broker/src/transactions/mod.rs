@@ -67,7 +67,7 @@ fn spec(options: &BrokerOptions) -> TopicSpec {
 /// Checks that transactions may write to a topic. Of the internal topics only `__consumer_offsets` qualifies:
 /// in the others a marker would be read as a coordinator's record.
 pub fn check_topic(topic: &TopicImage) -> Result<(), Refusal> {
-    match !topic.internal || *topic.name == *OFFSETS.name {
+    match !topic.is_internal || *topic.name == *OFFSETS.name {
         true => Ok(()),
         false => Err(Refusal::internal_topic(&topic.name)),
     }

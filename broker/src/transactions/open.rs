@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vltava_coordinator::TransactionalId;
 use vltava_coordinator::transactions::{Producer, TransactionState, Transactions};
-use vltava_node::metrics::{Sample, Value};
+use vltava_node::metrics::{MetricValue, Sample};
 use vltava_proto::v1::OverdueTransaction;
 
 use super::{TransactionCoordinators, requests};
@@ -146,12 +146,12 @@ impl OpenTransactionStats {
             Sample {
                 name: "vltava_transactions_open",
                 help: "Open transactions that are coordinated here.",
-                value: Value::Gauge(self.count as f64),
+                value: MetricValue::Gauge(self.count as f64),
             },
             Sample {
                 name: "vltava_transactions_oldest_seconds",
                 help: "How long ago the oldest of them began, in seconds.",
-                value: Value::Gauge(age_ms as f64 / 1000.0),
+                value: MetricValue::Gauge(age_ms as f64 / 1000.0),
             },
         ]
     }
@@ -211,6 +211,9 @@ mod tests {
             missing: vec!["t-3".to_owned()],
         };
         assert_eq!(stuck, [expected]);
-        assert_eq!(open.samples(100_000).map(|sample| sample.value), [Value::Gauge(3.0), Value::Gauge(80.0)]);
+        assert_eq!(
+            open.samples(100_000).map(|sample| sample.value),
+            [MetricValue::Gauge(3.0), MetricValue::Gauge(80.0)]
+        );
     }
 }

@@ -104,7 +104,7 @@ pub fn leader(
     let partition = TopicPartition::new(topic.id, PartitionIndex::new(requested.partition));
     let found = image.partition(partition).ok_or_else(|| {
         let message = format!("topic '{}' has no partition {}", requested.topic, requested.partition);
-        state.missing(&image, ErrorCode::UnknownTopicOrPartition, message)
+        state.not_found_error(&image, ErrorCode::UnknownTopicOrPartition, message)
     })?;
     let led = found.leader.map(|leader| (leader, partition));
     led.ok_or_else(|| target::explain(state, partition, ErrorCode::NotLeaderOrFollower))
@@ -157,7 +157,7 @@ async fn list_remote(
         let mut admin = TransactionAdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         admin.list_open_transactions(request).await
     };
-    match state.peers.ask(leader, RESPONSE_TIMEOUT, call).await {
+    match state.peers.request(leader, RESPONSE_TIMEOUT, call).await {
         Ok(response) if response.partitions.len() == count => response.partitions,
         Ok(_) => {
             let message = format!("broker {leader} responded for other partitions");
@@ -189,7 +189,7 @@ async fn describe_partition(
     let topic = TopicRef::named(&requested.topic);
     let index = PartitionIndex::new(requested.partition);
     let handle = target::partition(state, caller, Operation::Read, topic, index)?;
-    let led = handle.shared().lead(None);
+    let led = handle.shared().check_leader(None);
     led.map_err(|code| target::explain(state, handle.partition(), code))?;
     let now_ms = state.clock.now_ms();
     let transactions =
@@ -249,9 +249,9 @@ mod tests {
         let records = [
             record::cluster(ClusterId::new(5)),
             record::level(Level::HIGHEST),
-            record::partition(ids, &testing::alone()),
+            record::partition(ids, &testing::single_replica()),
             record::topic_of_kind(ids.topic, TOPIC.name, true),
-            record::partition(orders, &testing::alone()),
+            record::partition(orders, &testing::single_replica()),
             record::topic_of_kind(orders.topic, "orders", false),
         ];
         image.apply(MetadataOffset::ZERO, &records).unwrap();
@@ -281,7 +281,7 @@ mod tests {
         assert_eq!(open, [(7, false)], "{found:?}");
         for handle in [ids, orders] {
             let (done, closed) = tokio::sync::oneshot::channel();
-            handle.send_patiently(Command::Close { done }).await;
+            handle.send_waiting(Command::Close { done }).await;
             let _ = closed.await;
         }
     }

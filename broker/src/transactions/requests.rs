@@ -222,7 +222,7 @@ pub async fn verify(
 
 /// The partitions that a producer is about to write to.
 #[derive(Clone, Debug)]
-pub struct Join {
+pub struct TransactionJoin {
     pub producer: Producer,
     pub partitions: Vec<OffsetKey>,
     /// Whether to add them to the transaction (KIP-890); otherwise they must already be part of it.
@@ -236,14 +236,14 @@ pub struct Join {
 pub async fn join(
     coordinators: &TransactionCoordinators,
     id: &TransactionalId,
-    join: Join,
+    join: TransactionJoin,
 ) -> Result<(), Refusal> {
     let state = &coordinators.state;
     let coordinator = known_coordinator(state, id)?;
     if coordinator == state.node_id {
-        return join_here(coordinators, id, join).await;
+        return join_local(coordinators, id, join).await;
     }
-    let Join { producer, partitions, adds } = join;
+    let TransactionJoin { producer, partitions, adds } = join;
     let request = JoinTransactionRequest {
         transactional_id: id.to_string(),
         producer_id: producer.id.get(),
@@ -252,7 +252,7 @@ pub async fn join(
         partitions: partitions.into_iter().map(named_partition).collect(),
     };
     let call = async |channel| TransactionPeerClient::new(channel).join_transaction(request).await;
-    state.peers.ask(coordinator, RESPONSE_TIMEOUT, call).await.map(drop)
+    state.peers.request(coordinator, RESPONSE_TIMEOUT, call).await.map(drop)
 }
 
 fn named_partition(key: OffsetKey) -> NamedPartition {
@@ -260,13 +260,13 @@ fn named_partition(key: OffsetKey) -> NamedPartition {
 }
 
 /// Like [`join`], for a locally coordinated id, on behalf of a broker that has authorised the producer.
-pub async fn join_here(
+pub async fn join_local(
     coordinators: &TransactionCoordinators,
     id: &TransactionalId,
-    join: Join,
+    join: TransactionJoin,
 ) -> Result<(), Refusal> {
     let state = &coordinators.state;
-    let Join { producer, partitions, adds } = join;
+    let TransactionJoin { producer, partitions, adds } = join;
     let caller = Caller::node();
     if adds {
         return ask(coordinators, &caller, id, Request::Add(Add { producer, partitions })).await.map(drop);
@@ -294,10 +294,10 @@ pub async fn describe(
         let record = turn.transactions.describe(&job_id)?.clone();
         Some((record, turn.transactions.missing(&job_id).cloned().collect()))
     });
-    send(coordinators, id, job).await?.ok_or_else(|| unknown(id))
+    send(coordinators, id, job).await?.ok_or_else(|| unknown_id(id))
 }
 
-pub fn unknown(id: &TransactionalId) -> Refusal {
+pub fn unknown_id(id: &TransactionalId) -> Refusal {
     Refusal::new(ErrorCode::TransactionalIdNotFound, format!("there is no transactional id '{id}'"))
 }
 
@@ -315,7 +315,7 @@ pub async fn abort(
 ) -> Result<(), Refusal> {
     let aborted = ask(coordinators, caller, id, Request::Abort(producer)).await;
     aborted.map(drop).map_err(|refusal| match refusal.code {
-        ErrorCode::TransactionalIdNotFound => unknown(id),
+        ErrorCode::TransactionalIdNotFound => unknown_id(id),
         ErrorCode::InvalidTxnState => {
             let message = format!("the transaction of '{id}' is not open any more: an earlier request has aborted it, or its producer has ended it");
             Refusal { message, ..refusal }
@@ -332,7 +332,7 @@ pub async fn abort(
 
 /// The summary of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct TransactionSummary {
     pub id: TransactionalId,
     pub producer: Producer,
     pub state: TransactionState,
@@ -344,7 +344,10 @@ pub struct Listed {
 ///
 /// # Errors
 /// When some are still loading: a list without them would look complete.
-pub async fn list(coordinators: &TransactionCoordinators, caller: &Caller) -> Result<Vec<Listed>, Refusal> {
+pub async fn list(
+    coordinators: &TransactionCoordinators,
+    caller: &Caller,
+) -> Result<Vec<TransactionSummary>, Refusal> {
     let found = ask_each(coordinators, |transactions| transactions.list().map(summary).collect::<Vec<_>>());
     let mut all = Vec::new();
     for (_, found) in found.await {
@@ -354,8 +357,13 @@ pub async fn list(coordinators: &TransactionCoordinators, caller: &Caller) -> Re
     Ok(all)
 }
 
-fn summary((id, record): (&TransactionalId, &TransactionRecord)) -> Listed {
-    Listed { id: id.clone(), producer: record.producer, state: record.state, started_ms: record.started_ms }
+fn summary((id, record): (&TransactionalId, &TransactionRecord)) -> TransactionSummary {
+    TransactionSummary {
+        id: id.clone(),
+        producer: record.producer,
+        state: record.state,
+        started_ms: record.started_ms,
+    }
 }
 
 /// Runs `action` on all local coordinators concurrently. Returns each result with its partition of

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use serde::Serialize;
-use vltava_metadata::access::acl_to;
+use vltava_metadata::access::acl_to_proto;
 use vltava_model::ErrorCode;
 use vltava_model::access::acl::ANY;
 use vltava_model::access::{Acl, AclOperation, PatternType, Permission, ResourceType};
@@ -138,7 +138,7 @@ pub async fn run(args: AddArgs, context: &Context) -> CliResult {
             }
         },
     }
-    let wanted: Vec<_> = entries.iter().map(acl_to).collect();
+    let wanted: Vec<_> = entries.iter().map(acl_to_proto).collect();
     let results = admin.create_acls(wanted.clone()).await?;
     let (mut errors, mut added) = (FirstError::default(), Vec::new());
     for (acl, result) in wanted.iter().zip(&results) {

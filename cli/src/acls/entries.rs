@@ -1,7 +1,7 @@
 //! Entries of access control lists, for tables and JSON.
 
 use serde::Serialize;
-use vltava_metadata::access::acl_of;
+use vltava_metadata::access::acl_from_proto;
 use vltava_model::access::Acl;
 use vltava_proto::v1;
 
@@ -26,8 +26,8 @@ pub fn entries(acls: &[v1::Acl]) -> CliResult<Vec<Entry>> {
 }
 
 pub fn entry(acl: &v1::Acl) -> CliResult<Entry> {
-    let acl =
-        acl_of(acl).map_err(|error| CliError::failed(format!("a server of another release? {error}")))?;
+    let acl = acl_from_proto(acl)
+        .map_err(|error| CliError::failed(format!("a server of another release? {error}")))?;
     Ok(Entry::from(&acl))
 }
 

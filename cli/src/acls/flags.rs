@@ -1,7 +1,7 @@
 //! Flags for resources, principals, operations and hosts, which all commands share.
 
 use clap::Args;
-use vltava_metadata::access::host_of;
+use vltava_metadata::access::canonical_host;
 use vltava_model::access::acl::CLUSTER;
 use vltava_model::access::{AclOperation, ResourceType};
 
@@ -55,7 +55,7 @@ pub fn operation(text: &str) -> Result<AclOperation, String> {
 }
 
 pub fn host(text: &str) -> Result<String, String> {
-    let host = host_of(text).ok_or_else(|| format!("`{text}` is no IP address, nor '*' for all"))?;
+    let host = canonical_host(text).ok_or_else(|| format!("`{text}` is no IP address, nor '*' for all"))?;
     Ok(host.to_string())
 }
 

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::{Admin, ClientError};
-use vltava_metadata::access::acl_of;
+use vltava_metadata::access::acl_from_proto;
 use vltava_model::access::acl::ANY;
 use vltava_model::access::{Acl, AclOperation, PatternType, ResourceType};
 use vltava_proto::v1::{AclFilter, CheckAccessRequest, DescribeGroupResponse};
-use vltava_security::acls::Reason;
+use vltava_security::acls::DecisionReason;
 
 use crate::text::{one_line, shell_word};
 
@@ -53,7 +53,7 @@ async fn without_entry(admin: &Admin, wanted: &Acl) -> Result<BTreeSet<String>, 
     };
     let filter = AclFilter { resource: wanted.resource.number().into(), ..AclFilter::default() };
     let entries: Vec<Acl> =
-        admin.describe_acls(filter).await?.iter().filter_map(|acl| acl_of(acl).ok()).collect();
+        admin.describe_acls(filter).await?.iter().filter_map(|acl| acl_from_proto(acl).ok()).collect();
     names.retain(|name| wanted.names(name) && !entries.iter().any(|acl| acl.names(name)));
     Ok(names)
 }
@@ -68,7 +68,7 @@ async fn is_open(admin: &Admin, resource: ResourceType, name: &str) -> Result<bo
         name: name.to_owned(),
     };
     let answer = admin.check_access(request).await?;
-    Ok(answer.allowed && answer.reason == Reason::NoAcl.to_string())
+    Ok(answer.allowed && answer.reason == DecisionReason::NoAcl.to_string())
 }
 
 /// The present users of the resources, as far as consumer groups show them.

@@ -180,7 +180,7 @@ async fn confirm(entries: &[Entry]) -> CliResult {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use vltava_metadata::access::{acl_of, acl_to, filter_of};
+    use vltava_metadata::access::{acl_from_proto, acl_to_proto, filter_from_proto};
     use vltava_model::access::{PatternType, ResourceType};
 
     use super::super::{AclsArgs, AclsCommand};
@@ -188,7 +188,7 @@ mod tests {
     use crate::args::{Cli, Command};
 
     fn acl(name: &str, pattern: PatternType, operation: AclOperation, permission: Permission) -> Acl {
-        acl_to(&vltava_model::access::Acl {
+        acl_to_proto(&vltava_model::access::Acl {
             resource: ResourceType::Topic,
             pattern,
             name: name.into(),
@@ -214,8 +214,10 @@ mod tests {
             else {
                 panic!("it is another command")
             };
-            let filters: Vec<_> = args.filters().iter().map(|filter| filter_of(filter).unwrap()).collect();
-            let is_found = |acl: &&Acl| filters.iter().any(|filter| filter.matches(&acl_of(acl).unwrap()));
+            let filters: Vec<_> =
+                args.filters().iter().map(|filter| filter_from_proto(filter).unwrap()).collect();
+            let is_found =
+                |acl: &&Acl| filters.iter().any(|filter| filter.matches(&acl_from_proto(acl).unwrap()));
             let places = all.iter().enumerate().filter(|(_, acl)| is_found(acl));
             places.map(|(place, _)| place).collect::<Vec<_>>()
         };
@@ -227,8 +229,8 @@ mod tests {
         assert_eq!(found("--principal bob"), [0; 0]);
         assert!(Cli::try_parse_from(["vltava", "acls", "remove", "--yes"]).is_err(), "not all by mistake");
         for acl in &all {
-            let filter = filter_of(&exactly(acl)).unwrap();
-            assert_eq!(all.iter().filter(|other| filter.matches(&acl_of(other).unwrap())).count(), 1);
+            let filter = filter_from_proto(&exactly(acl)).unwrap();
+            assert_eq!(all.iter().filter(|other| filter.matches(&acl_from_proto(other).unwrap())).count(), 1);
         }
     }
 }

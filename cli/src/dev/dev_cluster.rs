@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use vltava_node::config::{Config, ConfigErrors, ListenerName, Setting, Surroundings};
+use vltava_node::config::{Config, ConfigErrors, Environment, ListenerName, Setting};
 
 use crate::exit::{CliError, CliResult};
 
@@ -108,7 +108,7 @@ fn config(dir: &Path, cluster: DevCluster, i: u16, memory: Option<u64>) -> Resul
         ("num.io.threads".to_owned(), Setting::from(i64::try_from(threads).unwrap_or(1))),
         ("log.journal.file.bytes".to_owned(), Setting::from("16MiB")),
     ];
-    let surroundings = Surroundings { memory, variables: Vec::new() };
+    let surroundings = Environment { memory, variables: Vec::new() };
     let origin = format!("node {} of vltava dev", i + 1);
     let mut config = Config::from_settings(&origin, dir, settings, &surroundings)?;
     // Kafka itself may use the port on this machine.

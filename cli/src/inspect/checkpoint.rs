@@ -6,7 +6,7 @@ use vltava_model::{ClusterId, DirectoryId, TopicId};
 use vltava_storage::RealStorage;
 use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint};
 
-use super::{Fields, read};
+use super::{FieldReader, read};
 use crate::exit::{CliError, CliResult};
 use crate::output::{self, Format};
 
@@ -61,14 +61,14 @@ pub fn run(args: &CheckpointArgs, format: Format) -> CliResult {
 fn explain(kind: [u8; 4], payload: &[u8]) -> Vec<String> {
     let known = match &kind {
         b"meta" => meta(payload),
-        b"clsh" => Fields(payload).u64().map(|epoch| vec![format!("broker epoch: {epoch}")]),
+        b"clsh" => FieldReader(payload).u64().map(|epoch| vec![format!("broker epoch: {epoch}")]),
         b"EPOC" => epochs(payload),
         b"LOGS" => state(payload),
         b"CMPT" => compaction(payload),
         b"rcvp" => recovery_points(payload),
         b"lapp" => last_appends(payload),
         b"rwal" => {
-            Fields(payload).take().map(u64::from_le_bytes).map(|id| vec![format!("log id: {id:016x}")])
+            FieldReader(payload).take().map(u64::from_le_bytes).map(|id| vec![format!("log id: {id:016x}")])
         }
         b"DMGD" => {
             std::str::from_utf8(payload).ok().map(|why| vec![format!("the replica is damaged: {why}")])
@@ -80,7 +80,7 @@ fn explain(kind: [u8; 4], payload: &[u8]) -> Vec<String> {
 }
 
 fn meta(payload: &[u8]) -> Option<Vec<String>> {
-    let mut fields = Fields(payload);
+    let mut fields = FieldReader(payload);
     let directory = DirectoryId::from_slice(&fields.take::<16>()?)?;
     let node = fields.u32()?;
     let [known] = fields.take()?;
@@ -100,19 +100,19 @@ fn epochs(payload: &[u8]) -> Option<Vec<String>> {
         false => payload.split_last_chunk::<20>().map(|(epochs, whose)| (epochs, Some(whose)))?,
     };
     let entries = epochs.chunks(12).map(|entry| {
-        let mut fields = Fields(entry);
+        let mut fields = FieldReader(entry);
         Some(format!("leader epoch {} begins at offset {}", fields.u32()?, fields.u64()?))
     });
     whose.map(partition).into_iter().chain(entries).collect()
 }
 
 fn partition(bytes: &[u8; 20]) -> Option<String> {
-    let mut fields = Fields(bytes);
+    let mut fields = FieldReader(bytes);
     Some(format!("partition: {}-{}", TopicId::from_slice(&fields.take::<16>()?)?, fields.u32()?))
 }
 
 fn kept_frames(payload: &[u8]) -> Option<Vec<String>> {
-    let (mut fields, mut lines) = (Fields(payload), Vec::new());
+    let (mut fields, mut lines) = (FieldReader(payload), Vec::new());
     while !fields.0.is_empty() {
         let [kind] = fields.take()?;
         let (epoch, base, to, length) = (fields.u32()?, fields.u64()?, fields.u64()?, fields.u32()?);
@@ -133,7 +133,7 @@ fn kept_frames(payload: &[u8]) -> Option<Vec<String>> {
 
 fn recovery_points(payload: &[u8]) -> Option<Vec<String>> {
     let entries = payload.chunks(28).map(|entry| {
-        let mut fields = Fields(entry);
+        let mut fields = FieldReader(entry);
         let topic = TopicId::from_slice(&fields.take::<16>()?)?;
         Some(format!("{topic}-{} is synced below offset {}", fields.u32()?, fields.u64()?))
     });
@@ -142,7 +142,7 @@ fn recovery_points(payload: &[u8]) -> Option<Vec<String>> {
 
 fn last_appends(payload: &[u8]) -> Option<Vec<String>> {
     let entries = payload.chunks(40).map(|entry| {
-        let mut fields = Fields(entry);
+        let mut fields = FieldReader(entry);
         let topic = TopicId::from_slice(&fields.take::<16>()?)?;
         let (partition, end, epoch, at_ms) = (fields.u32()?, fields.u64()?, fields.u32()?, fields.i64()?);
         Some(format!("{topic}-{partition} ends at offset {end} since {at_ms}, in leader epoch {epoch}"))
@@ -151,7 +151,7 @@ fn last_appends(payload: &[u8]) -> Option<Vec<String>> {
 }
 
 fn state(payload: &[u8]) -> Option<Vec<String>> {
-    let mut fields = Fields(payload);
+    let mut fields = FieldReader(payload);
     let start = fields.u64()?;
     let [phase] = fields.take()?;
     let phase = if phase == 0 { "normal" } else { "being emptied" };
@@ -163,7 +163,7 @@ fn state(payload: &[u8]) -> Option<Vec<String>> {
 }
 
 fn compaction(payload: &[u8]) -> Option<Vec<String>> {
-    let mut fields = Fields(payload);
+    let mut fields = FieldReader(payload);
     let (generation, clean, synced, due) = (fields.u64()?, fields.u64()?, fields.u64()?, fields.i64()?);
     let (base, end) = (fields.u64()?, fields.u64()?);
     let due = if due == i64::MAX { "none is kept".to_owned() } else { format!("the first may go at {due}") };

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use clap::Args;
 use serde::Serialize;
-use vltava_commitlog::log::{IndexFile, IndexedBatch, SegmentPlace};
+use vltava_commitlog::log::{IndexFile, IndexedBatch, SegmentId};
 
 use super::{fail_if_damaged, read, segment_path};
 use crate::exit::{CliError, CliResult};
@@ -68,7 +68,7 @@ pub fn run(args: &IndexArgs, format: Format) -> CliResult {
     fail_if_damaged(path, view.damage.as_deref())
 }
 
-fn empty(path: &Path, place: SegmentPlace, kind: &'static str) -> IndexView {
+fn empty(path: &Path, place: SegmentId, kind: &'static str) -> IndexView {
     IndexView {
         file: path.display().to_string(),
         kind,
@@ -84,7 +84,7 @@ fn empty(path: &Path, place: SegmentPlace, kind: &'static str) -> IndexView {
     }
 }
 
-fn check(path: &Path, place: SegmentPlace, bytes: &[u8]) -> IndexView {
+fn check(path: &Path, place: SegmentId, bytes: &[u8]) -> IndexView {
     let view = empty(path, place, "check");
     let check = match place.check_file(bytes) {
         Err(damage) => return IndexView { damage: Some(damage), ..view },
@@ -110,7 +110,7 @@ fn check(path: &Path, place: SegmentPlace, bytes: &[u8]) -> IndexView {
     }
 }
 
-fn sparse(path: &Path, place: SegmentPlace, kind: &'static str, index: Option<IndexFile>) -> IndexView {
+fn sparse(path: &Path, place: SegmentId, kind: &'static str, index: Option<IndexFile>) -> IndexView {
     let view = empty(path, place, kind);
     let Some(index) = index else {
         let damage = "its checksum or its order is wrong, or it is another segment's".to_owned();

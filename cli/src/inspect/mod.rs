@@ -13,7 +13,7 @@ mod snapshot;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use vltava_model::fields::Fields;
+use vltava_model::fields::FieldReader;
 
 use crate::exit::{CliError, CliResult, Failure};
 use crate::output::Format;

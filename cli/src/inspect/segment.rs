@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::Args;
 use serde::Serialize;
-use vltava_commitlog::log::{CheckFile, SegmentPlace};
+use vltava_commitlog::log::{CheckFile, SegmentId};
 use vltava_model::Offset;
 use vltava_model::batch::{Author, Batch, BatchHeader, HEADER_BYTES};
 
@@ -143,7 +143,7 @@ pub fn run(args: &SegmentArgs, format: Format) -> CliResult {
 }
 
 /// The segment's `.check` file, and its damage.
-fn read_check(path: &Path, place: Option<SegmentPlace>) -> (Option<CheckFile>, Option<String>) {
+fn read_check(path: &Path, place: Option<SegmentId>) -> (Option<CheckFile>, Option<String>) {
     let side = path.with_extension("check");
     let named = |damage: &str| format!("{}: {damage}", side.display());
     match place.map(|place| (place, std::fs::read(&side))) {
@@ -164,7 +164,7 @@ fn read_check(path: &Path, place: Option<SegmentPlace>) -> (Option<CheckFile>, O
 
 /// Whether a batch of the `.check` file follows after `position`: then the bytes there are damaged, and no
 /// incomplete end.
-fn has_batch_after(path: &Path, position: u64, known: Option<(SegmentPlace, &CheckFile)>) -> bool {
+fn has_batch_after(path: &Path, position: u64, known: Option<(SegmentId, &CheckFile)>) -> bool {
     let Some(((place, check), file)) = known.zip(File::open(path).ok()) else { return false };
     check.batches.iter().filter(|entry| u64::from(entry.position) > position).any(|entry| {
         let at = u64::from(entry.position);
@@ -179,7 +179,7 @@ fn add_batch(
     view: &mut SegmentView,
     position: u64,
     batch: &Batch,
-    check: Option<(SegmentPlace, &CheckFile)>,
+    check: Option<(SegmentId, &CheckFile)>,
     args: &SegmentArgs,
 ) -> Option<String> {
     let header = batch.header();
@@ -203,7 +203,7 @@ fn add_batch(
 fn view_batch(position: u64, batch: &Batch, placed: Option<bool>, with_records: bool) -> BatchView {
     let header = batch.header();
     let producer = match header.author {
-        Author::Unnamed => None,
+        Author::Anonymous => None,
         Author::Producer(stamp) => Some(format!("{}/{}/{}", stamp.id, stamp.epoch, stamp.base_sequence)),
         Author::Coordinator { producer, epoch } => Some(format!("{producer}/{epoch}/-")),
     };

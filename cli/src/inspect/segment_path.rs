@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use vltava_commitlog::log::SegmentPlace;
+use vltava_commitlog::log::SegmentId;
 use vltava_model::{Offset, PartitionIndex, TopicPartition};
 
 use crate::exit::{CliError, CliResult};
@@ -13,8 +13,8 @@ pub const TORN_END: &str =
     "being written, or left by a crash: a start takes it away, or restores it from the journal";
 
 /// Parses `<topic id>-<partition>/<base>.<suffix>`.
-pub fn segment_of(path: &Path) -> Option<SegmentPlace> {
-    Some(SegmentPlace { partition: partition(path)?, base: base(path)? })
+pub fn segment_of(path: &Path) -> Option<SegmentId> {
+    Some(SegmentId { partition: partition(path)?, base: base(path)? })
 }
 
 /// Parses the name of the file's directory, `<topic id>-<partition>`.
@@ -27,7 +27,7 @@ fn partition(path: &Path) -> Option<TopicPartition> {
 }
 
 /// For files whose checksums depend on the segment.
-pub fn segment_or_error(path: &Path) -> CliResult<SegmentPlace> {
+pub fn segment_or_error(path: &Path) -> CliResult<SegmentId> {
     segment_of(path).ok_or_else(|| misplaced(path))
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use indicatif::HumanDuration;
 use serde::Serialize;
 use vltava_model::NodeId;
-use vltava_planner::{Carried, Goal, Move, plan};
+use vltava_planner::{BrokerUsage, Goal, Move, plan};
 use vltava_proto::v1::{MetadataResponse, NamedPartition, TopicMetadata};
 
 use super::copy_progress::{CopyJob, throttled_time};
@@ -64,8 +64,8 @@ struct BrokerLoad {
     client_bytes_per_second: u64,
 }
 
-impl From<Carried> for BrokerLoad {
-    fn from(Carried { replicas, leaders, bytes, load }: Carried) -> Self {
+impl From<BrokerUsage> for BrokerLoad {
+    fn from(BrokerUsage { replicas, leaders, bytes, load }: BrokerUsage) -> Self {
         Self { leaders, replicas, bytes, client_bytes_per_second: load }
     }
 }
@@ -113,9 +113,9 @@ impl Plan {
             }
             partitions.push(planned);
         }
-        let (before, after) = (input.cluster.carried(), input.cluster.after(moves).carried());
+        let (before, after) = (input.cluster.usage(), input.cluster.after(moves).usage());
         let rack = |node| input.cluster.brokers.iter().find(|broker| broker.node == node)?.rack.clone();
-        let change = |(node, carried): (&NodeId, &Carried)| BrokerChange {
+        let change = |(node, carried): (&NodeId, &BrokerUsage)| BrokerChange {
             id: node.get(),
             rack: rack(*node),
             before: (*carried).into(),

@@ -88,7 +88,7 @@ mod tests {
             is_cordoned: false,
             is_drained: false,
             capacity: 1,
-            room: 100,
+            free_bytes: 100,
         };
         let partition = |index| Partition {
             of: TopicPartition::new(TopicId::new(7), PartitionIndex::new(index)),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::Admin;
 use vltava_model::{ErrorCode, NodeId, PartitionIndex, TopicId, TopicPartition};
-use vltava_planner::{Broker, Cluster, Goal, Impossible, Obstacle, Partition};
+use vltava_planner::{Broker, Cluster, Goal, Obstacle, Partition, PlanError};
 use vltava_proto::v1::{
     BrokerLogDirs, BrokerMetadata, BrokerState, DescribeLogDirsRequest, LogDir, MetadataResponse,
     Reassignment,
@@ -170,8 +170,8 @@ impl PlannerInput {
     }
 
     /// The planner's error with the name of the topic, and what to do about it.
-    pub fn refusal(&self, impossible: &Impossible) -> CliError {
-        let Impossible::Partition { of, why: obstacle } = impossible else {
+    pub fn refusal(&self, impossible: &PlanError) -> CliError {
+        let PlanError::Partition { of, why: obstacle } = impossible else {
             return CliError::failed(impossible);
         };
         let (topic, partition) = self.partition_name(*of);
@@ -257,7 +257,7 @@ fn planner_broker(broker: BrokerMetadata, directories: &[LogDir], expected: u64)
         is_drained: broker.is_drained,
         rack: broker.rack,
         capacity: used.iter().map(|directory| directory.total_bytes).sum(),
-        room: room.saturating_sub(expected),
+        free_bytes: room.saturating_sub(expected),
     }
 }
 
@@ -315,7 +315,7 @@ mod tests {
     fn room_excludes_the_reserve_of_each_directory_and_pending_copies() {
         let input = example();
         let room: Vec<_> =
-            input.cluster.brokers.iter().map(|broker| (broker.capacity, broker.room)).collect();
+            input.cluster.brokers.iter().map(|broker| (broker.capacity, broker.free_bytes)).collect();
         assert_eq!(room, [(2000, 100), (1000, 400 - 70), (0, 0)]);
         let error = input.check_disks_for(&Goal::Balance).unwrap_err();
         assert!(error.to_string().contains("broker 3 does not say"), "{error}");
@@ -326,7 +326,7 @@ mod tests {
     fn refusals_name_the_partition() {
         let of = TopicPartition::new(TopicId::new(7), PartitionIndex::new(0));
         let why = Obstacle::NoRoom { bytes: 2048, room: 1024 };
-        let error = example().refusal(&Impossible::Partition { of, why }).to_string();
+        let error = example().refusal(&PlanError::Partition { of, why }).to_string();
         assert!(error.starts_with("t-0 takes 2.00KiB, and no broker"), "{error}");
     }
 }

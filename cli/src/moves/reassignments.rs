@@ -122,7 +122,7 @@ mod tests {
             is_cordoned,
             is_drained: false,
             capacity: 1,
-            room: 1,
+            free_bytes: 1,
         };
         input.cluster.brokers = vec![broker(2, true), broker(3, false)];
         assert_eq!(Operation::of(&input), Operation::Move, "broker 2 loses nothing");

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde::Serialize;
-use vltava_metadata::access::quota_of;
+use vltava_metadata::access::quota_from_proto;
 use vltava_model::access::{QuotaEntity, QuotaKey};
 use vltava_proto::v1::QuotaRecord;
 
@@ -55,7 +55,7 @@ impl Quota {
 
 fn view(record: &QuotaRecord) -> CliResult<Quota> {
     let unknown = |error| CliError::failed(format!("a server of another release? {error}"));
-    let (entity, key, value) = quota_of(record).map_err(unknown)?;
+    let (entity, key, value) = quota_from_proto(record).map_err(unknown)?;
     Ok(Quota::new(&entity, key, value.unwrap_or_default()))
 }
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde::Serialize;
-use vltava_metadata::access::{quota_of, quota_to};
+use vltava_metadata::access::{quota_from_proto, quota_to_proto};
 use vltava_model::access::QuotaKey;
 
 use super::entity::{Entity, EntityArgs};
@@ -46,7 +46,7 @@ pub async fn run(args: RemoveArgs, context: &Context) -> CliResult {
     let admin = client::admin(context)?;
     let set = admin.describe_quotas().await?;
     // Skips quotas of later releases, which no flag can name.
-    let set = set.iter().filter_map(|record| quota_of(record).ok());
+    let set = set.iter().filter_map(|record| quota_from_proto(record).ok());
     let set =
         set.filter(|(of, key, _)| *of == entity && (args.quotas.is_empty() || args.quotas.contains(key)));
     let keys: Vec<QuotaKey> = set.map(|(_, key, _)| key).collect();
@@ -54,7 +54,7 @@ pub async fn run(args: RemoveArgs, context: &Context) -> CliResult {
         let message = format!("nothing is set for {}: see `vltava quotas list`", Entity::from(&entity));
         return Err(CliError::new(Failure::NotFound, message));
     }
-    let quotas = keys.iter().map(|key| quota_to(&entity, *key, None)).collect();
+    let quotas = keys.iter().map(|key| quota_to_proto(&entity, *key, None)).collect();
     admin.alter_quotas(quotas, args.dry_run).await?;
     let removed = keys.iter().map(|key| key.name()).collect();
     let view = RemoveReport { entity: Entity::from(&entity), removed, changed: !args.dry_run };

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde::Serialize;
-use vltava_metadata::access::quota_to;
+use vltava_metadata::access::quota_to_proto;
 use vltava_model::access::QuotaKey;
 use vltava_node::config::parse_size;
 
@@ -71,7 +71,7 @@ pub async fn run(args: SetArgs, context: &Context) -> CliResult {
         let message = format!("{} is not for {}", key.name(), Entity::from(&entity));
         return Err(CliError::usage(message));
     }
-    let quotas = args.quotas.iter().map(|(key, value)| quota_to(&entity, *key, Some(*value))).collect();
+    let quotas = args.quotas.iter().map(|(key, value)| quota_to_proto(&entity, *key, Some(*value))).collect();
     client::admin(context)?.alter_quotas(quotas, args.validate_only).await?;
     let set = args.quotas.iter().map(|(key, _)| key.name()).collect();
     let view = SetReport { entity: Entity::from(&entity), set, changed: !args.validate_only };

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use vltava_node::config::{ListenerName, Listeners, SecurityConfig};
-use vltava_node::metrics::{Sample, Value};
+use vltava_node::metrics::{MetricValue, Sample};
 use vltava_node::outage::Outage;
 use vltava_transport::{
-    ClientTls, Dialer, Listener, Mismatch, ServerTls, TlsError, rehearse, unusable_authorities,
+    ClientTls, Dialer, HandshakeMismatch, Listener, ServerTls, TlsError, test_handshake, unusable_authorities,
 };
 
 /// How often files are checked for changes.
@@ -43,7 +43,7 @@ pub struct Unreachable {
     name: ListenerName,
     address: String,
     #[source]
-    cause: Mismatch,
+    cause: HandshakeMismatch,
 }
 
 #[derive(Default)]
@@ -95,7 +95,7 @@ impl Certificates {
                 continue;
             };
             let address = address.to_string();
-            rehearse(dialing, tls, &address).map_err(|cause| Unreachable { name, address, cause })?;
+            test_handshake(dialing, tls, &address).map_err(|cause| Unreachable { name, address, cause })?;
         }
         Ok(())
     }
@@ -147,7 +147,7 @@ impl Certificates {
         vec![Sample {
             name: "vltava_certificate_expiry_seconds",
             help: "When the certificate of a listener expires, in seconds since 1970.",
-            value: Value::Gauges {
+            value: MetricValue::Gauges {
                 labels: &["listener"],
                 values: self.listeners.iter().map(value).collect(),
             },
@@ -179,8 +179,8 @@ impl Certificates {
             let failed = found.failed.iter().map(|(error, of)| format!("{error} (for {})", of.join(", ")));
             let failed = failed.collect::<Vec<_>>().join("; ");
             if failed.is_empty() {
-                outage.over();
-            } else if outage.lasts(&failed).is_some() {
+                outage.reset();
+            } else if outage.record_failure(&failed).is_some() {
                 tracing::error!("certificates stay as they were: {failed}");
             }
         }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use vltava_broker::requests::disks::Directory;
-use vltava_node::metrics::{Sample, Value};
+use vltava_node::metrics::{MetricValue, Sample};
 
 pub const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -23,7 +23,7 @@ impl DiskMetrics {
         let of_directories = |name, help, figure: fn(&Directory) -> u64| {
             let value = |found: &Directory| (vec![found.path.clone()], figure(found) as f64);
             let values = directories.iter().map(value).collect();
-            Sample { name, help, value: Value::Gauges { labels: &["directory"], values } }
+            Sample { name, help, value: MetricValue::Gauges { labels: &["directory"], values } }
         };
         let replicas = directories.iter().flat_map(|directory| &directory.replicas).filter_map(|replica| {
             Some((vec![replica.topic.to_string(), replica.partition.to_string()], replica.bytes? as f64))
@@ -37,7 +37,7 @@ impl DiskMetrics {
             Sample {
                 name: "vltava_partition_log_bytes",
                 help: "What this broker's replica of a partition takes.",
-                value: Value::Gauges { labels: &["topic", "partition"], values: replicas.collect() },
+                value: MetricValue::Gauges { labels: &["topic", "partition"], values: replicas.collect() },
             },
         ]
     }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use vltava_access::{Access, Samples};
+use vltava_access::{Access, AccessCounters};
 use vltava_broker::BrokerHandle;
 use vltava_controller::ControllerHandle;
-use vltava_node::metrics::{Sample, Value};
+use vltava_node::metrics::{MetricValue, Sample};
 
 fn gauge(name: &'static str, help: &'static str, value: f64) -> Sample {
-    Sample { name, help, value: Value::Gauge(value) }
+    Sample { name, help, value: MetricValue::Gauge(value) }
 }
 
 pub fn controller(controller: &ControllerHandle) -> Vec<Sample> {
@@ -19,7 +19,7 @@ pub fn controller(controller: &ControllerHandle) -> Vec<Sample> {
         gauge(
             "vltava_controller_active",
             "1 where this controller is the active one.",
-            f64::from(u8::from(metrics.active)),
+            f64::from(u8::from(metrics.is_active)),
         ),
         gauge("vltava_controller_term", "The term of the quorum.", metrics.term as f64),
         gauge(
@@ -67,8 +67,9 @@ pub fn broker(broker: &BrokerHandle) -> Vec<Sample> {
 
 /// Logins and authorisation, as the sum of controller and broker.
 pub fn access(rules: &[Arc<Access>]) -> Vec<Sample> {
-    let sum = |figure: fn(Samples) -> u64| rules.iter().map(|access| figure(access.samples())).sum::<u64>();
-    let counter = |name, help, count: u64| Sample { name, help, value: Value::Counter(count as f64) };
+    let sum =
+        |figure: fn(AccessCounters) -> u64| rules.iter().map(|access| figure(access.samples())).sum::<u64>();
+    let counter = |name, help, count: u64| Sample { name, help, value: MetricValue::Counter(count as f64) };
     vec![
         counter("vltava_logins_total", "Logins that succeeded.", sum(|samples| samples.logins)),
         counter(

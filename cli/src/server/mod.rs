@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, ValueEnum};
-use vltava_node::config::{Config, Setting, Surroundings};
+use vltava_node::config::{Config, Environment, Setting};
 use vltava_node::fatal::FatalHandler;
 use vltava_node::limits::Descriptors;
 use vltava_node::shutdown::Shutdown;
@@ -81,7 +81,7 @@ impl From<LogFormat> for telemetry::LogFormat {
 
 pub fn run(args: ServerArgs) -> CliResult {
     let overrides = args.overrides.iter().map(|(name, value)| (name.clone(), Setting::from_text(value)));
-    let surroundings = Surroundings::of_process();
+    let surroundings = Environment::of_process();
     let config =
         Config::load_with(&args.config, overrides.collect(), &surroundings).map_err(CliError::usage)?;
     if args.check {
@@ -111,7 +111,7 @@ pub fn runtime(threads: usize) -> CliResult<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .thread_name("vltava-net")
-        .on_thread_park(vltava_threads::rest)
+        .on_thread_park(vltava_threads::run_idle_hook)
         .enable_all()
         .build()
         .map_err(thread_error)

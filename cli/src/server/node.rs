@@ -200,7 +200,10 @@ pub async fn run_node(
                 }
             };
             for (name, listener) in kafka {
-                broker.serve_kafka(security.door(&name, &access), certificates.secure(&name, listener));
+                broker.serve_kafka(
+                    security.listener_access(&name, &access),
+                    certificates.secure(&name, listener),
+                );
             }
             Some(broker)
         }

@@ -57,7 +57,7 @@ pub fn controller(
             .map(Address::to_string)
             .unwrap_or_default(),
         settings: settings(config),
-        door: security.door(&ListenerName::Controller, access),
+        listener_access: security.listener_access(&ListenerName::Controller, access),
         dialer: security.certificates.dialer(),
         first_user: security.first_user(),
         fatal: Arc::new(move |why| fatal.die(Fatal::Controller, why)),
@@ -73,7 +73,7 @@ fn settings(config: &Config) -> ControllerSettings {
         feed_bytes,
     } = config.controller;
     ControllerSettings {
-        heartbeat: heartbeat_interval,
+        heartbeat_interval: heartbeat_interval,
         election_timeout,
         request_timeout,
         records_between_snapshots: changes_between_snapshots,
@@ -155,9 +155,9 @@ pub fn broker(
         groups: GroupOptions::from(&config.groups),
         transactions: TransactionOptions::from(&config.transactions),
         static_configs: BTreeMap::clone(&config.shared),
-        properties: config.in_force(),
+        properties: config.effective_properties(),
         journal_file_bytes: *journal_file_bytes,
-        door: security.door(&ListenerName::Grpc, access),
+        listener_access: security.listener_access(&ListenerName::Grpc, access),
         dialer: security.certificates.dialer(),
         certificates: {
             let certificates = security.certificates.clone();

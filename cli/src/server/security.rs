@@ -5,18 +5,19 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use vltava_access::{
-    Access, Caller, Door, KeySource, NoSource, Operation, Resource, Settings, TokenSettings, authorise,
+    Access, AccessSettings, Caller, InvalidKeySource, KeySource, ListenerAccess, Operation, Resource,
+    TokenSettings, authorise,
 };
 use vltava_controller::FirstUser;
 use vltava_model::ErrorCode;
 use vltava_model::access::ScramMechanism;
 use vltava_node::config::{self, Config, ListenerName, SecurityConfig};
-use vltava_node::http::{Check, Peer, Refused};
+use vltava_node::http::{AccessCheck, AccessDenial, Peer};
 use vltava_security::acls;
 use vltava_security::principal::Principal;
 use vltava_security::quotas::Windows;
-use vltava_security::sasl::scram::{self, Unacceptable};
-use vltava_security::sasl::{Malformed, Mechanism, Refusal};
+use vltava_security::sasl::scram::{self, ScramCredentialError};
+use vltava_security::sasl::{LoginFailure, MalformedMessage, Mechanism};
 
 use super::certificates::{CertificateError, Certificates, Unreachable};
 
@@ -34,9 +35,9 @@ pub enum SecurityError {
     #[error("the console: {0}")]
     Console(#[from] vltava_client::SecurityError),
     #[error("`sasl.oauthbearer.jwks.endpoint.url`: {0}")]
-    Keys(#[from] NoSource),
+    Keys(#[from] InvalidKeySource),
     #[error("`first.user.password`: {0}")]
-    Password(#[from] Unacceptable),
+    Password(#[from] ScramCredentialError),
     #[error("`first.user.name`: {0}")]
     Name(String),
 }
@@ -44,7 +45,7 @@ pub enum SecurityError {
 /// The security of one node.
 pub struct Security {
     config: SecurityConfig,
-    settings: Settings,
+    settings: AccessSettings,
     first_user: Option<FirstUser>,
     pub certificates: Certificates,
     /// In addition to the warnings of the config file.
@@ -97,9 +98,9 @@ impl Security {
     }
 
     /// The login settings of a listener.
-    pub fn door(&self, name: &ListenerName, access: &Arc<Access>) -> Door {
+    pub fn listener_access(&self, name: &ListenerName, access: &Arc<Access>) -> ListenerAccess {
         let listener = self.config.listeners.get(name);
-        Door {
+        ListenerAccess {
             listener: name.as_str().into(),
             mechanisms: listener.map(|listener| listener.mechanisms.clone()).unwrap_or_default(),
             names: listener.map(|listener| listener.names.clone()).unwrap_or_default(),
@@ -113,65 +114,75 @@ impl Security {
     }
 
     /// The permission check of `/metrics`; `None` if everybody may read it.
-    pub fn metrics_check(&self, access: &Arc<Access>) -> Option<Check> {
+    pub fn metrics_check(&self, access: &Arc<Access>) -> Option<AccessCheck> {
         if self.config.metrics_open {
             return None;
         }
-        let door = Door {
+        let listener_access = ListenerAccess {
             mechanisms: self.config.metrics_mechanisms.clone(),
-            ..self.door(&ListenerName::Http, access)
+            ..self.listener_access(&ListenerName::Http, access)
         };
-        Some(Check::new(move |peer, authorization| {
-            let door = door.clone();
-            async move { authorise_metrics(&door, &peer, authorization.as_deref()).await }
+        Some(AccessCheck::new(move |peer, authorization| {
+            let listener_access = listener_access.clone();
+            async move { authorise_metrics(&listener_access, &peer, authorization.as_deref()).await }
         }))
     }
 }
 
 /// Authenticates the header `authorization` by an enabled mechanism.
-async fn log_in(door: &Door, host: IpAddr, authorization: &str) -> Result<Principal, Refused> {
+async fn log_in(
+    listener_access: &ListenerAccess,
+    host: IpAddr,
+    authorization: &str,
+) -> Result<Principal, AccessDenial> {
     let is_token = authorization.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case("Bearer"));
     let mechanism = if is_token { Mechanism::OAuthBearer } else { Mechanism::Plain };
-    let login = match door.mechanisms.contains(&mechanism) {
-        true => door.access.authenticate(authorization).await,
-        false => Err(Malformed("its mechanism is not among sasl.enabled.mechanisms").into()),
+    let login = match listener_access.mechanisms.contains(&mechanism) {
+        true => listener_access.access.authenticate(authorization).await,
+        false => Err(MalformedMessage("its mechanism is not among sasl.enabled.mechanisms").into()),
     };
     match login {
         Ok(login) => Ok(Principal::user(&login.name)),
-        Err(Refusal::Busy) => Err(Refused::NotNow),
+        Err(LoginFailure::Busy) => Err(AccessDenial::NotNow),
         Err(refusal) => {
-            door.audit_login(host, mechanism, Err(&refusal));
-            Err(Refused::Unknown)
+            listener_access.audit_login(host, mechanism, Err(&refusal));
+            Err(AccessDenial::Unknown)
         }
     }
 }
 
 /// Metrics need the permission to describe the cluster.
-async fn authorise_metrics(door: &Door, peer: &Peer, authorization: Option<&str>) -> Result<(), Refused> {
+async fn authorise_metrics(
+    listener_access: &ListenerAccess,
+    peer: &Peer,
+    authorization: Option<&str>,
+) -> Result<(), AccessDenial> {
     let host = peer.address.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |address| address.to_canonical());
     let principal = match (authorization, &peer.certificate) {
-        (Some(authorization), _) => log_in(door, host, authorization).await?,
-        (None, Some(subject)) => door.principal_of(Some(subject)).map_err(|_| Refused::Unknown)?,
-        (None, None) => return Err(Refused::Unknown),
+        (Some(authorization), _) => log_in(listener_access, host, authorization).await?,
+        (None, Some(subject)) => {
+            listener_access.principal_of(Some(subject)).map_err(|_| AccessDenial::Unknown)?
+        }
+        (None, None) => return Err(AccessDenial::Unknown),
     };
     let caller = Caller {
         principal,
         client_id: None,
-        listener: door.listener.clone(),
+        listener: listener_access.listener.clone(),
         host,
         connection: Caller::next_connection(),
         expires: None,
         session: None,
-        access: door.access.clone(),
+        access: listener_access.access.clone(),
     };
     authorise(&caller, Operation::Describe, &Resource::Cluster).map_err(|refusal| match refusal.code {
-        ErrorCode::ClusterAuthorizationFailed => Refused::Forbidden,
+        ErrorCode::ClusterAuthorizationFailed => AccessDenial::Forbidden,
         // The node has no metadata yet.
-        _ => Refused::NotNow,
+        _ => AccessDenial::NotNow,
     })
 }
 
-fn settings(config: &SecurityConfig) -> Result<Settings, NoSource> {
+fn settings(config: &SecurityConfig) -> Result<AccessSettings, InvalidKeySource> {
     let tokens = config.tokens.as_ref().map(|tokens| {
         Ok(TokenSettings {
             source: tokens.keys.parse::<KeySource>()?,
@@ -180,8 +191,8 @@ fn settings(config: &SecurityConfig) -> Result<Settings, NoSource> {
             rules: tokens.rules.clone(),
         })
     });
-    Ok(Settings {
-        acls: acls::Settings {
+    Ok(AccessSettings {
+        acls: acls::AuthorizerSettings {
             enabled: config.authorizer,
             super_users: config.super_users.clone(),
             allow_if_no_acl: config.allow_if_no_acl,

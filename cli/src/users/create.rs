@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, RangedI64ValueParser, TypedValueParser};
 use serde::Serialize;
-use vltava_metadata::access::credential_to;
+use vltava_metadata::access::credential_to_proto;
 use vltava_model::access::ScramMechanism;
 use vltava_proto::v1::{AlterUsersRequest, ScramRecord, ScramRemovedRecord, User};
 use vltava_security::sasl::scram;
@@ -107,7 +107,7 @@ impl CreateArgs {
         let key = |mechanism: &ScramMechanism| {
             let salt = scram::salt(rand::random());
             let made = scram::credential(*mechanism, password, salt, self.iterations);
-            made.map(|credential| credential_to(&self.name, &credential)).map_err(CliError::usage)
+            made.map(|credential| credential_to_proto(&self.name, &credential)).map_err(CliError::usage)
         };
         self.mechanisms().iter().map(key).collect()
     }
@@ -189,7 +189,7 @@ mod tests {
         assert_ne!(request.set[0].salt, request.set[1].salt);
         let password = args.generated.as_ref().unwrap();
         for record in &request.set {
-            let (_, made) = vltava_metadata::access::credential_of(record).unwrap();
+            let (_, made) = vltava_metadata::access::credential_from_proto(record).unwrap();
             let again = scram::credential(made.mechanism, password, made.salt.clone(), made.iterations);
             assert!(again == Ok(made), "a server can check the password by it");
         }

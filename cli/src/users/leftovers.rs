@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use vltava_client::{Admin, ClientError};
-use vltava_metadata::access::quota_of;
+use vltava_metadata::access::quota_from_proto;
 use vltava_model::ErrorCode;
 use vltava_model::access::QuotaEntity;
 use vltava_proto::v1::AclFilter;
@@ -22,7 +22,8 @@ pub async fn describe(admin: &Admin, name: &str) -> Vec<String> {
     };
     match admin.describe_quotas().await {
         Ok(quotas) => {
-            let entities = quotas.iter().filter_map(|quota| quota_of(quota).ok()).map(|(entity, ..)| entity);
+            let entities =
+                quotas.iter().filter_map(|quota| quota_from_proto(quota).ok()).map(|(entity, ..)| entity);
             lines.extend(quota_messages(name, entities.collect()));
         }
         Err(error) => lines.push(unknown_message(name, "quotas", &error)),

@@ -8,7 +8,7 @@ mod list;
 mod password;
 
 use clap::{Args, Subcommand};
-use vltava_metadata::access::mechanism_of;
+use vltava_metadata::access::mechanism_from_proto;
 use vltava_proto::v1::UserCredential;
 
 use crate::args::Context;
@@ -58,5 +58,5 @@ pub async fn run(args: UsersArgs, context: &Context) -> CliResult {
 }
 
 fn mechanism(credential: &UserCredential) -> &'static str {
-    mechanism_of(credential.mechanism).map_or("unknown", |mechanism| mechanism.name())
+    mechanism_from_proto(credential.mechanism).map_or("unknown", |mechanism| mechanism.name())
 }

@@ -150,7 +150,7 @@ impl Accumulator {
         // Some slack, since record sizes vary.
         let expected = batches.last_bytes + batches.last_bytes / 16;
         let open = batches.open.get_or_insert_with(|| BufferedBatch {
-            builder: BatchBuilder::with_room(self.options.compression, expected),
+            builder: BatchBuilder::with_capacity(self.options.compression, expected),
             created: Instant::now(),
             completions: Vec::new(),
             _permits: Vec::new(),

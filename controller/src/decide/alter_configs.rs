@@ -44,7 +44,7 @@ pub fn decide(view: &View, request: &AlterConfigsRequest) -> Result<Decision<Alt
     let known = view.image.configs();
     changes.retain(|name, value| known.value(&target, name) != *value);
     if let ConfigTarget::Topic(name) = &target
-        && view.image.topic_named(name).is_some_and(|topic| topic.internal)
+        && view.image.topic_named(name).is_some_and(|topic| topic.is_internal)
     {
         check_internal(view, &target, name, &mut changes)?;
     }
@@ -82,7 +82,7 @@ fn check_internal(
     let mut refused = Vec::new();
     changes.retain(|name, value| {
         let Ok(key) = configs::find(ConfigScope::Topic, name) else { return true };
-        if !key.is_read || INTERNAL_TOPIC_CONFIGS.contains(&key) {
+        if !key.has_effect || INTERNAL_TOPIC_CONFIGS.contains(&key) {
             return true;
         }
         if value.is_none_or(|value| key.parse(value) != effective_value(key, name)) {
@@ -242,7 +242,7 @@ fn records_for(
         for (index, image) in topic.partitions() {
             let may_lead = |node: NodeId| view.may_lead(node, image);
             let change = |before| view.change(before, after.elections(), &may_lead);
-            let record = |changed: &PartitionImage| record::partition(topic.name_partition(index), changed);
+            let record = |changed: &PartitionImage| record::partition(topic.topic_partition(index), changed);
             let changed = change(image).keeping_replicas().build();
             // An election that the new value allows must not come before it; all else must not come after it.
             match &changed {

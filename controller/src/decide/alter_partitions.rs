@@ -217,7 +217,7 @@ fn check_step_down(
         ));
     }
     let min_isr = usize::try_from(rules.min_insync_replicas).unwrap_or(usize::MAX);
-    if isr.len() < min_isr.min(image.settled_replicas()).max(1) {
+    if isr.len() < min_isr.min(image.effective_replica_count()).max(1) {
         return Err(ineligible_replica(format!("{} others are too few to step down for", isr.len())));
     }
     for member in isr {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vltava_metadata::access::quota_of;
+use vltava_metadata::access::quota_from_proto;
 use vltava_metadata::record;
 use vltava_model::access::{QuotaEntity, QuotaKey};
 use vltava_proto::v1::{AlterQuotasRequest, AlterQuotasResponse, QuotaRecord};
@@ -49,7 +49,7 @@ pub fn decide(view: &View, request: &AlterQuotasRequest) -> Result<Decision<Alte
 fn check(quota: &QuotaRecord) -> Result<(QuotaEntity, QuotaKey, Option<f64>), Refusal> {
     let names = [&quota.user, &quota.client_id, &quota.ip].into_iter().flatten();
     check_names(names.filter_map(|name| name.name.as_deref()))?;
-    let (entity, key, value) = quota_of(quota).map_err(malformed)?;
+    let (entity, key, value) = quota_from_proto(quota).map_err(malformed)?;
     // Kafka counts these in whole bytes and connections, and its clients read them so.
     let is_whole = matches!(
         key,

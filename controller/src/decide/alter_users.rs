@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt;
-use vltava_metadata::access::{credential_of, mechanism_of};
+use vltava_metadata::access::{credential_from_proto, mechanism_from_proto};
 use vltava_metadata::record;
 use vltava_model::ErrorCode;
 use vltava_model::access::{ScramCredential, ScramMechanism};
@@ -89,7 +89,7 @@ pub(super) fn login_secret(view: &View) -> Option<MetadataRecord> {
 }
 
 fn mechanism(number: i32) -> Result<ScramMechanism, Refusal> {
-    mechanism_of(number).map_err(|_| {
+    mechanism_from_proto(number).map_err(|_| {
         let names: Vec<_> = ScramMechanism::ALL.iter().map(|mechanism| mechanism.name()).collect();
         let what = format!("there is no such mechanism: there are {}", names.join(", "));
         Refusal::new(ErrorCode::UnsupportedSaslMechanism, what)
@@ -119,7 +119,7 @@ pub(super) fn check(change: &ScramRecord) -> Result<ScramCredential, Refusal> {
     if change.salt.len() > MAX_SALT {
         return Err(unacceptable(format!("a salt has at most {MAX_SALT} bytes")));
     }
-    match credential_of(change) {
+    match credential_from_proto(change) {
         Ok((_, credential)) => Ok(credential),
         Err(error) => Err(unacceptable(error.to_string())),
     }

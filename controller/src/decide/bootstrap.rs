@@ -1,6 +1,6 @@
 //! The first records of a new cluster's log.
 
-use vltava_metadata::access::credential_to;
+use vltava_metadata::access::credential_to_proto;
 use vltava_metadata::record;
 use vltava_model::access::ScramCredential;
 use vltava_model::{ClusterId, ErrorCode, Level, MetadataOffset};
@@ -19,7 +19,7 @@ impl FirstUser {
     /// Validates it like a user that is created later.
     pub fn check(&self) -> Result<(), Refusal> {
         let mut credentials = self.credentials.iter();
-        credentials.try_for_each(|it| alter_users::check(&credential_to(&self.name, it)).map(drop))
+        credentials.try_for_each(|it| alter_users::check(&credential_to_proto(&self.name, it)).map(drop))
     }
 }
 

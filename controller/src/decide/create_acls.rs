@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vltava_metadata::access::{acl_of, host_of};
+use vltava_metadata::access::{acl_from_proto, canonical_host};
 use vltava_metadata::record;
 use vltava_model::Level;
 use vltava_model::access::Acl;
@@ -48,8 +48,8 @@ pub fn decide(view: &View, request: &CreateAclsRequest) -> Result<Decision<Creat
 /// lists imported from Kafka contain some.
 fn check(view: &View, acl: &v1::Acl) -> Result<Acl, Refusal> {
     check_names([&*acl.name, &*acl.principal, &*acl.host])?;
-    let acl = acl_of(acl).map_err(malformed)?;
-    if host_of(&acl.host).is_none() && view.image.level() < Level::ACL_HOST_NAMES {
+    let acl = acl_from_proto(acl).map_err(malformed)?;
+    if canonical_host(&acl.host).is_none() && view.image.level() < Level::ACL_HOST_NAMES {
         let what = format!(
             "{} is no IP address: an entry can name a host otherwise when the upgrade is final (`vltava upgrade finalize`), and concerns no \
              client then",

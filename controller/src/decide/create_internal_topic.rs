@@ -36,7 +36,7 @@ pub fn decide(
         return Err(Refusal::new(ErrorCode::InvalidRequest, what));
     }
     let records = match view.image.topic_named(name) {
-        Some(topic) if topic.internal => add_replicas(view, topic, request.replication_factor),
+        Some(topic) if topic.is_internal => add_replicas(view, topic, request.replication_factor),
         Some(_) => {
             let what = format!(
                 "a client made topic {name} before the cluster needed it for itself: copy what you need of it, then run `vltava \
@@ -86,7 +86,7 @@ fn add_replicas(view: &View, topic: &TopicImage, wanted: u32) -> Vec<MetadataRec
         let may_lead = |node: NodeId| view.may_lead(node, before);
         let reassigned = reassignment::towards(before, &target, |node| only_directory(view, node));
         let after = view.change(before, rules, &may_lead).reassigned(reassigned).build()?;
-        Some(record::partition(topic.name_partition(index), &after))
+        Some(record::partition(topic.topic_partition(index), &after))
     };
     topic.partitions().filter_map(add).collect()
 }

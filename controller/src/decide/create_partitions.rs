@@ -20,7 +20,7 @@ pub fn decide(
 ) -> Result<Decision<CreatePartitionsResponse>, Refusal> {
     let topic =
         view.image.topic_named(&request.topic).ok_or_else(|| Refusal::unknown_topic(&request.topic))?;
-    if topic.internal {
+    if topic.is_internal {
         return Err(Refusal::internal_topic(&topic.name));
     }
     let before = topic.partition_count();
@@ -60,7 +60,7 @@ pub fn decide(
     let mut records = Vec::new();
     if !request.validate_only {
         for (index, replicas) in (before..).zip(&assignments) {
-            let of = topic.name_partition(PartitionIndex::new(index));
+            let of = topic.topic_partition(PartitionIndex::new(index));
             records.push(record::partition(of, &new_partition(view, rules, replicas)));
         }
     }

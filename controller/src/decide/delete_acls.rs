@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vltava_metadata::access::{acl_to, filter_of};
+use vltava_metadata::access::{acl_to_proto, filter_from_proto};
 use vltava_metadata::record;
 use vltava_model::access::{Acl, AclFilter, PatternFilter};
 use vltava_proto::v1::{AclResult, DeleteAclsRequest, DeleteAclsResponse};
@@ -26,7 +26,7 @@ pub fn decide(view: &View, request: &DeleteAclsRequest) -> Result<Decision<Delet
     // Each ACL with the index of the filter that deletes it.
     let mut matched: BTreeMap<Acl, usize> = BTreeMap::new();
     for (at, filter) in request.filters.iter().enumerate() {
-        let filter = filter_of(filter).map_err(malformed);
+        let filter = filter_from_proto(filter).map_err(malformed);
         results.push(AclResult { error: filter.as_ref().err().map(Into::into), deleted: Vec::new() });
         let Ok(filter) = filter else { continue };
         match exact_acl(&filter) {
@@ -48,7 +48,7 @@ pub fn decide(view: &View, request: &DeleteAclsRequest) -> Result<Decision<Delet
         }
     }
     for (acl, at) in &matched {
-        results[*at].deleted.push(acl_to(acl));
+        results[*at].deleted.push(acl_to_proto(acl));
     }
     let records = match request.validate_only {
         true => Vec::new(),

@@ -9,7 +9,7 @@ use vltava_proto::v1::{DeleteTopicsRequest, DeleteTopicsResponse, TopicResult};
 use super::{Decision, Refusal, View};
 
 fn check_deletable(view: &View, topic: &TopicImage) -> Result<TopicId, Refusal> {
-    if topic.internal {
+    if topic.is_internal {
         return Err(Refusal::internal_topic(&topic.name));
     }
     let config = view.image.topic_config(&topic.name, None, &|name| view.settings.in_file(name));

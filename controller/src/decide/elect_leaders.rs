@@ -62,7 +62,7 @@ fn result(
 fn elect_all(view: &View, kind: ElectionType) -> Vec<(NamedPartition, Result<Election, Refusal>)> {
     let candidates: Vec<_> = match kind {
         ElectionType::Preferred => {
-            view.image.displaced_partitions().chain(view.image.leaderless_partitions()).collect()
+            view.image.imbalanced_partitions().chain(view.image.leaderless_partitions()).collect()
         }
         ElectionType::Unclean => view.image.leaderless_partitions().collect(),
     };
@@ -117,7 +117,7 @@ fn elect(
     };
     let after = change.build().and_then(|after| after.leader.map(|leader| (after, leader)));
     match after {
-        Some((after, leader)) => Ok((record::partition(topic.name_partition(index), &after), leader)),
+        Some((after, leader)) => Ok((record::partition(topic.topic_partition(index), &after), leader)),
         None => Err(Refusal::new(
             ErrorCode::EligibleLeadersNotAvailable,
             "Eligible topic partition leaders are not available: no replica may lead now",

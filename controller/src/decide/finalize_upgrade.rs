@@ -29,7 +29,7 @@ impl NodeLevels {
     fn problem(&self, level: Level) -> Option<String> {
         let id = self.id;
         match (self.levels, self.role) {
-            (Some(levels), _) => levels.problem(level),
+            (Some(levels), _) => levels.incompatibility(level),
             (None, NodeRole::Broker) => Some(format!(
                 "it is not connected: start it, or run `vltava brokers unregister {id}` if it is gone for good"
             )),

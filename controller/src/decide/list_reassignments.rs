@@ -17,7 +17,7 @@ pub fn decide(
 ) -> Result<Decision<ListReassignmentsResponse>, Refusal> {
     let reassignments = match request.partitions.is_empty() {
         true => {
-            let all = view.image.reassigned_partitions();
+            let all = view.image.reassigning_partitions();
             all.filter_map(|of| describe(view, view.image.topic(of.topic)?, of.partition)).collect()
         }
         false => {

@@ -104,11 +104,11 @@ impl<'a> Reassigner<'a> {
         let named = |wanted: &PartitionReassignment| {
             let named = wanted.partition.as_ref()?;
             let topic = view.image.topic_named(&named.topic)?;
-            Some(topic.name_partition(PartitionIndex::new(named.partition)))
+            Some(topic.topic_partition(PartitionIndex::new(named.partition)))
         };
         let requested: BTreeSet<TopicPartition> = self.request.partitions.iter().filter_map(named).collect();
         let others: Vec<_> =
-            view.image.reassigned_partitions().filter(|of| !requested.contains(of)).collect();
+            view.image.reassigning_partitions().filter(|of| !requested.contains(of)).collect();
         if others.is_empty() {
             return Ok(());
         }
@@ -169,7 +169,7 @@ impl<'a> Reassigner<'a> {
         let may_lead = |node: NodeId| view.may_lead(node, image);
         let reassigned = reassignment::towards(image, &target, |node| only_directory(view, node));
         let after = view.change(image, rules, &may_lead).reassigned(reassigned).build();
-        Ok(after.map(|after| record::partition(topic.name_partition(index), &after)))
+        Ok(after.map(|after| record::partition(topic.topic_partition(index), &after)))
     }
 
     /// Checks a partition's target brokers. Those that have a replica already may be down: the reassignment

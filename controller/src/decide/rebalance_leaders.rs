@@ -17,7 +17,7 @@ pub enum RebalanceProgress {
 /// Moves leaderships back to preferred replicas that are in the ISR and may lead, a bounded number at once.
 pub fn decide(view: &View) -> Decision<RebalanceProgress> {
     let mut records = Vec::new();
-    for of in view.image.displaced_partitions() {
+    for of in view.image.imbalanced_partitions() {
         let topic = view.image.topic(of.topic).expect("indexed partitions have a topic");
         let image = topic.partition(of.partition).expect("indexed partitions exist");
         let may_lead = |node: NodeId| view.may_lead(node, image);

@@ -165,7 +165,7 @@ fn check_cluster(view: &View, request: &RegisterBroker) -> Result<ClusterId, Ref
 
 /// Otherwise a broker that can't read the cluster's level would find out only when it replays a record.
 fn check_level(view: &View, request: &RegisterBroker) -> Result<(), Refusal> {
-    match levels(request.levels).problem(view.image.level()) {
+    match levels(request.levels).incompatibility(view.image.level()) {
         None => Ok(()),
         Some(problem) => Err(Refusal::new(
             ErrorCode::UnsupportedVersion,

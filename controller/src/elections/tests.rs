@@ -363,7 +363,7 @@ impl Model {
 
     fn commit(&mut self) {
         let isr = self.image.isr.len();
-        let replicas = self.image.settled_replicas();
+        let replicas = self.image.effective_replica_count();
         let Some(leader) = self.leader().filter(|_| self.rules.is_enough(isr, replicas)) else { return };
         let log = &self.logs[leader];
         let members = self.image.isr.iter().map(|node| &self.logs[node.get() as usize]);

@@ -170,12 +170,12 @@ fn describe(local: &LocalNode, targets: &[ProbeTarget], responses: &Responses) -
 
 fn log_outage(outage: &mut Outage, is_leaderless: bool, describe: impl FnOnce() -> String) {
     if !is_leaderless {
-        return outage.over();
+        return outage.reset();
     }
     let responses = describe();
     // Nobody is probed before the cluster is formed: `raft/formation.rs` logs until then.
     if !responses.is_empty()
-        && let Some(lasted) = outage.lasts(&responses)
+        && let Some(lasted) = outage.record_failure(&responses)
     {
         tracing::warn!("no leader of the controller quorum for {} s: {responses}", lasted.as_secs());
     }

@@ -236,7 +236,7 @@ fn log_action(local: &LocalNode, action: &FormationAction) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state_machine::Published;
+    use crate::state_machine::PublishedMetadata;
     use vltava_model::{IncarnationId, LevelRange, NodeId};
     use vltava_proto::v1::VoterIdentity;
 
@@ -247,7 +247,7 @@ mod tests {
             address: format!("h{node}:1"),
             configured_cluster: cluster.map(ClusterId::new),
             levels: LevelRange::SUPPORTED,
-            published: Published::default(),
+            published: PublishedMetadata::default(),
         }
     }
 

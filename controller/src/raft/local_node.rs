@@ -4,7 +4,7 @@ use vltava_model::{ClusterId, DirectoryId, IncarnationId, LevelRange, NodeId};
 use vltava_proto::v1::ControllerStamp;
 use vltava_raft_store::VoterId;
 
-use crate::state_machine::Published;
+use crate::state_machine::PublishedMetadata;
 
 #[derive(Clone, Debug)]
 pub(crate) struct LocalNode {
@@ -17,7 +17,7 @@ pub(crate) struct LocalNode {
     /// The feature levels that it can read.
     pub levels: LevelRange,
     /// The applied state.
-    pub published: Published,
+    pub published: PublishedMetadata,
 }
 
 impl LocalNode {

@@ -157,7 +157,7 @@ impl Members {
             let text = format!("node {node} belongs to cluster {theirs}, this is cluster {ours}");
             return Err(Refusal::new(ErrorCode::InconsistentClusterId, text));
         }
-        if let Some(problem) = levels(response.levels).problem(self.local.published.image().level()) {
+        if let Some(problem) = levels(response.levels).incompatibility(self.local.published.image().level()) {
             let text = format!("controller {node} can't join this cluster: {problem}");
             return Err(Refusal::new(ErrorCode::UnsupportedVersion, text));
         }

@@ -7,7 +7,9 @@ use tonic::{Request, Response, Status};
 use vltava_access::grpc::caller_of;
 use vltava_access::{Caller, Resource};
 use vltava_metadata::AccessImage;
-use vltava_metadata::access::{acl_to, filter_of, operation_of, quota_to, resource_of};
+use vltava_metadata::access::{
+    acl_to_proto, filter_from_proto, operation_from_proto, quota_to_proto, resource_from_proto,
+};
 use vltava_model::access::{AclFilter, ResourceType, acl};
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::access_server::Access;
@@ -18,12 +20,12 @@ use super::authorisation::{Operation, admit, log_changes};
 use super::{refused, status_of};
 use crate::decide;
 use crate::queue::Queue;
-use crate::state_machine::Published;
+use crate::state_machine::PublishedMetadata;
 
 #[derive(Clone)]
 pub(crate) struct AccessService {
     pub queue: Queue,
-    pub published: Published,
+    pub published: PublishedMetadata,
 }
 
 impl AccessService {
@@ -57,10 +59,10 @@ impl Access for AccessService {
         check_enabled(&request)?;
         admit(&request, Operation::Describe)?;
         let filter = request.get_ref().filter.as_ref();
-        let filter = filter.map_or(Ok(AclFilter::default()), filter_of).map_err(invalid)?;
+        let filter = filter.map_or(Ok(AclFilter::default()), filter_from_proto).map_err(invalid)?;
         let image = self.image()?;
         let found = image.acls().filter(|acl| filter.matches(acl));
-        Ok(Response::new(DescribeAclsResponse { acls: found.map(acl_to).collect() }))
+        Ok(Response::new(DescribeAclsResponse { acls: found.map(acl_to_proto).collect() }))
     }
 
     async fn create_acls(
@@ -109,7 +111,7 @@ impl Access for AccessService {
     ) -> Result<Response<DescribeQuotasResponse>, Status> {
         admit(&request, Operation::DescribeConfigs)?;
         let image = self.image()?;
-        let quotas = image.quotas().map(|(entity, key, value)| quota_to(entity, key, Some(value)));
+        let quotas = image.quotas().map(|(entity, key, value)| quota_to_proto(entity, key, Some(value)));
         Ok(Response::new(DescribeQuotasResponse { quotas: quotas.collect() }))
     }
 
@@ -127,12 +129,12 @@ fn explain(caller: &Caller, request: &CheckAccessRequest) -> Result<CheckAccessR
         "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         host => host.parse().map_err(|_| invalid(format!("'{host}' is no IP address")))?,
     };
-    let operation = operation_of(request.operation).map_err(invalid)?;
+    let operation = operation_from_proto(request.operation).map_err(invalid)?;
     if operation == Operation::All {
         return Err(invalid("no request needs All: name one operation"));
     }
     let name = &*request.name;
-    let resource = match resource_of(request.resource).map_err(invalid)? {
+    let resource = match resource_from_proto(request.resource).map_err(invalid)? {
         ResourceType::Cluster if name.is_empty() || name == acl::CLUSTER => Resource::Cluster,
         ResourceType::Cluster => {
             return Err(invalid(format!("the cluster's only name is {}", acl::CLUSTER)));
@@ -148,7 +150,7 @@ fn explain(caller: &Caller, request: &CheckAccessRequest) -> Result<CheckAccessR
     Ok(CheckAccessResponse {
         allowed: explained.allowed,
         reason: explained.reason,
-        acl: explained.acl.as_ref().map(acl_to),
+        acl: explained.acl.as_ref().map(acl_to_proto),
     })
 }
 

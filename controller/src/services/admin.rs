@@ -15,14 +15,14 @@ use super::{describe, refused, status_of};
 use crate::decide;
 use crate::queue::{Queue, QueueError};
 use crate::raft::membership::Members;
-use crate::state_machine::Published;
+use crate::state_machine::PublishedMetadata;
 use crate::upgrade;
 
 #[derive(Clone)]
 pub(crate) struct AdminService {
     pub me: NodeId,
     pub queue: Queue,
-    pub published: Published,
+    pub published: PublishedMetadata,
     pub members: Members,
 }
 

@@ -1,7 +1,7 @@
 //! Authorises requests to a controller. Every method of every service calls this first.
 
 use tonic::{Request, Status};
-use vltava_access::grpc::{ON_BEHALF, caller_of, original};
+use vltava_access::grpc::{ON_BEHALF, caller_of, original_caller};
 use vltava_access::{Caller, Resource, authorise};
 
 pub(crate) use vltava_access::Operation;
@@ -20,7 +20,7 @@ use super::refused;
 pub(crate) fn admit<T>(request: &Request<T>, operation: Operation) -> Result<Caller, Status> {
     let is_forwarded = request.metadata().contains_key(ON_BEHALF);
     let admitted = if is_forwarded && operation != Operation::ClusterAction {
-        original(request)
+        original_caller(request)
     } else {
         let caller = caller_of(request);
         authorise(&caller, operation, &Resource::Cluster).map(|()| caller)

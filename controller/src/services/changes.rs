@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use vltava_metadata::access::{acl_of, mechanism_of, quota_of};
+use vltava_metadata::access::{acl_from_proto, mechanism_from_proto, quota_from_proto};
 use vltava_metadata::{ConfigTarget, Image, PartitionImage};
 use vltava_model::access::{QuotaEntity, ResourceType};
 use vltava_model::{PartitionIndex, TopicId, TopicPartition};
@@ -132,7 +132,7 @@ impl ChangeCollector {
     }
 
     fn add_acl(&mut self, acl: &v1::Acl, what: &str) {
-        let Ok(acl) = acl_of(acl) else { return };
+        let Ok(acl) = acl_from_proto(acl) else { return };
         let kind = match acl.resource {
             ResourceType::Topic => "topic",
             ResourceType::Group => "group",
@@ -149,7 +149,7 @@ impl ChangeCollector {
     }
 
     fn add_quota(&mut self, image: &Image, quota: &v1::QuotaRecord) {
-        let Ok((entity, key, value)) = quota_of(quota) else { return };
+        let Ok((entity, key, value)) = quota_from_proto(quota) else { return };
         let before = or_none(image.access().quota(&entity, key));
         self.push(
             format!("quotas of {}", describe_entity(&entity)),
@@ -217,7 +217,7 @@ fn or_none(value: Option<impl ToString>) -> String {
 }
 
 fn mechanism_name(number: i32) -> &'static str {
-    mechanism_of(number).map_or("an unknown mechanism", |mechanism| mechanism.name())
+    mechanism_from_proto(number).map_or("an unknown mechanism", |mechanism| mechanism.name())
 }
 
 fn describe_entity(entity: &QuotaEntity) -> String {

@@ -72,7 +72,7 @@ fn topic(image: &Image, topic: &TopicImage) -> TopicDescription {
             .collect(),
         partitions: topic.partitions().map(|(index, it)| partition(index, it)).collect(),
         error: None,
-        internal: topic.internal,
+        internal: topic.is_internal,
         min_insync_replicas: None,
     }
 }

@@ -36,5 +36,5 @@ fn status_of(error: &QueueError) -> Status {
 }
 
 fn refused(refusal: &Refusal) -> Status {
-    status::refused(refusal.clone())
+    status::from_refusal(refusal.clone())
 }

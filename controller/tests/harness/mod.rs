@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
-use vltava_access::Door;
+use vltava_access::ListenerAccess;
 use vltava_controller::{
     ConfiguredVoter, Controller, ControllerHandle, ControllerOptions, ControllerSettings, FatalHook,
     FirstUser, Listen, StartError,
@@ -47,7 +47,7 @@ pub fn channel(address: SocketAddr) -> Channel {
 
 pub fn settings() -> ControllerSettings {
     ControllerSettings {
-        heartbeat: Duration::from_millis(100),
+        heartbeat_interval: Duration::from_millis(100),
         election_timeout: Duration::from_millis(600),
         ..ControllerSettings::default()
     }
@@ -157,7 +157,7 @@ pub struct Cluster {
     pub settings: ControllerSettings,
     pub cluster_id: Option<ClusterId>,
     /// Applies to all controllers that are started from now on.
-    pub door: Door,
+    pub listener_access: ListenerAccess,
     /// If set, they listen with TLS.
     pub tls: Option<ServerTls>,
     pub dialer: Dialer,
@@ -184,13 +184,13 @@ impl Cluster {
         let voter =
             |node: &Node| ConfiguredVoter { node: NodeId::new(node.id), address: node.address.to_string() };
         let voters = nodes.iter().map(voter).collect();
-        let door = Door::open("CONTROLLER");
+        let listener_access = ListenerAccess::open("CONTROLLER");
         Self {
             nodes,
             voters,
             settings,
             cluster_id: None,
-            door,
+            listener_access,
             tls: None,
             dialer: Dialer::default(),
             first_user: None,
@@ -236,7 +236,7 @@ impl Cluster {
         let voters = self.voters.clone();
         let settings = self.settings.clone();
         let cluster_id = self.cluster_id;
-        let door = self.door.clone();
+        let listener_access = self.listener_access.clone();
         let dialer = self.dialer.clone();
         let first_user = self.first_user.clone();
         let tls = self.tls.clone();
@@ -258,7 +258,7 @@ impl Cluster {
             listen,
             advertised: node.proxy.as_ref().map_or(node.address, |proxy| proxy.address).to_string(),
             settings,
-            door,
+            listener_access,
             dialer,
             first_user,
             fatal,
@@ -289,8 +289,10 @@ impl Cluster {
     /// Waits for an active controller and returns its node id.
     pub async fn active(&self) -> u32 {
         until("an active controller", async || {
-            let running =
-                self.nodes.iter().filter(|node| node.handle.as_ref().is_some_and(|it| it.metrics().active));
+            let running = self
+                .nodes
+                .iter()
+                .filter(|node| node.handle.as_ref().is_some_and(|it| it.metrics().is_active));
             running.map(|node| node.id).next()
         })
         .await

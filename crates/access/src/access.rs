@@ -8,24 +8,24 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, Guard};
 use vltava_metadata::AccessImage;
 use vltava_model::access::Acl;
-use vltava_security::acls::{self, Authorizer, Decision, Reason};
+use vltava_security::acls::{self, Authorizer, Decision, DecisionReason};
 use vltava_security::principal::Principal;
-use vltava_security::quotas::{Limits, Windows};
-use vltava_security::sasl::Passwords;
+use vltava_security::quotas::{QuotaLimits, Windows};
+use vltava_security::sasl::PasswordVerifier;
 
 use crate::audit::Audit;
 use crate::keys::{Keys, TokenSettings};
 use crate::logins::Logins;
 use crate::quotas::Usage;
 use crate::sessions::Sessions;
-use crate::strangers::Strangers;
+use crate::unauthenticated::Strangers;
 use crate::{Caller, Operation, Resource};
 
 /// The configuration of access control. By default there is no security.
 #[derive(Clone, Default, Debug)]
-pub struct Settings {
+pub struct AccessSettings {
     /// Settings of the authorizer.
-    pub acls: acls::Settings,
+    pub acls: acls::AuthorizerSettings,
     /// How tokens are checked; `None` if they are refused.
     pub tokens: Option<TokenSettings>,
     /// `connections.max.reauth.ms`: how long a login is good for.
@@ -38,7 +38,7 @@ pub struct Settings {
 
 /// Decides who may log in, and what a caller may do.
 pub struct Access {
-    pub(crate) settings: Settings,
+    pub(crate) settings: AccessSettings,
     /// Whether the callers with these rules are this node itself.
     is_of_node: bool,
     rules: ArcSwap<Rules>,
@@ -57,14 +57,14 @@ pub(crate) struct Rules {
     pub is_known: bool,
     pub image: Arc<AccessImage>,
     pub authorizer: Arc<Authorizer>,
-    pub passwords: Arc<Passwords>,
+    pub passwords: Arc<PasswordVerifier>,
     /// `None` if there are no quotas, so that no request takes a lock for them.
-    pub limits: Option<Limits>,
+    pub limits: Option<QuotaLimits>,
 }
 
 /// A decision with its reason, for administrators.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Explained {
+pub struct ExplainedDecision {
     pub allowed: bool,
     /// In words.
     pub reason: String,
@@ -74,7 +74,7 @@ pub struct Explained {
 
 /// Counters since the start.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Samples {
+pub struct AccessCounters {
     /// Successful logins. Each call with a password or a token counts as one.
     pub logins: u64,
     pub refused_logins: u64,
@@ -88,32 +88,32 @@ impl Access {
     ///
     /// # Panics
     /// Outside of a runtime, if tokens are accepted: a task reads their keys.
-    pub fn new(settings: Settings) -> Arc<Self> {
+    pub fn new(settings: AccessSettings) -> Arc<Self> {
         Self::build(settings, rand::random(), false)
     }
 
     /// Without access control: everybody may do everything.
     pub fn open() -> Arc<Self> {
-        Self::new(Settings::default())
+        Self::new(AccessSettings::default())
     }
 
     /// The rules for [`Caller::node`]. Nobody logs in with them, so their key is no secret.
     pub(crate) fn of_node() -> Arc<Self> {
-        Self::build(Settings::default(), [0; 32], true)
+        Self::build(AccessSettings::default(), [0; 32], true)
     }
 
     /// Rules that allow nothing and accept no login.
     pub(crate) fn closed() -> Arc<Self> {
-        let acls = acls::Settings { enabled: true, ..acls::Settings::default() };
-        let access = Self::build(Settings { acls, ..Settings::default() }, [0; 32], false);
-        access.follow(&Arc::default());
+        let acls = acls::AuthorizerSettings { enabled: true, ..acls::AuthorizerSettings::default() };
+        let access = Self::build(AccessSettings { acls, ..AccessSettings::default() }, [0; 32], false);
+        access.apply_metadata(&Arc::default());
         access
     }
 
-    fn build(settings: Settings, process_key: [u8; 32], is_of_node: bool) -> Arc<Self> {
+    fn build(settings: AccessSettings, process_key: [u8; 32], is_of_node: bool) -> Arc<Self> {
         let logins = Logins::new(process_key);
         // Entries may exist although none is known yet.
-        let acls = acls::Settings { allow_if_no_acl: false, ..settings.acls.clone() };
+        let acls = acls::AuthorizerSettings { allow_if_no_acl: false, ..settings.acls.clone() };
         let rules = Rules {
             is_known: false,
             image: Arc::default(),
@@ -136,7 +136,7 @@ impl Access {
 
     /// Applies new metadata. Costs nothing if it has not changed; new access control lists take some
     /// milliseconds for 10,000 entries. Only one task may call it.
-    pub fn follow(&self, image: &Arc<AccessImage>) {
+    pub fn apply_metadata(&self, image: &Arc<AccessImage>) {
         let before = self.rules.load();
         if before.is_known && Arc::ptr_eq(&before.image, image) {
             return;
@@ -177,21 +177,21 @@ impl Access {
         host: IpAddr,
         operation: Operation,
         resource: &Resource<'_>,
-    ) -> Explained {
+    ) -> ExplainedDecision {
         let rules = self.rules();
         let Decision { allowed, reason } =
             rules.authorizer.decide(principal, host, operation, resource.kind(), resource.name());
         let acl = match reason {
-            Reason::Acl(acl) => Some(acl.clone()),
+            DecisionReason::Acl(acl) => Some(acl.clone()),
             _ => None,
         };
-        Explained { allowed, reason: reason.to_string(), acl }
+        ExplainedDecision { allowed, reason: reason.to_string(), acl }
     }
 
     /// The counters for `/metrics`.
-    pub fn samples(&self) -> Samples {
+    pub fn samples(&self) -> AccessCounters {
         let (logins, refused_logins) = self.logins.counts();
-        Samples { logins, refused_logins, refused_requests: self.audit.refused() }
+        AccessCounters { logins, refused_logins, refused_requests: self.audit.refused() }
     }
 
     pub(crate) fn rules(&self) -> Guard<Arc<Rules>> {
@@ -232,9 +232,9 @@ mod tests {
         let (orders, access) = (Resource::Topic("orders"), access(&[]));
         let alice = caller(&access, "alice");
         assert!(authorise(&alice, Operation::Read, &orders).is_err());
-        access.follow(&image(&[entry], &[], &[]));
+        access.apply_metadata(&image(&[entry], &[], &[]));
         assert_eq!(authorise(&alice, Operation::Read, &orders), Ok(()));
-        access.follow(&image(&[], &[], &[]));
+        access.apply_metadata(&image(&[], &[], &[]));
         assert!(!may(&alice, Operation::Read, &orders));
         assert_eq!(access.samples().refused_requests, 1, "lists refuse nothing");
     }
@@ -242,8 +242,8 @@ mod tests {
     #[test]
     fn a_node_that_has_just_started_refuses_nobody_for_good() {
         let super_users = [Principal::user("root")].into();
-        let acls = acls::Settings { enabled: true, super_users, allow_if_no_acl: true };
-        let access = Access::new(Settings { acls, ..Settings::default() });
+        let acls = acls::AuthorizerSettings { enabled: true, super_users, allow_if_no_acl: true };
+        let access = Access::new(AccessSettings { acls, ..AccessSettings::default() });
         let resources = [Resource::Topic("orders"), Resource::Group("workers"), Resource::Cluster];
         let ask = |name, resource| authorise(&caller(&access, name), Operation::Read, &resource);
         for resource in resources {
@@ -252,7 +252,7 @@ mod tests {
             assert_eq!(ask("root", resource), Ok(()));
         }
         assert_eq!(access.samples().refused_requests, 0);
-        access.follow(&image(&[], &[], &[]));
+        access.apply_metadata(&image(&[], &[], &[]));
         assert!(resources.into_iter().all(|resource| ask("alice", resource).is_ok()));
     }
 
@@ -264,9 +264,9 @@ mod tests {
             access.explain(&Principal::user(name), NOWHERE, Operation::Describe, &resource)
         };
         let reason = "Allow User:alice Read on Topic orders (Literal) from *".into();
-        let by_entry = Explained { allowed: true, reason, acl: Some(entry) };
+        let by_entry = ExplainedDecision { allowed: true, reason, acl: Some(entry) };
         assert_eq!(explain("alice", Resource::Topic("orders")), by_entry);
-        let refused = Explained { allowed: false, reason: "no ACL allows it".into(), acl: None };
+        let refused = ExplainedDecision { allowed: false, reason: "no ACL allows it".into(), acl: None };
         assert_eq!(explain("bob", Resource::Topic("orders")), refused);
     }
 }

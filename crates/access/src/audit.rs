@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use vltava_security::acls::{Decision, Reason};
+use vltava_security::acls::{Decision, DecisionReason};
 use vltava_security::principal::Principal;
 use vltava_security::sasl::token::TokenError;
-use vltava_security::sasl::{Mechanism, Refusal};
+use vltava_security::sasl::{LoginFailure, Mechanism};
 
 use crate::series::Series;
 use crate::{Caller, Operation};
@@ -72,7 +72,7 @@ impl Audit {
         resource: &dyn fmt::Display,
         decision: &Decision<'_>,
     ) {
-        if decision.allowed && (!self.shows_allowed || decision.reason == Reason::Disabled) {
+        if decision.allowed && (!self.shows_allowed || decision.reason == DecisionReason::Disabled) {
             return;
         }
         let (resource, reason) = (resource.to_string(), decision.reason.to_string());
@@ -111,7 +111,7 @@ impl Audit {
         listener: &str,
         host: IpAddr,
         mechanism: Mechanism,
-        login: Result<&str, &Refusal>,
+        login: Result<&str, &LoginFailure>,
     ) {
         let mechanism = mechanism.name();
         match login {
@@ -123,11 +123,14 @@ impl Audit {
                 let reason = refusal.to_string();
                 let kind = match refusal {
                     // The reason contains the seconds, which would make each refusal a kind of its own.
-                    Refusal::Token(TokenError::Expired(_)) => "an expired token",
-                    Refusal::Token(TokenError::Early { .. }) => "a token that is not valid yet",
+                    LoginFailure::Token(TokenError::Expired(_)) => "an expired token",
+                    LoginFailure::Token(TokenError::Early { .. }) => "a token that is not valid yet",
                     _ => &reason,
                 };
-                if self.is_new((crate::door::anonymous(), host), format!("login by {mechanism}: {kind}")) {
+                if self.is_new(
+                    (crate::listener_access::anonymous(), host),
+                    format!("login by {mechanism}: {kind}"),
+                ) {
                     tracing::info!(target: TARGET, %host, listener, mechanism, reason, "login refused");
                 }
             }
@@ -223,11 +226,11 @@ mod tests {
 
     use super::*;
     use crate::testing::{Log, access_with, allow, caller, image};
-    use crate::{Access, Resource, Settings, authorise, may};
+    use crate::{Access, AccessSettings, Resource, authorise, may};
 
     fn audited(audit_allowed: bool) -> Arc<Access> {
-        let access = access_with(Settings { audit_allowed, ..Settings::default() });
-        access.follow(&image(
+        let access = access_with(AccessSettings { audit_allowed, ..AccessSettings::default() });
+        access.apply_metadata(&image(
             &[allow("User:alice", Operation::Read, ResourceType::Topic, "orders")],
             &[],
             &[],
@@ -285,7 +288,7 @@ mod tests {
     async fn a_token_that_expired_is_one_refusal_however_long_ago_that_was() {
         let (access, log) = (audited(false), Log::capture());
         for seconds in 1..10 {
-            let refusal = Refusal::Token(TokenError::Expired(seconds));
+            let refusal = LoginFailure::Token(TokenError::Expired(seconds));
             access.audit.login("KAFKA", [10, 0, 0, 1].into(), Mechanism::OAuthBearer, Err(&refusal));
         }
         assert_eq!(log.lines().len(), 1);

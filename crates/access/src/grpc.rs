@@ -6,7 +6,7 @@
 //! those have to end.
 //!
 //! A broker that forwards a call to a controller names the original caller in the metadata, with
-//! [`on_behalf`]; [`original`] reads it.
+//! [`on_behalf`]; [`original_caller`] reads it.
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -28,9 +28,9 @@ use vltava_security::sasl::{self, Mechanism};
 use vltava_transport::PeerInfo;
 
 use crate::caller::NOWHERE;
-use crate::door::anonymous;
+use crate::listener_access::anonymous;
 use crate::logins::mechanism_of;
-use crate::{Access, Caller, Door, LoggedIn, Operation, Resource, authorise};
+use crate::{Access, AuthenticatedUser, Caller, ListenerAccess, Operation, Resource, authorise};
 
 /// The metadata with the principal for whom a broker calls a controller. Trusted only from callers with the
 /// permission for cluster actions.
@@ -49,30 +49,30 @@ const HEALTH: &str = "/grpc.health.v1.Health/";
 
 /// The layer for tonic's `Server::builder().layer(…)`.
 #[derive(Clone, Debug)]
-pub struct Gate(Arc<Door>);
+pub struct AuthenticationLayer(Arc<ListenerAccess>);
 
-impl Gate {
-    pub fn new(door: Door) -> Self {
-        Self(Arc::new(door))
+impl AuthenticationLayer {
+    pub fn new(listener_access: ListenerAccess) -> Self {
+        Self(Arc::new(listener_access))
     }
 }
 
-impl<S> Layer<S> for Gate {
-    type Service = Guarded<S>;
+impl<S> Layer<S> for AuthenticationLayer {
+    type Service = AuthenticationService<S>;
 
-    fn layer(&self, inner: S) -> Guarded<S> {
-        Guarded { door: self.0.clone(), inner }
+    fn layer(&self, inner: S) -> AuthenticationService<S> {
+        AuthenticationService { listener_access: self.0.clone(), inner }
     }
 }
 
-/// The services behind a [`Gate`].
+/// The services behind a [`AuthenticationLayer`].
 #[derive(Clone, Debug)]
-pub struct Guarded<S> {
-    door: Arc<Door>,
+pub struct AuthenticationService<S> {
+    listener_access: Arc<ListenerAccess>,
     inner: S,
 }
 
-impl<S, A, B> Service<http::Request<A>> for Guarded<S>
+impl<S, A, B> Service<http::Request<A>> for AuthenticationService<S>
 where
     S: Service<http::Request<A>, Response = http::Response<B>> + Clone + Send + 'static,
     S::Future: Send + 'static,
@@ -97,11 +97,11 @@ where
         let certificate = peer.and_then(PeerInfo::certificate);
         // Removed so that no service can leak it. If nobody has to log in and nothing is refused, it is
         // ignored, as in release 0.1.0.
-        let shown = request.headers_mut().remove(AUTHORIZATION).filter(|_| self.door.matters());
+        let shown = request.headers_mut().remove(AUTHORIZATION).filter(|_| self.listener_access.matters());
         let Some(authorization) = shown else {
-            return match self.door.without_login(certificate.as_deref()) {
+            return match self.listener_access.without_login(certificate.as_deref()) {
                 Ok(principal) => {
-                    request.extensions_mut().insert(self.door.caller(principal, host, None));
+                    request.extensions_mut().insert(self.listener_access.caller(principal, host, None));
                     Box::pin(self.inner.call(request))
                 }
                 Err(status) => Box::pin(std::future::ready(Ok(status.into_http()))),
@@ -110,9 +110,9 @@ where
         // The service that is ready has to take the call, not its clone.
         let clone = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, clone);
-        let door = self.door.clone();
+        let listener_access = self.listener_access.clone();
         Box::pin(async move {
-            match door.log_in(&authorization, host).await {
+            match listener_access.log_in(&authorization, host).await {
                 Ok(caller) => {
                     request.extensions_mut().insert(caller);
                     inner.call(request).await
@@ -123,7 +123,7 @@ where
     }
 }
 
-impl Door {
+impl ListenerAccess {
     /// Whether the identity of callers makes a difference.
     fn matters(&self) -> bool {
         self.needs_login() || self.access.is_enabled()
@@ -168,22 +168,23 @@ impl Door {
                 self.listener
             )));
         }
-        let LoggedIn { name, expires } = self.access.authenticate(text).await.map_err(|refusal| {
-            self.audit_login(host, mechanism, Err(&refusal));
-            match (refusal, mechanism) {
-                (sasl::Refusal::Busy, _) => {
-                    Status::unavailable("the login can't be checked at this moment: try again")
+        let AuthenticatedUser { name, expires } =
+            self.access.authenticate(text).await.map_err(|refusal| {
+                self.audit_login(host, mechanism, Err(&refusal));
+                match (refusal, mechanism) {
+                    (sasl::LoginFailure::Busy, _) => {
+                        Status::unavailable("the login can't be checked at this moment: try again")
+                    }
+                    (_, Mechanism::OAuthBearer) => Status::unauthenticated("the token is not accepted"),
+                    _ => Status::unauthenticated("the user's name or the password is wrong"),
                 }
-                (_, Mechanism::OAuthBearer) => Status::unauthenticated("the token is not accepted"),
-                _ => Status::unauthenticated("the user's name or the password is wrong"),
-            }
-        })?;
+            })?;
         let session = self.access.session(&name, mechanism);
         Ok(Caller { session, ..self.caller(Principal::user(&name), host, expires) })
     }
 }
 
-/// The caller of a gRPC call. One that did not pass a [`Gate`] may do nothing.
+/// The caller of a gRPC call. One that did not pass a [`AuthenticationLayer`] may do nothing.
 pub fn caller_of<T>(request: &Request<T>) -> Caller {
     static NOBODY: LazyLock<Caller> = LazyLock::new(|| Caller {
         principal: anonymous(),
@@ -218,7 +219,7 @@ pub fn on_behalf<T>(caller: &Caller, request: &mut Request<T>) {
 ///
 /// # Errors
 /// If the sender may not act for others, or the metadata about the original caller is invalid.
-pub fn original<T>(request: &Request<T>) -> Result<Caller, Refusal> {
+pub fn original_caller<T>(request: &Request<T>) -> Result<Caller, Refusal> {
     let sender = caller_of(request);
     let metadata = request.metadata();
     let Some(principal) = metadata.get_bin(ON_BEHALF) else { return Ok(sender) };

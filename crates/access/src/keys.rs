@@ -8,7 +8,7 @@ use arc_swap::ArcSwapOption;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use vltava_security::sasl::token::{Rules, Tokens};
+use vltava_security::sasl::token::{TokenRules, TokenVerifier};
 use vltava_transport::Pem;
 
 use crate::KeySource;
@@ -32,7 +32,7 @@ pub struct TokenSettings {
     /// `sasl.oauthbearer.jwks.endpoint.refresh.ms`
     pub refresh: Duration,
     /// The requirements for a token.
-    pub rules: Rules,
+    pub rules: TokenRules,
 }
 
 /// The keys for tokens. The task that reads them ends when this is dropped.
@@ -44,7 +44,7 @@ pub(crate) struct Keys {
 struct Shared {
     settings: TokenSettings,
     /// From the latest successful read.
-    tokens: ArcSwapOption<Tokens>,
+    tokens: ArcSwapOption<TokenVerifier>,
     /// Notified when newer keys are needed.
     wanted: Notify,
     /// Notified after each read, even a failed one.
@@ -62,7 +62,7 @@ impl Keys {
     }
 
     /// The current keys, with the requirements.
-    pub fn tokens(&self) -> Option<Arc<Tokens>> {
+    pub fn tokens(&self) -> Option<Arc<TokenVerifier>> {
         self.shared.tokens.load_full()
     }
 
@@ -81,7 +81,7 @@ async fn keep_reading(shared: Arc<Shared>) {
         let next = match source.read(truststore.as_ref()).await {
             Ok(keys) => {
                 tracing::debug!(%source, ?keys, "read the keys of tokens");
-                shared.tokens.store(Some(Arc::new(Tokens { keys, rules: rules.clone() })));
+                shared.tokens.store(Some(Arc::new(TokenVerifier { keys, rules: rules.clone() })));
                 *refresh
             }
             Err(error) => {
@@ -98,12 +98,12 @@ async fn keep_reading(shared: Arc<Shared>) {
 
 #[cfg(test)]
 mod tests {
-    use vltava_security::sasl::Refusal;
+    use vltava_security::sasl::LoginFailure;
     use vltava_security::sasl::token::TokenError;
 
     use super::*;
     use crate::testing::{KEYS, token};
-    use crate::{Access, LoggedIn, Settings};
+    use crate::{Access, AccessSettings, AuthenticatedUser};
 
     /// Logs a token in whose keys lie in a file, and replaces the file meanwhile.
     #[tokio::test(start_paused = true)]
@@ -112,15 +112,15 @@ mod tests {
         let path = directory.path().join("keys.json");
         std::fs::write(&path, KEYS.replace(r#""kid":"1""#, r#""kid":"0""#)).unwrap();
         let source = path.to_str().unwrap().parse().unwrap();
-        let (refresh, rules) = (Duration::from_secs(3600), Rules::default());
+        let (refresh, rules) = (Duration::from_secs(3600), TokenRules::default());
         let tokens = TokenSettings { source, truststore: None, refresh, rules };
-        let access = Access::new(Settings { tokens: Some(tokens), ..Settings::default() });
+        let access = Access::new(AccessSettings { tokens: Some(tokens), ..AccessSettings::default() });
 
         let (header, expires) = token();
         let refused = access.authenticate(&header).await;
-        assert!(matches!(refused, Err(Refusal::Token(TokenError::UnknownKey { .. }))), "{refused:?}");
+        assert!(matches!(refused, Err(LoginFailure::Token(TokenError::UnknownKey { .. }))), "{refused:?}");
         std::fs::write(&path, KEYS).unwrap();
-        let alice = Ok(LoggedIn { name: "alice".into(), expires: Some(expires) });
+        let alice = Ok(AuthenticatedUser { name: "alice".into(), expires: Some(expires) });
         assert_eq!(access.authenticate(&header).await, alice);
 
         std::fs::remove_file(&path).unwrap();

@@ -14,7 +14,10 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 use vltava_metadata::AccessImage;
 use vltava_model::access::{ScramCredential, ScramMechanism};
-use vltava_security::sasl::{self, Exchange, Malformed, Mechanism, Nonce, Passwords, Refusal, Server, Step};
+use vltava_security::sasl::{
+    self, Exchange, ExchangeStep, LoginFailure, MalformedMessage, Mechanism, Nonce, PasswordVerifier,
+    ServerContext,
+};
 
 use crate::Access;
 
@@ -36,7 +39,7 @@ pub(crate) struct Logins {
 
 /// The user that a header has authenticated.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LoggedIn {
+pub struct AuthenticatedUser {
     pub name: String,
     /// When the user has to log in again; `None` for never.
     pub expires: Option<SystemTime>,
@@ -64,8 +67,8 @@ impl Logins {
     }
 
     /// Checks passwords with the cluster's secret. A cluster without a secret has no users yet.
-    pub fn passwords(&self, login_secret: Option<&[u8; 32]>) -> Passwords {
-        Passwords::new(login_secret.unwrap_or(&self.process_key), &self.process_key)
+    pub fn passwords(&self, login_secret: Option<&[u8; 32]>) -> PasswordVerifier {
+        PasswordVerifier::new(login_secret.unwrap_or(&self.process_key), &self.process_key)
     }
 
     /// The numbers of accepted and refused logins.
@@ -73,7 +76,7 @@ impl Logins {
         (self.accepted.load(Ordering::Relaxed), self.refused.load(Ordering::Relaxed))
     }
 
-    fn count<T>(&self, login: &Result<T, Refusal>) {
+    fn count<T>(&self, login: &Result<T, LoginFailure>) {
         let counter = if login.is_ok() { &self.accepted } else { &self.refused };
         counter.fetch_add(1, Ordering::Relaxed);
     }
@@ -86,8 +89,8 @@ impl Access {
 
     /// Processes a client's message. Passwords are hashed outside of the runtime's workers. At the end of a
     /// login, the caller has to write the result into the audit log:
-    /// [`Door::audit_login`](crate::Door::audit_login).
-    pub async fn step(self: &Arc<Self>, exchange: Exchange, message: Bytes) -> Step {
+    /// [`ListenerAccess::audit_login`](crate::ListenerAccess::audit_login).
+    pub async fn step(self: &Arc<Self>, exchange: Exchange, message: Bytes) -> ExchangeStep {
         let mut step = self.advance(exchange, &message).await;
         if step.lacks_key()
             && let Some(keys) = &self.keys
@@ -96,12 +99,12 @@ impl Access {
             step = self.advance(self.begin(Mechanism::OAuthBearer), &message).await;
         }
         match &mut step {
-            Step::Continue { .. } => {}
-            Step::Done { session_lifetime, .. } => {
+            ExchangeStep::Continue { .. } => {}
+            ExchangeStep::Done { session_lifetime, .. } => {
                 *session_lifetime = (*session_lifetime).into_iter().chain(self.settings.session_max).min();
                 self.logins.count(&Ok(()));
             }
-            Step::Refused(refusal) => self.logins.count::<()>(&Err(refusal.clone())),
+            ExchangeStep::Refused(refusal) => self.logins.count::<()>(&Err(refusal.clone())),
         }
         step
     }
@@ -111,7 +114,10 @@ impl Access {
     ///
     /// # Errors
     /// The reason, for the log. Clients must not learn it, except for [`Refusal::Busy`].
-    pub async fn authenticate(self: &Arc<Self>, authorization: &str) -> Result<LoggedIn, Refusal> {
+    pub async fn authenticate(
+        self: &Arc<Self>,
+        authorization: &str,
+    ) -> Result<AuthenticatedUser, LoginFailure> {
         let login = match Credentials::parse(authorization) {
             Ok(Credentials::Password(message)) => self.check_password(message).await,
             Ok(Credentials::Token(token)) => self.check_token(token).await,
@@ -124,25 +130,25 @@ impl Access {
         Ok(login)
     }
 
-    async fn check_password(self: &Arc<Self>, message: Bytes) -> Result<LoggedIn, Refusal> {
+    async fn check_password(self: &Arc<Self>, message: Bytes) -> Result<AuthenticatedUser, LoginFailure> {
         let exchange = self.begin(Mechanism::Plain);
         let _place = if self.is_slow(&exchange, &message) {
-            Some(self.logins.places.try_acquire().map_err(|_| Refusal::Busy)?)
+            Some(self.logins.places.try_acquire().map_err(|_| LoginFailure::Busy)?)
         } else {
             None
         };
         match self.advance(exchange, &message).await {
-            Step::Done { name, .. } => Ok(LoggedIn { name, expires: None }),
-            Step::Refused(refusal) => Err(refusal),
-            Step::Continue { .. } => unreachable!("PLAIN has one message"),
+            ExchangeStep::Done { name, .. } => Ok(AuthenticatedUser { name, expires: None }),
+            ExchangeStep::Refused(refusal) => Err(refusal),
+            ExchangeStep::Continue { .. } => unreachable!("PLAIN has one message"),
         }
     }
 
-    async fn check_token(&self, token: &str) -> Result<LoggedIn, Refusal> {
-        let check = || -> Result<LoggedIn, Refusal> {
+    async fn check_token(&self, token: &str) -> Result<AuthenticatedUser, LoginFailure> {
+        let check = || -> Result<AuthenticatedUser, LoginFailure> {
             self.with_server(|server| {
-                let token = server.tokens.ok_or(Refusal::NoTokens)?.check(token, server.now)?;
-                Ok(LoggedIn { name: token.subject, expires: Some(token.expires) })
+                let token = server.tokens.ok_or(LoginFailure::NoTokens)?.check(token, server.now)?;
+                Ok(AuthenticatedUser { name: token.subject, expires: Some(token.expires) })
             })
         };
         match (check(), &self.keys) {
@@ -155,9 +161,9 @@ impl Access {
     }
 
     /// Processes a message, waiting for a permit if it is slow.
-    async fn advance(self: &Arc<Self>, exchange: Exchange, message: &Bytes) -> Step {
+    async fn advance(self: &Arc<Self>, exchange: Exchange, message: &Bytes) -> ExchangeStep {
         if exchange.needs_users() && !self.rules().is_known {
-            return Step::Refused(Refusal::Busy);
+            return ExchangeStep::Refused(LoginFailure::Busy);
         }
         if !self.is_slow(&exchange, message) {
             return self.with_server(|server| exchange.step(message, server));
@@ -172,7 +178,7 @@ impl Access {
         checking.await.unwrap_or_else(|ended| match ended.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             // The runtime is shutting down.
-            Err(_) => Step::Refused(Refusal::Busy),
+            Err(_) => ExchangeStep::Refused(LoginFailure::Busy),
         })
     }
 
@@ -180,10 +186,10 @@ impl Access {
         self.with_server(|server| exchange.is_slow(message, server))
     }
 
-    fn with_server<T>(&self, ask: impl FnOnce(&Server<'_, Users<'_>>) -> T) -> T {
+    fn with_server<T>(&self, ask: impl FnOnce(&ServerContext<'_, Users<'_>>) -> T) -> T {
         let rules = self.rules();
         let tokens = self.keys.as_ref().and_then(|keys| keys.tokens());
-        ask(&Server {
+        ask(&ServerContext {
             users: &Users(&rules.image),
             passwords: &rules.passwords,
             tokens: tokens.as_deref(),
@@ -200,19 +206,20 @@ enum Credentials<'a> {
 }
 
 impl<'a> Credentials<'a> {
-    fn parse(authorization: &'a str) -> Result<Self, Malformed> {
+    fn parse(authorization: &'a str) -> Result<Self, MalformedMessage> {
         let (scheme, credentials) =
-            authorization.trim().split_once(' ').ok_or(Malformed("the header has no credentials"))?;
+            authorization.trim().split_once(' ').ok_or(MalformedMessage("the header has no credentials"))?;
         let credentials = credentials.trim_start();
         match mechanism_of(scheme) {
             Some(Mechanism::Plain) => {
-                let decoded = BASE64.decode(credentials).map_err(|_| Malformed("it is not in base 64"))?;
+                let decoded =
+                    BASE64.decode(credentials).map_err(|_| MalformedMessage("it is not in base 64"))?;
                 let colon = decoded.iter().position(|byte| *byte == b':');
-                let (name, password) = decoded.split_at(colon.ok_or(Malformed("it has no colon"))?);
+                let (name, password) = decoded.split_at(colon.ok_or(MalformedMessage("it has no colon"))?);
                 Ok(Self::Password([b"\0", name, b"\0", &password[1..]].concat().into()))
             }
             Some(Mechanism::OAuthBearer) => Ok(Self::Token(credentials)),
-            _ => Err(Malformed("the header is neither Basic nor Bearer")),
+            _ => Err(MalformedMessage("the header is neither Basic nor Bearer")),
         }
     }
 }
@@ -232,34 +239,36 @@ pub(crate) fn mechanism_of(scheme: &str) -> Option<Mechanism> {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use vltava_security::sasl::client::{Client, ClientStep};
+    use vltava_security::sasl::client::{ClientExchange, ClientStep};
     use vltava_security::sasl::{Login, MAX_PASSWORD};
 
     use super::*;
     use crate::testing::{access_with, basic, image};
-    use crate::{Samples, Settings};
+    use crate::{AccessCounters, AccessSettings};
 
     fn access() -> Arc<Access> {
         let session_max = Some(Duration::from_secs(600));
-        let access = access_with(Settings { session_max, ..Settings::default() });
-        access.follow(&image(&[], &[("alice", "se:cret")], &[]));
+        let access = access_with(AccessSettings { session_max, ..AccessSettings::default() });
+        access.apply_metadata(&image(&[], &[("alice", "se:cret")], &[]));
         access
     }
 
     /// Logs a client in as a connection does.
-    async fn log_in(access: &Arc<Access>, login: &Login) -> Result<(String, Option<Duration>), Refusal> {
-        let (mut client, mut message) = Client::begin(login, &Nonce::new(rand::random()));
+    async fn log_in(access: &Arc<Access>, login: &Login) -> Result<(String, Option<Duration>), LoginFailure> {
+        let (mut client, mut message) = ClientExchange::begin(login, &Nonce::new(rand::random()));
         let mut exchange = access.begin(login.mechanism());
         loop {
             match access.step(exchange, message.into()).await {
-                Step::Done { name, session_lifetime, .. } => return Ok((name, session_lifetime)),
-                Step::Refused(refusal) => return Err(refusal),
-                Step::Continue { exchange: goes_on, response } => match client.step(&response).unwrap() {
-                    ClientStep::Continue { client: waits, message: answer } => {
-                        (client, message, exchange) = (waits, answer, goes_on);
+                ExchangeStep::Done { name, session_lifetime, .. } => return Ok((name, session_lifetime)),
+                ExchangeStep::Refused(refusal) => return Err(refusal),
+                ExchangeStep::Continue { exchange: goes_on, response } => {
+                    match client.step(&response).unwrap() {
+                        ClientStep::Continue { client: waits, message: answer } => {
+                            (client, message, exchange) = (waits, answer, goes_on);
+                        }
+                        ClientStep::Done => panic!("the server waits for more"),
                     }
-                    ClientStep::Done => panic!("the server waits for more"),
-                },
+                }
             }
         }
     }
@@ -276,17 +285,17 @@ mod tests {
         };
         let alice = Ok(("alice".to_owned(), Some(Duration::from_secs(600))));
         assert_eq!(ends("alice", "se:cret").await, vec![alice; 3]);
-        assert_eq!(ends("alice", "wrong").await, vec![Err(Refusal::WrongPassword("alice".into())); 3]);
-        assert_eq!(ends("eve", "wrong").await, vec![Err(Refusal::UnknownUser("eve".into())); 3]);
-        assert_eq!(access.samples(), Samples { logins: 3, refused_logins: 6, refused_requests: 0 });
+        assert_eq!(ends("alice", "wrong").await, vec![Err(LoginFailure::WrongPassword("alice".into())); 3]);
+        assert_eq!(ends("eve", "wrong").await, vec![Err(LoginFailure::UnknownUser("eve".into())); 3]);
+        assert_eq!(access.samples(), AccessCounters { logins: 3, refused_logins: 6, refused_requests: 0 });
     }
 
     #[tokio::test]
     async fn a_server_that_does_not_know_its_users_yet_has_them_come_again() {
-        let access = access_with(Settings::default());
+        let access = access_with(AccessSettings::default());
         let scram = Login::scram(ScramMechanism::Sha256, "alice", "se:cret").unwrap();
-        assert_eq!(log_in(&access, &scram).await, Err(Refusal::Busy));
-        assert_eq!(access.authenticate(&basic("alice", "se:cret")).await, Err(Refusal::Busy));
+        assert_eq!(log_in(&access, &scram).await, Err(LoginFailure::Busy));
+        assert_eq!(access.authenticate(&basic("alice", "se:cret")).await, Err(LoginFailure::Busy));
     }
 
     #[tokio::test]
@@ -297,9 +306,9 @@ mod tests {
         let lifetime = login.expires.unwrap().duration_since(SystemTime::now()).unwrap();
         assert!(lifetime <= Duration::from_secs(600) && lifetime > Duration::from_secs(500));
         let refused = [
-            (basic("alice", "secret"), Refusal::WrongPassword("alice".into())),
-            (basic("bob", "secret"), Refusal::UnknownUser("bob".into())),
-            ("Bearer a.b.c".into(), Refusal::NoTokens),
+            (basic("alice", "secret"), LoginFailure::WrongPassword("alice".into())),
+            (basic("bob", "secret"), LoginFailure::UnknownUser("bob".into())),
+            ("Bearer a.b.c".into(), LoginFailure::NoTokens),
         ];
         for (header, refusal) in refused {
             assert_eq!(access.authenticate(&header).await, Err(refusal));
@@ -309,7 +318,7 @@ mod tests {
             ["", "Basic", "Basic x", "Basic YWxpY2U=", "Digest x", &basic("", "x"), &basic("alice", &long)];
         for header in malformed {
             let refusal = access.authenticate(header).await.unwrap_err();
-            assert!(matches!(refusal, Refusal::Malformed(_)), "{header}: {refusal}");
+            assert!(matches!(refusal, LoginFailure::Malformed(_)), "{header}: {refusal}");
         }
     }
 
@@ -329,7 +338,7 @@ mod tests {
         while access.logins.places.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(access.authenticate(&basic("alice", "wrong")).await, Err(Refusal::Busy));
+        assert_eq!(access.authenticate(&basic("alice", "wrong")).await, Err(LoginFailure::Busy));
         let scram = Login::scram(ScramMechanism::Sha256, "alice", "se:cret").unwrap();
         assert!(log_in(&access, &scram).await.is_ok(), "others log in meanwhile");
         assert!(access.authenticate(&basic("alice", "se:cret")).await.is_ok(), "that was right lately");
@@ -339,7 +348,7 @@ mod tests {
             assert!(task.await.is_err(), "it was given up");
         }
         let wrong = access.authenticate(&basic("alice", "wrong")).await;
-        assert_eq!(wrong, Err(Refusal::WrongPassword("alice".into())));
+        assert_eq!(wrong, Err(LoginFailure::WrongPassword("alice".into())));
     }
 
     /// A thousand logins have five seconds, on two processors that also do other things. Here each takes the client's work, too.

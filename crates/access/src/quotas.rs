@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vltava_model::Time;
 use vltava_model::access::QuotaKey;
-use vltava_security::quotas::{Client, ClientUsage, ConnectionUsage, MutationUsage, Windows};
+use vltava_security::quotas::{ClientUsage, ConnectionUsage, MutationUsage, QuotaClient, Windows};
 
 use crate::throttled::Waits;
 use crate::{Access, Caller};
@@ -59,8 +59,8 @@ fn lock<T>(usage: &Mutex<T>) -> MutexGuard<'_, T> {
     usage.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn client(caller: &Caller) -> Client<'_> {
-    Client { user: caller.principal.name(), id: caller.client_id.as_deref().unwrap_or_default() }
+fn client(caller: &Caller) -> QuotaClient<'_> {
+    QuotaClient { user: caller.principal.name(), id: caller.client_id.as_deref().unwrap_or_default() }
 }
 
 impl Access {
@@ -68,8 +68,8 @@ impl Access {
     /// times 100. Returns how long the client has to wait. A negative amount takes back what was not used
     /// after all.
     ///
-    /// Partitions and connections are counted by [`Self::record_change`] and [`Self::connected`].
-    pub fn used(&self, key: QuotaKey, caller: &Caller, amount: f64) -> Duration {
+    /// Partitions and connections are counted by [`Self::record_change`] and [`Self::record_connection`].
+    pub fn record_usage(&self, key: QuotaKey, caller: &Caller, amount: f64) -> Duration {
         let rules = self.rules();
         let Some(limits) = &rules.limits else { return Duration::ZERO };
         let now = self.usage.now();
@@ -83,10 +83,10 @@ impl Access {
     }
 
     /// How much a caller may use at once without having to wait: the limit for a fetch. `None` for no limit.
-    pub fn most_at_once(&self, key: QuotaKey, caller: &Caller) -> Option<f64> {
+    pub fn burst_limit(&self, key: QuotaKey, caller: &Caller) -> Option<f64> {
         let rules = self.rules();
         let limits = rules.limits.as_ref()?;
-        self.usage.of_clients(key)?.most_at_once(limits, client(caller))
+        self.usage.of_clients(key)?.burst_limit(limits, client(caller))
     }
 
     /// Counts partitions that a caller wants to create or delete, unless it has changed too many before.
@@ -109,7 +109,7 @@ impl Access {
 
     /// Counts a new connection. If its address opens too many, the connection does not count, and has to be
     /// closed after the returned time.
-    pub fn connected(&self, address: IpAddr) -> Duration {
+    pub fn record_connection(&self, address: IpAddr) -> Duration {
         let rules = self.rules();
         let Some(limits) = &rules.limits else { return Duration::ZERO };
         lock(&self.usage.connections).admit(limits, address, self.usage.now()).err().unwrap_or_default()
@@ -131,15 +131,18 @@ mod tests {
     async fn who_uses_too_much_has_to_wait_until_time_has_made_up_for_it() {
         let (access, key) = (Access::open(), QuotaKey::ProducerByteRate);
         let (alice, bob, quota) = (caller(&access, "alice"), caller(&access, "bob"), (alice(), key, 1000.0));
-        assert_eq!(access.used(key, &alice, 1e9), Duration::ZERO, "there is no quota");
-        access.follow(&image(&[], &[], &[quota]));
-        assert_eq!(access.most_at_once(key, &alice), Some(10_000.0));
-        assert_eq!((access.used(key, &bob, 1e9), access.most_at_once(key, &bob)), (Duration::ZERO, None));
-        assert_eq!(access.used(key, &alice, 15_000.0), Duration::from_secs(5));
-        assert_eq!(access.used(QuotaKey::ConsumerByteRate, &alice, 1e9), Duration::ZERO);
+        assert_eq!(access.record_usage(key, &alice, 1e9), Duration::ZERO, "there is no quota");
+        access.apply_metadata(&image(&[], &[], &[quota]));
+        assert_eq!(access.burst_limit(key, &alice), Some(10_000.0));
+        assert_eq!(
+            (access.record_usage(key, &bob, 1e9), access.burst_limit(key, &bob)),
+            (Duration::ZERO, None)
+        );
+        assert_eq!(access.record_usage(key, &alice, 15_000.0), Duration::from_secs(5));
+        assert_eq!(access.record_usage(QuotaKey::ConsumerByteRate, &alice, 1e9), Duration::ZERO);
         tokio::time::sleep(Duration::from_secs(12)).await;
-        assert_eq!(access.used(key, &alice, 1.0), Duration::ZERO);
-        assert_eq!(access.used(key, &Caller::node(), 1e9), Duration::ZERO);
+        assert_eq!(access.record_usage(key, &alice, 1.0), Duration::ZERO);
+        assert_eq!(access.record_usage(key, &Caller::node(), 1e9), Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
@@ -149,12 +152,12 @@ mod tests {
             (alice(), QuotaKey::ControllerMutationRate, 1.0),
             (QuotaEntity::Ip(None), QuotaKey::ConnectionCreationRate, 1.0),
         ];
-        access.follow(&image(&[], &[], &quotas));
+        access.apply_metadata(&image(&[], &[], &quotas));
         let alice = caller(&access, "alice");
         assert_eq!(access.admit_change(&alice, 16.0), Ok(()));
         assert_eq!(access.admit_change(&alice, 1.0), Err(Duration::from_secs(5)));
         assert_eq!(access.record_change(&alice, 1.0), Duration::from_secs(6));
-        let refused = (0..20).filter(|_| !access.connected(alice.host).is_zero()).count();
+        let refused = (0..20).filter(|_| !access.record_connection(alice.host).is_zero()).count();
         assert_eq!(refused, 10);
     }
 }

@@ -82,7 +82,7 @@ mod tests {
 
     use super::*;
     use crate::testing::{access_with, caller, image};
-    use crate::{Settings, testing};
+    use crate::{AccessSettings, testing};
 
     const SCRAM: Mechanism = Mechanism::Scram(ScramMechanism::Sha256);
 
@@ -92,17 +92,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_session_ends_with_its_user_and_not_with_a_password_or_another_user() {
-        let access = access_with(Settings::default());
-        access.follow(&image(&[], &[("alice", "a"), ("bob", "b")], &[]));
+        let access = access_with(AccessSettings::default());
+        access.apply_metadata(&image(&[], &[("alice", "a"), ("bob", "b")], &[]));
         let [alice, again, bob] = ["alice", "alice", "bob"].map(|user| log_in(&access, user, SCRAM));
         let waiting = tokio::spawn(alice.user_deleted());
-        access.follow(&image(&[], &[("alice", "new"), ("bob", "b")], &[]));
+        access.apply_metadata(&image(&[], &[("alice", "new"), ("bob", "b")], &[]));
         assert!(!alice.is_user_deleted());
-        access.follow(&image(&[], &[("bob", "b")], &[]));
+        access.apply_metadata(&image(&[], &[("bob", "b")], &[]));
         waiting.await.unwrap();
         assert!(alice.is_user_deleted() && again.is_user_deleted() && !bob.is_user_deleted());
 
-        access.follow(&image(&[], &[("alice", "a"), ("bob", "b")], &[]));
+        access.apply_metadata(&image(&[], &[("alice", "a"), ("bob", "b")], &[]));
         assert!(alice.is_user_deleted(), "the next user of that name is another one");
         assert!(!log_in(&access, "alice", SCRAM).is_user_deleted());
     }

@@ -36,7 +36,7 @@ enum Place {
 #[error(
     "the keys of tokens are read from https://HOST/PATH, http://HOST/PATH or file:///PATH, without a user's name"
 )]
-pub struct NoSource;
+pub struct InvalidKeySource;
 
 /// Why keys could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -58,21 +58,21 @@ pub(crate) enum ReadError {
 }
 
 impl FromStr for KeySource {
-    type Err = NoSource;
+    type Err = InvalidKeySource;
 
     /// Reads a URL or the path of a file.
-    fn from_str(text: &str) -> Result<Self, NoSource> {
+    fn from_str(text: &str) -> Result<Self, InvalidKeySource> {
         let path = text.strip_prefix("file://").or_else(|| text.strip_prefix("file:"));
         if let Some(path) = path.or_else(|| (!text.contains("://")).then_some(text)) {
-            return if path.is_empty() { Err(NoSource) } else { Ok(Self(Place::File(path.into()))) };
+            return if path.is_empty() { Err(InvalidKeySource) } else { Ok(Self(Place::File(path.into()))) };
         }
-        let address: Uri = text.parse().map_err(|_| NoSource)?;
+        let address: Uri = text.parse().map_err(|_| InvalidKeySource)?;
         let is_known = [Some(&Scheme::HTTP), Some(&Scheme::HTTPS)].contains(&address.scheme());
         match address.authority().cloned() {
             Some(server) if is_known && !server.as_str().contains('@') => {
                 Ok(Self(Place::Address(address, server)))
             }
-            _ => Err(NoSource),
+            _ => Err(InvalidKeySource),
         }
     }
 }
@@ -166,7 +166,7 @@ mod tests {
         }
         for wrong in ["", "file://", "ftp://idp.example/keys", "https://", "https://eve:secret@idp.example/"]
         {
-            assert_eq!(wrong.parse::<KeySource>(), Err(NoSource), "{wrong}");
+            assert_eq!(wrong.parse::<KeySource>(), Err(InvalidKeySource), "{wrong}");
         }
     }
 

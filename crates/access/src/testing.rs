@@ -23,10 +23,10 @@ use vltava_security::acls;
 use vltava_security::principal::Principal;
 use vltava_security::sasl::scram::{ITERATIONS, credential};
 use vltava_transport::{
-    ClientAuth, ClientTls, ClientTlsOptions, Listener, Pem, Places, ServerTls, ServerTlsOptions,
+    ClientAuth, ClientTls, ClientTlsOptions, ConnectionLimits, Listener, Pem, ServerTls, ServerTlsOptions,
 };
 
-use crate::{Access, Caller, Operation, Settings};
+use crate::{Access, AccessSettings, Caller, Operation};
 
 pub fn allow(principal: &str, operation: Operation, resource: ResourceType, name: &str) -> Acl {
     Acl {
@@ -62,15 +62,15 @@ pub fn image(
 
 /// An authorizer with these entries.
 pub fn access(acls: &[Acl]) -> Arc<Access> {
-    let access = access_with(Settings::default());
-    access.follow(&image(acls, &[], &[]));
+    let access = access_with(AccessSettings::default());
+    access.apply_metadata(&image(acls, &[], &[]));
     access
 }
 
 /// An authorizer without entries.
-pub fn access_with(settings: Settings) -> Arc<Access> {
-    let acls = acls::Settings { enabled: true, ..acls::Settings::default() };
-    Access::new(Settings { acls, ..settings })
+pub fn access_with(settings: AccessSettings) -> Arc<Access> {
+    let acls = acls::AuthorizerSettings { enabled: true, ..acls::AuthorizerSettings::default() };
+    Access::new(AccessSettings { acls, ..settings })
 }
 
 /// A user with a connection from `10.0.0.1`.
@@ -154,7 +154,7 @@ pub async fn serve(answer: Vec<u8>, tls: Option<ServerTls>) -> (SocketAddr, Join
     let (address, listener) = listen(tls).await;
     let mut server = JoinSet::new();
     server.spawn(async move {
-        let mut incoming = listener.incoming(Places::new(10));
+        let mut incoming = listener.incoming(ConnectionLimits::new(10));
         while let Some(Ok(mut connection)) = incoming.next().await {
             let mut request = Vec::new();
             while !request.ends_with(b"\r\n\r\n")

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vltava_security::quotas::Client;
+use vltava_security::quotas::QuotaClient;
 
 use crate::Access;
 
@@ -31,7 +31,7 @@ pub(crate) struct Waits(Mutex<BTreeMap<(String, String), (Instant, Duration)>>);
 
 impl Waits {
     /// Notes a wait. If there are too many clients, the one with the oldest wait is removed.
-    pub fn note(&self, client: Client<'_>, wait: Duration) {
+    pub fn note(&self, client: QuotaClient<'_>, wait: Duration) {
         let (key, now) = ((client.user.to_owned(), client.id.to_owned()), Instant::now());
         let mut waits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if waits.len() == CLIENTS_MAX && !waits.contains_key(&key) {
@@ -66,7 +66,7 @@ mod tests {
     async fn waits_are_remembered_for_a_minute_and_of_few_clients() {
         let waits = Waits::default();
         let note = |id: &str, seconds| {
-            waits.note(Client { user: "alice", id }, Duration::from_secs(seconds));
+            waits.note(QuotaClient { user: "alice", id }, Duration::from_secs(seconds));
         };
         note("long", 90);
         note("app", 1);

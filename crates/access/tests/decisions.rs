@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use vltava_access::{Access, Caller, Operation, Resource, Settings, authorise};
+use vltava_access::{Access, AccessSettings, Caller, Operation, Resource, authorise};
 use vltava_metadata::{Image, record};
 use vltava_model::access::{Acl, PatternType, Permission, ResourceType};
 use vltava_model::{ClusterId, Level};
@@ -56,12 +56,12 @@ fn entry(number: usize) -> Acl {
 // One test: others at the same time would be counted too.
 #[test]
 fn a_decision_among_ten_thousand_entries_allocates_nothing_and_takes_two_microseconds() {
-    let acls = acls::Settings { enabled: true, ..acls::Settings::default() };
-    let access = Access::new(Settings { acls, ..Settings::default() });
+    let acls = acls::AuthorizerSettings { enabled: true, ..acls::AuthorizerSettings::default() };
+    let access = Access::new(AccessSettings { acls, ..AccessSettings::default() });
     let mut records = vec![record::cluster(ClusterId::new(1)), record::level(Level::ACCESS_CONTROL)];
     records.extend((0..ENTRIES).map(|number| record::acl(&entry(number))));
     let empty = Image::empty();
-    access.follow(empty.replayed(empty.offset(), &records).unwrap().access());
+    access.apply_metadata(empty.replayed(empty.offset(), &records).unwrap().access());
 
     let caller = Caller { principal: Principal::user("42"), access: Arc::clone(&access), ..Caller::node() };
     let topics = ["team-42.topic-50", "team-42.topic-51-eu"].map(Resource::Topic);

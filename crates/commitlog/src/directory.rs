@@ -28,10 +28,10 @@ use vltava_storage::checkpoint::{
     CheckpointError, CheckpointKind, read_checkpoint, remove_checkpoint, write_checkpoint,
 };
 use vltava_storage::{
-    RESERVE, Storage, StorageLock, create_dir_durably, is_full, set_room_aside, with_reserve,
+    RESERVE, Storage, StorageLock, create_dir_durably, create_reserve, is_full, with_reserve,
 };
 
-pub use identity::{DirectoryError, Identity};
+pub use identity::{DirectoryError, DirectoryIdentity};
 
 const LOCK: &str = "vltava.lock";
 const JOURNAL: &str = "journal";
@@ -57,7 +57,7 @@ pub fn is_own_name(name: &str) -> bool {
 
 /// How the previous process that used a log directory ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LastEnd {
+pub enum LastShutdown {
     /// It shut down cleanly, with this broker epoch.
     Clean(BrokerEpoch),
     /// It shut down cleanly but left some logs open: their last changes are in the journal, as after a crash.
@@ -72,8 +72,8 @@ pub enum LastEnd {
 pub struct LogDirectory {
     path: PathBuf,
     storage: Arc<dyn Storage>,
-    identity: Identity,
-    last_end: LastEnd,
+    identity: DirectoryIdentity,
+    last_end: LastShutdown,
     offline: OnceLock<String>,
     _lock: Box<dyn StorageLock>,
 }
@@ -107,14 +107,14 @@ impl LogDirectory {
         storage.sync_dir(path).map_err(disk("sync"))?;
         let path = path.to_owned();
         let directory = Self { path, storage, identity, last_end, offline: OnceLock::new(), _lock: lock };
-        directory.set_room_aside().map_err(disk("set room aside in"))?;
+        directory.create_reserve().map_err(disk("set room aside in"))?;
         Ok(directory)
     }
 
     /// Creates the files whose deletion frees space when the disk is full. Does nothing if they exist, or if
     /// the disk is full already.
-    pub fn set_room_aside(&self) -> io::Result<()> {
-        match set_room_aside(&*self.storage, &self.path) {
+    pub fn create_reserve(&self) -> io::Result<()> {
+        match create_reserve(&*self.storage, &self.path) {
             Err(error) if is_full(&error) => Ok(()),
             set_aside => set_aside,
         }
@@ -128,7 +128,7 @@ impl LogDirectory {
         &self.storage
     }
 
-    pub fn identity(&self) -> Identity {
+    pub fn identity(&self) -> DirectoryIdentity {
         self.identity
     }
 
@@ -138,14 +138,14 @@ impl LogDirectory {
 
     /// The broker epoch of the previous process if it shut down cleanly, which proves that nothing was lost
     /// since. This holds for one start only.
-    pub fn left_cleanly(&self) -> Option<BrokerEpoch> {
+    pub fn clean_shutdown_epoch(&self) -> Option<BrokerEpoch> {
         match self.last_end {
-            LastEnd::Clean(epoch) | LastEnd::CleanButOpen(epoch) => Some(epoch),
-            LastEnd::Unknown | LastEnd::Damaged => None,
+            LastShutdown::Clean(epoch) | LastShutdown::CleanButOpen(epoch) => Some(epoch),
+            LastShutdown::Unknown | LastShutdown::Damaged => None,
         }
     }
 
-    pub fn last_end(&self) -> LastEnd {
+    pub fn last_shutdown(&self) -> LastShutdown {
         self.last_end
     }
 
@@ -227,12 +227,12 @@ impl LogDirectory {
     }
 
     /// Renames the directories of deleted partitions durably, so that they stay deleted after a crash;
-    /// [`Deleted::free`] then removes their files. Skips those that do not exist. After an error some of them
+    /// [`DeletedPartitions::free`] then removes their files. Skips those that do not exist. After an error some of them
     /// may still exist.
     ///
     /// Submit [`crate::durability::EntryBody::Delete`] to the journal first, or a replay brings the
     /// partitions back.
-    pub fn delete_partitions(&self, partitions: &[TopicPartition]) -> (Deleted, io::Result<()>) {
+    pub fn delete_partitions(&self, partitions: &[TopicPartition]) -> (DeletedPartitions, io::Result<()>) {
         let mut paths = Vec::new();
         let mut done = Ok(());
         for partition in partitions {
@@ -246,7 +246,7 @@ impl LogDirectory {
         {
             done = Err(error);
         }
-        (Deleted { storage: Arc::clone(&self.storage), paths }, done)
+        (DeletedPartitions { storage: Arc::clone(&self.storage), paths }, done)
     }
 
     /// Renames a partition's directory, if it exists, so that the next start finishes the deletion.
@@ -313,12 +313,12 @@ impl LogDirectory {
 
 /// Deleted partitions whose files still take space. The next start removes what [`Self::free`] does not.
 #[must_use]
-pub struct Deleted {
+pub struct DeletedPartitions {
     storage: Arc<dyn Storage>,
     paths: Vec<PathBuf>,
 }
 
-impl Deleted {
+impl DeletedPartitions {
     /// Removes the files, which may take long.
     pub fn free(self) -> io::Result<()> {
         self.paths.iter().try_for_each(|dir| match remove_if_exists(&*self.storage, dir) {
@@ -338,20 +338,21 @@ fn remove_if_exists(storage: &dyn Storage, dir: &Path) -> io::Result<()> {
 }
 
 /// Reads and removes the mark of a clean shutdown. An unreadable mark proves nothing.
-fn take_clean_mark(storage: &dyn Storage, dir: &Path) -> io::Result<LastEnd> {
+fn take_clean_mark(storage: &dyn Storage, dir: &Path) -> io::Result<LastShutdown> {
     let path = dir.join(CLEAN);
     let end = match read_checkpoint(storage, &path, CLEAN_KIND) {
         Ok(Some(mark)) if matches!(mark.version, CLEAN_VERSION | CLEAN_BUT_OPEN_VERSION) => {
-            let ended = if mark.version == CLEAN_VERSION { LastEnd::Clean } else { LastEnd::CleanButOpen };
+            let ended =
+                if mark.version == CLEAN_VERSION { LastShutdown::Clean } else { LastShutdown::CleanButOpen };
             let epoch = mark.payload.try_into().map(|bytes| BrokerEpoch::new(u64::from_be_bytes(bytes)));
-            epoch.map_or(LastEnd::Damaged, ended)
+            epoch.map_or(LastShutdown::Damaged, ended)
         }
-        Ok(_) => LastEnd::Unknown,
+        Ok(_) => LastShutdown::Unknown,
         // A start that found no mark creates an empty one below, and was killed before it removed it.
-        Err(_) if storage.open(&path)?.len()? == 0 => LastEnd::Unknown,
+        Err(_) if storage.open(&path)?.len()? == 0 => LastShutdown::Unknown,
         Err(error) => {
             tracing::warn!(%error, "the mark of the last shutdown proves nothing");
-            LastEnd::Damaged
+            LastShutdown::Damaged
         }
     };
     if !seeded(SeededBug::KeepsCleanMark) {

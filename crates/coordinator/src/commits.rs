@@ -6,7 +6,7 @@ use crate::coordinator::Coordinator;
 use crate::group::Group;
 use crate::group_step::GroupStep;
 use crate::ids::{GroupId, MemberId};
-use crate::offsets::{Committed, OffsetKey};
+use crate::offsets::{OffsetAndMetadata, OffsetKey};
 use crate::open_transactions::VerificationGuard;
 use crate::output::Output;
 use crate::record::Record;
@@ -108,7 +108,7 @@ impl Coordinator {
                     continue;
                 }
             }
-            let value = new.offset.map(|offset| Committed {
+            let value = new.offset.map(|offset| OffsetAndMetadata {
                 offset,
                 leader_epoch: new.leader_epoch,
                 metadata: new.metadata,
@@ -163,7 +163,7 @@ impl Coordinator {
     }
 
     /// `None` if the group has committed no offset for the partition.
-    pub fn committed(&self, id: &GroupId, key: &OffsetKey) -> Option<&Committed> {
+    pub fn committed(&self, id: &GroupId, key: &OffsetKey) -> Option<&OffsetAndMetadata> {
         self.groups.get(id)?.offsets.committed().get(key)
     }
 
@@ -173,12 +173,12 @@ impl Coordinator {
         self.groups.get(id).is_some_and(|group| group.offsets.is_pending(key))
     }
 
-    pub fn all_committed(&self, id: &GroupId) -> impl Iterator<Item = (&OffsetKey, &Committed)> {
+    pub fn all_committed(&self, id: &GroupId) -> impl Iterator<Item = (&OffsetKey, &OffsetAndMetadata)> {
         self.groups.get(id).into_iter().flat_map(|group| group.offsets.committed())
     }
 
     /// Like [`Self::all_committed`], but a lower pending offset takes the place of the committed one.
-    pub fn all_lowest_offsets(&self, id: &GroupId) -> impl Iterator<Item = (&OffsetKey, &Committed)> {
+    pub fn all_lowest_offsets(&self, id: &GroupId) -> impl Iterator<Item = (&OffsetKey, &OffsetAndMetadata)> {
         self.groups.get(id).into_iter().flat_map(|group| group.offsets.lowest())
     }
 
@@ -250,7 +250,7 @@ impl Coordinator {
         self.delete_offsets_where(output, |id, group| {
             let id = id.clone();
             let expiry = group.expiry();
-            move |key: &OffsetKey, committed: &Committed| {
+            move |key: &OffsetKey, committed: &OffsetAndMetadata| {
                 expiry.is_expired(key, committed, wall_ms, retention) && !is_kept(&id, key)
             }
         });
@@ -259,16 +259,16 @@ impl Coordinator {
     /// Deletes the offsets of partitions that no longer exist.
     pub fn delete_obsolete_offsets(
         &mut self,
-        is_gone: impl Fn(&OffsetKey, &Committed) -> bool,
+        is_gone: impl Fn(&OffsetKey, &OffsetAndMetadata) -> bool,
         output: &mut Output,
     ) {
         let is_gone = &is_gone;
         self.delete_offsets_where(output, |_, _| {
-            move |key: &OffsetKey, committed: &Committed| is_gone(key, committed)
+            move |key: &OffsetKey, committed: &OffsetAndMetadata| is_gone(key, committed)
         });
     }
 
-    fn delete_offsets_where<F: Fn(&OffsetKey, &Committed) -> bool>(
+    fn delete_offsets_where<F: Fn(&OffsetKey, &OffsetAndMetadata) -> bool>(
         &mut self,
         output: &mut Output,
         rule: impl Fn(&GroupId, &Group) -> F,

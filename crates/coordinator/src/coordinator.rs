@@ -11,15 +11,15 @@ use vltava_model::{ErrorCode, Refusal, Time};
 use crate::classic::ClassicGroup;
 use crate::cluster::{Cluster, EmptyCluster};
 use crate::consumer::TopicFilter;
-use crate::describe::{GroupSummary, MemberResumeState, SeenGroup};
+use crate::describe::{GroupDescription, GroupSummary, MemberResumeState};
 use crate::group::Group;
 use crate::group_step::GroupStep;
 use crate::ids::{GroupId, MemberId};
-use crate::offsets::{Committed, OffsetKey};
+use crate::offsets::{OffsetAndMetadata, OffsetKey};
 use crate::open_transactions::OpenTransactions;
 use crate::output::{ConsumerHeartbeatResult, Output, Reply, Token};
 use crate::record::Record;
-use crate::request::{ConsumerHeartbeat, Context, Heartbeat, Join, Leave, Standing, Sync};
+use crate::request::{ConsumerHeartbeat, Context, Heartbeat, Join, Leave, MemberStatus, Sync};
 use crate::settings::Settings;
 use crate::transactions::Producer;
 
@@ -52,7 +52,7 @@ impl Coordinator {
     }
 
     /// Sets the cluster's metadata: before records are replayed, and after each change.
-    pub fn see(&mut self, cluster: Arc<dyn Cluster>) {
+    pub fn set_cluster(&mut self, cluster: Arc<dyn Cluster>) {
         self.cluster = cluster;
     }
 
@@ -121,24 +121,25 @@ impl Coordinator {
 
     /// The records of the groups after `after`, in id order: whole groups, until there are at least
     /// `min_records`. Also returns the last group as a cursor; `None` at the end.
-    pub fn stored(&self, after: Option<&GroupId>, min_records: usize) -> (Vec<Record>, Option<GroupId>) {
+    pub fn snapshot(&self, after: Option<&GroupId>, min_records: usize) -> (Vec<Record>, Option<GroupId>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut records = Vec::new();
         for (id, group) in self.groups.range::<_, GroupId>((from, Bound::Unbounded)) {
             records.extend(group.membership_records(id));
-            let offset = |(key, value): (&OffsetKey, &Committed)| Record::Offset {
+            let offset = |(key, value): (&OffsetKey, &OffsetAndMetadata)| Record::Offset {
                 group: id.clone(),
                 key: key.clone(),
                 value: Some(value.clone()),
             };
             records.extend(group.offsets.committed().iter().map(offset));
-            let pending =
-                |(key, (producer, value)): (&OffsetKey, &(Producer, Committed))| Record::PendingOffset {
+            let pending = |(key, (producer, value)): (&OffsetKey, &(Producer, OffsetAndMetadata))| {
+                Record::PendingOffset {
                     group: id.clone(),
                     key: key.clone(),
                     producer: *producer,
                     value: value.clone(),
-                };
+                }
+            };
             records.extend(group.offsets.pending().map(pending));
             if records.len() >= min_records {
                 return (records, Some(id.clone()));
@@ -210,7 +211,7 @@ impl Coordinator {
         }
         let member = join.member.clone();
         if self.step(id, context, output, |group, step| group.join(step, token, join)).is_none() {
-            let refused = crate::JoinRefused { code: ErrorCode::UnknownMemberId, member };
+            let refused = crate::JoinError { code: ErrorCode::UnknownMemberId, member };
             output.replies.push((token, Reply::Join(Err(refused))));
         }
     }
@@ -254,7 +255,7 @@ impl Coordinator {
         is_visible: TopicFilter,
         output: &mut Output,
     ) -> Result<ConsumerHeartbeatResult, Refusal> {
-        if heartbeat.standing == Standing::Joining && !self.groups.contains_key(id) {
+        if heartbeat.status == MemberStatus::Joining && !self.groups.contains_key(id) {
             self.groups.insert(id.clone(), Group::new());
         }
         let member = heartbeat.member.clone();
@@ -328,7 +329,7 @@ impl Coordinator {
         self.groups.iter().map(|(id, group)| GroupSummary::of(id, group))
     }
 
-    pub fn describe(&self, id: &GroupId) -> Option<SeenGroup> {
-        Some(SeenGroup::of(self.groups.get(id)?, &*self.cluster, &self.settings))
+    pub fn describe(&self, id: &GroupId) -> Option<GroupDescription> {
+        Some(GroupDescription::of(self.groups.get(id)?, &*self.cluster, &self.settings))
     }
 }

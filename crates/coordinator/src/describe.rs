@@ -79,13 +79,13 @@ impl GroupSummary {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SeenGroup {
+pub struct GroupDescription {
     pub state: GroupState,
     /// For example `consumer`; empty for a group that only has offsets.
     pub protocol_type: Arc<str>,
     /// The protocol or assignor; empty until one is chosen.
     pub protocol: Arc<str>,
-    pub members: Vec<SeenMember>,
+    pub members: Vec<MemberDescription>,
     /// Set for a consumer group.
     pub epochs: Option<GroupEpochs>,
 }
@@ -100,7 +100,7 @@ pub struct GroupEpochs {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SeenMember {
+pub struct MemberDescription {
     pub member: MemberId,
     /// Set for a static member.
     pub instance: Option<InstanceId>,
@@ -112,10 +112,10 @@ pub struct SeenMember {
     /// Its partitions, in the format of classic consumers; empty in a classic group that is not stable.
     pub assignment: Bytes,
     /// Set in a consumer group.
-    pub consumer: Option<SeenConsumer>,
+    pub consumer: Option<ConsumerMemberDescription>,
 }
 
-impl SeenMember {
+impl MemberDescription {
     /// Its partitions, if it is a consumer; empty unless the group is stable.
     pub fn partitions(&self) -> Vec<OffsetKey> {
         let named = consumer_protocol::read_assignment(&self.assignment).unwrap_or_default().into_iter();
@@ -131,7 +131,7 @@ fn offset_keys((topic, partitions): (Arc<str>, Vec<u32>)) -> impl Iterator<Item 
 
 /// The part of a description that only members of consumer groups have.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SeenConsumer {
+pub struct ConsumerMemberDescription {
     /// The epoch of the assignment that it follows.
     pub epoch: i32,
     pub rack: Option<Arc<str>>,
@@ -156,7 +156,7 @@ pub struct MemberResumeState {
     pub partitions: Vec<TopicPartition>,
 }
 
-impl SeenGroup {
+impl GroupDescription {
     pub(crate) fn of(group: &Group, cluster: &dyn Cluster, settings: &Settings) -> Self {
         match &group.consumer {
             Some(consumer) => Self::of_consumer(consumer, cluster, settings),
@@ -167,7 +167,7 @@ impl SeenGroup {
     fn of_classic(group: &ClassicGroup) -> Self {
         let is_stable = group.phase() == ClassicPhase::Stable;
         let protocol = group.protocol().filter(|_| is_stable).cloned().unwrap_or_default();
-        let member = |(id, member): (&MemberId, &Member)| SeenMember {
+        let member = |(id, member): (&MemberId, &Member)| MemberDescription {
             member: id.clone(),
             instance: member.instance.clone(),
             client_id: member.client.id.clone(),
@@ -186,7 +186,7 @@ impl SeenGroup {
     }
 
     fn of_consumer(group: &ConsumerGroup, cluster: &dyn Cluster, settings: &Settings) -> Self {
-        let member = |(id, member): (&MemberId, &consumer::Member)| SeenMember {
+        let member = |(id, member): (&MemberId, &consumer::Member)| MemberDescription {
             member: id.clone(),
             instance: member.metadata.instance.clone(),
             client_id: member.metadata.client_id.clone(),
@@ -196,7 +196,7 @@ impl SeenGroup {
                 cluster,
                 member.assigned.keys(),
             )),
-            consumer: Some(SeenConsumer {
+            consumer: Some(ConsumerMemberDescription {
                 epoch: member.epoch,
                 rack: member.metadata.rack.clone(),
                 topics: member.metadata.topics.clone(),

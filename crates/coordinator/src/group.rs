@@ -11,8 +11,8 @@ use crate::group_step::GroupStep;
 use crate::ids::GroupId;
 use crate::offsets::{Expiry, Offsets};
 use crate::output::{ConsumerHeartbeatResult, Reply, Token};
-use crate::record::{Fact, Record};
-use crate::request::{ConsumerHeartbeat, Heartbeat, Join, Leave, Standing, Sync};
+use crate::record::{ConsumerGroupFact, Record};
+use crate::request::{ConsumerHeartbeat, Heartbeat, Join, Leave, MemberStatus, Sync};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
@@ -30,7 +30,7 @@ impl Group {
     }
 
     /// Replays a record of a consumer group.
-    pub fn replay(&mut self, fact: Fact) {
+    pub fn replay(&mut self, fact: ConsumerGroupFact) {
         let consumer = self.consumer.get_or_insert_default();
         consumer.replay(fact);
         if consumer.is_vacant() {
@@ -166,7 +166,7 @@ impl Group {
         is_visible: TopicFilter,
     ) -> Result<ConsumerHeartbeatResult, Refusal> {
         self.change(step, |group, step| {
-            if group.consumer.is_none() && heartbeat.standing == Standing::Joining {
+            if group.consumer.is_none() && heartbeat.status == MemberStatus::Joining {
                 group.consumer = Some(ConsumerGroup::upgrade_from(step, &group.classic)?);
                 group.classic = ClassicGroup::new();
             }

@@ -32,9 +32,9 @@
 //! - A [`Record::PendingOffset`] is part of its producer's transaction in the log, too. Once an end marker is
 //!   appended, the caller calls [`Coordinator::end_transaction`], and only then acknowledges the marker, so
 //!   that the committed offsets are visible by then.
-//! - To load groups, it calls [`Coordinator::see`], replays each record and marker in the order of the log,
+//! - To load groups, it calls [`Coordinator::set_cluster`], replays each record and marker in the order of the log,
 //!   then calls [`Coordinator::begin`]. The log may be compacted: of each key, the last record is enough.
-//! - When the metadata changes, it calls [`Coordinator::see`] again, and then [`Coordinator::topics_changed`]
+//! - When the metadata changes, it calls [`Coordinator::set_cluster`] again, and then [`Coordinator::topics_changed`]
 //!   with the topics that were created, deleted or given partitions.
 //! - It calls [`Coordinator::tick`] at [`Coordinator::next_tick`] or a little later, and after the queued
 //!   requests: a member must not lose its session because the coordinator was busy.
@@ -63,19 +63,22 @@ pub use assignors::Assignor;
 pub use cluster::{Cluster, GroupConfigs, Topic};
 pub use coordinator::Coordinator;
 pub use describe::{
-    GroupEpochs, GroupState, GroupSummary, MemberResumeState, SeenConsumer, SeenGroup, SeenMember,
+    ConsumerMemberDescription, GroupDescription, GroupEpochs, GroupState, GroupSummary, MemberDescription,
+    MemberResumeState,
 };
 pub use expression::Expression;
 pub use ids::{GroupId, InstanceId, MemberId, TransactionalId};
-pub use offsets::{Committed, OffsetKey};
+pub use offsets::{OffsetAndMetadata, OffsetKey};
 pub use open_transactions::VerificationGuard;
-pub use output::{ConsumerHeartbeatResult, JoinRefused, Joined, JoinedMember, Output, Reply, Synced, Token};
+pub use output::{
+    ConsumerHeartbeatResult, JoinError, JoinResult, JoinResultMember, Output, Reply, SyncResult, Token,
+};
 pub use record::{
-    AssignmentRecord, ClassicMember, ConsumerGroupRecord, ConsumerMember, Fact, GroupRecord, Holding,
-    MemberRecord, PatternRecord, Progress, Record,
+    AssignmentRecord, ClassicMember, ConsumerGroupFact, ConsumerGroupRecord, ConsumerMember,
+    CurrentAssignment, GroupRecord, MemberRecord, PatternRecord, ReconciliationState, Record,
 };
 pub use request::{
-    Client, Commit, CommitOffset, ConsumerHeartbeat, Context, Heartbeat, Join, Leave, Protocol, Standing,
+    Client, Commit, CommitOffset, ConsumerHeartbeat, Context, Heartbeat, Join, Leave, MemberStatus, Protocol,
     Sync,
 };
 pub use settings::{ConsumerSettings, Migration, Settings};

@@ -17,7 +17,7 @@ pub struct OffsetKey {
 
 /// A committed offset.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Committed {
+pub struct OffsetAndMetadata {
     /// The next offset to read.
     pub offset: Offset,
     /// The leader epoch of the last record read.
@@ -38,9 +38,9 @@ pub struct Committed {
 /// other.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Offsets {
-    committed: OrdMap<OffsetKey, Committed>,
+    committed: OrdMap<OffsetKey, OffsetAndMetadata>,
     /// Offsets of open transactions, in log order, all after the committed one.
-    pending: OrdMap<OffsetKey, Vec<(Producer, Committed)>>,
+    pending: OrdMap<OffsetKey, Vec<(Producer, OffsetAndMetadata)>>,
 }
 
 impl Offsets {
@@ -48,16 +48,16 @@ impl Offsets {
         self.committed.is_empty() && self.pending.is_empty()
     }
 
-    pub fn committed(&self) -> &OrdMap<OffsetKey, Committed> {
+    pub fn committed(&self) -> &OrdMap<OffsetKey, OffsetAndMetadata> {
         &self.committed
     }
 
-    pub fn pending(&self) -> impl Iterator<Item = (&OffsetKey, &(Producer, Committed))> {
+    pub fn pending(&self) -> impl Iterator<Item = (&OffsetKey, &(Producer, OffsetAndMetadata))> {
         self.pending.iter().flat_map(|(key, pending)| pending.iter().map(move |one| (key, one)))
     }
 
     /// The committed offsets, each replaced by a lower pending offset of the same topic id if there is one.
-    pub fn lowest(&self) -> impl Iterator<Item = (&OffsetKey, &Committed)> {
+    pub fn lowest(&self) -> impl Iterator<Item = (&OffsetKey, &OffsetAndMetadata)> {
         self.committed.iter().map(move |(key, committed)| {
             let pending = self.pending.get(key).into_iter().flatten().map(|(_, value)| value);
             let same = pending.filter(|value| value.topic_id == committed.topic_id);
@@ -76,7 +76,7 @@ impl Offsets {
     }
 
     /// Replaces an offset, or deletes it. Returns whether there was one.
-    pub fn put(&mut self, key: OffsetKey, value: Option<Committed>) -> bool {
+    pub fn put(&mut self, key: OffsetKey, value: Option<OffsetAndMetadata>) -> bool {
         let was_pending = self.pending.remove(&key).is_some();
         let before = match value {
             Some(value) => self.committed.insert(key, value),
@@ -86,7 +86,7 @@ impl Offsets {
     }
 
     /// Adds an offset that takes effect when its producer's transaction commits.
-    pub fn put_pending(&mut self, key: OffsetKey, producer: Producer, value: Committed) {
+    pub fn put_pending(&mut self, key: OffsetKey, producer: Producer, value: OffsetAndMetadata) {
         let pending = self.pending.entry(key).or_default();
         pending.retain(|(other, _)| other.id != producer.id);
         pending.push((producer, value));
@@ -94,8 +94,9 @@ impl Offsets {
 
     /// Ends a producer's transaction.
     pub fn end(&mut self, producer: ProducerId, commits: bool) {
-        let position_in =
-            |pending: &[(Producer, Committed)]| pending.iter().position(|(other, _)| other.id == producer);
+        let position_in = |pending: &[(Producer, OffsetAndMetadata)]| {
+            pending.iter().position(|(other, _)| other.id == producer)
+        };
         let keys = self.pending.iter().filter(|(_, pending)| position_in(pending).is_some());
         let keys: Vec<_> = keys.map(|(key, _)| key.clone()).collect();
         for key in keys {
@@ -129,7 +130,13 @@ pub(crate) enum Expiry {
 
 impl Expiry {
     /// Whether an offset has expired.
-    pub fn is_expired(&self, key: &OffsetKey, committed: &Committed, now_ms: i64, retention_ms: i64) -> bool {
+    pub fn is_expired(
+        &self,
+        key: &OffsetKey,
+        committed: &OffsetAndMetadata,
+        now_ms: i64,
+        retention_ms: i64,
+    ) -> bool {
         let base = match self {
             Self::Never => return false,
             Self::All { empty_since_ms } => {

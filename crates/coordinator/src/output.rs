@@ -26,9 +26,9 @@ pub struct Output {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
     /// To a [`Join`](crate::Join).
-    Join(Result<Joined, JoinRefused>),
+    Join(Result<JoinResult, JoinError>),
     /// To a [`Sync`](crate::Sync).
-    Sync(Result<Synced, ErrorCode>),
+    Sync(Result<SyncResult, ErrorCode>),
     /// To a watch request: the member's next heartbeat returns a changed assignment.
     Changed(Result<(), ErrorCode>),
 }
@@ -46,21 +46,21 @@ pub struct ConsumerHeartbeatResult {
 
 /// The response to a successful join.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Joined {
+pub struct JoinResult {
     pub member: MemberId,
     pub generation: i32,
     pub protocol_type: Arc<str>,
     pub protocol: Arc<str>,
     pub leader: MemberId,
     /// All members, in the leader's response only.
-    pub members: Vec<JoinedMember>,
+    pub members: Vec<JoinResultMember>,
     /// For a static leader that has restarted: the current assignment is still valid.
     pub skip_assignment: bool,
 }
 
 /// A member, as listed in the leader's join response.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct JoinedMember {
+pub struct JoinResultMember {
     pub member: MemberId,
     /// Set for a static member.
     pub instance: Option<InstanceId>,
@@ -70,20 +70,20 @@ pub struct JoinedMember {
 
 /// The response to a failed join.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct JoinRefused {
+pub struct JoinError {
     pub code: ErrorCode,
     /// The member id to rejoin with, if one was issued.
     pub member: Option<MemberId>,
 }
 
-impl From<ErrorCode> for JoinRefused {
+impl From<ErrorCode> for JoinError {
     fn from(code: ErrorCode) -> Self {
         Self { code, member: None }
     }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Synced {
+pub struct SyncResult {
     pub protocol_type: Arc<str>,
     pub protocol: Arc<str>,
     /// As the leader encoded it.

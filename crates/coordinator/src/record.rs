@@ -7,7 +7,7 @@ use bytes::Bytes;
 use vltava_model::TopicPartition;
 
 use crate::ids::{GroupId, InstanceId, MemberId};
-use crate::offsets::{Committed, OffsetKey};
+use crate::offsets::{OffsetAndMetadata, OffsetKey};
 use crate::request::Protocol;
 use crate::transactions::Producer;
 
@@ -17,11 +17,11 @@ pub enum Record {
         group: GroupId,
         key: OffsetKey,
         /// `None` deletes it.
-        value: Option<Committed>,
+        value: Option<OffsetAndMetadata>,
     },
     /// An offset that takes effect when its producer's transaction commits. In the log, its batch is
     /// transactional and names the producer.
-    PendingOffset { group: GroupId, key: OffsetKey, producer: Producer, value: Committed },
+    PendingOffset { group: GroupId, key: OffsetKey, producer: Producer, value: OffsetAndMetadata },
     /// A classic group's members and their assignments.
     Group {
         group: GroupId,
@@ -29,7 +29,7 @@ pub enum Record {
         value: Option<GroupRecord>,
     },
     /// A part of a consumer group's state.
-    Consumer { group: GroupId, fact: Fact },
+    Consumer { group: GroupId, fact: ConsumerGroupFact },
 }
 
 /// Fixed overhead of a record, and of each member in one, in bytes.
@@ -68,7 +68,7 @@ fn optional_size(text: Option<&str>) -> usize {
 
 /// The parts of a consumer group's state, each with a key of its own; `None` deletes it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Fact {
+pub enum ConsumerGroupFact {
     /// The group's epoch.
     Group(Option<ConsumerGroupRecord>),
     /// A member's metadata.
@@ -78,12 +78,12 @@ pub enum Fact {
     /// A member's target assignment.
     Target(MemberId, Option<Vec<TopicPartition>>),
     /// A member's current assignment.
-    Current(MemberId, Option<Holding>),
+    Current(MemberId, Option<CurrentAssignment>),
     /// The topics that a regular expression matches.
     Pattern(Arc<str>, Option<PatternRecord>),
 }
 
-impl Fact {
+impl ConsumerGroupFact {
     fn size(&self) -> usize {
         match self {
             Self::Group(_) | Self::Assignment(_) => 0,
@@ -171,12 +171,12 @@ pub struct ClassicMember {
 
 /// A member's current assignment.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Holding {
+pub struct CurrentAssignment {
     /// The member epoch: that of the assignment which it has reached.
     pub epoch: i32,
     pub previous_epoch: i32,
     /// `None` for a state that only a later release knows.
-    pub progress: Option<Progress>,
+    pub progress: Option<ReconciliationState>,
     /// The partitions that it owns, each with the epoch in which it was assigned.
     pub assigned: Vec<(TopicPartition, i32)>,
     /// The partitions that it has yet to revoke, also with their epochs.
@@ -185,7 +185,7 @@ pub struct Holding {
 
 /// How far a member has reconciled towards its target assignment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Progress {
+pub enum ReconciliationState {
     /// It has reached its target.
     Stable,
     /// It has yet to revoke partitions.

@@ -55,9 +55,9 @@ pub struct Join {
     pub protocols: Vec<Protocol>,
     /// Whether a new member first gets its id and then rejoins with it, so that a lost response leaves no
     /// orphaned member.
-    pub id_first: bool,
+    pub requires_member_id: bool,
     /// Whether the client understands `skip_assignment`.
-    pub knows_skip: bool,
+    pub supports_skip_assignment: bool,
 }
 
 /// A `SyncGroup` request: a member fetches its assignment, and the leader supplies all of them.
@@ -89,7 +89,7 @@ pub struct Heartbeat {
 pub struct ConsumerHeartbeat {
     /// Chosen by the client, and unique in the group.
     pub member: MemberId,
-    pub standing: Standing,
+    pub status: MemberStatus,
     /// Set for a static member.
     pub instance: Option<InstanceId>,
     pub rack: Option<Arc<str>>,
@@ -108,7 +108,7 @@ pub struct ConsumerHeartbeat {
 
 /// Whether a member joins, stays or leaves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum MemberStatus {
     /// It joins, and owns no partitions.
     Joining,
     /// It is a member, in this epoch.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use vltava_coordinator::{Committed, Coordinator, GroupId, OffsetKey, Output, Record, Settings};
+use vltava_coordinator::{Coordinator, GroupId, OffsetAndMetadata, OffsetKey, Output, Record, Settings};
 use vltava_model::{Offset, PartitionIndex};
 
 #[test]
@@ -10,7 +10,7 @@ fn kept_offsets_do_not_expire() {
     let mut groups = Coordinator::new(Arc::new(Settings::default()));
     let key = |topic: &str| OffsetKey { topic: topic.into(), partition: PartitionIndex::new(0) };
     for (group, topic) in [("billing", "orders"), ("billing", "payments"), ("audit", "orders")] {
-        let value = Committed {
+        let value = OffsetAndMetadata {
             offset: Offset::new(7),
             leader_epoch: None,
             metadata: "".into(),

@@ -9,8 +9,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use vltava_coordinator::transactions::Producer;
 use vltava_coordinator::{
-    Commit, CommitOffset, Committed, Context, Coordinator, GroupId, OffsetKey, Output, Record, Settings,
-    VerificationGuard,
+    Commit, CommitOffset, Context, Coordinator, GroupId, OffsetAndMetadata, OffsetKey, Output, Record,
+    Settings, VerificationGuard,
 };
 use vltava_model::{ErrorCode, Offset, PartitionIndex, ProducerEpoch, ProducerId, Time};
 
@@ -200,7 +200,7 @@ fn a_group_with_nothing_but_pending_offsets_does_not_expire() {
 }
 
 /// A reference model: for each partition, the last committed record.
-fn expected(log: &[LogEntry]) -> BTreeMap<OffsetKey, Committed> {
+fn expected(log: &[LogEntry]) -> BTreeMap<OffsetKey, OffsetAndMetadata> {
     let mut latest = BTreeMap::new();
     for (at, entry) in log.iter().enumerate() {
         match entry {

@@ -25,7 +25,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use vltava_coordinator::{
     Client, Commit, CommitOffset, ConsumerHeartbeat, Context, Coordinator, GroupId, Heartbeat, Join, Leave,
-    MemberId, OffsetKey, Output, Protocol, Record, Reply, Settings, Standing, Sync, Token,
+    MemberId, MemberStatus, OffsetKey, Output, Protocol, Record, Reply, Settings, Sync, Token,
 };
 use vltava_model::{Offset, PartitionIndex, Time};
 
@@ -340,22 +340,22 @@ impl Fixture {
             rebalance_timeout: Some(line.seconds("rebalance").unwrap_or(Duration::from_secs(60))),
             protocol_type: line.get("type").unwrap_or("consumer").into(),
             protocols: line.get("protocols").unwrap_or("range").split(',').map(protocol).collect(),
-            id_first: line.get("old").is_none(),
-            knows_skip: line.get("skips").is_some(),
+            requires_member_id: line.get("old").is_none(),
+            supports_skip_assignment: line.get("skips").is_some(),
         }
     }
 
     fn heartbeat(&self, line: &Line) -> ConsumerHeartbeat {
         let member_status = match line.number("epoch").or_else(|| self.generations.get(line.client).copied())
         {
-            None | Some(0) => Standing::Joining,
-            Some(-1) => Standing::Leaving,
-            Some(epoch) => Standing::Member(epoch),
+            None | Some(0) => MemberStatus::Joining,
+            Some(-1) => MemberStatus::Leaving,
+            Some(epoch) => MemberStatus::Member(epoch),
         };
-        let is_joining = member_status == Standing::Joining;
+        let is_joining = member_status == MemberStatus::Joining;
         ConsumerHeartbeat {
             member: line.client.into(),
-            standing: member_status,
+            status: member_status,
             instance: None,
             rack: None,
             client: Client { id: line.client.into(), host: "/127.0.0.1".into(), connection: 0 },
@@ -382,13 +382,13 @@ impl Fixture {
     }
 
     fn restart(&mut self) {
-        let snapshot = self.coordinator.stored(None, usize::MAX).0;
+        let snapshot = self.coordinator.snapshot(None, usize::MAX).0;
         self.coordinator = Coordinator::new(self.settings.clone());
         for record in self.stored.clone() {
             self.coordinator.replay(record);
         }
         // A snapshot equals the replay of all records.
-        assert_eq!(self.coordinator.stored(None, usize::MAX).0, snapshot);
+        assert_eq!(self.coordinator.snapshot(None, usize::MAX).0, snapshot);
         self.coordinator.begin(Time::new(self.now));
     }
 }

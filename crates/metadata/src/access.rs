@@ -31,23 +31,23 @@ fn read_any<T>(
 }
 
 /// Fails for an unspecified or unknown resource type.
-pub fn resource_of(number: i32) -> Result<ResourceType, RecordError> {
+pub fn resource_from_proto(number: i32) -> Result<ResourceType, RecordError> {
     read(number, ResourceType::from_number, "resource type of an ACL")
 }
 
 /// Fails for an unspecified or unknown operation.
-pub fn operation_of(number: i32) -> Result<AclOperation, RecordError> {
+pub fn operation_from_proto(number: i32) -> Result<AclOperation, RecordError> {
     read(number, AclOperation::from_number, "operation of an ACL")
 }
 
 /// Fails for an unspecified or unknown mechanism.
-pub fn mechanism_of(number: i32) -> Result<ScramMechanism, RecordError> {
+pub fn mechanism_from_proto(number: i32) -> Result<ScramMechanism, RecordError> {
     read(number, ScramMechanism::from_number, "SCRAM mechanism")
 }
 
 /// An ACL's host in canonical form: [`ANY`], or an IP address as the standard library writes it. `None` for
 /// anything else.
-pub fn host_of(text: &str) -> Option<Arc<str>> {
+pub fn canonical_host(text: &str) -> Option<Arc<str>> {
     match text {
         ANY => Some(ANY.into()),
         _ => address_of(text),
@@ -60,7 +60,7 @@ fn address_of(text: &str) -> Option<Arc<str>> {
 }
 
 /// Fails for a malformed ACL. Whether it can ever have an effect is not checked.
-pub fn acl_of(acl: &v1::Acl) -> Result<Acl, RecordError> {
+pub fn acl_from_proto(acl: &v1::Acl) -> Result<Acl, RecordError> {
     if acl.name.is_empty() {
         return Err(RecordError::Malformed("resource of an ACL: it has no name"));
     }
@@ -73,19 +73,19 @@ pub fn acl_of(acl: &v1::Acl) -> Result<Acl, RecordError> {
         return Err(RecordError::Malformed("host of an ACL: write an IP address, or * for every host"));
     }
     // Clients are known by their addresses: an ACL for a host name matches none of them, as in Kafka.
-    let host = host_of(&acl.host).unwrap_or_else(|| acl.host.as_str().into());
+    let host = canonical_host(&acl.host).unwrap_or_else(|| acl.host.as_str().into());
     Ok(Acl {
-        resource: resource_of(acl.resource)?,
+        resource: resource_from_proto(acl.resource)?,
         pattern: read(acl.pattern, PatternType::from_number, "pattern type of an ACL")?,
         name: acl.name.as_str().into(),
         principal: acl.principal.as_str().into(),
         host,
-        operation: operation_of(acl.operation)?,
+        operation: operation_from_proto(acl.operation)?,
         permission: read(acl.permission, Permission::from_number, "permission of an ACL")?,
     })
 }
 
-pub fn acl_to(acl: &Acl) -> v1::Acl {
+pub fn acl_to_proto(acl: &Acl) -> v1::Acl {
     v1::Acl {
         resource: acl.resource.number().into(),
         pattern: acl.pattern.number().into(),
@@ -98,7 +98,7 @@ pub fn acl_to(acl: &Acl) -> v1::Acl {
 }
 
 /// Brings the filter's host into canonical form. Fails for an unknown enum value.
-pub fn filter_of(filter: &v1::AclFilter) -> Result<AclFilter, RecordError> {
+pub fn filter_from_proto(filter: &v1::AclFilter) -> Result<AclFilter, RecordError> {
     let pattern = match v1::AclPatternFilter::try_from(filter.pattern) {
         Ok(v1::AclPatternFilter::Any) => PatternFilter::Any,
         Ok(v1::AclPatternFilter::Match) => PatternFilter::Match,
@@ -111,13 +111,13 @@ pub fn filter_of(filter: &v1::AclFilter) -> Result<AclFilter, RecordError> {
         pattern,
         name: filter.name.as_deref().map(Arc::from),
         principal: filter.principal.as_deref().map(Arc::from),
-        host: filter.host.as_deref().map(|host| host_of(host).unwrap_or_else(|| host.into())),
+        host: filter.host.as_deref().map(|host| canonical_host(host).unwrap_or_else(|| host.into())),
         operation: read_any(filter.operation, AclOperation::from_number, "operation of a filter")?,
         permission: read_any(filter.permission, Permission::from_number, "permission of a filter")?,
     })
 }
 
-pub fn filter_to(filter: &AclFilter) -> v1::AclFilter {
+pub fn filter_to_proto(filter: &AclFilter) -> v1::AclFilter {
     let pattern = match filter.pattern {
         PatternFilter::Any => v1::AclPatternFilter::Any,
         PatternFilter::Match => v1::AclPatternFilter::Match,
@@ -144,8 +144,8 @@ const fn key_bytes(mechanism: ScramMechanism) -> usize {
 }
 
 /// Returns the user's name and credential. Fails if no login could succeed with it.
-pub fn credential_of(record: &v1::ScramRecord) -> Result<(Arc<str>, ScramCredential), RecordError> {
-    let mechanism = mechanism_of(record.mechanism)?;
+pub fn credential_from_proto(record: &v1::ScramRecord) -> Result<(Arc<str>, ScramCredential), RecordError> {
+    let mechanism = mechanism_from_proto(record.mechanism)?;
     let wrong = [
         (record.name.is_empty(), "user: it has no name"),
         (record.salt.is_empty(), "password: its salt is empty"),
@@ -173,7 +173,7 @@ pub fn credential_of(record: &v1::ScramRecord) -> Result<(Arc<str>, ScramCredent
     Ok((record.name.as_str().into(), credential))
 }
 
-pub fn credential_to(name: &str, credential: &ScramCredential) -> v1::ScramRecord {
+pub fn credential_to_proto(name: &str, credential: &ScramCredential) -> v1::ScramRecord {
     v1::ScramRecord {
         name: name.to_owned(),
         mechanism: credential.mechanism.number().into(),
@@ -188,7 +188,9 @@ pub fn credential_to(name: &str, credential: &ScramCredential) -> v1::ScramRecor
 ///
 /// # Errors
 /// When the entity and the key are no valid combination, or the value is negative or not finite.
-pub fn quota_of(record: &v1::QuotaRecord) -> Result<(QuotaEntity, QuotaKey, Option<f64>), RecordError> {
+pub fn quota_from_proto(
+    record: &v1::QuotaRecord,
+) -> Result<(QuotaEntity, QuotaKey, Option<f64>), RecordError> {
     let entity = entity_of(record)?;
     let key = QuotaKey::from_name(&record.key).ok_or(RecordError::Malformed("quota: its key is unknown"))?;
     if !key.applies_to(&entity) {
@@ -233,7 +235,7 @@ fn name_from_proto(name: &v1::QuotaName) -> Option<Arc<str>> {
     name.name.as_deref().map(Arc::from)
 }
 
-pub fn quota_to(entity: &QuotaEntity, key: QuotaKey, value: Option<f64>) -> v1::QuotaRecord {
+pub fn quota_to_proto(entity: &QuotaEntity, key: QuotaKey, value: Option<f64>) -> v1::QuotaRecord {
     let (user, client_id, ip) = match entity {
         QuotaEntity::Client { user, client_id } => {
             (user.as_ref().map(name_to_proto), client_id.as_ref().map(name_to_proto), None)
@@ -306,11 +308,11 @@ mod tests {
             AclFilter { pattern: PatternFilter::Exactly(PatternType::Literal), ..AclFilter::default() },
             exact.clone(),
         ] {
-            assert_eq!(filter_of(&filter_to(&filter)).unwrap(), filter);
+            assert_eq!(filter_from_proto(&filter_to_proto(&filter)).unwrap(), filter);
         }
-        let written = v1::AclFilter { host: Some("0:0:0:0:0:0:0:1".into()), ..filter_to(&exact) };
-        assert!(filter_of(&written).unwrap().matches(&acl));
-        assert!(filter_of(&v1::AclFilter { operation: 1, ..Default::default() }).is_err());
-        assert!(filter_of(&v1::AclFilter { pattern: 1, ..Default::default() }).is_err());
+        let written = v1::AclFilter { host: Some("0:0:0:0:0:0:0:1".into()), ..filter_to_proto(&exact) };
+        assert!(filter_from_proto(&written).unwrap().matches(&acl));
+        assert!(filter_from_proto(&v1::AclFilter { operation: 1, ..Default::default() }).is_err());
+        assert!(filter_from_proto(&v1::AclFilter { pattern: 1, ..Default::default() }).is_err());
     }
 }

@@ -106,7 +106,7 @@ impl TouchedKeys {
         self.topics.insert(id);
         for topic in [before.topics.get(id), after.topics.get(id)].into_iter().flatten() {
             self.configs.insert(ConfigTarget::Topic(topic.name.clone()));
-            self.partitions.extend(topic.partitions().map(|(index, _)| topic.name_partition(index)));
+            self.partitions.extend(topic.partitions().map(|(index, _)| topic.topic_partition(index)));
         }
     }
 
@@ -115,7 +115,7 @@ impl TouchedKeys {
         self.configs.extend(image.configs.targets().cloned());
         for topic in image.topics.iter() {
             self.topics.insert(topic.id);
-            self.partitions.extend(topic.partitions().map(|(index, _)| topic.name_partition(index)));
+            self.partitions.extend(topic.partitions().map(|(index, _)| topic.topic_partition(index)));
         }
     }
 }

@@ -117,7 +117,7 @@ impl Image {
     /// All partitions of all topics, by topic id and number.
     pub fn partitions(&self) -> impl Iterator<Item = (TopicPartition, &Arc<PartitionImage>)> {
         self.topics.iter().flat_map(|topic| {
-            topic.partitions().map(|(index, partition)| (topic.name_partition(index), partition))
+            topic.partitions().map(|(index, partition)| (topic.topic_partition(index), partition))
         })
     }
 
@@ -142,7 +142,7 @@ impl Image {
     }
 
     /// Partitions that have a leader, but not the preferred one.
-    pub fn displaced_partitions(&self) -> impl Iterator<Item = TopicPartition> {
+    pub fn imbalanced_partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.topics.index().displaced()
     }
 
@@ -151,7 +151,7 @@ impl Image {
     }
 
     /// Partitions with a reassignment in progress.
-    pub fn reassigned_partitions(&self) -> impl Iterator<Item = TopicPartition> {
+    pub fn reassigning_partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.topics.index().reassigned()
     }
 

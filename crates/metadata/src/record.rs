@@ -8,7 +8,7 @@ use vltava_proto::v1::{
     metadata_record::Record,
 };
 
-use crate::access::{acl_to, credential_to, quota_to};
+use crate::access::{acl_to_proto, credential_to_proto, quota_to_proto};
 use crate::image::{BrokerImage, ConfigTarget, METADATA_VERSION, PartitionImage};
 
 fn wrap(record: Record) -> MetadataRecord {
@@ -84,16 +84,16 @@ pub fn producer_ids(node: NodeId, epoch: BrokerEpoch, next: ProducerId) -> Metad
 }
 
 pub fn acl(acl: &Acl) -> MetadataRecord {
-    wrap(Record::Acl(acl_to(acl)))
+    wrap(Record::Acl(acl_to_proto(acl)))
 }
 
 pub fn acl_removed(acl: &Acl) -> MetadataRecord {
-    wrap(Record::AclRemoved(acl_to(acl)))
+    wrap(Record::AclRemoved(acl_to_proto(acl)))
 }
 
 /// Sets a user's credential for one mechanism.
 pub fn scram(user: &str, credential: &ScramCredential) -> MetadataRecord {
-    wrap(Record::Scram(credential_to(user, credential)))
+    wrap(Record::Scram(credential_to_proto(user, credential)))
 }
 
 /// Removes a user's credential for one mechanism.
@@ -104,7 +104,7 @@ pub fn scram_removed(user: &str, mechanism: ScramMechanism) -> MetadataRecord {
 
 /// A quota; `None` removes it.
 pub fn quota(entity: &QuotaEntity, key: QuotaKey, value: Option<f64>) -> MetadataRecord {
-    wrap(Record::Quota(quota_to(entity, key, value)))
+    wrap(Record::Quota(quota_to_proto(entity, key, value)))
 }
 
 /// The secret that all nodes share.

@@ -49,9 +49,9 @@ impl Image {
         for topic in self.topics.iter() {
             let partitions = topic.partitions();
             records.extend(
-                partitions.map(|(index, image)| record::partition(topic.name_partition(index), image)),
+                partitions.map(|(index, image)| record::partition(topic.topic_partition(index), image)),
             );
-            records.push(record::topic_of_kind(topic.id, &topic.name, topic.internal));
+            records.push(record::topic_of_kind(topic.id, &topic.name, topic.is_internal));
         }
         for (id, topic) in self.topics.unfinished() {
             let partitions = topic.partitions();

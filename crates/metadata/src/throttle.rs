@@ -12,14 +12,14 @@ impl Image {
     /// `None` without a throttle. Scans all partitions that are being reassigned: call it periodically, not
     /// for each message.
     pub fn copy_rate(&self, leader: NodeId, follower: NodeId) -> Option<u64> {
-        let sent = self.broker_config(leader).copies_sent;
-        let received = self.broker_config(follower).copies_received;
+        let sent = self.broker_config(leader).leader_throttled_rate;
+        let received = self.broker_config(follower).follower_throttled_rate;
         if sent.is_none() && received.is_none() {
             return None;
         }
         let mut sources = BTreeSet::from([leader]);
         let mut destinations = BTreeSet::from([follower]);
-        for partition in self.reassigned_partitions().filter_map(|of| self.partition(of)) {
+        for partition in self.reassigning_partitions().filter_map(|of| self.partition(of)) {
             let Some(source) = partition.leader else { continue };
             for node in partition.adding.iter().filter(|node| !partition.isr.contains(node)) {
                 if source == leader {

@@ -2,12 +2,12 @@
 
 /// A reader of big-endian fields. Each method returns `None` and consumes nothing if too few bytes are left.
 #[derive(Clone, Copy, Debug)]
-pub struct Fields<'a>(
+pub struct FieldReader<'a>(
     /// The unread bytes.
     pub &'a [u8],
 );
 
-impl Fields<'_> {
+impl FieldReader<'_> {
     /// The next `N` bytes.
     pub fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (field, rest) = self.0.split_first_chunk::<N>()?;
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn fields_are_taken_in_order_until_there_are_too_few_bytes() {
-        let mut fields = Fields(&[0, 1, 0, 0, 0, 2, 255, 255, 255, 255, 255, 255, 255, 255, 7, 9]);
+        let mut fields = FieldReader(&[0, 1, 0, 0, 0, 2, 255, 255, 255, 255, 255, 255, 255, 255, 7, 9]);
         assert_eq!((fields.u16(), fields.u32(), fields.i64()), (Some(1), Some(2), Some(-1)));
         assert_eq!((fields.u64(), fields.u32()), (None, None));
         assert_eq!((fields.take(), fields.0), (Some([7]), &[9][..]));

@@ -109,7 +109,7 @@ impl LevelRange {
 
     /// Why a node with this range can't be in a cluster of `level`, and what to do about it; `None` when it
     /// can.
-    pub fn problem(self, level: Level) -> Option<String> {
+    pub fn incompatibility(self, level: Level) -> Option<String> {
         if level > self.highest {
             let release = level
                 .release()
@@ -142,12 +142,12 @@ mod tests {
 
     #[test]
     fn an_incompatible_node_gets_a_remedy() {
-        assert_eq!(LevelRange::SUPPORTED.problem(Level::HIGHEST), None);
+        assert_eq!(LevelRange::SUPPORTED.incompatibility(Level::HIGHEST), None);
         let old = LevelRange::OF_FIRST_RELEASE;
-        assert_eq!(old.problem(Level::FIRST), None);
-        assert!(old.problem(Level::INTERNAL_TOPICS).unwrap().contains("release 0.2.0"));
+        assert_eq!(old.incompatibility(Level::FIRST), None);
+        assert!(old.incompatibility(Level::INTERNAL_TOPICS).unwrap().contains("release 0.2.0"));
         let later = LevelRange::new(Level(5), Level(7)).unwrap();
-        assert!(later.problem(Level(2)).unwrap().contains("upgrade finalize"));
+        assert!(later.incompatibility(Level(2)).unwrap().contains("upgrade finalize"));
         assert_eq!(LevelRange::new(Level(2), Level(1)), None);
     }
 }

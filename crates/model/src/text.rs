@@ -7,28 +7,28 @@ use std::borrow::Cow;
 /// The file is in none of the supported encodings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("it is not text in UTF-8, nor in UTF-16 with a byte order mark")]
-pub struct NotText;
+pub struct TextEncodingError;
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark. Removes the mark and keeps line endings.
 ///
 /// # Errors
 /// When the bytes are not valid in these encodings.
-pub fn decode(file: &[u8]) -> Result<Cow<'_, str>, NotText> {
+pub fn decode(file: &[u8]) -> Result<Cow<'_, str>, TextEncodingError> {
     match file {
         [0xff, 0xfe, units @ ..] => utf16(units, u16::from_le_bytes),
         [0xfe, 0xff, units @ ..] => utf16(units, u16::from_be_bytes),
         [0xef, 0xbb, 0xbf, text @ ..] | text => {
-            std::str::from_utf8(text).map(Cow::Borrowed).map_err(|_| NotText)
+            std::str::from_utf8(text).map(Cow::Borrowed).map_err(|_| TextEncodingError)
         }
     }
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, NotText> {
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, TextEncodingError> {
     let (pairs, odd) = bytes.as_chunks::<2>();
     let text = char::decode_utf16(pairs.iter().map(|pair| unit(*pair))).collect::<Result<String, _>>();
     match text {
         Ok(text) if odd.is_empty() => Ok(text.into()),
-        _ => Err(NotText),
+        _ => Err(TextEncodingError),
     }
 }
 
@@ -52,7 +52,7 @@ mod tests {
     #[test]
     fn what_is_no_text_is_refused() {
         for bytes in [&b"\xff"[..], b"\xc3(", b"\xff\xfea", b"\xff\xfe\x00\xdc", b"\x30\x82\x01\x0a\xff"] {
-            assert_eq!(decode(bytes), Err(NotText), "{bytes:?}");
+            assert_eq!(decode(bytes), Err(TextEncodingError), "{bytes:?}");
         }
     }
 }

@@ -27,20 +27,20 @@ pub struct Pages {
     pub health: Health,
     pub metrics: Metrics,
     /// Decides who may see `/metrics`; `None` for everybody.
-    pub metrics_check: Option<Check>,
+    pub metrics_check: Option<AccessCheck>,
     /// The pages at `/` and below. They check access by themselves.
     pub console: Option<Router>,
 }
 
 /// Decides about a client by its connection and the `authorization` header of its request.
 #[derive(Clone)]
-pub struct Check(Arc<dyn Fn(Peer, Option<String>) -> Checking + Send + Sync>);
+pub struct AccessCheck(Arc<dyn Fn(Peer, Option<String>) -> Checking + Send + Sync>);
 
-type Checking = Pin<Box<dyn Future<Output = Result<(), Refused>> + Send>>;
+type Checking = Pin<Box<dyn Future<Output = Result<(), AccessDenial>> + Send>>;
 
 /// Why a client may not see a page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Refused {
+pub enum AccessDenial {
     /// The client is not authenticated, or its credentials are wrong.
     Unknown,
     /// The client is authenticated, but has no permission.
@@ -49,17 +49,17 @@ pub enum Refused {
     NotNow,
 }
 
-impl Check {
+impl AccessCheck {
     /// Calls `check` for each request.
     pub fn new<F>(check: impl Fn(Peer, Option<String>) -> F + Send + Sync + 'static) -> Self
     where
-        F: Future<Output = Result<(), Refused>> + Send + 'static,
+        F: Future<Output = Result<(), AccessDenial>> + Send + 'static,
     {
         Self(Arc::new(move |peer, authorization| Box::pin(check(peer, authorization))))
     }
 }
 
-impl fmt::Debug for Check {
+impl fmt::Debug for AccessCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Check")
     }
@@ -118,20 +118,20 @@ async fn metrics(
     ConnectInfo(peer): ConnectInfo<Peer>,
     headers: HeaderMap,
 ) -> Response {
-    if let Some(Check(check)) = &pages.metrics_check {
+    if let Some(AccessCheck(check)) = &pages.metrics_check {
         let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
         match check(peer, authorization.map(str::to_owned)).await {
             Ok(()) => {}
-            Err(Refused::Unknown) => {
+            Err(AccessDenial::Unknown) => {
                 let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"vltava\", charset=\"UTF-8\"")];
                 let advice = "log in with a user's name and password, a token, or a certificate\n".to_owned();
                 return (challenge, text(StatusCode::UNAUTHORIZED, advice)).into_response();
             }
-            Err(Refused::Forbidden) => {
+            Err(AccessDenial::Forbidden) => {
                 let advice = "this user may not describe the cluster\n".to_owned();
                 return text(StatusCode::FORBIDDEN, advice);
             }
-            Err(Refused::NotNow) => {
+            Err(AccessDenial::NotNow) => {
                 let advice = "logins can't be checked now: try again\n".to_owned();
                 return text(StatusCode::SERVICE_UNAVAILABLE, advice);
             }

@@ -9,7 +9,7 @@ mod process;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-pub use distribution::{Distribution, Observed};
+pub use distribution::{Distribution, DistributionSnapshot};
 use prometheus::core::Collector;
 use prometheus::{Encoder, HistogramOpts, Opts, Registry, TextEncoder};
 pub use prometheus::{
@@ -31,12 +31,12 @@ pub struct Sample {
     pub name: &'static str,
     /// What it counts, and in which unit.
     pub help: &'static str,
-    pub value: Value,
+    pub value: MetricValue,
 }
 
 /// The type and value of a metric.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Value {
+pub enum MetricValue {
     Counter(f64),
     /// Counters with labels.
     Counters {
@@ -51,10 +51,10 @@ pub enum Value {
         /// The labels' values, with the value for each combination.
         values: Vec<(Vec<String>, f64)>,
     },
-    Histogram(Observed),
+    Histogram(DistributionSnapshot),
 }
 
-impl Value {
+impl MetricValue {
     fn kind(&self) -> &'static str {
         match self {
             Self::Counter(_) | Self::Counters { .. } => "counter",
@@ -69,8 +69,10 @@ impl Sample {
         let Self { name, help, value } = self;
         page.push_str(&format!("# HELP {name} {help}\n# TYPE {name} {}\n", value.kind()));
         match value {
-            Value::Counter(value) | Value::Gauge(value) => page.push_str(&format!("{name} {value}\n")),
-            Value::Counters { labels, values } | Value::Gauges { labels, values } => {
+            MetricValue::Counter(value) | MetricValue::Gauge(value) => {
+                page.push_str(&format!("{name} {value}\n"))
+            }
+            MetricValue::Counters { labels, values } | MetricValue::Gauges { labels, values } => {
                 for (of, value) in values {
                     let labels: Vec<_> = labels
                         .iter()
@@ -80,7 +82,7 @@ impl Sample {
                     page.push_str(&format!("{name}{{{}}} {value}\n", labels.join(",")));
                 }
             }
-            Value::Histogram(Observed { within, count, sum }) => {
+            MetricValue::Histogram(DistributionSnapshot { within, count, sum }) => {
                 for (bound, count) in within {
                     page.push_str(&format!("{name}_bucket{{le=\"{bound}\"}} {count}\n"));
                 }
@@ -191,14 +193,14 @@ impl Metrics {
     }
 
     /// All metrics, sorted by name.
-    pub fn described(&self) -> Vec<Description> {
+    pub fn descriptions(&self) -> Vec<Description> {
         let mut described = lock(&self.described).clone();
         let sources = lock(&self.sources);
         described.extend(sources.iter().flat_map(|source| (source.0)()).map(|sample| Description {
             name: sample.name.into(),
             kind: sample.value.kind(),
             labels: match sample.value {
-                Value::Counters { labels, .. } | Value::Gauges { labels, .. } => {
+                MetricValue::Counters { labels, .. } | MetricValue::Gauges { labels, .. } => {
                     labels.iter().map(|label| (*label).to_owned()).collect()
                 }
                 _ => Vec::new(),
@@ -250,7 +252,7 @@ mod tests {
         appends.with_label_values(&["all"]).inc();
         metrics.gauge("vltava_partitions", "Partitions.").set(-2);
         metrics.histogram("vltava_sync_seconds", "Syncs.", latency_buckets()).observe(0.001);
-        let sample = Sample { name: "vltava_queue", help: "Waiting.", value: Value::Gauge(7.0) };
+        let sample = Sample { name: "vltava_queue", help: "Waiting.", value: MetricValue::Gauge(7.0) };
         metrics.source(move || vec![sample.clone()]);
         let page = metrics.clone().render().unwrap();
         assert!(
@@ -260,7 +262,7 @@ mod tests {
         assert!(page.contains("vltava_appends_total{acks=\"all\"} 1"), "{page}");
         assert!(page.contains("vltava_partitions -2"), "{page}");
         assert!(page.contains("vltava_sync_seconds_count 1"), "{page}");
-        let names: Vec<_> = metrics.described().into_iter().map(|found| found.name).collect();
+        let names: Vec<_> = metrics.descriptions().into_iter().map(|found| found.name).collect();
         assert!(names.contains(&"vltava_appends_total".to_owned()) && names.is_sorted());
         assert!(names.contains(&"vltava_queue".to_owned()));
         metrics.forget_sources();
@@ -272,8 +274,8 @@ mod tests {
     fn what_users_name_stays_text() {
         let values = vec![(vec!["a\"b\\c\nd".to_owned(), "7".to_owned()], 3.0)];
         let labels = &["directory", "n"];
-        let gauges = Value::Gauges { labels, values: values.clone() };
-        for (kind, value) in [("gauge", gauges), ("counter", Value::Counters { labels, values })] {
+        let gauges = MetricValue::Gauges { labels, values: values.clone() };
+        for (kind, value) in [("gauge", gauges), ("counter", MetricValue::Counters { labels, values })] {
             let mut page = String::new();
             Sample { name: "vltava_x", help: "X.", value }.write(&mut page);
             let expected = format!(" {kind}\nvltava_x{{directory=\"a\\\"b\\\\c\\nd\",n=\"7\"}} 3\n");

@@ -21,12 +21,12 @@ pub struct Outage {
 
 impl Outage {
     /// Notes that there is no failure, or none any more.
-    pub fn over(&mut self) {
+    pub fn reset(&mut self) {
         *self = Self::default();
     }
 
     /// Notes a failure. Returns how long it has lasted if it should be logged.
-    pub fn lasts(&mut self, reason: &str) -> Option<Duration> {
+    pub fn record_failure(&mut self, reason: &str) -> Option<Duration> {
         let now = Instant::now();
         let lasted = now.duration_since(*self.since.get_or_insert(now));
         let due = match &self.logged {
@@ -50,13 +50,13 @@ mod tests {
         let mut logged = Vec::new();
         for second in 0..100 {
             let reason = if second < 20 { "refused" } else { "no answer" };
-            if outage.lasts(reason).is_some() {
+            if outage.record_failure(reason).is_some() {
                 logged.push(second);
             }
             tokio::time::advance(Duration::from_secs(1)).await;
         }
         assert_eq!(logged, [5, 20, 80]);
-        outage.over();
-        assert_eq!(outage.lasts("refused"), None);
+        outage.reset();
+        assert_eq!(outage.record_failure("refused"), None);
     }
 }

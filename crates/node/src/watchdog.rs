@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::{Handle, RuntimeMetrics};
 
-use crate::metrics::{Metrics, Sample, Value};
+use crate::metrics::{MetricValue, Metrics, Sample};
 
 /// The interval between checks.
 const EVERY: Duration = Duration::from_millis(25);
@@ -112,12 +112,12 @@ impl Seen {
             Sample {
                 name: "vltava_runtime_stalls_total",
                 help: "How often a worker of the runtime was at one thing for more than 50 ms.",
-                value: Value::Counter(self.stalls.load(Ordering::Relaxed) as f64),
+                value: MetricValue::Counter(self.stalls.load(Ordering::Relaxed) as f64),
             },
             Sample {
                 name: "vltava_runtime_longest_stall_seconds",
                 help: "The longest such time since the start, in seconds.",
-                value: Value::Gauge(longest.as_secs_f64()),
+                value: MetricValue::Gauge(longest.as_secs_f64()),
             },
         ]
     }

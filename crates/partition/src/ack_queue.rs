@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_model::Offset;
 
 use crate::Time;
-use crate::event::Token;
+use crate::event::RequestToken;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PendingAck {
     /// Identifies the request in the response.
-    pub(crate) token: Token,
+    pub(crate) token: RequestToken,
     /// Returned in the response.
     pub(crate) base_offset: Offset,
     /// When the request times out.
@@ -85,7 +85,7 @@ mod tests {
 
     fn push(queue: &mut AckQueue, token: u64, end: u64, deadline: u64) {
         let pending =
-            PendingAck { token: Token::new(token), base_offset: Offset::ZERO, deadline: at(deadline) };
+            PendingAck { token: RequestToken::new(token), base_offset: Offset::ZERO, deadline: at(deadline) };
         queue.push(Offset::new(end), pending);
     }
 
@@ -115,7 +115,7 @@ mod tests {
         push(&mut queue, 2, 20, 3);
         assert_eq!(queue.next_deadline(), Some(at(3)));
         assert_eq!(queue.pop_expired(at(2)), None);
-        assert_eq!(queue.pop_expired(at(3)).map(|pending| pending.token), Some(Token::new(2)));
+        assert_eq!(queue.pop_expired(at(3)).map(|pending| pending.token), Some(RequestToken::new(2)));
         assert_eq!(queue.pop_expired(at(3)), None);
         assert_eq!(reached(&mut queue, 99), [1]);
         assert_eq!(queue.next_deadline(), None);

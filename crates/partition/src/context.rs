@@ -4,17 +4,19 @@
 use vltava_model::{BrokerEpoch, ErrorCode, NodeId, Offset};
 
 use crate::Time;
-use crate::effect::{Acked, Effect};
-use crate::event::{Ability, Assignment, Durability, ProposalId, ReplicaIdentity, Settings, Token};
+use crate::effect::{AckOffsets, Effect};
+use crate::event::{
+    AppendStatus, Assignment, Durability, PartitionSettings, ProposalId, ReplicaIdentity, RequestToken,
+};
 use crate::offsets::LogState;
 
 /// Everything of a step but the role itself.
 pub(crate) struct Context<'a> {
     pub(crate) local: ReplicaIdentity,
-    pub(crate) settings: &'a Settings,
+    pub(crate) settings: &'a PartitionSettings,
     pub(crate) assignment: &'a Assignment,
     pub(crate) log: &'a mut LogState,
-    pub(crate) append_status: Ability,
+    pub(crate) append_status: AppendStatus,
     pub(crate) proposals: &'a mut u64,
     pub(crate) now: Time,
     pub(crate) effects: &'a mut Vec<Effect>,
@@ -47,12 +49,12 @@ impl Context<'_> {
         ProposalId::new(*self.proposals)
     }
 
-    pub(crate) fn acknowledge(&mut self, token: Token, base_offset: Offset) {
+    pub(crate) fn acknowledge(&mut self, token: RequestToken, base_offset: Offset) {
         let log_start = self.log.offsets().log_start;
-        self.emit(Effect::Ack { token, result: Ok(Acked { base_offset, log_start }) });
+        self.emit(Effect::Ack { token, result: Ok(AckOffsets { base_offset, log_start }) });
     }
 
-    pub(crate) fn refuse(&mut self, token: Token, code: ErrorCode) {
+    pub(crate) fn refuse(&mut self, token: RequestToken, code: ErrorCode) {
         self.emit(Effect::Ack { token, result: Err(code) });
     }
 }

@@ -2,11 +2,11 @@
 
 use vltava_model::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 
-use crate::event::{ProposalId, Token};
+use crate::event::{ProposalId, RequestToken};
 
 /// The successful response to a client's request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Acked {
+pub struct AckOffsets {
     /// The offset of the first record; after deleting records, the new log start.
     pub base_offset: Offset,
     pub log_start: Offset,
@@ -37,7 +37,7 @@ pub enum SubscribeReply {
 
 /// The role of a replica, as published to the rest of the broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum ReplicaRole {
     /// No metadata has arrived yet, the partition has no leader, or this broker holds no replica.
     Idle,
     Leading {
@@ -57,7 +57,7 @@ pub enum Standing {
 
 /// What a follower does with committed records that its leader lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum DivergenceAction {
     /// They are kept; the replica stops following until the leader changes.
     Kept,
     /// They are truncated, because of an unclean election or relaxed durability.
@@ -75,7 +75,7 @@ pub enum Alarm {
         to: Offset,
         /// Records below this offset were committed.
         high_watermark: Offset,
-        verdict: Verdict,
+        verdict: DivergenceAction,
     },
     /// The leader sent batches that cannot continue this log. The replica stops following until the leader
     /// changes.
@@ -98,7 +98,7 @@ pub enum Alarm {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
     /// Write the batch of the produce request at this offset, with this epoch.
-    Append { token: Token, base_offset: Offset, leader_epoch: LeaderEpoch },
+    Append { token: RequestToken, base_offset: Offset, leader_epoch: LeaderEpoch },
     /// Write the batches of the event, all of them.
     AppendReplicated {
         /// Equals the log end.
@@ -128,15 +128,15 @@ pub enum Effect {
         to: Offset,
     },
     /// Respond to a client. Each produce, await or delete token gets exactly one response.
-    Ack { token: Token, result: Result<Acked, ErrorCode> },
+    Ack { token: RequestToken, result: Result<AckOffsets, ErrorCode> },
     /// Respond to a follower's subscription.
     SubscribeReply {
         /// Identifies the request and, if it is accepted, the subscription.
-        token: Token,
+        token: RequestToken,
         reply: SubscribeReply,
     },
     /// Stop sending to a follower.
-    DropFollower { follower: NodeId, subscription: Token },
+    DropFollower { follower: NodeId, subscription: RequestToken },
     /// Ask the controller to change the ISR.
     ProposeIsr {
         /// Repeated in the response.
@@ -174,7 +174,7 @@ pub enum Effect {
     /// The readable range changed: publish it and, on the leader, push it to the followers.
     WatermarkMoved { high_watermark: Offset, log_start: Offset },
     /// This replica's role changed: publish it.
-    StandingChanged(Standing),
+    RoleChanged(ReplicaRole),
     /// Log this at the highest level, and count it.
     Alarm(Alarm),
 }

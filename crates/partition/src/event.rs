@@ -13,9 +13,9 @@ use crate::offsets::LogPosition;
 /// Identifies a request of the caller; the effect that responds to it carries the same token. The caller
 /// never reuses one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Token(u64);
+pub struct RequestToken(u64);
 
-impl Token {
+impl RequestToken {
     pub const fn new(value: u64) -> Self {
         Self(value)
     }
@@ -89,11 +89,11 @@ pub enum Durability {
 
 /// Whether a replica can append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Ability {
+pub enum AppendStatus {
     /// No obstacle is known.
-    Able,
+    Writable,
     /// It temporarily cannot append, for example because its disk is full. Its log is intact and readable.
-    Hindered,
+    Blocked,
 }
 
 /// `unclean.leader.election.enable`.
@@ -107,7 +107,7 @@ pub enum UncleanElection {
 
 /// The topic and broker configs that apply to a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Settings {
+pub struct PartitionSettings {
     /// `min.insync.replicas`; capped at the number of replicas.
     pub min_insync: u32,
     /// `replica.lag.time.max.ms`: how long a follower may lag before it leaves the ISR.
@@ -126,7 +126,7 @@ pub struct Settings {
     pub proposal_timeout: Duration,
 }
 
-impl Settings {
+impl PartitionSettings {
     /// Settings with default limits; the stall timeout equals the lag timeout.
     pub const fn new(min_insync: u32, lag_time_max: Duration, durability: Durability) -> Self {
         Self {
@@ -190,7 +190,7 @@ pub struct Assignment {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Produce {
     /// Repeated in the response.
-    pub token: Token,
+    pub token: RequestToken,
     /// The number of offsets that it takes.
     pub records: u32,
     pub acks: Acks,
@@ -204,7 +204,7 @@ pub struct Produce {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AwaitCommitted {
     /// Repeated in the response.
-    pub token: Token,
+    pub token: RequestToken,
     pub base_offset: Offset,
     /// Not above the log end.
     pub end_offset: Offset,
@@ -217,7 +217,7 @@ pub struct AwaitCommitted {
 /// log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FollowerSubscribe {
-    pub token: Token,
+    pub token: RequestToken,
     pub follower: ReplicaIdentity,
     pub stream: StreamNumber,
     /// The leader epoch in the follower's metadata.
@@ -284,7 +284,7 @@ pub enum IsrOutcome {
 pub enum Event {
     /// Committed metadata. May be delivered more than once.
     Assigned(Assignment),
-    Configured(Settings),
+    Configured(PartitionSettings),
     Produce(Produce),
     /// A duplicate batch that is already in the log.
     AwaitCommitted(AwaitCommitted),
@@ -299,14 +299,14 @@ pub enum Event {
     StorageFailed,
     /// Appends became impossible, or possible again. Applies in any role; [`Event::LogReopened`] reports the
     /// state of the log.
-    Ability(Ability),
+    AppendStatusChanged(AppendStatus),
     FollowerSubscribe(FollowerSubscribe),
     FollowerProgress(FollowerProgress),
     FollowerSuspended(FollowerSuspended),
     /// A subscription ended.
     FollowerGone {
         follower: NodeId,
-        subscription: Token,
+        subscription: RequestToken,
     },
     LeaderData(LeaderData),
     /// The leader accepted the subscription, or its watermarks moved.
@@ -338,14 +338,14 @@ pub enum Event {
         leader_epoch: LeaderEpoch,
     },
     /// The controller responded to a proposal.
-    IsrAnswered {
+    IsrResponse {
         proposal: ProposalId,
         outcome: IsrOutcome,
     },
     /// A client deletes old records.
     DeleteRecords {
         /// Repeated in the response.
-        token: Token,
+        token: RequestToken,
         /// Delete below this offset; `None` means the high watermark.
         before: Option<Offset>,
     },

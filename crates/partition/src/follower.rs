@@ -11,8 +11,8 @@ use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use crate::Time;
 use crate::context::Context;
-use crate::effect::{Alarm, Effect, Verdict};
-use crate::event::{Ability, Durability, LeaderData, LeaderRecovery, UncleanElection};
+use crate::effect::{Alarm, DivergenceAction, Effect};
+use crate::event::{AppendStatus, Durability, LeaderData, LeaderRecovery, UncleanElection};
 
 /// A subscription without a response is retried after this time.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -75,8 +75,8 @@ impl Follower {
             return follower;
         }
         match ctx.append_status {
-            Ability::Able => follower.subscribe(ctx),
-            Ability::Hindered => follower.suspend(ctx, SuspendReason::CannotAppend, SUSPEND_BACKOFF_MIN),
+            Ability::Writable => follower.subscribe(ctx),
+            Ability::Blocked => follower.suspend(ctx, SuspendReason::CannotAppend, SUSPEND_BACKOFF_MIN),
         }
         follower
     }
@@ -94,10 +94,10 @@ impl Follower {
     /// Suspends while appends are impossible, and subscribes once they are possible again.
     pub(crate) fn on_append_status_changed(&mut self, ctx: &mut Context) {
         match (ctx.append_status, self.phase) {
-            (Ability::Able, SubscriptionState::Suspended { reason: SuspendReason::CannotAppend, .. }) => {
+            (Ability::Writable, SubscriptionState::Suspended { reason: SuspendReason::CannotAppend, .. }) => {
                 self.subscribe(ctx)
             }
-            (Ability::Hindered, SubscriptionState::Subscribing { .. } | SubscriptionState::Following) => {
+            (Ability::Blocked, SubscriptionState::Subscribing { .. } | SubscriptionState::Following) => {
                 self.suspend(ctx, SuspendReason::CannotAppend, SUSPEND_BACKOFF_MIN);
             }
             _ => {}
@@ -323,7 +323,7 @@ impl Follower {
         let is_tolerated = ctx.settings.durability == Durability::Relaxed
             || ctx.settings.unclean_election == UncleanElection::Allowed
             || ctx.assignment.state.recovery == LeaderRecovery::Recovering;
-        let verdict = if is_tolerated { Verdict::GivenUp } else { Verdict::Kept };
+        let verdict = if is_tolerated { DivergenceAction::GivenUp } else { DivergenceAction::Kept };
         let leader = self.leader;
         let leader_epoch = self.epoch;
         let alarm = Alarm::CommittedRecordsDiverge { leader, leader_epoch, to, high_watermark, verdict };

@@ -14,7 +14,7 @@ use crate::divergence::compare_logs;
 use crate::effect::{Effect, SubscribeReply};
 use crate::event::{
     Acks, AwaitCommitted, Durability, FollowerProgress, FollowerSubscribe, FollowerSuspended, IsrOutcome,
-    Produce, ProposalId, Settings, Token,
+    PartitionSettings, Produce, ProposalId, RequestToken,
 };
 use crate::isr::Isr;
 use crate::offsets::Offsets;
@@ -276,7 +276,12 @@ impl Leader {
         }
     }
 
-    pub(crate) fn on_follower_gone(&mut self, ctx: &mut Context, follower: NodeId, subscription: Token) {
+    pub(crate) fn on_follower_gone(
+        &mut self,
+        ctx: &mut Context,
+        follower: NodeId,
+        subscription: RequestToken,
+    ) {
         if let Some(remote) = self.remotes.get_mut(&follower) {
             remote.end_subscription(
                 subscription,
@@ -321,7 +326,7 @@ impl Leader {
     }
 
     /// The next timer.
-    pub(crate) fn next_tick(&self, settings: &Settings, offsets: &Offsets) -> Option<Time> {
+    pub(crate) fn next_tick(&self, settings: &PartitionSettings, offsets: &Offsets) -> Option<Time> {
         let is_unhandled = |at: &Time| *at > self.reviewed_at;
         let log_end = offsets.log_end;
         let acks = [self.uncommitted.next_deadline(), self.unsynced.next_deadline()];

@@ -54,11 +54,11 @@ mod view;
 #[cfg(test)]
 mod tests;
 
-pub use effect::{Acked, Alarm, Effect, Standing, SubscribeReply, Verdict};
+pub use effect::{AckOffsets, Alarm, DivergenceAction, Effect, ReplicaRole, SubscribeReply};
 pub use event::{
-    Ability, Acks, Assignment, AwaitCommitted, Durability, Event, FollowerProgress, FollowerSubscribe,
-    FollowerSuspended, IsrOutcome, LeaderData, LeaderRecovery, LocalLog, PartitionState, Produce, ProposalId,
-    ReplicaIdentity, Settings, StreamNumber, Token, UncleanElection,
+    Acks, AppendStatus, Assignment, AwaitCommitted, Durability, Event, FollowerProgress, FollowerSubscribe,
+    FollowerSuspended, IsrOutcome, LeaderData, LeaderRecovery, LocalLog, PartitionSettings, PartitionState,
+    Produce, ProposalId, ReplicaIdentity, RequestToken, StreamNumber, UncleanElection,
 };
 pub use machine::Partition;
 pub use offsets::{LogPosition, Offsets};

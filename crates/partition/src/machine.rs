@@ -7,8 +7,8 @@ use crate::Time;
 use crate::context::Context;
 use crate::effect::{Alarm, Effect, SubscribeReply};
 use crate::event::{
-    Ability, Assignment, Event, IsrOutcome, LocalLog, PartitionState, ProposalId, ReplicaIdentity, Settings,
-    Token,
+    AppendStatus, Assignment, Event, IsrOutcome, LocalLog, PartitionSettings, PartitionState, ProposalId,
+    ReplicaIdentity, RequestToken,
 };
 use crate::follower::{Follower, NOT_LEADER};
 use crate::leader::Leader;
@@ -18,10 +18,10 @@ use crate::offsets::{LogState, Offsets};
 #[derive(Debug)]
 pub struct Partition {
     pub(crate) local: ReplicaIdentity,
-    pub(crate) settings: Settings,
+    pub(crate) settings: PartitionSettings,
     pub(crate) log: LogState,
     pub(crate) assignment: Option<Assignment>,
-    append_status: Ability,
+    append_status: AppendStatus,
     proposals: u64,
     pub(crate) role: Role,
 }
@@ -36,7 +36,7 @@ pub(crate) enum Role {
 
 impl Partition {
     /// A replica that was opened from disk and does not know its role yet.
-    pub fn new(local: ReplicaIdentity, log: LocalLog, settings: Settings) -> Self {
+    pub fn new(local: ReplicaIdentity, log: LocalLog, settings: PartitionSettings) -> Self {
         let log = LogState::open(log);
         log.offsets().check();
         Self {
@@ -44,7 +44,7 @@ impl Partition {
             settings,
             log,
             assignment: None,
-            append_status: Ability::Able,
+            append_status: Ability::Writable,
             proposals: 0,
             role: Role::Idle,
         }
@@ -56,12 +56,12 @@ impl Partition {
     /// If an invariant is broken: a bug here, or a caller that violates its duties.
     pub fn step(&mut self, event: Event, now: Time, effects: &mut Vec<Effect>) {
         let offsets = *self.log.offsets();
-        let role = self.standing();
+        let role = self.role();
         self.dispatch(event, now, effects);
         let after = *self.log.offsets();
         after.check();
-        if self.standing() != role {
-            effects.push(Effect::StandingChanged(self.standing()));
+        if self.role() != role {
+            effects.push(Effect::RoleChanged(self.role()));
         }
         if (after.high_watermark, after.log_start) != (offsets.high_watermark, offsets.log_start) {
             let Offsets { high_watermark, log_start, .. } = after;
@@ -90,7 +90,7 @@ impl Partition {
             }
             Event::StorageFailed if seeded(SeededBug::GoesOnAfterFailure) => {}
             Event::StorageFailed => self.on_storage_failed(now, effects),
-            Event::Ability(append_status) => {
+            Event::AppendStatusChanged(append_status) => {
                 self.append_status = append_status;
                 self.with_role(now, effects, |ctx, role| match role {
                     Role::Leader(leader) => leader.review(ctx),
@@ -98,7 +98,7 @@ impl Partition {
                     Role::Idle | Role::Failed => {}
                 });
             }
-            Event::IsrAnswered { proposal, outcome } => self.on_isr_response(proposal, outcome, now, effects),
+            Event::IsrResponse { proposal, outcome } => self.on_isr_response(proposal, outcome, now, effects),
             Event::LogStartMoved { log_start } => self.log.advance_start(log_start),
             Event::DeleteRecords { token, before } => self.delete_records(token, before, now, effects),
             Event::Durable(up_to) => {
@@ -296,7 +296,13 @@ impl Partition {
         });
     }
 
-    fn delete_records(&mut self, token: Token, before: Option<Offset>, now: Time, effects: &mut Vec<Effect>) {
+    fn delete_records(
+        &mut self,
+        token: RequestToken,
+        before: Option<Offset>,
+        now: Time,
+        effects: &mut Vec<Effect>,
+    ) {
         if !matches!(self.role, Role::Leader(_)) {
             effects.push(Effect::Ack { token, result: Err(NOT_LEADER) });
             return;

@@ -9,7 +9,7 @@ use vltava_model::seeded::{SeededBug, seeded};
 
 use crate::context::Context;
 use crate::effect::Effect;
-use crate::event::{Ability, ProposalId};
+use crate::event::{AppendStatus, ProposalId};
 use crate::isr::Members;
 use crate::leader::Leader;
 use crate::remote::RemoteReplica;
@@ -76,7 +76,7 @@ impl Leader {
                 && !remote.stall.has_stalled(ctx.now)
                 && remote.is_caught_up(ctx.durability(), end, ctx.now, lag)
         };
-        let cannot_lead = ctx.append_status == Ability::Hindered || self.stall.has_stalled(ctx.now);
+        let cannot_lead = ctx.append_status == Ability::Blocked || self.stall.has_stalled(ctx.now);
         let all_keep_up =
             committed.iter().all(|node| *node == local || self.remotes.get(node).is_some_and(keeps_up));
         if all_keep_up && !cannot_lead {

@@ -9,7 +9,7 @@ use vltava_model::Offset;
 use vltava_model::seeded::{SeededBug, seeded};
 
 use crate::Time;
-use crate::event::{Ability, Durability, ReplicaIdentity, StreamNumber, Token};
+use crate::event::{AppendStatus, Durability, ReplicaIdentity, RequestToken, StreamNumber};
 use crate::stall_detector::StallDetector;
 
 /// How far a follower's log matches the leader's.
@@ -41,7 +41,7 @@ struct Subscriber {
     identity: ReplicaIdentity,
     progress: Progress,
     target: CatchUpTarget,
-    subscription: Option<Token>,
+    subscription: Option<RequestToken>,
     /// The newest stream on which it subscribed.
     stream: StreamNumber,
 }
@@ -54,12 +54,17 @@ pub(crate) struct RemoteReplica {
     /// A follower without a subscription makes no progress.
     pub(crate) stall: StallDetector,
     /// As last reported by the follower.
-    append_status: Ability,
+    append_status: AppendStatus,
 }
 
 impl RemoteReplica {
     pub(crate) fn new(caught_up_at: Option<Time>, now: Time) -> Self {
-        Self { subscriber: None, caught_up_at, stall: StallDetector::new(now), append_status: Ability::Able }
+        Self {
+            subscriber: None,
+            caught_up_at,
+            stall: StallDetector::new(now),
+            append_status: Ability::Writable,
+        }
     }
 
     pub(crate) fn identity(&self) -> Option<ReplicaIdentity> {
@@ -77,7 +82,7 @@ impl RemoteReplica {
     }
 
     /// The active subscription.
-    pub(crate) fn subscription(&self) -> Option<Token> {
+    pub(crate) fn subscription(&self) -> Option<RequestToken> {
         self.subscriber.and_then(|subscriber| subscriber.subscription)
     }
 
@@ -90,11 +95,11 @@ impl RemoteReplica {
     pub(crate) fn subscribe(
         &mut self,
         identity: ReplicaIdentity,
-        (stream, subscription): (StreamNumber, Token),
+        (stream, subscription): (StreamNumber, RequestToken),
         leader_end: Offset,
         now: Time,
     ) {
-        self.append_status = Ability::Able;
+        self.append_status = Ability::Writable;
         if let Some(subscriber) = &mut self.subscriber
             && subscriber.identity == identity
         {
@@ -117,12 +122,12 @@ impl RemoteReplica {
     /// Records a suspension notice. It holds until the next subscription; a notice from a broken stream may
     /// arrive after a subscription on the next one.
     pub(crate) fn suspend(&mut self) {
-        self.append_status = Ability::Hindered;
+        self.append_status = Ability::Blocked;
     }
 
     /// Whether it sent a suspension notice and has no subscription.
     pub(crate) fn is_suspended(&self) -> bool {
-        self.append_status == Ability::Hindered && self.subscription().is_none()
+        self.append_status == Ability::Blocked && self.subscription().is_none()
     }
 
     /// Records a progress report; returns `false` if it is from an identity that did not subscribe. Within
@@ -179,7 +184,7 @@ impl RemoteReplica {
     /// The progress reported so far stays valid.
     pub(crate) fn end_subscription(
         &mut self,
-        subscription: Token,
+        subscription: RequestToken,
         durability: Durability,
         leader_end: Offset,
         now: Time,

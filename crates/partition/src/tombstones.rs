@@ -28,7 +28,7 @@ pub struct TombstoneSurvey {
 impl TombstoneSurvey {
     /// Records the responses of all replicas, each queried after the last survey ended; pass an empty map if
     /// one did not respond. Tombstones below the returned offset may be removed, now or later.
-    pub fn take(&mut self, responses: BTreeMap<NodeId, CompactedReplica>) -> Offset {
+    pub fn record(&mut self, responses: BTreeMap<NodeId, CompactedReplica>) -> Offset {
         let last = std::mem::replace(&mut self.last, responses);
         let confirmed = self.last.iter().map(|(node, now)| match last.get(node) {
             Some(before) if before.process == now.process => before.end.min(now.end),

@@ -4,7 +4,7 @@ use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{LeaderEpoch, NodeId, Offset};
 
 use crate::Time;
-use crate::effect::Standing;
+use crate::effect::ReplicaRole;
 use crate::event::{Assignment, ReplicaIdentity};
 use crate::machine::{Partition, Role};
 use crate::offsets::{LogPosition, Offsets};
@@ -25,15 +25,15 @@ impl Partition {
         self.local
     }
 
-    pub fn standing(&self) -> Standing {
+    pub fn role(&self) -> ReplicaRole {
         match &self.role {
-            Role::Idle => Standing::Idle,
-            Role::Failed => Standing::Failed,
+            Role::Idle => ReplicaRole::Idle,
+            Role::Failed => ReplicaRole::Failed,
             Role::Leader(leader) => {
-                Standing::Leading { epoch: leader.epoch(), epoch_start: leader.epoch_start() }
+                ReplicaRole::Leading { epoch: leader.epoch(), epoch_start: leader.epoch_start() }
             }
             Role::Follower(follower) => {
-                Standing::Following { leader: follower.leader(), epoch: follower.epoch() }
+                ReplicaRole::Following { leader: follower.leader(), epoch: follower.epoch() }
             }
         }
     }

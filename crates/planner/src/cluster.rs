@@ -27,7 +27,7 @@ pub struct Broker {
     /// Its weight relative to the other brokers, for example the size of its disks.
     pub capacity: u64,
     /// Free space for new replicas, in bytes.
-    pub room: u64,
+    pub free_bytes: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -74,7 +74,7 @@ pub struct Move {
 
 /// Why a goal can't be reached.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Impossible {
+pub enum PlanError {
     #[error("broker {0} is not registered and holds nothing")]
     UnknownBroker(NodeId),
     #[error("a partition needs at least one replica")]

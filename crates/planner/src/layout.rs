@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_model::NodeId;
 
-use crate::cluster::{Cluster, Impossible, Move, Obstacle, Partition};
+use crate::cluster::{Cluster, Move, Obstacle, Partition, PlanError};
 
 /// A broker with its usage. Brokers are identified by their index in [`Layout::brokers`], partitions by their
 /// index in the input.
@@ -69,7 +69,7 @@ impl<'a> Layout<'a> {
             is_leading: it.is_active && !it.is_drained,
             is_open: it.is_active && !it.is_cordoned,
             capacity: it.capacity.max(1),
-            room: it.room,
+            room: it.free_bytes,
             ..unknown(it.node)
         });
         let mut brokers: Vec<BrokerSlot> = known.collect();
@@ -106,8 +106,8 @@ impl<'a> Layout<'a> {
     }
 
     /// A broker's index.
-    pub(crate) fn find(&self, node: NodeId) -> Result<usize, Impossible> {
-        self.brokers.iter().position(|broker| broker.node == node).ok_or(Impossible::UnknownBroker(node))
+    pub(crate) fn find(&self, node: NodeId) -> Result<usize, PlanError> {
+        self.brokers.iter().position(|broker| broker.node == node).ok_or(PlanError::UnknownBroker(node))
     }
 
     pub(crate) fn active(&self) -> impl Iterator<Item = usize> {
@@ -151,9 +151,9 @@ impl<'a> Layout<'a> {
         partition: usize,
         others: &[usize],
         excluded: Option<usize>,
-    ) -> Result<usize, Impossible> {
+    ) -> Result<usize, PlanError> {
         let Partition { of, bytes, .. } = self.partitions[partition];
-        let impossible = |why| Impossible::Partition { of, why };
+        let impossible = |why| PlanError::Partition { of, why };
         let rack = |at: usize| self.brokers[at].rack;
         let in_rack = |at: usize| others.iter().filter(|other| rack(**other) == rack(at)).count();
         let candidates = || self.open().filter(|at| !others.contains(at) && Some(*at) != excluded);

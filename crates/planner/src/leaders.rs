@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use vltava_model::NodeId;
 
-use crate::cluster::{Impossible, Obstacle};
+use crate::cluster::{Obstacle, PlanError};
 use crate::layout::Layout;
 use crate::shares::{ShareScope, Shares};
 
@@ -14,7 +14,7 @@ use crate::shares::{ShareScope, Shares};
 const ROUNDS: usize = 8;
 
 /// Moves all leaderships off a broker.
-pub(crate) fn drain(layout: &mut Layout, node: NodeId) -> Result<(), Impossible> {
+pub(crate) fn drain(layout: &mut Layout, node: NodeId) -> Result<(), PlanError> {
     let from = layout.find(node)?;
     let is_led = |at: &usize| {
         layout.replicas(*at).first() == Some(&from) || layout.partitions[*at].leader == Some(node)
@@ -23,7 +23,7 @@ pub(crate) fn drain(layout: &mut Layout, node: NodeId) -> Result<(), Impossible>
     led.sort_by_key(|at| Reverse(layout.partitions[*at].load));
     for partition in led {
         let of = layout.partitions[partition].of;
-        let alone = Impossible::Partition { of, why: Obstacle::NoOtherReplica(node) };
+        let alone = PlanError::Partition { of, why: Obstacle::NoOtherReplica(node) };
         let other = choose(layout, partition, Some(from)).ok_or(alone)?;
         let preferred = layout.replicas(partition)[0];
         if preferred == from || !layout.brokers[preferred].is_leading {

@@ -38,8 +38,8 @@ mod replicas;
 mod shares;
 mod usage;
 
-pub use cluster::{Broker, Cluster, Goal, Impossible, Move, Obstacle, Partition};
-pub use usage::Carried;
+pub use cluster::{Broker, Cluster, Goal, Move, Obstacle, Partition, PlanError};
+pub use usage::BrokerUsage;
 
 use std::collections::BTreeSet;
 
@@ -51,7 +51,7 @@ use vltava_model::{NodeId, TopicId};
 ///
 /// # Errors
 /// If the goal can't be reached; there are no partial plans.
-pub fn plan(cluster: &Cluster, goal: &Goal) -> Result<Vec<Move>, Impossible> {
+pub fn plan(cluster: &Cluster, goal: &Goal) -> Result<Vec<Move>, PlanError> {
     let mut layout = Layout::of(cluster);
     match goal {
         Goal::Drain(node) => leaders::drain(&mut layout, *node)?,
@@ -73,7 +73,7 @@ fn within(
     cluster: &Cluster,
     topics: &BTreeSet<TopicId>,
     brokers: &BTreeSet<NodeId>,
-) -> Result<Vec<Move>, Impossible> {
+) -> Result<Vec<Move>, PlanError> {
     let cordoned =
         |it: &Broker| Broker { is_cordoned: it.is_cordoned || !brokers.contains(&it.node), ..it.clone() };
     let part = Cluster {

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_model::{NodeId, TopicId, TopicPartition};
 
-use crate::cluster::{Impossible, Obstacle};
+use crate::cluster::{Obstacle, PlanError};
 use crate::layout::Layout;
 use crate::leaders;
 
 /// Moves every replica off a broker.
-pub(crate) fn empty(layout: &mut Layout, node: NodeId) -> Result<(), Impossible> {
+pub(crate) fn empty(layout: &mut Layout, node: NodeId) -> Result<(), PlanError> {
     let from = layout.find(node)?;
     for partition in by_size(layout, |layout, at| layout.replicas(at).contains(&from)) {
         let others: Vec<usize> =
@@ -20,7 +20,7 @@ pub(crate) fn empty(layout: &mut Layout, node: NodeId) -> Result<(), Impossible>
             layout.brokers[from].is_active || others.iter().any(|at| layout.brokers[*at].is_active);
         if !is_readable {
             let of = layout.partitions[partition].of;
-            return Err(Impossible::Partition { of, why: Obstacle::NoOtherReplica(node) });
+            return Err(PlanError::Partition { of, why: Obstacle::NoOtherReplica(node) });
         }
         let to = layout.place(partition, &others, Some(from))?;
         let was_leader = layout.replicas(partition)[0] == from;
@@ -34,13 +34,9 @@ pub(crate) fn empty(layout: &mut Layout, node: NodeId) -> Result<(), Impossible>
 
 /// Gives the partitions of `topics` `count` replicas. The preferred leader stays, and replicas that are down
 /// are removed first.
-pub(crate) fn resize(
-    layout: &mut Layout,
-    topics: &BTreeSet<TopicId>,
-    count: usize,
-) -> Result<(), Impossible> {
+pub(crate) fn resize(layout: &mut Layout, topics: &BTreeSet<TopicId>, count: usize) -> Result<(), PlanError> {
     if count == 0 {
-        return Err(Impossible::NoReplicas);
+        return Err(PlanError::NoReplicas);
     }
     for partition in by_size(layout, |layout, at| topics.contains(&layout.partitions[at].of.topic)) {
         while layout.replicas(partition).len() > count {
@@ -50,8 +46,8 @@ pub(crate) fn resize(
             let to =
                 layout.place(partition, layout.replicas(partition), None).map_err(|error| match error {
                     // Report the requested replica count, not the number of the replica that failed.
-                    Impossible::Partition { of, why: Obstacle::TooFewBrokers { open, .. } } => {
-                        Impossible::Partition { of, why: Obstacle::TooFewBrokers { wanted: count, open } }
+                    PlanError::Partition { of, why: Obstacle::TooFewBrokers { open, .. } } => {
+                        PlanError::Partition { of, why: Obstacle::TooFewBrokers { wanted: count, open } }
                     }
                     other => other,
                 })?;
@@ -65,14 +61,14 @@ pub(crate) fn resize(
 pub(crate) fn assign(
     layout: &mut Layout,
     wanted: &BTreeMap<TopicPartition, Vec<NodeId>>,
-) -> Result<(), Impossible> {
+) -> Result<(), PlanError> {
     let indexes: BTreeMap<TopicPartition, usize> =
         layout.partitions.iter().map(|it| it.of).zip(0..).collect();
     for (of, nodes) in wanted {
-        let impossible = |why| Impossible::Partition { of: *of, why };
+        let impossible = |why| PlanError::Partition { of: *of, why };
         let partition = *indexes.get(of).ok_or(impossible(Obstacle::Unknown))?;
         if nodes.is_empty() {
-            return Err(Impossible::NoReplicas);
+            return Err(PlanError::NoReplicas);
         }
         let brokers = nodes.iter().map(|node| layout.find(*node)).collect::<Result<Vec<_>, _>>()?;
         for (broker, node) in brokers.iter().zip(nodes) {

@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, Move};
 
 /// The replicas, leaderships, bytes and load on one broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Carried {
+pub struct BrokerUsage {
     pub replicas: u64,
     pub leaders: u64,
     /// The size of its replicas.
@@ -34,9 +34,9 @@ impl Cluster {
     }
 
     /// The usage of all registered brokers, and of unregistered ones that hold replicas.
-    pub fn carried(&self) -> BTreeMap<NodeId, Carried> {
-        let mut carried: BTreeMap<NodeId, Carried> =
-            self.brokers.iter().map(|broker| (broker.node, Carried::default())).collect();
+    pub fn usage(&self) -> BTreeMap<NodeId, BrokerUsage> {
+        let mut carried: BTreeMap<NodeId, BrokerUsage> =
+            self.brokers.iter().map(|broker| (broker.node, BrokerUsage::default())).collect();
         for partition in &self.partitions {
             for node in &partition.replicas {
                 let it = carried.entry(*node).or_default();

@@ -14,7 +14,7 @@
 //! # What an unauthenticated client learns
 //! Nothing about users. A client that tries an unknown user gets a challenge like any other, and fails at the
 //! proof; checking a plain password for it takes the usual time, and every failure is answered with
-//! [`Mechanism::refusal`]. Only the log has the cause, from [`exchange::Refusal`].
+//! [`Mechanism::refusal`]. Only the log has the cause, from [`exchange::LoginFailure`].
 //!
 //! # Passwords are taken as they are
 //! RFC 5802 requires normalisation by SASLprep. Kafka's brokers, tools and clients hash the UTF-8 bytes as
@@ -38,10 +38,10 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use client::{Client, Login};
-pub use exchange::{Exchange, Refusal, Server, Step, Users};
+pub use client::{ClientExchange, Login};
+pub use exchange::{Exchange, ExchangeStep, LoginFailure, ServerContext, Users};
 pub use mechanism::Mechanism;
-pub use passwords::Passwords;
+pub use passwords::PasswordVerifier;
 pub use scram::Nonce;
 
 /// The longest user name, in bytes.
@@ -52,7 +52,7 @@ pub const MAX_PASSWORD: usize = 1024;
 /// A message that is invalid for its mechanism.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Malformed(pub &'static str);
+pub struct MalformedMessage(pub &'static str);
 
 /// The beginning of a text from an unauthenticated client, for an error message.
 fn excerpt(text: &str) -> String {

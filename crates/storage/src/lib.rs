@@ -1,22 +1,22 @@
 //! A disk as logs need it, as a narrow trait, so that tests and simulations can replace it by a lossy one;
 //! small files that are replaced atomically, even on a full disk ([`checkpoint`]); a [`FilePool`] for more
-//! files than may be open at once; and the detection of [`calls`] that hang.
+//! files than may be open at once; and the detection of [`hang_detection`] that hang.
 //!
 //! Knows nothing of logs, batches or journals.
 
-pub mod calls;
+mod atomic_file;
 pub mod checkpoint;
+pub mod hang_detection;
 mod memory;
 mod pool;
 mod real;
 mod reserve;
-mod whole;
 
+pub use atomic_file::{TEMPORARY, read_file, replace_file, replace_file_if_room};
 pub use memory::{CrashMode, Fault, FaultPoint, MemoryStorage, PausedSyncs, Rot};
 pub use pool::{FilePool, FilePoolMetrics, PooledFile, is_out_of_descriptors};
 pub use real::RealStorage;
-pub use reserve::{RESERVE, is_full, set_room_aside, with_reserve};
-pub use whole::{TEMPORARY, read_file, replace_file, replace_file_if_room};
+pub use reserve::{RESERVE, create_reserve, is_full, with_reserve};
 
 use std::io::{self, IoSlice};
 use std::path::Path;

@@ -18,7 +18,7 @@ use rustix::buffer::spare_capacity;
 use rustix::fs::{FallocateFlags, FlockOperation};
 use rustix::io::Errno;
 
-use super::calls::noted;
+use super::hang_detection::tracked;
 use super::reserve::failed_sync;
 use super::{Storage, StorageFile, StorageLock};
 
@@ -68,11 +68,11 @@ impl Storage for RealStorage {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn StorageFile>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
-        Ok(RealFile::shared(noted(|| options.open(path))?))
+        Ok(RealFile::shared(tracked(|| options.open(path))?))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn StorageFile>> {
-        Ok(RealFile::shared(noted(|| OpenOptions::new().read(true).write(true).open(path))?))
+        Ok(RealFile::shared(tracked(|| OpenOptions::new().read(true).write(true).open(path))?))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -96,11 +96,11 @@ impl Storage for RealStorage {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        noted(|| removed::rename(from, to))
+        tracked(|| removed::rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        noted(|| removed::remove(path))
+        tracked(|| removed::remove(path))
     }
 
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
@@ -108,7 +108,7 @@ impl Storage for RealStorage {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        noted(|| File::open(dir)?.sync_all().map_err(failed_sync))
+        tracked(|| File::open(dir)?.sync_all().map_err(failed_sync))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn StorageLock>>> {
@@ -125,7 +125,7 @@ impl StorageFile for RealFile {
     fn read_at(&self, pos: u64, buf: &mut [u8]) -> io::Result<usize> {
         let mut done = 0;
         while done < buf.len() {
-            match noted(|| self.file.read_at(&mut buf[done..], pos + done as u64)) {
+            match tracked(|| self.file.read_at(&mut buf[done..], pos + done as u64)) {
                 Ok(0) => break,
                 Ok(read) => done += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -139,7 +139,7 @@ impl StorageFile for RealFile {
         let mut bytes = Vec::with_capacity(len);
         while bytes.len() < len {
             let at = pos + bytes.len() as u64;
-            match noted(|| rustix::io::pread(&self.file, spare_capacity(&mut bytes), at)) {
+            match tracked(|| rustix::io::pread(&self.file, spare_capacity(&mut bytes), at)) {
                 Ok(0) => break,
                 Ok(_) | Err(Errno::INTR) => {}
                 Err(error) => return Err(error.into()),
@@ -154,9 +154,9 @@ impl StorageFile for RealFile {
         let mut pos = from;
         for chunk in slices.chunks(SLICES_MAX) {
             let total: usize = chunk.iter().map(|slice| slice.len()).sum();
-            let written = noted(|| write_some(&self.file, chunk, pos))?;
+            let written = tracked(|| write_some(&self.file, chunk, pos))?;
             if written < total {
-                noted(|| write_rest(&self.file, chunk, written, pos))?;
+                tracked(|| write_rest(&self.file, chunk, written, pos))?;
             }
             pos += total as u64;
         }
@@ -170,7 +170,7 @@ impl StorageFile for RealFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        noted(|| self.file.set_len(len))
+        tracked(|| self.file.set_len(len))
     }
 
     fn write_out(&self, bytes: u64) -> u64 {
@@ -183,14 +183,14 @@ impl StorageFile for RealFile {
         let begun = to.saturating_sub(from);
         if begun > 0 {
             // Nothing depends on it.
-            let _ = noted(|| begin_writeback(&self.file, from, begun));
+            let _ = tracked(|| begin_writeback(&self.file, from, begun));
         }
         begun
     }
 
     fn sync_data(&self) -> io::Result<()> {
         self.unwritten.store(NOTHING, Ordering::Relaxed);
-        noted(|| self.file.sync_data()).map_err(failed_sync)
+        tracked(|| self.file.sync_data()).map_err(failed_sync)
     }
 
     fn allocate_zeroed(&self, len: u64) -> io::Result<()> {
@@ -218,11 +218,11 @@ impl StorageFile for RealFile {
     fn reserve(&self, len: u64) -> io::Result<()> {
         let found = self.file.metadata()?;
         if len > found.len() {
-            return noted(|| claim_room(&self.file, found.len(), len));
+            return tracked(|| claim_room(&self.file, found.len(), len));
         }
         // Allocated blocks include the file system's own indexes, and preallocation that it frees by itself.
         if found.blocks() * BLOCK_BYTES > found.len() + SURPLUS_BYTES {
-            noted(|| self.file.set_len(found.len()))?;
+            tracked(|| self.file.set_len(found.len()))?;
         }
         Ok(())
     }

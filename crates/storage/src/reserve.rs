@@ -32,7 +32,7 @@ pub(crate) fn failed_sync(error: io::Error) -> io::Error {
 }
 
 /// Creates the reserved files for the small files in `dir` and its subdirectories, unless they exist.
-pub fn set_room_aside(storage: &dyn Storage, dir: &Path) -> io::Result<()> {
+pub fn create_reserve(storage: &dyn Storage, dir: &Path) -> io::Result<()> {
     let reserve = dir.join(RESERVE);
     storage.create_dir_all(&reserve)?;
     for piece in 0..PIECES {
@@ -80,7 +80,7 @@ mod tests {
     fn full() -> MemoryStorage {
         let storage = MemoryStorage::new();
         storage.create_dir_all(Path::new("/dir/sub")).unwrap();
-        set_room_aside(&storage, Path::new("/dir")).unwrap();
+        create_reserve(&storage, Path::new("/dir")).unwrap();
         storage.set_capacity(Some(storage.used()));
         storage
     }
@@ -121,10 +121,10 @@ mod tests {
         let storage = full();
         replace_file(&storage, Path::new("/dir/file"), &[b"x"]).unwrap();
         let used = storage.used();
-        assert!(is_full(&set_room_aside(&storage, Path::new("/dir")).unwrap_err()));
+        assert!(is_full(&create_reserve(&storage, Path::new("/dir")).unwrap_err()));
         assert_eq!(storage.used(), used);
         storage.set_capacity(None);
-        set_room_aside(&storage, Path::new("/dir")).unwrap();
+        create_reserve(&storage, Path::new("/dir")).unwrap();
         assert_eq!(storage.used(), PIECES as u64 * PIECE_BYTES + 1);
     }
 }

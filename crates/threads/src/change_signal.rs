@@ -10,13 +10,13 @@ use crate::simulator::simulator;
 /// Tells threads that something behind a mutex has changed. As with every condition variable, a wait may end
 /// without a change.
 #[derive(Debug, Default)]
-pub struct Changed {
+pub struct ChangeSignal {
     condvar: Condvar,
     /// How often it was notified.
     notifications: AtomicU64,
 }
 
-impl Changed {
+impl ChangeSignal {
     /// Wakes all waiting threads.
     pub fn notify_all(&self) {
         self.notifications.fetch_add(1, Ordering::Relaxed);
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn a_notification_wakes_and_a_wait_without_one_times_out() {
-        let shared = Arc::new((Mutex::new(false), Changed::default()));
+        let shared = Arc::new((Mutex::new(false), ChangeSignal::default()));
         let (mutex, changed) = &*shared;
         drop(changed.wait(mutex, lock(mutex), Some(Duration::from_millis(1))));
         let other = shared.clone();

@@ -21,12 +21,12 @@ thread_local! {
 ///
 /// # Panics
 /// If there is a hook already.
-pub fn at_rest(hook: fn()) {
+pub fn set_idle_hook(hook: fn()) {
     assert!(HOOK.set(hook).is_ok(), "a process has one idle hook");
 }
 
 /// Runs the hook, unless it ran recently: for a thread that is about to sleep in other calls.
-pub fn rest() {
+pub fn run_idle_hook() {
     if let Some(hook) = HOOK.get() {
         run_if_due(*hook, Instant::now());
     }

@@ -8,8 +8,8 @@
 //! |---|---|
 //! | `thread::spawn`, `JoinHandle::join` | [`spawn`], [`JoinHandle::join`] |
 //! | a channel's `recv`, `recv_timeout` | those of a [`queue`] |
-//! | `select!` over several channels | one [`Bell`] for their [`queue`]s |
-//! | `Condvar` | [`Changed`] |
+//! | `select!` over several channels | one [`Notifier`] for their [`queue`]s |
+//! | `Condvar` | [`ChangeSignal`] |
 //! | `Mutex::lock` where the holder may wait for the disk | [`lock`]; [`read`] and [`write`] of a `RwLock` |
 //! | `spawn_blocking` | [`offload`], or [`offload_waiting`] |
 //!
@@ -25,11 +25,11 @@ pub mod queue;
 mod simulator;
 mod thread;
 
-pub use change_signal::Changed;
-pub use idle_hook::{at_rest, rest};
+pub use change_signal::ChangeSignal;
+pub use idle_hook::{run_idle_hook, set_idle_hook};
 pub use lock::{lock, read, write};
-pub use notifier::Bell;
+pub use notifier::Notifier;
 #[cfg(feature = "runtime")]
 pub use offload::{offload, offload_waiting};
-pub use simulator::{Simulator, Woken, install, simulator};
-pub use thread::{JoinHandle, Panicked, spawn};
+pub use simulator::{Simulator, WakeReason, install, simulator};
+pub use thread::{JoinError, JoinHandle, spawn};

@@ -7,11 +7,11 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use crate::idle_hook::IdleWait;
-use crate::simulator::{Woken, simulator};
+use crate::simulator::{WakeReason, simulator};
 
 /// Wakes the thread that waits for it. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Bell {
+pub struct Notifier {
     shared: Arc<NotifierState>,
 }
 
@@ -22,7 +22,7 @@ struct NotifierState {
     sleeper: Mutex<Option<Thread>>,
 }
 
-impl Bell {
+impl Notifier {
     pub fn new() -> Self {
         Self::default()
     }
@@ -30,7 +30,7 @@ impl Bell {
     /// Wakes the waiting thread, if there is one. What it waits for must be visible by now: written under a
     /// lock that `ready` takes, or by a sequentially consistent store.
     #[inline]
-    pub fn ring(&self) {
+    pub fn notify(&self) {
         if self.shared.is_asleep.swap(false, Ordering::SeqCst) {
             let sleeper = self.sleeper().take();
             if let Some(sleeper) = sleeper {
@@ -46,7 +46,7 @@ impl Bell {
             return true;
         }
         if let Some(simulator) = simulator() {
-            return simulator.park(&ready, limit) == Woken::Ready;
+            return simulator.park(&ready, limit) == WakeReason::Ready;
         }
         let deadline = limit.map(|limit| Instant::now() + limit);
         let mut idle = IdleWait::default();
@@ -78,10 +78,10 @@ mod tests {
 
     #[test]
     fn a_wait_times_out_unless_the_condition_holds() {
-        let notifier = Bell::new();
+        let notifier = Notifier::new();
         assert!(!notifier.wait(|| false, Some(Duration::from_millis(1))));
         assert!(notifier.wait(|| true, None));
-        notifier.ring();
+        notifier.notify();
         assert!(
             !notifier.wait(|| false, Some(Duration::from_millis(1))),
             "a notification without a waiter is not remembered"
@@ -92,8 +92,8 @@ mod tests {
     #[test]
     fn two_threads_wake_each_other() {
         const TURNS: u64 = 100_000;
-        let ping = Bell::new();
-        let pong = Bell::new();
+        let ping = Notifier::new();
+        let pong = Notifier::new();
         let turn = Arc::new(Mutex::new(0_u64));
         let is = |turn: &Mutex<u64>, wanted: u64| *turn.lock().unwrap() >= wanted;
         let other = (ping.clone(), pong.clone(), turn.clone());
@@ -102,12 +102,12 @@ mod tests {
             for n in 0..TURNS {
                 assert!(ping.wait(|| is(&turn, 2 * n + 1), Some(Duration::from_secs(20))), "turn {n}");
                 *turn.lock().unwrap() += 1;
-                pong.ring();
+                pong.notify();
             }
         });
         for n in 0..TURNS {
             *turn.lock().unwrap() += 1;
-            ping.ring();
+            ping.notify();
             assert!(pong.wait(|| is(&turn, 2 * n + 2), Some(Duration::from_secs(20))), "turn {n}");
         }
         thread.unwrap().join().unwrap();

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::notifier::Bell;
+use crate::notifier::Notifier;
 use crate::simulator::simulator;
 
 /// The queue is empty, and all senders are gone.
@@ -14,7 +14,7 @@ pub struct Disconnected;
 
 /// Why a message was not sent; holds the message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Refused<T> {
+pub enum SendError<T> {
     /// The queue is full.
     Full(T),
     /// The receiver is gone.
@@ -24,7 +24,7 @@ pub enum Refused<T> {
 #[derive(Debug)]
 struct QueueState<T> {
     messages: Mutex<VecDeque<T>>,
-    notifier: Bell,
+    notifier: Notifier,
     capacity: usize,
     senders: AtomicUsize,
     /// The receiver was dropped. Set under the lock, so that no message is added afterwards.
@@ -39,7 +39,7 @@ impl<T> QueueState<T> {
 }
 
 /// A queue that wakes `notifier` for each message, and holds at most `capacity`.
-pub fn bounded<T>(notifier: &Bell, capacity: usize) -> (Sender<T>, Receiver<T>) {
+pub fn bounded<T>(notifier: &Notifier, capacity: usize) -> (Sender<T>, Receiver<T>) {
     let shared = Arc::new(QueueState {
         messages: Mutex::default(),
         notifier: notifier.clone(),
@@ -51,7 +51,7 @@ pub fn bounded<T>(notifier: &Bell, capacity: usize) -> (Sender<T>, Receiver<T>) 
 }
 
 /// A queue that wakes `notifier` for each message. The caller has to bound it by other means.
-pub fn unbounded<T>(notifier: &Bell) -> (Sender<T>, Receiver<T>) {
+pub fn unbounded<T>(notifier: &Notifier) -> (Sender<T>, Receiver<T>) {
     bounded(notifier, usize::MAX)
 }
 
@@ -63,17 +63,17 @@ pub struct Sender<T> {
 
 impl<T> Sender<T> {
     /// Adds a message at the end.
-    pub fn send(&self, message: T) -> Result<(), Refused<T>> {
+    pub fn send(&self, message: T) -> Result<(), SendError<T>> {
         let mut messages = self.shared.messages();
         if self.shared.is_closed.load(Ordering::SeqCst) {
-            return Err(Refused::Disconnected(message));
+            return Err(SendError::Disconnected(message));
         }
         if messages.len() >= self.shared.capacity {
-            return Err(Refused::Full(message));
+            return Err(SendError::Full(message));
         }
         messages.push_back(message);
         drop(messages);
-        self.shared.notifier.ring();
+        self.shared.notifier.notify();
         Ok(())
     }
 
@@ -96,7 +96,7 @@ impl<T> Clone for Sender<T> {
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
         if self.shared.senders.fetch_sub(1, Ordering::SeqCst) == 1 {
-            self.shared.notifier.ring();
+            self.shared.notifier.notify();
         }
     }
 }
@@ -164,11 +164,11 @@ mod tests {
 
     #[test]
     fn messages_come_in_order_up_to_the_capacity() {
-        let (sender, receiver) = bounded(&Bell::new(), 2);
+        let (sender, receiver) = bounded(&Notifier::new(), 2);
         assert_eq!(receiver.recv_timeout(SHORT), Ok(None));
         sender.send(1).unwrap();
         sender.clone().send(2).unwrap();
-        assert_eq!(sender.send(3), Err(Refused::Full(3)));
+        assert_eq!(sender.send(3), Err(SendError::Full(3)));
         assert_eq!((sender.len(), receiver.try_recv()), (2, Ok(Some(1))));
         sender.send(3).unwrap();
         assert_eq!((receiver.recv(), receiver.recv_timeout(LONG)), (Ok(2), Ok(Some(3))));
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn each_end_sees_the_other_disconnect() {
-        let (sender, receiver) = unbounded(&Bell::new());
+        let (sender, receiver) = unbounded(&Notifier::new());
         let another = sender.clone();
         sender.send(1).unwrap();
         drop(sender);
@@ -186,8 +186,8 @@ mod tests {
         drop(another);
         waiting.join().unwrap();
 
-        let (sender, receiver) = unbounded(&Bell::new());
-        let (inner_sender, inner_receiver) = unbounded(&Bell::new());
+        let (sender, receiver) = unbounded(&Notifier::new());
+        let (inner_sender, inner_receiver) = unbounded(&Notifier::new());
         sender.send(inner_sender).unwrap();
         drop(receiver);
         assert_eq!(
@@ -195,12 +195,12 @@ mod tests {
             Err::<u8, _>(Disconnected),
             "queued messages are dropped with the receiver"
         );
-        assert!(matches!(sender.send(unbounded(&Bell::new()).0), Err(Refused::Disconnected(_))));
+        assert!(matches!(sender.send(unbounded(&Notifier::new()).0), Err(SendError::Disconnected(_))));
     }
 
     #[test]
     fn one_notifier_serves_two_queues() {
-        let notifier = Bell::new();
+        let notifier = Notifier::new();
         let ((one, first), (two, second)) = (unbounded::<u8>(&notifier), unbounded::<&str>(&notifier));
         let either = || first.is_ready() || second.is_ready();
         assert!(!notifier.wait(either, Some(SHORT)));

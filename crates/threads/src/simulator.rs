@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Why a waiting thread runs again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Woken {
+pub enum WakeReason {
     /// The condition holds.
     Ready,
     /// The time limit has passed.
@@ -26,8 +26,8 @@ pub trait Simulator: Send + Sync {
     /// threads did.
     ///
     /// If the thread's simulated process is killed, this unwinds instead of returning. If the thread is
-    /// unwinding already, it returns [`Woken::Dead`] at once.
-    fn park(&self, ready: &(dyn Fn() -> bool + Sync), limit: Option<Duration>) -> Woken;
+    /// unwinding already, it returns [`WakeReason::Dead`] at once.
+    fn park(&self, ready: &(dyn Fn() -> bool + Sync), limit: Option<Duration>) -> WakeReason;
 }
 
 static SIMULATED: AtomicBool = AtomicBool::new(false);

@@ -4,11 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::simulator::{Woken, simulator};
+use crate::simulator::{WakeReason, simulator};
 
 /// The thread has panicked, or its process was killed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Panicked;
+pub struct JoinError;
 
 /// A thread that can be waited for. If this is dropped, the thread goes on.
 #[derive(Debug)]
@@ -54,13 +54,13 @@ impl JoinHandle {
     }
 
     /// Waits until the thread ends.
-    pub fn join(self) -> Result<(), Panicked> {
+    pub fn join(self) -> Result<(), JoinError> {
         if let (Some(simulator), Some(ended)) = (simulator(), &self.ended)
-            && simulator.park(&|| ended.load(Ordering::Acquire), None) == Woken::Dead
+            && simulator.park(&|| ended.load(Ordering::Acquire), None) == WakeReason::Dead
         {
-            return Err(Panicked);
+            return Err(JoinError);
         }
-        self.thread.join().map_err(|_| Panicked)
+        self.thread.join().map_err(|_| JoinError)
     }
 }
 
@@ -74,6 +74,6 @@ mod tests {
         let fine = spawn("fine", name("fine")).unwrap();
         assert!(!fine.is_current());
         assert_eq!(fine.join(), Ok(()));
-        assert_eq!(spawn("wrong", name("another")).unwrap().join(), Err(Panicked));
+        assert_eq!(spawn("wrong", name("another")).unwrap().join(), Err(JoinError));
     }
 }

@@ -16,9 +16,9 @@ const OF_ALL: u32 = 60;
 
 /// How many lines about clients were suppressed before this one, as text to append to the line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LeftOut(u64);
+pub struct SuppressedCount(u64);
 
-impl fmt::Display for LeftOut {
+impl fmt::Display for SuppressedCount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             0 => Ok(()),
@@ -42,7 +42,7 @@ static LINES: Mutex<Lines> = Mutex::new(Lines::NONE);
 impl Lines {
     const NONE: Self = Self { since: None, all: 0, by_address: BTreeMap::new(), left_out: 0 };
 
-    fn admit(&mut self, address: IpAddr, now: Instant) -> Option<LeftOut> {
+    fn admit(&mut self, address: IpAddr, now: Instant) -> Option<SuppressedCount> {
         if self.since.is_none_or(|since| now.duration_since(since) >= PERIOD) {
             *self = Self { since: Some(now), left_out: self.left_out, ..Self::NONE };
         }
@@ -53,12 +53,12 @@ impl Lines {
         }
         self.by_address.insert(address, of_address + 1);
         self.all += 1;
-        Some(LeftOut(std::mem::take(&mut self.left_out)))
+        Some(SuppressedCount(std::mem::take(&mut self.left_out)))
     }
 }
 
 /// Whether another line about a client at `address` may be logged.
-pub fn admit(address: IpAddr) -> Option<LeftOut> {
+pub fn admit(address: IpAddr) -> Option<SuppressedCount> {
     LINES.lock().unwrap_or_else(PoisonError::into_inner).admit(address.to_canonical(), Instant::now())
 }
 
@@ -81,15 +81,15 @@ mod tests {
         let address = |number: u32| IpAddr::V4(Ipv4Addr::from_bits(number));
         let many = (0..1000).filter(|_| lines.admit(address(1), now).is_some()).count();
         assert_eq!(many, OF_ONE as usize);
-        assert_eq!(lines.admit(address(2), now), Some(LeftOut(997)), "what was left out is counted");
+        assert_eq!(lines.admit(address(2), now), Some(SuppressedCount(997)), "what was left out is counted");
         let of_others = (3..1000).filter(|number| lines.admit(address(*number), now).is_some()).count();
         assert_eq!(of_others, (OF_ALL - OF_ONE - 1) as usize);
         let left_out = 997 - of_others as u64;
         assert_eq!(
             lines.admit(address(1), now + PERIOD),
-            Some(LeftOut(left_out)),
+            Some(SuppressedCount(left_out)),
             "the next minute has its own"
         );
-        assert_eq!(lines.admit(address(1), now + PERIOD), Some(LeftOut(0)));
+        assert_eq!(lines.admit(address(1), now + PERIOD), Some(SuppressedCount(0)));
     }
 }

@@ -13,7 +13,7 @@ use tonic::transport::server::Connected;
 
 use crate::ByteStream;
 use crate::client_log;
-use crate::places::{Counted, Place};
+use crate::connection_limits::{Counted, Place};
 use crate::tls::{Secured, ServerTls, Session, TLS};
 
 /// An incoming connection. Dropping it makes room for another one.

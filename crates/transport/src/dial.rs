@@ -18,12 +18,12 @@ use crate::ByteStream;
 use crate::tls::ClientTls;
 
 /// The connection that [`Network::dial`] will return.
-pub type Dialing = Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send>>;
+pub type DialFuture = Pin<Box<dyn Future<Output = io::Result<Box<dyn ByteStream>>> + Send>>;
 
 /// Replaces TCP.
 pub trait Network: Send + Sync {
     /// Connects to `HOST:PORT`, on the runtime of the calling process.
-    fn dial(&self, address: &str) -> Dialing;
+    fn dial(&self, address: &str) -> DialFuture;
 }
 
 static REPLACED: AtomicBool = AtomicBool::new(false);
@@ -57,7 +57,7 @@ pub async fn dial(address: &str) -> io::Result<Box<dyn ByteStream>> {
 }
 
 /// Connects to `HOST:PORT` and closes the connection, to find out whether somebody listens there.
-pub async fn knock(address: &str) -> io::Result<()> {
+pub async fn probe(address: &str) -> io::Result<()> {
     dial(address).await.map(drop)
 }
 
@@ -105,7 +105,7 @@ impl Dialer {
 
     /// Connects to `HOST:PORT` and closes the connection, to find out whether the server and this process
     /// accept each other.
-    pub async fn knock(&self, address: &str) -> io::Result<()> {
+    pub async fn probe(&self, address: &str) -> io::Result<()> {
         self.dial(address).await.map(drop)
     }
 }
@@ -212,9 +212,9 @@ mod tests {
     async fn a_knock_says_whether_anybody_listens() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        knock(&address).await.unwrap();
+        probe(&address).await.unwrap();
         drop(listener);
-        let refused = knock(&address).await.unwrap_err();
+        let refused = probe(&address).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     }
 }

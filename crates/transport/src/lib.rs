@@ -7,24 +7,24 @@
 
 pub mod client_log;
 mod connection;
+mod connection_limits;
 mod dial;
-mod held;
-mod late;
+mod lazy_service;
 mod listen;
 mod messages;
-mod places;
+mod response_guards;
 mod tls;
 
 pub use connection::{Connection, PeerInfo};
-pub use dial::{Dialer, Dialing, Network, connect_lazy, dial, install, knock};
-pub use held::{HoldingBody, Holds, WithHolds};
-pub use late::Late;
+pub use connection_limits::{ConnectionLimits, ListenerUsage};
+pub use dial::{DialFuture, Dialer, Network, connect_lazy, dial, install, probe};
+pub use lazy_service::LazyService;
 pub use listen::{Accept, Incoming, Listener};
-pub use messages::{Messages, WithRequests, WithResponses};
-pub use places::{Places, Usage};
+pub use messages::{MessageSplitBody, WithRequests, WithResponses};
+pub use response_guards::{GuardedBody, ResponseGuards, WithResponseGuards};
 pub use tls::{
-    ClientAuth, ClientTls, ClientTlsOptions, Mismatch, Pem, ServerTls, ServerTlsOptions, TlsError, rehearse,
-    subject_text, unusable_authorities,
+    ClientAuth, ClientTls, ClientTlsOptions, HandshakeMismatch, Pem, ServerTls, ServerTlsOptions, TlsError,
+    subject_text, test_handshake, unusable_authorities,
 };
 
 use tokio::io::{AsyncRead, AsyncWrite};

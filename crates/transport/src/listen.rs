@@ -13,7 +13,7 @@ use tokio_stream::Stream;
 
 use crate::ByteStream;
 use crate::connection::{Bytes, Connection};
-use crate::places::{Counted, Place, Places};
+use crate::connection_limits::{ConnectionLimits, Counted, Place};
 use crate::tls::ServerTls;
 
 /// A source of connections other than a TCP socket.
@@ -60,7 +60,7 @@ impl Listener {
     /// is closed, or are closed at once if the limits are [`for_listener`](Places::for_listener). Sockets
     /// send without delay (`TCP_NODELAY`), because tonic does not set that on connections that it is given,
     /// and responses would wait 40 ms for an acknowledgement.
-    pub fn incoming(self, places: Places) -> Incoming {
+    pub fn incoming(self, places: ConnectionLimits) -> Incoming {
         let tls = match &self {
             Self::Tls(_, tls) => Some(tls.clone()),
             Self::Tcp(_) | Self::Other(_) => None,
@@ -105,7 +105,7 @@ const FAILURES_A_WARNING: u64 = 200;
 pub struct Incoming {
     listener: Listener,
     tls: Option<ServerTls>,
-    places: Places,
+    places: ConnectionLimits,
     /// Whether new connections are reset at the moment.
     resets: Option<Box<dyn Fn() -> bool + Send>>,
     /// A connection that came when there was no permit. No permit is taken before there is a connection,
@@ -206,7 +206,7 @@ mod tests {
     use tokio_stream::StreamExt;
 
     use super::*;
-    use crate::places::Usage;
+    use crate::connection_limits::ListenerUsage;
 
     /// A process without descriptors, so many times; then connections.
     struct Exhausted {
@@ -231,7 +231,7 @@ mod tests {
         let asked = Arc::default();
         let exhausted = Exhausted { times: 5, asked: Arc::clone(&asked) };
         let began = tokio::time::Instant::now();
-        let mut incoming = Listener::Other(Box::new(exhausted)).incoming(Places::new(10));
+        let mut incoming = Listener::Other(Box::new(exhausted)).incoming(ConnectionLimits::new(10));
         assert!(incoming.next().await.unwrap().is_ok());
         assert_eq!(asked.load(std::sync::atomic::Ordering::Relaxed), 6);
         assert!(began.elapsed() >= 5 * PAUSE);
@@ -240,7 +240,7 @@ mod tests {
     #[tokio::test]
     async fn connections_beyond_the_limit_wait_until_one_is_closed() {
         let exhausted = Exhausted { times: 0, asked: Arc::default() };
-        let mut incoming = Listener::Other(Box::new(exhausted)).incoming(Places::new(2));
+        let mut incoming = Listener::Other(Box::new(exhausted)).incoming(ConnectionLimits::new(2));
         let first = incoming.next().await.unwrap().unwrap();
         let _second = incoming.next().await.unwrap().unwrap();
         let mut third = std::pin::pin!(incoming.next());
@@ -264,7 +264,7 @@ mod tests {
     #[tokio::test]
     async fn listeners_that_share_places_leave_each_other_some() {
         let listener = || Listener::Other(Box::new(Exhausted { times: 0, asked: Arc::default() }));
-        let places = Places::new(3);
+        let places = ConnectionLimits::new(3);
         let (mut modest, mut other) =
             (listener().incoming(places.at_most(2)), listener().incoming(places.clone()));
         let first = modest.next().await.unwrap().unwrap();
@@ -285,7 +285,7 @@ mod tests {
         let is_closed = Arc::new(std::sync::atomic::AtomicBool::new(true));
         let asked = is_closed.clone();
         let mut incoming = Listener::from(socket)
-            .incoming(Places::new(5))
+            .incoming(ConnectionLimits::new(5))
             .reset_while(move || asked.load(std::sync::atomic::Ordering::Relaxed));
         let mut early = TcpStream::connect(address).await.unwrap();
         let mut byte = [0];
@@ -302,7 +302,7 @@ mod tests {
     async fn a_listener_that_counts_closes_connections_beyond_its_limit() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
-        let places = Places::new(5);
+        let places = ConnectionLimits::new(5);
         let mut incoming =
             Listener::from(socket).incoming(places.at_most(1).for_listener("KAFKA", "close some"));
         let _first = TcpStream::connect(address).await.unwrap();
@@ -313,7 +313,7 @@ mod tests {
             read = second.read(&mut byte) => assert_eq!(read.unwrap(), 0),
             _ = incoming.next() => panic!("it was taken"),
         }
-        let usage = |open| vec![Usage { listener: "KAFKA".into(), open, most: 1, refused: 1 }];
+        let usage = |open| vec![ListenerUsage { listener: "KAFKA".into(), open, most: 1, refused: 1 }];
         assert_eq!(places.usage(), usage(1));
         drop(open);
         assert_eq!(places.usage(), usage(0));
@@ -334,7 +334,7 @@ mod tests {
     }
 
     async fn echo(listener: Listener) {
-        let mut connection = listener.incoming(Places::new(1)).next().await.unwrap().unwrap();
+        let mut connection = listener.incoming(ConnectionLimits::new(1)).next().await.unwrap().unwrap();
         let mut bytes = [0; 3];
         connection.read_exact(&mut bytes).await.unwrap();
         connection.write_all(&bytes).await.unwrap();
@@ -352,7 +352,7 @@ mod tests {
     async fn one_address_leaves_places_to_others() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
-        let places = Places::new(10).per_address(2);
+        let places = ConnectionLimits::new(10).per_address(2);
         let mut incoming = Listener::from(socket).incoming(places.at_most(5));
         let call = async |from: &str| {
             let socket = tokio::net::TcpSocket::new_v4().unwrap();

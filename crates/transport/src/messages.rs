@@ -18,7 +18,7 @@ const PREFIX_BYTES: usize = 5;
 
 /// A body that is split at the ends of prefixes and messages.
 #[derive(Debug)]
-pub struct Messages<B> {
+pub struct MessageSplitBody<B> {
     body: B,
     /// Received, but not passed on yet.
     rest: Bytes,
@@ -58,7 +58,7 @@ impl At {
     }
 }
 
-impl<B> Messages<B> {
+impl<B> MessageSplitBody<B> {
     pub fn new(body: B) -> Self {
         Self { body, rest: Bytes::new(), at: At::START }
     }
@@ -70,7 +70,7 @@ impl<B> Messages<B> {
     }
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for Messages<B> {
+impl<B: Body<Data = Bytes> + Unpin> Body for MessageSplitBody<B> {
     type Data = Bytes;
     type Error = B::Error;
 
@@ -105,7 +105,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Messages<B> {
     }
 }
 
-/// A service that gets the bodies of its requests as [`Messages`].
+/// A service that gets the bodies of its requests as [`MessageSplitBody`].
 #[derive(Clone, Debug)]
 pub struct WithRequests<S>(pub S);
 
@@ -115,7 +115,7 @@ impl<S: NamedService> NamedService for WithRequests<S> {
 
 impl<S, B> Service<http::Request<B>> for WithRequests<S>
 where
-    S: Service<http::Request<Messages<B>>>,
+    S: Service<http::Request<MessageSplitBody<B>>>,
 {
     type Response = S::Response;
     type Error = S::Error;
@@ -126,11 +126,11 @@ where
     }
 
     fn call(&mut self, request: http::Request<B>) -> S::Future {
-        self.0.call(request.map(Messages::new))
+        self.0.call(request.map(MessageSplitBody::new))
     }
 }
 
-/// A client's channel whose responses have [`Messages`] as their bodies.
+/// A client's channel whose responses have [`MessageSplitBody`] as their bodies.
 #[derive(Clone, Debug)]
 pub struct WithResponses<S>(pub S);
 
@@ -139,7 +139,7 @@ where
     S: Service<http::Request<A>, Response = http::Response<B>>,
     S::Future: Send + 'static,
 {
-    type Response = http::Response<Messages<B>>;
+    type Response = http::Response<MessageSplitBody<B>>;
     type Error = S::Error;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, S::Error>> + Send>>;
 
@@ -149,7 +149,7 @@ where
 
     fn call(&mut self, request: http::Request<A>) -> Self::Future {
         let response = self.0.call(request);
-        Box::pin(async move { Ok(response.await?.map(Messages::new)) })
+        Box::pin(async move { Ok(response.await?.map(MessageSplitBody::new)) })
     }
 }
 
@@ -188,7 +188,7 @@ mod tests {
 
     /// All pieces of data, and whether trailers came last.
     fn read(frames: impl IntoIterator<Item = Frame<Bytes>>) -> (Vec<Bytes>, bool) {
-        let mut body = Messages::new(Pieces(frames.into_iter().collect()));
+        let mut body = MessageSplitBody::new(Pieces(frames.into_iter().collect()));
         let (mut pieces, mut trailers) = (Vec::new(), false);
         let mut context = Context::from_waker(std::task::Waker::noop());
         while let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut body).poll_frame(&mut context) {

@@ -108,7 +108,7 @@ fn after_an_error_nothing_succeeds_in_a_group() {
     thread.join().unwrap();
 }
 
-/// Fails with `NoRoom` until `has_room` is set.
+/// Fails with `DiskFull` until `has_room` is set.
 struct FullDiskLog {
     log: MemoryLog,
     has_room: Arc<std::sync::atomic::AtomicBool>,
@@ -116,7 +116,11 @@ struct FullDiskLog {
 
 impl FullDiskLog {
     fn check(&self) -> Result<(), LogError> {
-        if self.has_room.load(std::sync::atomic::Ordering::Acquire) { Ok(()) } else { Err(LogError::NoRoom) }
+        if self.has_room.load(std::sync::atomic::Ordering::Acquire) {
+            Ok(())
+        } else {
+            Err(LogError::DiskFull)
+        }
     }
 }
 
@@ -213,7 +217,7 @@ fn a_closing_store_stops_waiting_for_space() {
     let record = VoteRecord { term: 2, voted_for: None, committed: false };
     requests.blocking_send(Request::SaveVote(record, vote)).unwrap();
     failure.space_waits().give_up();
-    assert!(matches!(*voted.blocking_recv().unwrap().unwrap_err(), LogError::NoRoom));
+    assert!(matches!(*voted.blocking_recv().unwrap().unwrap_err(), LogError::DiskFull));
     drop(requests);
     thread.join().unwrap();
     assert_eq!(watched.get(), None);

@@ -65,7 +65,7 @@ fn prepare(directory: &Path) -> Result<(), OpenError> {
     if let Some(version) =
         witness::written_by_later_release(directory).map_err(OpenError::io("read", &witness))?
     {
-        return Err(OpenError::Newer { path: witness, what: "version", number: version.into() });
+        return Err(OpenError::NewerFormat { path: witness, what: "version", number: version.into() });
     }
     files::create_directory(&sled).map_err(OpenError::io("create", &sled))?;
     for file in fs::read_dir(&sled).map_err(OpenError::io("list", &sled))? {

@@ -47,9 +47,9 @@ fn a_full_disk_refuses_changes_until_there_is_space() {
     log.append(&[stored(1, 0, 100)]).unwrap();
     let before = contents(&log);
     log.free_min = u64::MAX;
-    assert!(matches!(log.append(&[stored(1, 1, 100)]), Err(LogError::NoRoom)));
-    assert!(matches!(log.save_vote(vote(3)), Err(LogError::NoRoom)));
-    assert!(matches!(log.truncate_from(0), Err(LogError::NoRoom)));
+    assert!(matches!(log.append(&[stored(1, 1, 100)]), Err(LogError::DiskFull)));
+    assert!(matches!(log.save_vote(vote(3)), Err(LogError::DiskFull)));
+    assert!(matches!(log.truncate_from(0), Err(LogError::DiskFull)));
     assert_eq!(contents(&log), before);
     log.free_min = 0;
     log.append(&[stored(1, 1, 100)]).unwrap();

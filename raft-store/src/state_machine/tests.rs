@@ -17,12 +17,12 @@ use super::*;
 use crate::config::{RaftOptions, raft_config};
 use crate::engine::LogEngine;
 use crate::memory_log::MemoryLog;
-use crate::open::{Opened, StoreOptions, open, open_with_log};
+use crate::open::{OpenedStore, StoreOptions, open, open_with_log};
 use crate::store::LogStoreOptions;
 use crate::testing::{KeyValueMachine, command, options_for, position};
 use crate::types::{Command, VoterId, VoterNode};
 
-fn fresh(directory: &std::path::Path) -> Opened<KeyValueMachine> {
+fn fresh(directory: &std::path::Path) -> OpenedStore<KeyValueMachine> {
     open_with_log(
         RealStorage::shared(),
         directory,
@@ -208,7 +208,7 @@ async fn run_and_restart(engine: LogEngine) {
             raft.initialize(BTreeMap::from([(me, VoterNode { address: "here:1".into() })])).await.unwrap();
         }
         raft.wait(limit).current_leader(me, "leads").await.unwrap();
-        let mut last = Applied::default();
+        let mut last = ApplyResult::default();
         for number in 0..50 {
             let text = format!("n{start}-{number}=x");
             last = raft.client_write(Command(text.into())).await.unwrap().data;
@@ -295,7 +295,7 @@ async fn a_quorum_on_a_full_disk_waits_and_resumes() {
         number += 1;
     }
     // Shut down during the wait.
-    opened.closer.give_up();
+    opened.closer.cancel_space_waits();
     with_timeout(raft.shutdown()).await.expect("it does not hang").unwrap();
     drop(raft);
     tokio::task::spawn_blocking(move || opened.closer.wait()).await.unwrap();

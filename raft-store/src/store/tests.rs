@@ -13,10 +13,10 @@ use vltava_storage::{MemoryStorage, RealStorage};
 use super::*;
 use crate::engine::LogEngine;
 use crate::memory_log::MemoryLog;
-use crate::open::{Opened, StoreOptions, open, open_with_log};
+use crate::open::{OpenedStore, StoreOptions, open, open_with_log};
 use crate::state_machine::{MachineStore, SnapshotBuilder};
 use crate::testing::{KeyValueMachine, command, options_for, position};
-use crate::types::{Applied, Position, RaftMembership, RaftSnapshotMeta, VoterId};
+use crate::types::{ApplyResult, Position, RaftMembership, RaftSnapshotMeta, VoterId};
 
 /// The suite purges without any snapshot, and appends over entries that are there or purged, which openraft
 /// never does.
@@ -111,7 +111,7 @@ impl RaftStateMachine<TypeConfig> for LenientMachine {
         self.0.applied_state().await
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Applied>, RaftStorageError>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyResult>, RaftStorageError>
     where
         I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -271,7 +271,7 @@ impl MetaLog for RecordingLog {
 }
 
 struct Harness {
-    opened: Opened<KeyValueMachine>,
+    opened: OpenedStore<KeyValueMachine>,
     calls: Arc<Mutex<Vec<String>>>,
     fails: Arc<AtomicU64>,
     _directory: TempDir,

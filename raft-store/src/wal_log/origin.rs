@@ -34,7 +34,9 @@ pub(super) fn read(storage: &dyn Storage, directory: &Path) -> Result<Origin, Op
             let log_id = reader.u64().filter(|_| reader.0.is_empty());
             Ok(log_id.map_or(Origin::Unreadable, Origin::Known))
         }
-        Ok(Some(found)) => Err(OpenError::Newer { path, what: "version", number: found.version.into() }),
+        Ok(Some(found)) => {
+            Err(OpenError::NewerFormat { path, what: "version", number: found.version.into() })
+        }
         Err(CheckpointError::Corrupt { .. }) => Ok(Origin::Unreadable),
         Err(CheckpointError::Io { path, source }) => Err(OpenError::io("read", &path)(source)),
     }

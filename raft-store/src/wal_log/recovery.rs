@@ -164,7 +164,9 @@ impl Recovery {
     fn malformed(&self, path: &Path, what: &str, malformed: FormatError) -> OpenError {
         match malformed {
             FormatError::Damaged => self.damaged(format!("{}: {what} cannot be read", path.display())),
-            FormatError::Newer { what, number } => OpenError::Newer { path: path.to_owned(), what, number },
+            FormatError::Newer { what, number } => {
+                OpenError::NewerFormat { path: path.to_owned(), what, number }
+            }
         }
     }
 

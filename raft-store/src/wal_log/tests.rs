@@ -423,7 +423,7 @@ fn a_newer_format_is_distinguished_from_damage() {
     file.write_at(0, &page).unwrap();
     file.write_at(format::HEADER_BYTES as u64, &page).unwrap();
     let error = try_open(&storage).unwrap_err();
-    assert!(matches!(error, OpenError::Newer { what: "version", number: 2, .. }), "{error}");
+    assert!(matches!(error, OpenError::NewerFormat { what: "version", number: 2, .. }), "{error}");
     assert!(error.to_string().contains("newer release"), "{error}");
 }
 

@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
 use vltava_history::replicas;
-use vltava_load::moves::Wishes;
+use vltava_load::moves::ExpectedReplicas;
 
 use crate::Fallible;
 use crate::cluster::Role;
 use crate::cluster_view::PartitionView;
 use crate::faults::{DataLoss, Testbed};
 use crate::load::{Load, LoadOptions, Moves, Topic, read_everything};
-use crate::scribe::Scribe;
+use crate::run_log::RunLog;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How often the log says what is still pending.
@@ -100,24 +100,24 @@ fn unmet_conditions(testbed: &mut Testbed, load: &Load, healed_at: vltava_histor
 pub fn wait_recovered(
     testbed: &mut Testbed,
     load: &Load,
-    scribe: &Scribe,
+    run_log: &RunLog,
     timeout: Duration,
 ) -> Fallible<Option<Duration>> {
     let began = Instant::now();
-    let healed_at = scribe.now();
+    let healed_at = run_log.now();
     load.moves.iter().for_each(Moves::end);
     let mut log_at = began + LOG_INTERVAL;
     loop {
         let exits = testbed.cluster.exits()?;
         testbed.record_exits(exits);
-        std::mem::take(&mut testbed.unexpected_exits).iter().for_each(|exit| scribe.violation(exit));
+        std::mem::take(&mut testbed.unexpected_exits).iter().for_each(|exit| run_log.violation(exit));
         let unmet = unmet_conditions(testbed, load, healed_at);
         if unmet.is_empty() {
-            scribe.say(&format!("recovered {:.1?} after the last fault", began.elapsed()));
+            run_log.log(&format!("recovered {:.1?} after the last fault", began.elapsed()));
             return Ok(Some(began.elapsed()));
         }
         if began.elapsed() > timeout {
-            scribe.violation(&format!(
+            run_log.violation(&format!(
                 "not recovered within {timeout:?} of the last fault: {}",
                 unmet.join("; ")
             ));
@@ -125,7 +125,7 @@ pub fn wait_recovered(
         }
         if Instant::now() > log_at {
             log_at += LOG_INTERVAL;
-            scribe.say(&format!("not recovered yet: {}", unmet.join("; ")));
+            run_log.log(&format!("not recovered yet: {}", unmet.join("; ")));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -143,35 +143,35 @@ pub fn verify(
     testbed: &mut Testbed,
     load: Load,
     options: &LoadOptions,
-    scribe: &Arc<Scribe>,
+    run_log: &Arc<RunLog>,
     runtime: &Runtime,
 ) -> Fallible<ReplicaComparison> {
-    scribe.say("stopping the load");
-    let wishes = load.moves.as_ref().map(|moves| moves.wishes.clone()).unwrap_or_default();
+    run_log.log("stopping the load");
+    let wishes = load.moves.as_ref().map(|moves| moves.expected_replicas.clone()).unwrap_or_default();
     let topics = runtime.block_on(load.end());
-    scribe.say("reading everything");
-    runtime.block_on(read_everything(options, scribe, &topics, READ_TIMEOUT));
-    scribe.finish()?;
+    run_log.log("reading everything");
+    runtime.block_on(read_everything(options, run_log, &topics, READ_TIMEOUT));
+    run_log.finish()?;
     let partitions = testbed.view.partitions()?;
-    scribe.say("shutting the nodes down, comparing replicas");
+    run_log.log("shutting the nodes down, comparing replicas");
     let exits = testbed.cluster.exits()?;
     testbed.record_exits(exits);
-    std::mem::take(&mut testbed.unexpected_exits).iter().for_each(|exit| scribe.violation(exit));
+    std::mem::take(&mut testbed.unexpected_exits).iter().for_each(|exit| run_log.violation(exit));
     for role in [Role::Broker, Role::Controller] {
         for node in testbed.cluster.ids(role) {
             match testbed.cluster.terminate(node, SHUTDOWN_TIMEOUT) {
                 Ok(None | Some(0)) => {}
-                Ok(code) => scribe.violation(&format!("node {node} exited with {code:?} after SIGTERM")),
-                Err(error) => scribe.violation(&error.to_string()),
+                Ok(code) => run_log.violation(&format!("node {node} exited with {code:?} after SIGTERM")),
+                Err(error) => run_log.violation(&error.to_string()),
             }
         }
     }
     for (node, line) in testbed.cluster.panics() {
-        scribe.violation(&format!("node {node} panicked: {line}"));
+        run_log.violation(&format!("node {node} panicked: {line}"));
     }
     for loss in std::mem::take(&mut testbed.data_losses) {
         if let DataLoss::FlippedBit { node, flipped_bit } = loss {
-            scribe.say(&format!(
+            run_log.log(&format!(
                 "restoring an undetected flipped bit on node {node}: {}",
                 flipped_bit.path.display()
             ));
@@ -181,20 +181,20 @@ pub fn verify(
     let brokers = testbed.cluster.ids(Role::Broker).into_iter();
     let dirs: Vec<(u32, PathBuf)> =
         brokers.map(|id| (id, testbed.cluster.node(id).disk.path().join("log"))).collect();
-    check_placement(&dirs, &partitions, &wishes, scribe)?;
-    Ok(compare_replicas(&dirs, &topics, scribe))
+    check_placement(&dirs, &partitions, &wishes, run_log)?;
+    Ok(compare_replicas(&dirs, &topics, run_log))
 }
 
 /// Partitions must have the replicas that were requested last, and brokers must store no others.
 fn check_placement(
     dirs: &[(u32, PathBuf)],
     partitions: &[PartitionView],
-    wishes: &Wishes,
-    scribe: &Scribe,
+    wishes: &ExpectedReplicas,
+    run_log: &RunLog,
 ) -> Fallible<()> {
     for PartitionView { topic, index, replicas, .. } in partitions {
-        if let Some(objection) = wishes.objection(topic, index.get(), replicas) {
-            scribe.violation(&objection);
+        if let Some(objection) = wishes.find_mismatch(topic, index.get(), replicas) {
+            run_log.violation(&objection);
         }
     }
     for (node, dir) in dirs {
@@ -212,13 +212,13 @@ fn check_placement(
         if stored != assigned {
             let extra: Vec<_> = stored.difference(&assigned).collect();
             let missing: Vec<_> = assigned.difference(&stored).collect();
-            scribe.violation(&format!("node {node} still has {extra:?}, and lacks {missing:?}"));
+            run_log.violation(&format!("node {node} still has {extra:?}, and lacks {missing:?}"));
         }
     }
     Ok(())
 }
 
-fn compare_replicas(dirs: &[(u32, PathBuf)], topics: &[Topic], scribe: &Scribe) -> ReplicaComparison {
+fn compare_replicas(dirs: &[(u32, PathBuf)], topics: &[Topic], run_log: &RunLog) -> ReplicaComparison {
     let mut comparison = ReplicaComparison::default();
     for topic in topics {
         for index in 0..topic.partitions.len() {
@@ -227,7 +227,7 @@ fn compare_replicas(dirs: &[(u32, PathBuf)], topics: &[Topic], scribe: &Scribe) 
                     comparison.records += agreed.records;
                     comparison.replicas += agreed.replicas;
                 }
-                Err(error) => scribe.violation(&format!("replicas of {} differ: {error}", topic.name)),
+                Err(error) => run_log.violation(&format!("replicas of {} differ: {error}", topic.name)),
             }
         }
     }

@@ -13,7 +13,7 @@ use vltava_model::TopicPartition;
 
 use crate::Fallible;
 use crate::cluster_view::ClusterView;
-use crate::scribe::Scribe;
+use crate::run_log::RunLog;
 
 /// A fraction of the time that an election takes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -42,7 +42,7 @@ pub struct IsrWatcher {
 }
 
 impl IsrWatcher {
-    pub fn start(view: ClusterView, scribe: Arc<Scribe>) -> Self {
+    pub fn start(view: ClusterView, run_log: Arc<RunLog>) -> Self {
         let is_stopped = Arc::new(AtomicBool::new(false));
         let should_stop = is_stopped.clone();
         let thread = std::thread::spawn(move || {
@@ -50,7 +50,7 @@ impl IsrWatcher {
             while !should_stop.load(Ordering::SeqCst) {
                 for partition in view.partitions().unwrap_or_default() {
                     let key = TopicPartition::new(partition.id, partition.index);
-                    history.record(scribe.now(), key, &partition.isr);
+                    history.record(run_log.now(), key, &partition.isr);
                 }
                 std::thread::sleep(POLL_INTERVAL);
             }

@@ -11,7 +11,7 @@ use vltava_history::Recorder;
 use vltava_history::event::At;
 pub use vltava_load::Topic;
 use vltava_load::member::Protocol;
-use vltava_load::moves::{self, MoveOptions, Wishes};
+use vltava_load::moves::{self, ExpectedReplicas, MoveOptions};
 use vltava_load::transactional::Version;
 use vltava_load::workload::grpc::PollErrors;
 use vltava_load::workload::kafka::{Group, TRANSACTION_TOPICS};
@@ -20,7 +20,7 @@ use vltava_load::{Endpoints, Harness, Run};
 
 use crate::Fallible;
 use crate::cluster::Servers;
-use crate::scribe::Scribe;
+use crate::run_log::RunLog;
 use crate::security::Security;
 
 /// Permanent topics: name, number of gRPC producers, `segment.bytes`.
@@ -61,7 +61,7 @@ pub struct LoadOptions {
     pub seed: u64,
 }
 
-impl Harness for Scribe {
+impl Harness for RunLog {
     fn recorder(&self) -> &Recorder {
         &self.recorder
     }
@@ -75,11 +75,11 @@ impl Harness for Scribe {
     }
 
     fn log(&self, line: &str) {
-        self.say(line);
+        self.log(line);
     }
 }
 
-fn new_run(options: &LoadOptions, harness: Arc<Scribe>) -> Run {
+fn new_run(options: &LoadOptions, harness: Arc<RunLog>) -> Run {
     let endpoints = Endpoints {
         grpc: options.servers.grpc.clone(),
         grpc_security: options.security.grpc.clone(),
@@ -98,7 +98,7 @@ pub struct Load {
 
 impl Load {
     /// Creates the topics and starts all clients.
-    pub async fn start(options: LoadOptions, harness: Arc<Scribe>) -> Fallible<Self> {
+    pub async fn start(options: LoadOptions, harness: Arc<RunLog>) -> Fallible<Self> {
         let run = new_run(&options, harness);
         let administrator = grpc::Administrator::new(&run, "creator", None);
         let rate = options.rate / GRPC_PRODUCERS;
@@ -186,7 +186,7 @@ pub struct Moves {
     run: Run,
     task: AbortHandle,
     /// The replicas that moved partitions must end up with.
-    pub wishes: Wishes,
+    pub expected_replicas: ExpectedReplicas,
 }
 
 impl Moves {
@@ -199,9 +199,9 @@ impl Moves {
             temporary_prefix: RECREATED_TOPIC,
             completion_timeout,
         };
-        let expected = Wishes::default();
+        let expected = ExpectedReplicas::default();
         let task = tasks.spawn(moves::move_replicas(run.clone(), client, options, expected.clone()));
-        Self { run, task, wishes: expected }
+        Self { run, task, expected_replicas: expected }
     }
 
     /// Starts no more moves.
@@ -218,7 +218,7 @@ impl Moves {
 /// The final read. A partition that can't be read to its end within `timeout` is a violation.
 pub async fn read_everything(
     options: &LoadOptions,
-    harness: &Arc<Scribe>,
+    harness: &Arc<RunLog>,
     topics: &[Topic],
     timeout: Duration,
 ) {

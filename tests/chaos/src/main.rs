@@ -30,8 +30,8 @@ mod nemesis;
 mod net;
 mod plan;
 mod run_dir;
+mod run_log;
 mod sandbox;
-mod scribe;
 mod security;
 mod summary;
 mod unavailability;
@@ -60,7 +60,7 @@ use nemesis::{FaultStats, Nemesis};
 use net::{Namespaces, NetworkBackend, Proxies};
 use plan::PlannedFault;
 use run_dir::RunDir;
-use scribe::Scribe;
+use run_log::RunLog;
 use summary::Summary;
 
 /// An error ends the run: it is not a violation, but not a pass either.
@@ -196,8 +196,9 @@ fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
     eprintln!("{title}\nbinary: {version}; files: {}\nplan: {} faults", run_dir.path().display(), plan.len());
     fs::write(run_dir.path().join("plan.txt"), format_plan(&plan))?;
     let history = run_dir.path().join("history.vlh");
-    let scribe = Scribe::new(&history, &run_dir.path().join("run.log"), seed, &title, &version, !args.quiet)?;
-    let run = Run { args, seed, runtime: &runtime, scribe: Arc::new(scribe), stop: &stop };
+    let run_log =
+        RunLog::new(&history, &run_dir.path().join("run.log"), seed, &title, &version, !args.quiet)?;
+    let run = Run { args, seed, runtime: &runtime, run_log: Arc::new(run_log), stop: &stop };
     let outcome = run.execute(cluster, &plan, &history);
     let should_keep = args.keep || !matches!(outcome, Ok(RunOutcome::Passed | RunOutcome::Interrupted));
     if should_keep {
@@ -238,7 +239,7 @@ struct Run<'a> {
     args: &'a Args,
     seed: u64,
     runtime: &'a Runtime,
-    scribe: Arc<Scribe>,
+    run_log: Arc<RunLog>,
     stop: &'a AtomicBool,
 }
 
@@ -277,19 +278,19 @@ impl Run<'_> {
             partitions: self.args.partitions,
             seed: self.seed,
         };
-        let load = self.runtime.block_on(Load::start(options.clone(), self.scribe.clone()))?;
-        self.scribe.say("the load has started");
+        let load = self.runtime.block_on(Load::start(options.clone(), self.run_log.clone()))?;
+        self.run_log.log("the load has started");
         let start = Instant::now();
         let end = start + self.args.span();
-        let watcher = IsrWatcher::start(testbed.view.clone(), self.scribe.clone());
-        let mut stats = Nemesis::new(testbed, &self.scribe).run(plan, start, end, self.stop)?;
+        let watcher = IsrWatcher::start(testbed.view.clone(), self.run_log.clone());
+        let mut stats = Nemesis::new(testbed, &self.run_log).run(plan, start, end, self.stop)?;
         stats.timeline.set_isr_history(watcher.stop()?);
         if self.stop.load(Ordering::SeqCst) {
             return Ok(RunOutcome::Interrupted);
         }
         final_checks::heal(testbed)?;
-        let recovered_after = final_checks::wait_recovered(testbed, &load, &self.scribe, timeout)?;
-        let comparison = final_checks::verify(testbed, load, &options, &self.scribe, self.runtime)?;
+        let recovered_after = final_checks::wait_recovered(testbed, &load, &self.run_log, timeout)?;
+        let comparison = final_checks::verify(testbed, load, &options, &self.run_log, self.runtime)?;
         let verdict = check::check_file(history, check::Options::default())?;
         self.report_results(&verdict, &stats, testbed, &comparison, recovered_after, history)
     }
@@ -303,7 +304,7 @@ impl Run<'_> {
         recovered_after: Option<Duration>,
         history: &Path,
     ) -> Fallible<RunOutcome> {
-        let violations = self.scribe.violations();
+        let violations = self.run_log.violations();
         let summary =
             Summary { verdict, stats, testbed, comparison, recovered_after, violations: &violations };
         let text = summary.text();

@@ -14,7 +14,7 @@ use crate::cluster::Role;
 use crate::cluster_view::PartitionView;
 use crate::faults::{Fault, Injection, Testbed};
 use crate::plan::PlannedFault;
-use crate::scribe::Scribe;
+use crate::run_log::RunLog;
 use crate::unavailability::{AffectedPartition, FaultTimeline};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -39,17 +39,17 @@ pub struct FaultStats {
 
 pub struct Nemesis<'a> {
     testbed: &'a mut Testbed,
-    scribe: &'a Scribe,
+    run_log: &'a RunLog,
     active: Vec<ActiveFault>,
     stats: FaultStats,
     repairs_checked_at: Instant,
 }
 
 impl<'a> Nemesis<'a> {
-    pub fn new(testbed: &'a mut Testbed, scribe: &'a Scribe) -> Self {
+    pub fn new(testbed: &'a mut Testbed, run_log: &'a RunLog) -> Self {
         let timeline = FaultTimeline::new(testbed.cluster.ids(Role::Controller));
         let stats = FaultStats { timeline, ..FaultStats::default() };
-        Self { testbed, scribe, active: Vec::new(), stats, repairs_checked_at: Instant::now() }
+        Self { testbed, run_log, active: Vec::new(), stats, repairs_checked_at: Instant::now() }
     }
 
     /// Executes the plan from `start` until `end` or until `stop` is set, then heals the remaining faults.
@@ -74,26 +74,26 @@ impl<'a> Nemesis<'a> {
     }
 
     fn record_fault_state(&mut self) {
-        self.stats.timeline.record(self.scribe.now(), self.testbed.fault_state());
+        self.stats.timeline.record(self.run_log.now(), self.testbed.fault_state());
     }
 
     fn poll_cluster(&mut self) -> Fallible<()> {
         let exits = self.testbed.cluster.exits()?;
         for exit in &exits {
-            self.scribe.say(&format!("node {} exited: {}", exit.node, exit.status));
+            self.run_log.log(&format!("node {} exited: {}", exit.node, exit.status));
         }
         if !exits.is_empty() {
             self.record_fault_state();
         }
         self.testbed.record_exits(exits);
         for exit in std::mem::take(&mut self.testbed.unexpected_exits) {
-            self.scribe.violation(&exit);
+            self.run_log.violation(&exit);
         }
         if self.repairs_checked_at.elapsed() > REPAIR_CHECK_INTERVAL {
             let before = self.testbed.data_losses.len();
             self.testbed.check_repairs();
             if self.testbed.data_losses.len() < before {
-                self.scribe.say("lost data has been repaired");
+                self.run_log.log("lost data has been repaired");
             }
             self.repairs_checked_at = Instant::now();
         }
@@ -103,7 +103,7 @@ impl<'a> Nemesis<'a> {
     /// Describes a partition whose leader is hit by the fault that is being injected.
     fn affected_partition(&self, led: &PartitionView) -> AffectedPartition {
         let name = &led.topic;
-        let partition = self.scribe.recorder.partition(led.id, name, led.index, Retention::Everything);
+        let partition = self.run_log.recorder.partition(led.id, name, led.index, Retention::Everything);
         let fault = self.stats.injected.values().map(|times| *times as usize).sum();
         let topic_partition = TopicPartition::new(led.id, led.index);
         AffectedPartition {
@@ -119,7 +119,7 @@ impl<'a> Nemesis<'a> {
         let mut rng = StdRng::seed_from_u64(planned.seed);
         let mut fault = (planned.kind.make)();
         let leaderships = self.testbed.view.leaderships();
-        let at = self.scribe.now();
+        let at = self.run_log.now();
         let Some(Injection { nodes, detail }) = fault.inject(self.testbed, &mut rng)? else {
             self.stats.skipped += 1;
             return Ok(());
@@ -129,7 +129,7 @@ impl<'a> Nemesis<'a> {
         let affected_partitions: Vec<AffectedPartition> =
             led.take(FaultBegins::LEADS_MAX).map(|led| self.affected_partition(led)).collect();
         let name = planned.kind.name;
-        self.scribe.say(&format!("{name} {nodes:?} {detail} for {:.1?}", planned.duration));
+        self.run_log.log(&format!("{name} {nodes:?} {detail} for {:.1?}", planned.duration));
         *self.stats.injected.entry(name).or_default() += 1;
         let begins = FaultBegins {
             fault: FaultRef::new(0),
@@ -140,7 +140,7 @@ impl<'a> Nemesis<'a> {
             at,
         };
         self.stats.timeline.record_affected(affected_partitions);
-        let id = self.scribe.recorder.fault_begins(begins);
+        let id = self.run_log.recorder.fault_begins(begins);
         self.active.push(ActiveFault { fault, name, rng, until: Instant::now() + planned.duration, id });
         Ok(())
     }
@@ -152,8 +152,8 @@ impl<'a> Nemesis<'a> {
         for mut healed in ended {
             healed.fault.heal(self.testbed, &mut healed.rng)?;
             self.record_fault_state();
-            self.scribe.say(&format!("{} is over", healed.name));
-            self.scribe.recorder.fault_ends(healed.id, self.scribe.now());
+            self.run_log.log(&format!("{} is over", healed.name));
+            self.run_log.recorder.fault_ends(healed.id, self.run_log.now());
         }
         Ok(())
     }

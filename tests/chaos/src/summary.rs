@@ -153,7 +153,7 @@ impl Summary<'_> {
         let _ = writeln!(
             text,
             "read during the load {}, read after it {}, committed by groups {}, admin operations {}",
-            counts.read_along, counts.read_finally, counts.commits, counts.admin
+            counts.read_during_load, counts.read_after_load, counts.commits, counts.admin
         );
         let _ = writeln!(text, "transactions committed {}, aborted {}", counts.committed, counts.aborted);
         let _ = writeln!(
@@ -184,7 +184,7 @@ impl Summary<'_> {
         for (kind, count) in self.verdict.violations.counts() {
             let _ = writeln!(text, "VIOLATED {kind}: {count}");
         }
-        for violation in self.verdict.violations.told() {
+        for violation in self.verdict.violations.detailed() {
             let _ = writeln!(text, "  {} {}: {}", violation.kind, violation.place, violation.text);
             violation.operations.iter().for_each(|operation| {
                 let _ = writeln!(text, "      {operation}");

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::thread::Thread;
 use std::time::Duration;
 
-use vltava_threads::{Simulator, Woken};
+use vltava_threads::{Simulator, WakeReason};
 
 use crate::dice::Dice;
 
@@ -191,16 +191,16 @@ impl Simulator for Baton {
         Ok(handle)
     }
 
-    fn park(&self, ready: &(dyn Fn() -> bool + Sync), limit: Option<Duration>) -> Woken {
+    fn park(&self, ready: &(dyn Fn() -> bool + Sync), limit: Option<Duration>) -> WakeReason {
         let (world, me) = me();
         loop {
             if ready() {
                 world.table().stir();
-                return Woken::Ready;
+                return WakeReason::Ready;
             }
             if limit == Some(Duration::ZERO) {
                 yield_to_others(&world, me);
-                return Woken::TimedOut;
+                return WakeReason::TimedOut;
             }
             let next = {
                 let mut table = world.table();
@@ -220,7 +220,7 @@ impl Simulator for Baton {
                 let passed = table.passed;
                 table.stir();
                 table.passed = passed;
-                return Woken::TimedOut;
+                return WakeReason::TimedOut;
             }
         }
     }
@@ -241,9 +241,9 @@ fn yield_to_others(world: &World, me: u64) {
 }
 
 /// Ends the trial; a thread that is on its way out already goes on doing so.
-fn stuck() -> Woken {
+fn stuck() -> WakeReason {
     if std::thread::panicking() {
-        return Woken::Dead;
+        return WakeReason::Dead;
     }
     panic!("every thread waits for something that does not come");
 }
@@ -275,7 +275,7 @@ mod tests {
         };
         assert_eq!(order(1), order(1));
         assert!((2..9).any(|seed| order(seed) != order(1)));
-        assert_eq!(Baton.park(&|| false, Some(Duration::from_secs(9))), Woken::TimedOut);
+        assert_eq!(Baton.park(&|| false, Some(Duration::from_secs(9))), WakeReason::TimedOut);
         assert!(std::panic::catch_unwind(|| Baton.park(&|| false, None)).is_err());
     }
 }

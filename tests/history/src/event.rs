@@ -118,7 +118,7 @@ pub struct Produce {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reading {
     /// During the load.
-    Along,
+    DuringLoad,
     /// After the load, to learn the final contents of the log. A response without records, but with a high
     /// watermark and a log start offset, says that everything between them has been read.
     Final,
@@ -136,12 +136,12 @@ pub struct Poll {
     pub high_watermark: Option<Offset>,
     pub log_start: Option<Offset>,
     /// In the order received; may be empty.
-    pub seen: Vec<Seen>,
+    pub seen: Vec<PolledRecords>,
 }
 
 /// Records that were read.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Seen {
+pub enum PolledRecords {
     /// Valid records of one producer, with consecutive offsets and sequence numbers.
     Records {
         /// Of the first record.
@@ -153,12 +153,12 @@ pub enum Seen {
         count: u32,
     },
     /// A record that no producer sent to this partition.
-    Alien { offset: Offset, alien: Box<Alien> },
+    Invalid { offset: Offset, alien: Box<InvalidRecord> },
 }
 
 /// Why a record does not belong where it was read.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Alien {
+pub enum InvalidRecord {
     /// Not a valid payload.
     Corrupt(String),
     /// A record of this run that was sent to another topic or partition.
@@ -169,7 +169,7 @@ pub enum Alien {
 
 /// Identifies the records that belong in one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct PartitionIdentity {
     pub run: RunId,
     pub topic: TopicId,
     pub index: PartitionIndex,
@@ -178,20 +178,31 @@ pub struct Place {
 
 impl Poll {
     /// Identifies a record and adds it, merging it with the previous one if they are consecutive.
-    pub fn saw(&mut self, place: Place, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
+    pub fn add_record(
+        &mut self,
+        place: PartitionIdentity,
+        offset: Offset,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) {
         let payload = match place.identify(key, value) {
             Ok(payload) => payload,
-            Err(alien) => return self.seen.push(Seen::Alien { offset, alien: Box::new(alien) }),
+            Err(alien) => return self.seen.push(PolledRecords::Invalid { offset, alien: Box::new(alien) }),
         };
         let now = (offset.get(), payload.producer, payload.seq);
-        if let Some(Seen::Records { offset, producer, seq, count }) = self.seen.last_mut()
+        if let Some(PolledRecords::Records { offset, producer, seq, count }) = self.seen.last_mut()
             && now == (offset.get() + u64::from(*count), *producer, seq.wrapping_add(u64::from(*count)))
             && *count < u32::MAX
         {
             *count += 1;
             return;
         }
-        self.seen.push(Seen::Records { offset, producer: payload.producer, seq: payload.seq, count: 1 });
+        self.seen.push(PolledRecords::Records {
+            offset,
+            producer: payload.producer,
+            seq: payload.seq,
+            count: 1,
+        });
     }
 }
 

@@ -8,7 +8,7 @@
 //! |---|---|---|---|---|
 //! | the key's | first record | second record | tombstone; the key is never used again | last value |
 
-use crate::event::{Alien, ClientRef, Place, Retention};
+use crate::event::{ClientRef, InvalidRecord, PartitionIdentity, Retention};
 use crate::payload::Payload;
 
 /// The keys that a producer writes to at a time.
@@ -43,37 +43,42 @@ pub(crate) fn of_same_key(seq: u64) -> impl DoubleEndedIterator<Item = u64> {
 
 /// A record's key and value.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Contents {
+pub struct KeyValue {
     /// Only in compacted topics.
     pub key: Option<Vec<u8>>,
     /// `None` deletes the key.
     pub value: Option<Vec<u8>>,
 }
 
-impl Place {
+impl PartitionIdentity {
     /// The record with sequence number `seq` that a producer writes to this partition, with a value of about
     /// `size` bytes.
-    pub fn contents(&self, producer: ClientRef, seq: u64, size: usize) -> Contents {
+    pub fn contents(&self, producer: ClientRef, seq: u64, size: usize) -> KeyValue {
         let payload =
             |seq| Payload { run: self.run, producer, seq, topic: self.topic, partition: self.index };
         let value = Some(payload(seq).encode(size));
         if self.retention != Retention::Latest {
-            return Contents { key: None, value };
+            return KeyValue { key: None, value };
         }
         let key = Some(payload(key_of(seq)).encode(0));
-        Contents { key, value: value.filter(|_| !is_tombstone(seq)) }
+        KeyValue { key, value: value.filter(|_| !is_tombstone(seq)) }
     }
 
     /// Fails if no producer sent this record to this partition.
-    pub(crate) fn identify(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Payload, Alien> {
-        let corrupt = |what: &str| Alien::Corrupt(what.to_owned());
+    pub(crate) fn identify(
+        &self,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) -> Result<Payload, InvalidRecord> {
+        let corrupt = |what: &str| InvalidRecord::Corrupt(what.to_owned());
         let decode = |bytes: &[u8]| {
-            let payload = Payload::decode(bytes).map_err(|error| Alien::Corrupt(error.to_string()))?;
+            let payload =
+                Payload::decode(bytes).map_err(|error| InvalidRecord::Corrupt(error.to_string()))?;
             if payload.run != self.run {
-                return Err(Alien::Foreign(payload));
+                return Err(InvalidRecord::Foreign(payload));
             }
             let is_here = (payload.topic, payload.partition) == (self.topic, self.index);
-            if is_here { Ok(payload) } else { Err(Alien::Misplaced(payload)) }
+            if is_here { Ok(payload) } else { Err(InvalidRecord::Misplaced(payload)) }
         };
         if self.retention != Retention::Latest {
             return decode(value.ok_or_else(|| corrupt("no value"))?);
@@ -107,14 +112,14 @@ mod tests {
         let topic = TopicId::new(2);
         let index = PartitionIndex::new(3);
         for retention in [Retention::Everything, Retention::Latest] {
-            let place = Place { run, topic, index, retention };
+            let place = PartitionIdentity { run, topic, index, retention };
             for seq in 0..100 {
-                let Contents { key, value } = place.contents(ClientRef::new(7), seq, 80);
+                let KeyValue { key, value } = place.contents(ClientRef::new(7), seq, 80);
                 let found = place.identify(key.as_deref(), value.as_deref());
                 assert_eq!(found.map(|found| (found.producer.get(), found.seq)), Ok((7, seq)));
             }
         }
-        let place = Place { run, topic, index, retention: Retention::Latest };
+        let place = PartitionIdentity { run, topic, index, retention: Retention::Latest };
         let [one, other] = [0, 1].map(|seq| place.contents(ClientRef::new(7), seq, 80));
         assert!(place.identify(one.key.as_deref(), other.value.as_deref()).is_err());
         assert!(place.identify(None, one.value.as_deref()).is_err());

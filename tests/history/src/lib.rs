@@ -18,7 +18,7 @@
 //! | [`generate`] | valid and broken histories from a seed, to test the checker |
 //!
 //! To record: [`Recorder::create`]; declare clients and partitions; produce the records from
-//! [`event::Place::contents`] (`producer` is the declared reference); record an [`event::Produce`] for each
+//! [`event::PartitionIdentity::contents`] (`producer` is the declared reference); record an [`event::Produce`] for each
 //! outcome, an [`event::Poll`] for each fetch response, and an [`event::Assign`] for each assignment or seek.
 //! For consumer groups, declare each [`event::Member`] and record each [`event::Commit`] and
 //! [`event::FetchedCommit`]. Record when faults begin and end. Once the load has stopped and every outcome is
@@ -41,7 +41,7 @@ mod refs;
 pub mod replicas;
 pub mod report;
 
-pub use check::{Checker, Judgement, Kind, Options, Verdict, check_events, check_file};
+pub use check::{Checker, Judgement, Options, Verdict, ViolationKind, check_events, check_file};
 pub use event::{At, Event};
 pub use payload::Payload;
 pub use recorder::Recorder;

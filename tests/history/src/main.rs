@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use vltava_history::format::Writer;
-use vltava_history::generate::{Shape, break_history, good_history};
-use vltava_history::{Judgement, Kind, Options, check_file, report};
+use vltava_history::generate::{HistoryOptions, break_history, good_history};
+use vltava_history::{Judgement, Options, ViolationKind, check_file, report};
 
 /// Checks the history of a cluster's clients.
 #[derive(Parser)]
@@ -56,7 +56,7 @@ enum Command {
         batch: u32,
         /// Inject one violation of this kind, named as in the summary.
         #[arg(long = "break", value_parser = parse_kind)]
-        broken: Option<Kind>,
+        broken: Option<ViolationKind>,
     },
 }
 
@@ -67,9 +67,9 @@ fn parse_seconds(text: &str) -> Result<f64, String> {
     }
 }
 
-fn parse_kind(name: &str) -> Result<Kind, String> {
-    let known = Kind::ALL.into_iter().find(|kind| kind.name() == name);
-    known.ok_or_else(|| format!("the kinds are {}", Kind::ALL.map(Kind::name).join(", ")))
+fn parse_kind(name: &str) -> Result<ViolationKind, String> {
+    let known = ViolationKind::ALL.into_iter().find(|kind| kind.name() == name);
+    known.ok_or_else(|| format!("the kinds are {}", ViolationKind::ALL.map(ViolationKind::name).join(", ")))
 }
 
 fn main() -> ExitCode {
@@ -77,12 +77,19 @@ fn main() -> ExitCode {
         Command::Check { file, full, settle, unavailable, told } => {
             let settle = Duration::from_secs_f64(settle);
             let unavailable = unavailable.map(Duration::from_secs_f64);
-            check(&file, full, Options { settle, unavailable, told })
+            check(&file, full, Options { settle, unavailable, detailed_max: told })
         }
         Command::Example { file, seed, seconds, producers, batch, broken } => {
             let length = Duration::from_secs(seconds);
             let fault_interval = Duration::from_secs(10);
-            let shape = Shape { length, producers, batch, fault_interval, partitions: 4, ..Shape::SMALL };
+            let shape = HistoryOptions {
+                length,
+                producers,
+                batch,
+                fault_interval,
+                partitions: 4,
+                ..HistoryOptions::SMALL
+            };
             example(&file, seed, shape, broken)
         }
     };
@@ -102,7 +109,12 @@ fn check(file: &Path, is_full: bool, options: Options) -> Result<ExitCode, Strin
     })
 }
 
-fn example(file: &Path, seed: u64, shape: Shape, broken: Option<Kind>) -> Result<ExitCode, String> {
+fn example(
+    file: &Path,
+    seed: u64,
+    shape: HistoryOptions,
+    broken: Option<ViolationKind>,
+) -> Result<ExitCode, String> {
     let mut events = good_history(seed, shape);
     if let Some(kind) = broken {
         let place = break_history(&mut events, kind, seed);

@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use vltava_model::{Offset, PartitionIndex, TopicId};
 
 use crate::event::{
-    At, Begin, Client, ClientRef, Event, FaultBegins, FaultEnds, FaultRef, Outcome, Partition, PartitionRef,
-    Place, Produce, Retention, Role, RunId, TransactionBegins, TransactionEnds,
+    At, Begin, Client, ClientRef, Event, FaultBegins, FaultEnds, FaultRef, Outcome, Partition,
+    PartitionIdentity, PartitionRef, Produce, Retention, Role, RunId, TransactionBegins, TransactionEnds,
 };
 use crate::format::Writer;
 
@@ -33,7 +33,7 @@ struct RecorderState {
     clients: u32,
     faults: u32,
     partitions: HashMap<(TopicId, PartitionIndex), PartitionRef>,
-    places: Vec<Place>,
+    places: Vec<PartitionIdentity>,
     /// Acks that later ones may be merged into. Ordered, so that equal runs write equal files.
     pending: BTreeMap<(ClientRef, PartitionRef), Produce>,
     error: Option<io::Error>,
@@ -41,16 +41,16 @@ struct RecorderState {
 
 /// The bytes of a history that is recorded in memory.
 #[derive(Clone, Default)]
-pub struct Memory(Arc<Mutex<Vec<u8>>>);
+pub struct InMemoryHistory(Arc<Mutex<Vec<u8>>>);
 
-impl Memory {
+impl InMemoryHistory {
     /// A copy of what a file would hold by now.
     pub fn bytes(&self) -> Vec<u8> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-impl Write for Memory {
+impl Write for InMemoryHistory {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes)
     }
@@ -67,8 +67,8 @@ impl Recorder {
     }
 
     /// Starts a history in memory, for simulations.
-    pub fn in_memory(begin: Begin) -> (Self, Memory) {
-        let memory = Memory::default();
+    pub fn in_memory(begin: Begin) -> (Self, InMemoryHistory) {
+        let memory = InMemoryHistory::default();
         let recorder = Self::new(Box::new(memory.clone()), begin).expect("writing to memory can't fail");
         (recorder, memory)
     }
@@ -121,14 +121,14 @@ impl Recorder {
         let number = u32::try_from(state.places.len()).expect("there are fewer than 2^32 partitions");
         let partition = PartitionRef::new(number);
         state.partitions.insert((topic, index), partition);
-        state.places.push(Place { run: self.run, topic, index, retention });
+        state.places.push(PartitionIdentity { run: self.run, topic, index, retention });
         let name = name.to_owned();
         state.append(&Event::Partition(Partition { partition, topic, name, index, retention }));
         partition
     }
 
-    /// For [`crate::event::Poll::saw`]. Panics if the partition was not declared with this recorder.
-    pub fn place(&self, partition: PartitionRef) -> Place {
+    /// For [`crate::event::Poll::add_record`]. Panics if the partition was not declared with this recorder.
+    pub fn partition_identity(&self, partition: PartitionRef) -> PartitionIdentity {
         self.lock().places[partition.get() as usize]
     }
 
@@ -285,7 +285,7 @@ mod tests {
         })
     }
 
-    fn produced(memory: &Memory) -> Vec<(u64, u32)> {
+    fn produced(memory: &InMemoryHistory) -> Vec<(u64, u32)> {
         Reader::new(memory.bytes().as_slice())
             .unwrap()
             .filter_map(|event| match event.unwrap() {

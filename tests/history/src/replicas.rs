@@ -249,7 +249,7 @@ mod tests {
             batch.into_bytes().to_vec()
         };
         let nothing = |from: u64, to: u64| {
-            let batch = Batch::covering(Offset::new(from), Offset::new(to), LeaderEpoch::new(1));
+            let batch = Batch::gap_filler(Offset::new(from), Offset::new(to), LeaderEpoch::new(1));
             batch.into_bytes().to_vec()
         };
         let whole =

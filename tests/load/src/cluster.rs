@@ -11,7 +11,7 @@ use vltava_model::{ErrorCode, TopicId};
 
 use crate::connection::Connection;
 use crate::security::Security;
-use crate::{Topic, Trouble};
+use crate::{RequestError, Topic};
 
 /// `request.timeout.ms`. Requests that wait on the broker add their wait to it.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,7 +62,7 @@ impl Cluster {
         Self { security, ..self }
     }
 
-    async fn connect(&mut self, address: String) -> Result<Arc<Connection>, Trouble> {
+    async fn connect(&mut self, address: String) -> Result<Arc<Connection>, RequestError> {
         if let Some(known) = self.connections.get(&address).filter(|known| !known.is_closed()) {
             return Ok(known.clone());
         }
@@ -72,7 +72,7 @@ impl Cluster {
     }
 
     /// A connection to the next broker in turn.
-    pub async fn any_broker(&mut self) -> Result<Arc<Connection>, Trouble> {
+    pub async fn any_broker(&mut self) -> Result<Arc<Connection>, RequestError> {
         let mut addresses: Vec<&String> = self.brokers.values().chain(&self.bootstrap).collect();
         addresses.sort();
         addresses.dedup();
@@ -88,9 +88,9 @@ impl Cluster {
         version: i16,
         request: &R,
         timeout: Duration,
-    ) -> Result<R::Response, Trouble> {
+    ) -> Result<R::Response, RequestError> {
         let response = tokio::time::timeout(timeout, connection.call(version, request)).await;
-        let response = response.unwrap_or(Err(Trouble::NoResponse("the request timed out")));
+        let response = response.unwrap_or(Err(RequestError::NoResponse("the request timed out")));
         if response.is_err() {
             self.discard_connection(connection);
         }
@@ -102,7 +102,7 @@ impl Cluster {
     }
 
     /// Fetches the metadata of a topic. Fails if the topic was deleted or recreated.
-    pub async fn refresh(&mut self, topic: &Topic) -> Result<(), Trouble> {
+    pub async fn refresh(&mut self, topic: &Topic) -> Result<(), RequestError> {
         let connection = self.any_broker().await?;
         let requested = MetadataRequestTopic { name: Some(topic.name.clone()), ..Default::default() };
         let request = MetadataRequest {
@@ -117,9 +117,9 @@ impl Cluster {
             .map(|broker| (broker.node_id, format!("{}:{}", broker.host, broker.port)))
             .collect();
         for metadata in response.topics {
-            Trouble::check(metadata.error_code)?;
+            RequestError::check(metadata.error_code)?;
             if TopicId::from_slice(&metadata.topic_id) != Some(topic.id) {
-                return Err(Trouble::Refused(ErrorCode::UnknownTopicId));
+                return Err(RequestError::Refused(ErrorCode::UnknownTopicId));
             }
             for partition in metadata.partitions {
                 let leader = Leader { node: partition.leader_id, epoch: partition.leader_epoch };
@@ -135,11 +135,11 @@ impl Cluster {
     }
 
     /// The leader of a partition. Fetches metadata if it is unknown or stale.
-    pub async fn leader(&mut self, topic: &Topic, index: usize) -> Result<Leader, Trouble> {
+    pub async fn leader(&mut self, topic: &Topic, index: usize) -> Result<Leader, RequestError> {
         if self.known_leader(topic.id, index).is_none() {
             self.refresh(topic).await?;
         }
-        self.known_leader(topic.id, index).ok_or(Trouble::Refused(ErrorCode::LeaderNotAvailable))
+        self.known_leader(topic.id, index).ok_or(RequestError::Refused(ErrorCode::LeaderNotAvailable))
     }
 
     /// The leader of a partition, unless it is unknown or stale.
@@ -149,9 +149,9 @@ impl Cluster {
     }
 
     /// A connection to the broker with this node id.
-    pub async fn node(&mut self, node: i32) -> Result<Arc<Connection>, Trouble> {
+    pub async fn node(&mut self, node: i32) -> Result<Arc<Connection>, RequestError> {
         let address = self.brokers.get(&node).cloned();
-        self.connect(address.ok_or(Trouble::Refused(ErrorCode::BrokerNotAvailable))?).await
+        self.connect(address.ok_or(RequestError::Refused(ErrorCode::BrokerNotAvailable))?).await
     }
 
     pub fn invalidate_leader(&mut self, topic: TopicId, index: usize) {
@@ -161,7 +161,10 @@ impl Cluster {
     }
 
     /// A dedicated connection to a coordinator, since some of its requests block for long.
-    pub async fn coordinator(&mut self, subject: CoordinatorKey<'_>) -> Result<Arc<Connection>, Trouble> {
+    pub async fn coordinator(
+        &mut self,
+        subject: CoordinatorKey<'_>,
+    ) -> Result<Arc<Connection>, RequestError> {
         let (key_type, key) = match subject {
             CoordinatorKey::Group(group) => (0, group),
             CoordinatorKey::Transactions(id) => (1, id),
@@ -171,9 +174,9 @@ impl Cluster {
             FindCoordinatorRequest { key_type, coordinator_keys: vec![key.to_owned()], ..Default::default() };
         let response = self.call(&connection, FIND_COORDINATOR, &request, REQUEST_TIMEOUT).await?;
         let found = response.coordinators.first();
-        let found =
-            found.ok_or_else(|| Trouble::InvalidResponse("FindCoordinator: no coordinator".to_owned()))?;
-        Trouble::check(found.error_code)?;
+        let found = found
+            .ok_or_else(|| RequestError::InvalidResponse("FindCoordinator: no coordinator".to_owned()))?;
+        RequestError::check(found.error_code)?;
         let address = format!("{}:{}", found.host, found.port);
         Ok(Arc::new(Connection::open(&address, &self.client_id, &self.security).await?))
     }

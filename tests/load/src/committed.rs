@@ -57,7 +57,7 @@ impl AbortedFilter {
         }
         match header.author {
             Author::Producer(stamp) => !(header.is_transactional && self.open.contains(&stamp.id)),
-            Author::Unnamed | Author::Coordinator { .. } => true,
+            Author::Anonymous | Author::Coordinator { .. } => true,
         }
     }
 }

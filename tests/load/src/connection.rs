@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use vltava_kafka::client::{Call, decode_response, frame_request};
 use vltava_transport::ByteStream;
 
-use crate::Trouble;
+use crate::RequestError;
 use crate::security::Security;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -32,9 +32,9 @@ struct QueuedRequest {
 
 impl Connection {
     /// Connects to `HOST:PORT`, and logs in if `security` has a login.
-    pub async fn open(address: &str, client_id: &str, security: &Security) -> Result<Self, Trouble> {
+    pub async fn open(address: &str, client_id: &str, security: &Security) -> Result<Self, RequestError> {
         let opened = tokio::time::timeout(CONNECT_TIMEOUT, security.connect(address)).await;
-        let stream = opened.unwrap_or(Err(Trouble::NoResponse("the connection attempt timed out")))?;
+        let stream = opened.unwrap_or(Err(RequestError::NoResponse("the connection attempt timed out")))?;
         let (requests, queue) = mpsc::unbounded_channel();
         tokio::spawn(run_connection(stream, queue));
         Ok(Self { client_id: client_id.to_owned(), next_correlation_id: AtomicI32::new(0), requests })
@@ -49,14 +49,14 @@ impl Connection {
         &self,
         version: i16,
         request: &R,
-    ) -> impl Future<Output = Result<R::Response, Trouble>> + Send + use<R> {
+    ) -> impl Future<Output = Result<R::Response, RequestError>> + Send + use<R> {
         let correlation_id = self.next_correlation_id.fetch_add(1, Ordering::Relaxed);
         let frame = frame_request(version, correlation_id, Some(&self.client_id), request).into_vec();
         let (response, receiver) = oneshot::channel();
         // If the connection is closed, the receiver reports that.
         let _ = self.requests.send(QueuedRequest { frame, response });
         async move {
-            let frame = receiver.await.map_err(|_| Trouble::NoResponse("the connection broke"))?;
+            let frame = receiver.await.map_err(|_| RequestError::NoResponse("the connection broke"))?;
             parse_response::<R>(version, correlation_id, frame)
         }
     }
@@ -67,8 +67,8 @@ pub(crate) fn parse_response<R: Call>(
     version: i16,
     correlation_id: i32,
     frame: Bytes,
-) -> Result<R::Response, Trouble> {
-    let invalid = |reason: String| Trouble::InvalidResponse(format!("{}: {reason}", R::KEY.name()));
+) -> Result<R::Response, RequestError> {
+    let invalid = |reason: String| RequestError::InvalidResponse(format!("{}: {reason}", R::KEY.name()));
     let (received, response) =
         decode_response::<R>(version, frame).map_err(|error| invalid(error.to_string()))?;
     if received != correlation_id {

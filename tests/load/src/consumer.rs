@@ -15,7 +15,7 @@ use vltava_model::{ErrorCode, Offset, TopicId};
 
 use crate::cluster::{Cluster, REQUEST_TIMEOUT};
 use crate::committed::{AbortedFilter, Isolation};
-use crate::{Run, Topic, Trouble};
+use crate::{RequestError, Run, Topic};
 
 const FETCH: i16 = 17;
 const LIST_OFFSETS: i16 = 9;
@@ -60,7 +60,7 @@ struct FetchSession {
 pub struct FetchedPartition {
     pub partition: PartitionRef,
     /// After an error that another leader would also return, the partition is unassigned.
-    pub records: Result<Vec<Record>, Trouble>,
+    pub records: Result<Vec<Record>, RequestError>,
     /// With `read_committed`, the last stable offset.
     pub high_watermark: Option<Offset>,
     pub log_start: Option<Offset>,
@@ -77,7 +77,12 @@ impl Consumer {
     }
 
     /// Assigns a partition and returns the first offset to read.
-    pub async fn assign(&mut self, topic: &Topic, index: usize, start: Start) -> Result<Offset, Trouble> {
+    pub async fn assign(
+        &mut self,
+        topic: &Topic,
+        index: usize,
+        start: Start,
+    ) -> Result<Offset, RequestError> {
         let next = match start {
             Start::Earliest => self.list_offset(topic, index, -2).await?,
             Start::Latest => self.list_offset(topic, index, -1).await?,
@@ -93,11 +98,16 @@ impl Consumer {
     }
 
     /// The assigned partitions, with the next offset to read of each.
-    pub fn places(&self) -> impl Iterator<Item = (&Topic, usize, Offset)> {
+    pub fn positions(&self) -> impl Iterator<Item = (&Topic, usize, Offset)> {
         self.positions.iter().map(|((_, index), position)| (&position.topic, *index, position.next))
     }
 
-    async fn list_offset(&mut self, topic: &Topic, index: usize, timestamp: i64) -> Result<Offset, Trouble> {
+    async fn list_offset(
+        &mut self,
+        topic: &Topic,
+        index: usize,
+        timestamp: i64,
+    ) -> Result<Offset, RequestError> {
         let leader = self.cluster.leader(topic, index).await?;
         let requested = ListOffsetsPartition {
             partition_index: index as i32,
@@ -115,10 +125,12 @@ impl Consumer {
             let response = self.cluster.call(&connection, LIST_OFFSETS, &request, REQUEST_TIMEOUT).await?;
             let found = response.topics.first().and_then(|topic| topic.partitions.first());
             let found =
-                found.ok_or_else(|| Trouble::InvalidResponse("ListOffsets: no partition".to_owned()))?;
-            Trouble::check(found.error_code)?;
+                found.ok_or_else(|| RequestError::InvalidResponse("ListOffsets: no partition".to_owned()))?;
+            RequestError::check(found.error_code)?;
             let offset = u64::try_from(found.offset);
-            offset.map(Offset::new).map_err(|_| Trouble::InvalidResponse("ListOffsets: no offset".to_owned()))
+            offset
+                .map(Offset::new)
+                .map_err(|_| RequestError::InvalidResponse("ListOffsets: no offset".to_owned()))
         };
         let found = found.await;
         if found.is_err() {
@@ -128,7 +140,7 @@ impl Consumer {
     }
 
     /// Fetches from the next leader in turn. After an error all positions are unchanged.
-    pub async fn poll(&mut self, wait: Duration) -> Result<Vec<FetchedPartition>, Trouble> {
+    pub async fn poll(&mut self, wait: Duration) -> Result<Vec<FetchedPartition>, RequestError> {
         let mut by_node = BTreeMap::<i32, Vec<(PartitionKey, i32)>>::new();
         let mut error = None;
         // Refresh each topic once, and only if one of its leaders is stale.
@@ -142,7 +154,7 @@ impl Consumer {
         for (id, index) in self.positions.keys() {
             match self.cluster.known_leader(*id, *index) {
                 Some(leader) => by_node.entry(leader.node).or_default().push(((*id, *index), leader.epoch)),
-                None => _ = error.get_or_insert(Trouble::Refused(ErrorCode::LeaderNotAvailable)),
+                None => _ = error.get_or_insert(RequestError::Refused(ErrorCode::LeaderNotAvailable)),
             }
         }
         self.turn += 1;
@@ -157,7 +169,7 @@ impl Consumer {
             // A lost fetch session says nothing about leadership.
             let is_session_error = matches!(
                 error,
-                Trouble::Refused(
+                RequestError::Refused(
                     ErrorCode::FetchSessionIdNotFound
                         | ErrorCode::InvalidFetchSessionEpoch
                         | ErrorCode::FetchSessionTopicIdError
@@ -175,7 +187,7 @@ impl Consumer {
         node: i32,
         wanted: &[(PartitionKey, i32)],
         wait: Duration,
-    ) -> Result<Vec<FetchedPartition>, Trouble> {
+    ) -> Result<Vec<FetchedPartition>, RequestError> {
         let connection = self.cluster.node(node).await?;
         let partition = |((topic, index), current_leader_epoch): &(PartitionKey, i32)| {
             let position = &self.positions[&(*topic, *index)];
@@ -216,7 +228,7 @@ impl Consumer {
             ..FetchRequest::default()
         };
         let response = self.cluster.call(&connection, FETCH, &request, wait + REQUEST_TIMEOUT).await?;
-        Trouble::check(response.error_code)?;
+        RequestError::check(response.error_code)?;
         let epoch = if response.session_id == 0 { 0 } else { request.session_epoch + 1 };
         let sent = if response.session_id == 0 { BTreeMap::new() } else { wanted };
         self.sessions.insert(node, FetchSession { id: response.session_id, epoch, sent });
@@ -241,8 +253,8 @@ impl Consumer {
         let high_watermark = optional_offset(end);
         let log_start = optional_offset(data.log_start_offset);
         let mut filter = AbortedFilter::new(&data.aborted_transactions.unwrap_or_default());
-        let records = match Trouble::check(data.error_code) {
-            Ok(()) if data.diverging_epoch.epoch >= 0 => Err(Trouble::InvalidResponse(format!(
+        let records = match RequestError::check(data.error_code) {
+            Ok(()) if data.diverging_epoch.epoch >= 0 => Err(RequestError::InvalidResponse(format!(
                 "committed records that were read up to {} in epoch {} are gone: the logs diverge at {} in \
                  epoch {}",
                 position.next,
@@ -251,14 +263,17 @@ impl Consumer {
                 data.diverging_epoch.epoch
             ))),
             Ok(()) => position.read(data.records.unwrap_or_default(), &mut filter).map_err(|error| {
-                Trouble::InvalidResponse(format!("corrupt bytes were served at {}: {error}", position.next))
+                RequestError::InvalidResponse(format!(
+                    "corrupt bytes were served at {}: {error}",
+                    position.next
+                ))
             }),
             Err(error) => Err(error),
         };
         match &records {
             Ok(_) => {}
             // Retried with the next leader.
-            Err(Trouble::Refused(code)) if *code != ErrorCode::OffsetOutOfRange => {
+            Err(RequestError::Refused(code)) if *code != ErrorCode::OffsetOutOfRange => {
                 self.cluster.invalidate_leader(key.0, key.1);
             }
             Err(_) => _ = self.positions.remove(&key),

@@ -68,7 +68,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Why a request failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Trouble {
+pub enum RequestError {
     /// There was no connection, or no response in time. The request may have been executed.
     #[error("{0}")]
     NoResponse(&'static str),
@@ -80,7 +80,7 @@ pub enum Trouble {
     InvalidResponse(String),
 }
 
-impl Trouble {
+impl RequestError {
     /// Converts the error code of a response; 0 is `Ok`.
     pub fn check(code: i16) -> Result<(), Self> {
         if code == 0 {

@@ -26,7 +26,7 @@ use vltava_model::{ErrorCode, Offset, TopicId};
 
 use crate::cluster::{Cluster, CoordinatorKey, REQUEST_TIMEOUT};
 use crate::connection::Connection;
-use crate::{Topic, Trouble};
+use crate::{RequestError, Topic};
 
 /// This version of `OffsetCommit` and `OffsetFetch` names topics by id.
 const OFFSETS_VERSION: i16 = 10;
@@ -93,7 +93,7 @@ impl Member {
         request: &R,
         timeout: Duration,
         code: impl FnOnce(&R::Response) -> i16,
-    ) -> Result<R::Response, Trouble> {
+    ) -> Result<R::Response, RequestError> {
         let connection = match self.coordinator.clone().filter(|known| !known.is_closed()) {
             Some(known) => known,
             None => self
@@ -102,10 +102,10 @@ impl Member {
                 .clone(),
         };
         let response = self.cluster.call(&connection, version, request, timeout).await;
-        let response = response.and_then(|response| Trouble::check(code(&response)).map(|()| response));
+        let response = response.and_then(|response| RequestError::check(code(&response)).map(|()| response));
         match &response {
-            Ok(_) | Err(Trouble::Refused(ErrorCode::CoordinatorLoadInProgress)) => {}
-            Err(Trouble::Refused(
+            Ok(_) | Err(RequestError::Refused(ErrorCode::CoordinatorLoadInProgress)) => {}
+            Err(RequestError::Refused(
                 ErrorCode::UnknownMemberId | ErrorCode::FencedInstanceId | ErrorCode::FencedMemberEpoch,
             )) => {
                 if self.protocol == Protocol::Classic {
@@ -113,15 +113,15 @@ impl Member {
                 }
                 self.generation = -1;
             }
-            Err(Trouble::Refused(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable))
-            | Err(Trouble::NoResponse(_) | Trouble::InvalidResponse(_)) => self.coordinator = None,
-            Err(Trouble::Refused(_)) => {}
+            Err(RequestError::Refused(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable))
+            | Err(RequestError::NoResponse(_) | RequestError::InvalidResponse(_)) => self.coordinator = None,
+            Err(RequestError::Refused(_)) => {}
         }
         response
     }
 
     /// Releases its partitions, joins, and returns its new assignment. Does not retry.
-    pub async fn join(&mut self, topic: &Topic) -> Result<Vec<usize>, Trouble> {
+    pub async fn join(&mut self, topic: &Topic) -> Result<Vec<usize>, RequestError> {
         match self.protocol {
             Protocol::Classic => self.join_classic(topic).await,
             Protocol::Consumer => self.join_consumer(topic).await,
@@ -129,7 +129,7 @@ impl Member {
     }
 
     /// Fails if it has to rejoin, or the coordinator does not respond.
-    pub async fn heartbeat(&mut self) -> Result<(), Trouble> {
+    pub async fn heartbeat(&mut self) -> Result<(), RequestError> {
         match self.protocol {
             Protocol::Classic => self.heartbeat_classic().await,
             Protocol::Consumer => self.heartbeat_consumer().await,
@@ -137,7 +137,7 @@ impl Member {
     }
 
     /// Leaves, so that the others need not wait for its session to expire.
-    pub async fn leave(&mut self) -> Result<(), Trouble> {
+    pub async fn leave(&mut self) -> Result<(), RequestError> {
         match self.protocol {
             Protocol::Classic => self.leave_classic().await,
             Protocol::Consumer => self.leave_consumer().await,
@@ -149,7 +149,7 @@ impl Member {
         &mut self,
         topic: &Topic,
         offsets: &[(usize, Offset)],
-    ) -> Result<Vec<Result<(), Trouble>>, Trouble> {
+    ) -> Result<Vec<Result<(), RequestError>>, RequestError> {
         let partition = |(index, offset): &(usize, Offset)| OffsetCommitRequestPartition {
             partition_index: *index as i32,
             committed_offset: offset.get() as i64,
@@ -178,8 +178,8 @@ impl Member {
         let results: BTreeMap<i32, i16> =
             results.map(|entry| (entry.partition_index, entry.error_code)).collect();
         let outcome = |(index, _): &(usize, Offset)| match results.get(&(*index as i32)) {
-            Some(code) => Trouble::check(*code),
-            None => Err(Trouble::InvalidResponse("OffsetCommit: a partition is missing".to_owned())),
+            Some(code) => RequestError::check(*code),
+            None => Err(RequestError::InvalidResponse("OffsetCommit: a partition is missing".to_owned())),
         };
         Ok(offsets.iter().map(outcome).collect())
     }
@@ -189,7 +189,7 @@ impl Member {
         &mut self,
         topic: &Topic,
         indexes: &[usize],
-    ) -> Result<Vec<Option<Offset>>, Trouble> {
+    ) -> Result<Vec<Option<Offset>>, RequestError> {
         let requested = OffsetFetchRequestTopics {
             topic_id: topic.id.to_bytes(),
             partition_indexes: indexes.iter().map(|index| *index as i32).collect(),
@@ -210,9 +210,10 @@ impl Member {
         let results: BTreeMap<i32, _> = results.map(|entry| (entry.partition_index, entry)).collect();
         let offset = |index: &usize| {
             let results = results.get(&(*index as i32));
-            let results = results
-                .ok_or_else(|| Trouble::InvalidResponse("OffsetFetch: a partition is missing".to_owned()))?;
-            Trouble::check(results.error_code)?;
+            let results = results.ok_or_else(|| {
+                RequestError::InvalidResponse("OffsetFetch: a partition is missing".to_owned())
+            })?;
+            RequestError::check(results.error_code)?;
             Ok(u64::try_from(results.committed_offset).ok().map(Offset::new))
         };
         indexes.iter().map(offset).collect()

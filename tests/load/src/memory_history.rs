@@ -7,7 +7,7 @@ use vltava_history::Recorder;
 use vltava_history::check::{self, Judgement, Verdict};
 use vltava_history::event::{At, Begin, Event, RunId};
 use vltava_history::format::Reader;
-use vltava_history::recorder::Memory;
+use vltava_history::recorder::InMemoryHistory;
 
 use crate::{Harness, lock};
 
@@ -16,7 +16,7 @@ const DESCRIBED_MAX: usize = 20;
 
 pub struct MemoryHistory {
     pub recorder: Recorder,
-    memory: Memory,
+    memory: InMemoryHistory,
     /// Violations that the history can't show.
     reported: Mutex<Vec<String>>,
 }
@@ -49,14 +49,14 @@ impl MemoryHistory {
         let events = events.expect("the recorder writes a readable history");
         let verdict = check::check_events(&events, check::Options::default());
         let mut problems = self.reported();
-        for violation in verdict.violations.told().iter().take(DESCRIBED_MAX) {
+        for violation in verdict.violations.detailed().iter().take(DESCRIBED_MAX) {
             let check::Violation { kind, place, text, operations, .. } = violation;
             problems.push(format!("{kind:?} at {place}: {text}; {operations:?}"));
         }
         if verdict.judgement() == Judgement::Inconclusive {
             problems.push(format!(
                 "the final read did not reach {} acknowledged records and {} of committed transactions",
-                verdict.counts.unread, verdict.counts.not_given_yet
+                verdict.counts.unread, verdict.counts.undelivered
             ));
         }
         (verdict, problems)

@@ -3,7 +3,7 @@
 //!
 //! It uses the client library, and only starts reassignments: each must complete by itself, whatever happens
 //! to nodes and to this client. The harness looks up the final replicas and passes them to
-//! [`Wishes::objection`].
+//! [`ExpectedReplicas::find_mismatch`].
 
 mod expected_replicas;
 
@@ -23,7 +23,7 @@ use vltava_proto::v1::{
 
 use crate::Run;
 use crate::workload::pause;
-pub use expected_replicas::Wishes;
+pub use expected_replicas::ExpectedReplicas;
 use expected_replicas::{Expectation, RequestOutcome};
 
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +60,7 @@ const DOWNTIME_MAX: Duration = Duration::from_secs(5);
 const RATES: [&str; 3] = ["500", "5000", "50000"];
 
 /// Moves replicas until the run is stopped, and then waits for all moves to complete.
-pub async fn move_replicas(run: Run, client: Client, options: MoveOptions, expected: Wishes) {
+pub async fn move_replicas(run: Run, client: Client, options: MoveOptions, expected: ExpectedReplicas) {
     let mut mover = Mover {
         id: run.recorder().client("mover", Role::Administrator),
         random: run.random("mover"),
@@ -94,7 +94,7 @@ struct Mover {
     admin: Admin,
     random: StdRng,
     options: MoveOptions,
-    expected: Wishes,
+    expected: ExpectedReplicas,
     /// Configs that were set, or may have been: they are cleared in the end.
     altered_configs: Vec<(ConfigTarget, &'static str)>,
 }

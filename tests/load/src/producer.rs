@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 use vltava_history::event::{Outcome, PartitionRef};
-use vltava_history::keys::Contents;
+use vltava_history::keys::KeyValue;
 use vltava_kafka::messages::init_producer_id_request::InitProducerIdRequest;
 use vltava_kafka::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use vltava_kafka::messages::produce_response::ProduceResponse;
@@ -17,7 +17,7 @@ use vltava_model::batch::{Batch, BatchBuilder, Compression, ProducerStamp};
 use vltava_model::{ErrorClass, ErrorCode, Offset, ProducerEpoch, ProducerId, Sequence};
 
 use crate::cluster::{Cluster, REQUEST_TIMEOUT};
-use crate::{Topic, Trouble};
+use crate::{RequestError, Topic};
 
 /// This version names topics by id, so that a recreated topic is not written to.
 const PRODUCE: i16 = 13;
@@ -58,7 +58,7 @@ impl Producer {
     pub async fn write(
         &mut self,
         (topic, index): (&Topic, usize),
-        batches: Vec<Vec<Contents>>,
+        batches: Vec<Vec<KeyValue>>,
         deadline: Instant,
         mut on_outcome: impl FnMut(usize, BatchOutcome),
     ) {
@@ -70,7 +70,7 @@ impl Producer {
         while !pending_batches.is_empty() {
             let attempt = self.attempt(topic, index, &mut pending_batches, &mut on_outcome);
             let result = tokio::time::timeout_at(deadline, attempt).await;
-            let timed_out = Err(Trouble::NoResponse("the delivery timeout has expired"));
+            let timed_out = Err(RequestError::NoResponse("the delivery timeout has expired"));
             let Err(error) = result.unwrap_or(timed_out) else { continue };
             // After a sequence gap, batches that were never written can be renumbered.
             let is_sequence_gap =
@@ -80,9 +80,9 @@ impl Producer {
                 pending_batches.iter_mut().for_each(|pending| pending.is_stamped = false);
             }
             let is_fatal = match &error {
-                Trouble::NoResponse(_) => false,
-                Trouble::Refused(code) => code.class() == ErrorClass::GiveUp && !is_sequence_gap,
-                Trouble::InvalidResponse(_) => true,
+                RequestError::NoResponse(_) => false,
+                RequestError::Refused(code) => code.class() == ErrorClass::GiveUp && !is_sequence_gap,
+                RequestError::InvalidResponse(_) => true,
             };
             let is_expired = Instant::now() + RETRY_BACKOFF >= deadline;
             if is_fatal || is_expired {
@@ -115,7 +115,7 @@ impl Producer {
         index: usize,
         pending_batches: &mut Vec<PendingBatch>,
         on_outcome: &mut impl FnMut(usize, BatchOutcome),
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), RequestError> {
         let leader = self.cluster.leader(topic, index).await?;
         let connection = self.cluster.node(leader.node).await?;
         self.stamp_batches(topic.partitions[index], pending_batches).await?;
@@ -131,7 +131,7 @@ impl Producer {
         let mut at = 0;
         for (response, was_maybe_written) in responses {
             let response = tokio::time::timeout_at(response_deadline, response).await;
-            let response = response.unwrap_or(Err(Trouble::NoResponse("the request timed out")));
+            let response = response.unwrap_or(Err(RequestError::NoResponse("the request timed out")));
             let is_broken = response.is_err();
             match response.and_then(base_offset) {
                 Ok(offset) => {
@@ -158,13 +158,13 @@ impl Producer {
         &mut self,
         partition: PartitionRef,
         pending_batches: &mut [PendingBatch],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), RequestError> {
         if !self.partitions.contains_key(&partition) {
             let connection = self.cluster.any_broker().await?;
             let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
             let response =
                 self.cluster.call(&connection, INIT_PRODUCER_ID, &request, REQUEST_TIMEOUT).await?;
-            Trouble::check(response.error_code)?;
+            RequestError::check(response.error_code)?;
             let id = ProducerId::new(response.producer_id as u64);
             let epoch = ProducerEpoch::new(response.producer_epoch as u16);
             self.partitions.insert(partition, PartitionProducer { id, epoch, next_sequence: Sequence::ZERO });
@@ -184,9 +184,9 @@ impl Producer {
     }
 }
 
-pub(crate) fn build_batch(mut builder: BatchBuilder, records: Vec<Contents>) -> Batch {
+pub(crate) fn build_batch(mut builder: BatchBuilder, records: Vec<KeyValue>) -> Batch {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    for Contents { key, value } in records {
+    for KeyValue { key, value } in records {
         let appended = builder.append(now.as_millis() as i64, key.as_deref(), value.as_deref(), &[]);
         appended.expect("records of this program are small");
     }
@@ -209,26 +209,26 @@ fn produce_request(topic: &Topic, index: usize, batch: &Batch) -> ProduceRequest
 }
 
 /// The base offset of the only batch in a request.
-pub(crate) fn base_offset(response: ProduceResponse) -> Result<Option<Offset>, Trouble> {
+pub(crate) fn base_offset(response: ProduceResponse) -> Result<Option<Offset>, RequestError> {
     let partition = response.responses.first().and_then(|topic| topic.partition_responses.first());
-    let partition =
-        partition.ok_or_else(|| Trouble::InvalidResponse("Produce: the partition is missing".to_owned()))?;
-    match Trouble::check(partition.error_code) {
+    let partition = partition
+        .ok_or_else(|| RequestError::InvalidResponse("Produce: the partition is missing".to_owned()))?;
+    match RequestError::check(partition.error_code) {
         Ok(()) => Ok(u64::try_from(partition.base_offset).ok().map(Offset::new)),
         // It was written, but too long ago for the broker to remember its offset.
-        Err(Trouble::Refused(ErrorCode::DuplicateSequenceNumber)) => Ok(None),
+        Err(RequestError::Refused(ErrorCode::DuplicateSequenceNumber)) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-fn is_sequence_gap(error: &Trouble) -> bool {
-    let Trouble::Refused(code) = error else { return false };
+fn is_sequence_gap(error: &RequestError) -> bool {
+    let RequestError::Refused(code) = error else { return false };
     matches!(code, ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId)
 }
 
 /// Whether an attempt with this error has certainly written nothing, and never will.
-pub(crate) fn is_not_written(error: &Trouble) -> bool {
-    let Trouble::Refused(code) = error else { return false };
+pub(crate) fn is_not_written(error: &RequestError) -> bool {
+    let RequestError::Refused(code) = error else { return false };
     matches!(
         code,
         ErrorCode::NotEnoughReplicas

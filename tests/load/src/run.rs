@@ -357,10 +357,10 @@ impl Run {
         mut poll: Poll,
         records: impl Iterator<Item = (Offset, Option<&'a [u8]>, Option<&'a [u8]>)>,
     ) {
-        let place = self.recorder().place(poll.partition);
+        let place = self.recorder().partition_identity(poll.partition);
         let mut end = poll.high_watermark;
         for (offset, key, value) in records {
-            poll.saw(place, offset, key, value);
+            poll.add_record(place, offset, key, value);
             end = end.max(Some(offset.next()));
         }
         self.observe_committed(poll.partition, end);
@@ -385,7 +385,7 @@ impl Run {
 
     fn observe_committed(&self, partition: PartitionRef, end: Option<Offset>) {
         if let Some(end) = end {
-            let place = self.recorder().place(partition);
+            let place = self.recorder().partition_identity(partition);
             self.state.harness.observe_committed(TopicPartition::new(place.topic, place.index), end);
         }
     }

@@ -9,11 +9,11 @@ use vltava_kafka::client::{Call, frame_request};
 use vltava_kafka::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use vltava_kafka::messages::sasl_handshake_request::SaslHandshakeRequest;
 use vltava_model::access::ScramMechanism;
-use vltava_security::sasl::client::{Client, ClientStep, Unusable};
+use vltava_security::sasl::client::{ClientExchange, ClientStep, InvalidCredentials};
 use vltava_security::sasl::{Login, Nonce};
 use vltava_transport::{ByteStream, ClientTls, ClientTlsOptions, Dialer, Pem, TlsError};
 
-use crate::Trouble;
+use crate::RequestError;
 use crate::connection::{parse_response, read_frame};
 
 const SASL_HANDSHAKE: i16 = 1;
@@ -33,7 +33,7 @@ pub enum SecurityError {
     Tls(#[from] TlsError),
     /// The user name or password is not valid in SASL.
     #[error(transparent)]
-    Login(#[from] Unusable),
+    Login(#[from] InvalidCredentials),
 }
 
 impl Security {
@@ -56,9 +56,9 @@ impl Security {
     }
 
     /// A connection that is ready for requests.
-    pub(crate) async fn connect(&self, address: &str) -> Result<Box<dyn ByteStream>, Trouble> {
+    pub(crate) async fn connect(&self, address: &str) -> Result<Box<dyn ByteStream>, RequestError> {
         let dialled = self.dial(address).await;
-        let mut stream = dialled.map_err(|_| Trouble::NoResponse("the connection failed"))?;
+        let mut stream = dialled.map_err(|_| RequestError::NoResponse("the connection failed"))?;
         if let Some(login) = &self.login {
             log_in(&mut stream, login).await?;
         }
@@ -68,13 +68,13 @@ impl Security {
 
 /// Kafka's clients treat a refused login as fatal, so it is reported as an invalid response, which is not
 /// retried.
-async fn log_in(stream: &mut Box<dyn ByteStream>, login: &Login) -> Result<(), Trouble> {
+async fn log_in(stream: &mut Box<dyn ByteStream>, login: &Login) -> Result<(), RequestError> {
     let handshake = SaslHandshakeRequest { mechanism: login.mechanism().name().to_owned() };
     let response = call(stream, SASL_HANDSHAKE, &handshake).await?;
     if response.error_code != 0 {
         return Err(refused(&format!("error {}, mechanisms {:?}", response.error_code, response.mechanisms)));
     }
-    let (mut client, mut message) = Client::begin(login, &Nonce::new(rand::random()));
+    let (mut client, mut message) = ClientExchange::begin(login, &Nonce::new(rand::random()));
     loop {
         let request = SaslAuthenticateRequest { auth_bytes: message.into() };
         let response = call(stream, SASL_AUTHENTICATE, &request).await?;
@@ -84,13 +84,13 @@ async fn log_in(stream: &mut Box<dyn ByteStream>, login: &Login) -> Result<(), T
         match client.step(&response.auth_bytes) {
             Ok(ClientStep::Done) => return Ok(()),
             Ok(ClientStep::Continue { client: next, message: reply }) => (client, message) = (next, reply),
-            Err(error) => return Err(Trouble::InvalidResponse(error.to_string())),
+            Err(error) => return Err(RequestError::InvalidResponse(error.to_string())),
         }
     }
 }
 
-fn refused(reason: &str) -> Trouble {
-    Trouble::InvalidResponse(format!("a login is refused: {reason}"))
+fn refused(reason: &str) -> RequestError {
+    RequestError::InvalidResponse(format!("a login is refused: {reason}"))
 }
 
 /// Sends one request and reads its response.
@@ -98,8 +98,8 @@ async fn call<R: Call>(
     stream: &mut Box<dyn ByteStream>,
     version: i16,
     request: &R,
-) -> Result<R::Response, Trouble> {
-    let broken = |_| Trouble::NoResponse("the connection broke during a login");
+) -> Result<R::Response, RequestError> {
+    let broken = |_| RequestError::NoResponse("the connection broke during a login");
     let frame: Vec<Bytes> = frame_request(version, 0, None, request).into_vec();
     stream.write_all(&frame.concat()).await.map_err(broken)?;
     stream.flush().await.map_err(broken)?;
@@ -117,7 +117,9 @@ mod tests {
     use vltava_kafka::messages::sasl_handshake_response::SaslHandshakeResponse;
     use vltava_kafka::{ApiKey, Encode, Request, decode_header, frame_response};
     use vltava_model::access::ScramCredential;
-    use vltava_security::sasl::{Exchange, Mechanism, Passwords, Server, Step, Users, scram};
+    use vltava_security::sasl::{
+        Exchange, ExchangeStep, Mechanism, PasswordVerifier, ServerContext, Users, scram,
+    };
 
     use super::*;
     use crate::connection::Connection;
@@ -139,7 +141,7 @@ mod tests {
         let users = Alice(
             scram::credential(MECHANISM, "river", salt, scram::ITERATIONS).expect("the password is valid"),
         );
-        let passwords = Passwords::new(&[1; 32], &[2; 32]);
+        let passwords = PasswordVerifier::new(&[1; 32], &[2; 32]);
         let (mut stream, _) = listener.accept().await.expect("the client connects");
         let mut exchange = None;
         let mut is_logged_in = false;
@@ -153,17 +155,21 @@ mod tests {
                     Box::new(SaslHandshakeResponse::default())
                 }
                 Ok(Request::SaslAuthenticate(request)) => {
-                    let server =
-                        Server { users: &users, passwords: &passwords, tokens: None, now: SystemTime::now() };
+                    let server = ServerContext {
+                        users: &users,
+                        passwords: &passwords,
+                        tokens: None,
+                        now: SystemTime::now(),
+                    };
                     let mut response = SaslAuthenticateResponse::default();
                     match exchange.take().expect("it has begun").step(&request.auth_bytes, &server) {
-                        Step::Continue { exchange: next, response: bytes } => {
+                        ExchangeStep::Continue { exchange: next, response: bytes } => {
                             (exchange, response.auth_bytes) = (Some(next), bytes.into());
                         }
-                        Step::Done { response: bytes, .. } => {
+                        ExchangeStep::Done { response: bytes, .. } => {
                             (is_logged_in, response.auth_bytes) = (true, bytes.into())
                         }
-                        Step::Refused(_) => {
+                        ExchangeStep::Refused(_) => {
                             (response.error_code, response.error_message) = (58, Some("no".to_owned()))
                         }
                     }
@@ -177,7 +183,7 @@ mod tests {
         }
     }
 
-    async fn open(password: &str) -> Result<Connection, Trouble> {
+    async fn open(password: &str) -> Result<Connection, RequestError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let address = listener.local_addr().expect("it has one").to_string();
         tokio::spawn(serve(listener));
@@ -190,6 +196,6 @@ mod tests {
         let connection = open("river").await.expect("the password is right");
         connection.call(12, &MetadataRequest::default()).await.expect("the broker responds");
         let refused = open("lake").await.err().expect("the password is wrong");
-        assert_eq!(refused, Trouble::InvalidResponse("a login is refused: no".to_owned()));
+        assert_eq!(refused, RequestError::InvalidResponse("a login is refused: no".to_owned()));
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_history::event::Outcome;
-use vltava_history::keys::Contents;
+use vltava_history::keys::KeyValue;
 use vltava_kafka::client::Call;
 use vltava_kafka::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use vltava_kafka::messages::add_partitions_to_txn_request::{
@@ -32,7 +32,7 @@ use crate::cluster::{Cluster, CoordinatorKey, REQUEST_TIMEOUT};
 use crate::connection::Connection;
 use crate::member::Member;
 use crate::producer::{BatchOutcome, base_offset, build_batch, is_not_written};
-use crate::{Topic, Trouble};
+use crate::{RequestError, Topic};
 
 pub(crate) use protocol::ProducerIdentity;
 pub use protocol::Version;
@@ -50,7 +50,7 @@ const OPERATION_NOT_ATTEMPTED: i16 = 55;
 pub struct PartitionRecords {
     pub topic: Topic,
     pub index: usize,
-    pub records: Vec<Contents>,
+    pub records: Vec<KeyValue>,
 }
 
 pub struct TransactionalProducer {
@@ -104,7 +104,7 @@ impl TransactionalProducer {
 
     /// Begins a transaction. The first one fences all other producers with this transactional id, and aborts
     /// what they left open. Fails if it has no valid producer id by the deadline.
-    pub async fn begin(&mut self, deadline: Instant) -> Result<(), Trouble> {
+    pub async fn begin(&mut self, deadline: Instant) -> Result<(), RequestError> {
         self.added.clear();
         self.added_groups.clear();
         self.has_sent = false;
@@ -134,10 +134,10 @@ impl TransactionalProducer {
         }
     }
 
-    fn check_fenced(&mut self, error: &Trouble) {
+    fn check_fenced(&mut self, error: &RequestError) {
         self.is_fenced |= matches!(
             error,
-            Trouble::Refused(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerIdMapping)
+            RequestError::Refused(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerIdMapping)
         );
     }
 
@@ -149,7 +149,7 @@ impl TransactionalProducer {
         request: &R,
         deadline: Instant,
         code: impl Fn(&R::Response) -> i16,
-    ) -> Result<R::Response, (Trouble, bool)> {
+    ) -> Result<R::Response, (RequestError, bool)> {
         let mut may_be_executed = false;
         loop {
             let error = match self.attempt(version, request, &code).await {
@@ -158,7 +158,7 @@ impl TransactionalProducer {
             };
             may_be_executed |= !is_not_executed(&error);
             // Old versions have no `PRODUCER_FENCED`.
-            self.is_fenced |= error == Trouble::Refused(ErrorCode::InvalidProducerEpoch);
+            self.is_fenced |= error == RequestError::Refused(ErrorCode::InvalidProducerEpoch);
             self.check_fenced(&error);
             if !is_retriable(&error) || Instant::now() + RETRY_BACKOFF >= deadline {
                 self.needs_epoch_bump |= may_be_executed;
@@ -173,28 +173,28 @@ impl TransactionalProducer {
         version: i16,
         request: &R,
         code: impl Fn(&R::Response) -> i16,
-    ) -> Result<R::Response, Trouble> {
+    ) -> Result<R::Response, RequestError> {
         let connection = match self.coordinator.clone().filter(|known| !known.is_closed()) {
             Some(known) => known,
             None => {
                 let found = self.cluster.coordinator(CoordinatorKey::Transactions(&self.id)).await;
                 let found = found.map_err(|error| match error {
-                    Trouble::InvalidResponse(_) => error,
+                    RequestError::InvalidResponse(_) => error,
                     // The request was not sent, so use an error that has no effect.
-                    _ => Trouble::Refused(ErrorCode::CoordinatorLoadInProgress),
+                    _ => RequestError::Refused(ErrorCode::CoordinatorLoadInProgress),
                 })?;
                 self.coordinator.insert(found).clone()
             }
         };
         let response = self.cluster.call(&connection, version, request, REQUEST_TIMEOUT).await;
-        let response = response.and_then(|response| Trouble::check(code(&response)).map(|()| response));
+        let response = response.and_then(|response| RequestError::check(code(&response)).map(|()| response));
         match &response {
             Ok(_) => {}
-            Err(Trouble::Refused(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable)) => {
+            Err(RequestError::Refused(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable)) => {
                 self.coordinator = None;
             }
-            Err(Trouble::Refused(_)) => {}
-            Err(Trouble::NoResponse(_) | Trouble::InvalidResponse(_)) => {
+            Err(RequestError::Refused(_)) => {}
+            Err(RequestError::NoResponse(_) | RequestError::InvalidResponse(_)) => {
                 self.coordinator = None;
                 self.needs_epoch_bump = true;
             }
@@ -209,14 +209,14 @@ impl TransactionalProducer {
         parts: Vec<PartitionRecords>,
         deadline: Instant,
         mut on_outcome: impl FnMut(usize, BatchOutcome),
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), RequestError> {
         self.has_sent = true;
         let mut pending_batches: Vec<PendingBatch> =
             (0..).zip(parts).map(|(batch_index, part)| self.stamp(batch_index, part)).collect();
         while !pending_batches.is_empty() {
             let result =
                 tokio::time::timeout_at(deadline, self.send(&mut pending_batches, &mut on_outcome)).await;
-            let timed_out = Err(Trouble::NoResponse("the delivery timeout has expired"));
+            let timed_out = Err(RequestError::NoResponse("the delivery timeout has expired"));
             let Err(error) = result.unwrap_or(timed_out) else { continue };
             self.check_fenced(&error);
             if !is_retriable(&error) || Instant::now() + RETRY_BACKOFF >= deadline {
@@ -257,7 +257,7 @@ impl TransactionalProducer {
         &mut self,
         pending_batches: &mut Vec<PendingBatch>,
         on_outcome: &mut impl FnMut(usize, BatchOutcome),
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), RequestError> {
         if self.version == Version::V1 {
             self.add_partitions(pending_batches).await?;
         }
@@ -275,7 +275,7 @@ impl TransactionalProducer {
         let mut at = 0;
         for (response, was_maybe_written, connection) in responses {
             let response = tokio::time::timeout_at(response_deadline, response).await;
-            let response = response.unwrap_or(Err(Trouble::NoResponse("the request timed out")));
+            let response = response.unwrap_or(Err(RequestError::NoResponse("the request timed out")));
             if response.is_err() {
                 self.cluster.discard_connection(&connection);
                 self.needs_epoch_bump = true;
@@ -295,7 +295,7 @@ impl TransactionalProducer {
     }
 
     /// Sends `AddPartitionsToTxn` for the partitions that are new to the transaction.
-    async fn add_partitions(&mut self, parts: &[PendingBatch]) -> Result<(), Trouble> {
+    async fn add_partitions(&mut self, parts: &[PendingBatch]) -> Result<(), RequestError> {
         let new = parts.iter().filter(|part| !self.added.contains(&(part.topic.id, part.index)));
         let new: Vec<&PendingBatch> = new.collect();
         if new.is_empty() {
@@ -334,7 +334,7 @@ impl TransactionalProducer {
         topic: &Topic,
         offsets: &[(usize, Offset)],
         deadline: Instant,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), RequestError> {
         self.has_sent = true;
         let identity = self.identity.unwrap_or(ProducerIdentity { id: -1, epoch: -1 });
         if self.version == Version::V1 && !self.added_groups.contains(member.group()) {
@@ -352,7 +352,7 @@ impl TransactionalProducer {
             let sent = member.send_offsets((&self.id, identity, self.version), topic, offsets).await;
             let Err(error) = sent else { return Ok(()) };
             self.check_fenced(&error);
-            self.needs_epoch_bump |= !matches!(error, Trouble::Refused(_));
+            self.needs_epoch_bump |= !matches!(error, RequestError::Refused(_));
             if !is_retriable(&error) || Instant::now() + RETRY_BACKOFF >= deadline {
                 return Err(error);
             }
@@ -361,13 +361,13 @@ impl TransactionalProducer {
     }
 
     /// Commits or aborts. An error comes with whether that may have taken effect; if not, it never will.
-    pub async fn end(&mut self, is_commit: bool, deadline: Instant) -> Result<(), (Trouble, bool)> {
+    pub async fn end(&mut self, is_commit: bool, deadline: Instant) -> Result<(), (RequestError, bool)> {
         // Brokers do not know of an empty transaction. With version 2 an abort is sent anyway, to bump the
         // epoch.
         if !self.has_sent && (is_commit || self.version == Version::V1) {
             return Ok(());
         }
-        let uninitialized = (Trouble::NoResponse("the producer was never initialized"), false);
+        let uninitialized = (RequestError::NoResponse("the producer was never initialized"), false);
         let identity = self.identity.ok_or(uninitialized)?;
         let request = EndTxnRequest {
             transactional_id: self.id.clone(),

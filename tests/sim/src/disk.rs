@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rand::RngExt;
-use vltava_storage::calls::noted;
+use vltava_storage::hang_detection::tracked;
 use vltava_storage::{CrashMode, Fault, MemoryStorage, Rot, Storage, StorageFile, StorageLock};
 use vltava_threads::simulator;
 
@@ -174,7 +174,7 @@ impl SimDisk {
             && let Some(simulator) = simulator()
             && crate::scheduler::is_simulated_thread()
         {
-            noted(|| simulator.park(&is_over, None));
+            tracked(|| simulator.park(&is_over, None));
         }
     }
 
@@ -191,7 +191,7 @@ impl SimDisk {
         if let Some(simulator) = simulator()
             && crate::scheduler::is_simulated_thread()
         {
-            noted(|| simulator.park(&|| false, Some(Duration::from_millis(millis))));
+            tracked(|| simulator.park(&|| false, Some(Duration::from_millis(millis))));
         }
     }
 }

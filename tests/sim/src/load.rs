@@ -11,7 +11,7 @@ use vltava_history::Recorder;
 use vltava_history::check::Verdict;
 use vltava_history::event::At;
 use vltava_load::member::Protocol;
-use vltava_load::moves::{self, MoveOptions, Wishes};
+use vltava_load::moves::{self, ExpectedReplicas, MoveOptions};
 use vltava_load::transactional::Version;
 use vltava_load::workload::kafka::{Group, TRANSACTION_TOPICS};
 use vltava_load::workload::{BurstOptions, grpc, kafka};
@@ -103,7 +103,7 @@ impl Harness for SimHarness {
 pub struct Load {
     pub run: Run,
     /// The replicas that moved partitions must end up with.
-    pub expected_replicas: Wishes,
+    pub expected_replicas: ExpectedReplicas,
     options: LoadOptions,
     harness: Arc<SimHarness>,
 }
@@ -121,7 +121,7 @@ impl Load {
             ..Endpoints::default()
         };
         let run = Run::new(harness.clone(), endpoints, seed);
-        Self { run, expected_replicas: Wishes::default(), options, harness }
+        Self { run, expected_replicas: ExpectedReplicas::default(), options, harness }
     }
 
     /// Whether the initial topics exist. The compacted one is created last.

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 use vltava_broker::state::BrokerState;
-use vltava_controller::{ControllerHandle, Published};
+use vltava_controller::{ControllerHandle, PublishedMetadata};
 use vltava_model::DirectoryId;
 use vltava_storage::{CrashMode, MemoryStorage};
 
@@ -66,7 +66,7 @@ pub struct ProcessHandles {
     /// Until its shutdown begins.
     pub controller: Option<ControllerHandle>,
     /// What it has applied, during its shutdown: it keeps running for a moment, and updates brokers.
-    pub stopping_controller: Option<Published>,
+    pub stopping_controller: Option<PublishedMetadata>,
 }
 
 pub struct Machine {

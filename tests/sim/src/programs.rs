@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use vltava_access::Door;
+use vltava_access::ListenerAccess;
 use vltava_broker::compaction;
 use vltava_broker::scrubber::Pace;
 use vltava_broker::{AdvertisedEndpoint, Broker, BrokerOptions, GroupOptions, HandOver, TransactionOptions};
@@ -132,7 +132,7 @@ fn controller(
                 entries_kept: 25,
                 ..ControllerSettings::default()
             },
-            door: Door::open(CONTROLLER),
+            listener_access: ListenerAccess::open(CONTROLLER),
             dialer: Dialer::default(),
             first_user: None,
             fatal: Arc::new(move |message| fatal(host, message)),
@@ -217,8 +217,8 @@ fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, sto
             host: broker_name(node),
             port,
         };
-        let door = Door::open(GRPC);
-        let door_for_kafka = Door { listener: KAFKA.into(), ..door.clone() };
+        let listener_access = ListenerAccess::open(GRPC);
+        let kafka_listener_access = ListenerAccess { listener: KAFKA.into(), ..listener_access.clone() };
         let options = BrokerOptions {
             node_id: NodeId::new(node),
             cluster_id: None,
@@ -253,7 +253,7 @@ fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, sto
             static_configs: STATIC_CONFIGS.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
             properties: Vec::new(),
             journal_file_bytes: 1 << 20,
-            door,
+            listener_access,
             dialer: Dialer::default(),
             certificates: Arc::new(Vec::new),
             fatal: Arc::new(move |reason, message| fatal(host, format!("{reason:?}: {message}"))),
@@ -262,7 +262,7 @@ fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, sto
             Ok(handle) => handle,
             Err(error) => return fatal(host, format!("the broker did not start: {error}")),
         };
-        handle.serve_kafka(door_for_kafka, kafka_listener);
+        handle.serve_kafka(kafka_listener_access, kafka_listener);
         update_handles(&handles, |handles| handles.broker = Some(handle.state().clone()));
         stop.notified().await;
         let reason = match handle.shutdown().await {

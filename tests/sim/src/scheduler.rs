@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
 use std::time::Duration;
 
-use vltava_threads::{Simulator, Woken};
+use vltava_threads::{Simulator, WakeReason};
 
 use crate::clock::{self, Millis};
 use crate::host::{self, HostId};
@@ -67,7 +67,7 @@ struct SimThread {
     name: String,
     thread: Option<Thread>,
     state: ThreadState,
-    woken: Woken,
+    woken: WakeReason,
     /// It is not resumed before this time, even if it is runnable.
     delayed_until: Option<Millis>,
 }
@@ -159,7 +159,7 @@ impl Simulator for Scheduler {
             name: name.to_owned(),
             thread: Some(handle.thread().clone()),
             state: ThreadState::New,
-            woken: Woken::Ready,
+            woken: WakeReason::Ready,
             delayed_until: None,
         };
         table().threads_of(host).push(entry);
@@ -167,9 +167,9 @@ impl Simulator for Scheduler {
         Ok(handle)
     }
 
-    fn park(&self, ready: &(dyn Fn() -> bool + Sync), limit: Option<Duration>) -> Woken {
+    fn park(&self, ready: &(dyn Fn() -> bool + Sync), limit: Option<Duration>) -> WakeReason {
         if ready() {
-            return Woken::Ready;
+            return WakeReason::Ready;
         }
         let until = limit.map(|limit| clock::now() + limit.as_millis().max(1) as Millis);
         let current = CURRENT_THREAD.get();
@@ -179,7 +179,7 @@ impl Simulator for Scheduler {
         {
             let mut table = table();
             let entry = table.find(current).expect("a thread is in the table until it ends");
-            if entry.woken == Woken::Dead {
+            if entry.woken == WakeReason::Dead {
                 drop(table);
                 return die();
             }
@@ -187,14 +187,14 @@ impl Simulator for Scheduler {
         }
         hand_off(current);
         wait_for_turn(current);
-        let woken = table().find(current).map_or(Woken::Dead, |entry| entry.woken);
-        if woken == Woken::Dead { die() } else { woken }
+        let woken = table().find(current).map_or(WakeReason::Dead, |entry| entry.woken);
+        if woken == WakeReason::Dead { die() } else { woken }
     }
 }
 
-fn die() -> Woken {
+fn die() -> WakeReason {
     if std::thread::panicking() {
-        return Woken::Dead;
+        return WakeReason::Dead;
     }
     resume_unwind(Box::new(Killed))
 }
@@ -203,7 +203,7 @@ fn die() -> Woken {
 fn run(number: u64, host: HostId, body: Box<dyn FnOnce() + Send>) {
     CURRENT_THREAD.set(number);
     wait_for_turn(number);
-    let is_dead = table().find(number).is_none_or(|entry| entry.woken == Woken::Dead);
+    let is_dead = table().find(number).is_none_or(|entry| entry.woken == WakeReason::Dead);
     // The panic hook has reported a real panic; here it only must not propagate.
     let _ = catch_unwind(AssertUnwindSafe(|| if is_dead { drop(body) } else { body() }));
     table().threads_of(host).retain(|entry| entry.number != number);
@@ -235,7 +235,7 @@ fn hand_off(current: u64) {
 }
 
 /// Runs a thread until it parks again.
-fn resume(number: u64, woken: Woken) {
+fn resume(number: u64, woken: WakeReason) {
     let Some(thread) = mark_running(number, woken) else { return };
     RUNNING.store(number, Ordering::Release);
     thread.unpark();
@@ -243,14 +243,14 @@ fn resume(number: u64, woken: Woken) {
 }
 
 /// Marks a thread as running, and traces why it woke.
-fn mark_running(number: u64, woken: Woken) -> Option<Thread> {
+fn mark_running(number: u64, woken: WakeReason) -> Option<Thread> {
     let mut table = table();
     let host = table.find(number)?.host;
     table.resume_counts[host.0 as usize] += 1;
     let entry = table.find(number)?;
     entry.state = ThreadState::Running;
     entry.delayed_until = None;
-    if entry.woken != Woken::Dead {
+    if entry.woken != WakeReason::Dead {
         entry.woken = woken;
     }
     trace::note("run", &[number, woken as u64], format_args!("{} {} {woken:?}", entry.host, entry.name));
@@ -258,7 +258,7 @@ fn mark_running(number: u64, woken: Woken) -> Option<Thread> {
 }
 
 /// The runnable threads of a host and why they wake, without those that are randomly delayed.
-fn runnable(host: HostId) -> Vec<(u64, Woken)> {
+fn runnable(host: HostId) -> Vec<(u64, WakeReason)> {
     let now = clock::now();
     let threads = threads();
     let mut table = table();
@@ -266,9 +266,9 @@ fn runnable(host: HostId) -> Vec<(u64, Woken)> {
     for entry in table.threads_of(host) {
         let woken = match &entry.state {
             ThreadState::Running => continue,
-            ThreadState::New => Woken::Ready,
-            ThreadState::Parked(condition, _) if condition.is_met() => Woken::Ready,
-            ThreadState::Parked(_, Some(until)) if *until <= now => Woken::TimedOut,
+            ThreadState::New => WakeReason::Ready,
+            ThreadState::Parked(condition, _) if condition.is_met() => WakeReason::Ready,
+            ThreadState::Parked(_, Some(until)) if *until <= now => WakeReason::TimedOut,
             ThreadState::Parked(..) => continue,
         };
         match entry.delayed_until {
@@ -283,7 +283,7 @@ fn runnable(host: HostId) -> Vec<(u64, Woken)> {
     found
 }
 
-fn choose(host: HostId) -> Option<(u64, Woken)> {
+fn choose(host: HostId) -> Option<(u64, WakeReason)> {
     let found = runnable(host);
     match found.len() {
         0 => None,
@@ -318,7 +318,7 @@ pub fn next_deadline(host: HostId) -> Option<Millis> {
 /// The main thread blocks within a task or an inline read. Time can't pass then, so threads are resumed
 /// early. They take turns: otherwise one that polls every millisecond would starve another that is in a slow
 /// sync.
-fn wait_on_main(ready: &(dyn Fn() -> bool + Sync)) -> Woken {
+fn wait_on_main(ready: &(dyn Fn() -> bool + Sync)) -> WakeReason {
     let host = host::current();
     let mut turns = BTreeMap::new();
     for resumes in 0.. {
@@ -330,23 +330,23 @@ fn wait_on_main(ready: &(dyn Fn() -> bool + Sync)) -> Woken {
             "the runtime of {host} is still blocked after many forced resumes"
         );
         let next = fewest_turns(&turns, runnable(host)).or_else(|| {
-            let late = waiting_for_time(host).into_iter().map(|number| (number, Woken::TimedOut));
+            let late = waiting_for_time(host).into_iter().map(|number| (number, WakeReason::TimedOut));
             fewest_turns(&turns, late.collect())
         });
         let Some((number, woken)) = next else {
             if host::is_dying(host) {
-                return Woken::Dead;
+                return WakeReason::Dead;
             }
             panic!("the runtime of {host} is blocked, and no thread can unblock it");
         };
         *turns.entry(number).or_default() += 1;
         resume(number, woken);
     }
-    Woken::Ready
+    WakeReason::Ready
 }
 
 /// Ties go to the first.
-fn fewest_turns(turns: &BTreeMap<u64, u32>, found: Vec<(u64, Woken)>) -> Option<(u64, Woken)> {
+fn fewest_turns(turns: &BTreeMap<u64, u32>, found: Vec<(u64, WakeReason)>) -> Option<(u64, WakeReason)> {
     found.into_iter().min_by_key(|(number, _)| turns.get(number).copied().unwrap_or(0))
 }
 
@@ -371,12 +371,12 @@ pub fn kill(host: HostId) {
         let next = {
             let mut table = table();
             table.threads_of(host).first_mut().map(|entry| {
-                entry.woken = Woken::Dead;
+                entry.woken = WakeReason::Dead;
                 entry.number
             })
         };
         let Some(number) = next else { return };
-        resume(number, Woken::Dead);
+        resume(number, WakeReason::Dead);
     }
 }
 
@@ -384,7 +384,7 @@ pub fn kill(host: HostId) {
 pub fn mark_dead(host: HostId) {
     let mut table = table();
     for entry in table.threads_of(host) {
-        entry.woken = Woken::Dead;
+        entry.woken = WakeReason::Dead;
     }
 }
 
@@ -408,7 +408,8 @@ mod tests {
         let mut resumed = Vec::new();
         for _ in 0..4 {
             // The first would always have the earliest deadline again.
-            let (number, _) = fewest_turns(&turns, vec![(7, Woken::TimedOut), (3, Woken::TimedOut)]).unwrap();
+            let (number, _) =
+                fewest_turns(&turns, vec![(7, WakeReason::TimedOut), (3, WakeReason::TimedOut)]).unwrap();
             *turns.entry(number).or_default() += 1;
             resumed.push(number);
         }

@@ -7,7 +7,7 @@ use vltava_history::event::PartitionRef;
 use vltava_load::cluster::Cluster;
 use vltava_load::consumer::{Consumer, Start};
 use vltava_load::member::{Member, Protocol};
-use vltava_load::{Topic, Trouble};
+use vltava_load::{RequestError, Topic};
 use vltava_model::{ErrorCode, Offset};
 
 /// How long a leader may wait for records, and how long the member rests after something failed.
@@ -29,7 +29,7 @@ pub fn run(
         while !ends.load(Ordering::Relaxed) {
             let ended = take_part(&mut member, &mut consumer, topic, ends, &mut on_record).await;
             // A rebalance; or somebody died, and others say who does its work now.
-            if ended.is_err_and(|trouble| trouble != Trouble::Refused(ErrorCode::RebalanceInProgress)) {
+            if ended.is_err_and(|trouble| trouble != RequestError::Refused(ErrorCode::RebalanceInProgress)) {
                 tokio::time::sleep(WAIT).await;
             }
         }
@@ -44,7 +44,7 @@ async fn take_part(
     topic: &Topic,
     ends: &AtomicBool,
     on_record: &mut impl FnMut(PartitionRef, Offset),
-) -> Result<(), Trouble> {
+) -> Result<(), RequestError> {
     consumer.clear();
     let indexes = member.join(topic).await?;
     let committed = member.committed(topic, &indexes).await?;
@@ -58,7 +58,7 @@ async fn take_part(
                 on_record(read.partition, record.offset);
             }
         }
-        let offsets: Vec<_> = consumer.places().map(|(_, index, next)| (index, next)).collect();
+        let offsets: Vec<_> = consumer.positions().map(|(_, index, next)| (index, next)).collect();
         if !offsets.is_empty() {
             member.commit(topic, &offsets).await?;
         }

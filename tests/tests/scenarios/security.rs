@@ -10,7 +10,7 @@ use bytes::Bytes;
 use vltava_kafka::client::Call;
 use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_load::connection::Connection;
-use vltava_load::{Security, Trouble};
+use vltava_load::{RequestError, Security};
 use vltava_model::ErrorCode;
 use vltava_tests::cli::Ran;
 use vltava_tests::load::{Load, LoadOptions};
@@ -80,7 +80,7 @@ struct Kafka {
 }
 
 impl Kafka {
-    fn open(port: u16, security: &Security) -> Result<Self, Trouble> {
+    fn open(port: u16, security: &Security) -> Result<Self, RequestError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("it starts");
         let address = format!("127.0.0.1:{port}");
         let connection = runtime.block_on(Connection::open(&address, "tests", security))?;

@@ -28,7 +28,7 @@ impl Broker {
 
     fn save_point(&self) {
         let id = self.directories.of(partition(0)).unwrap();
-        self.directories.save_points(&[(id, partition(0), self.log.recovery_point())]);
+        self.directories.save_recovery_points(&[(id, partition(0), self.log.recovery_point())]);
     }
 
     /// Appends batches, each acknowledged when it is journaled; stops at the first error.
@@ -48,7 +48,7 @@ impl Broker {
             };
             let entry = JournalEntry { partition: partition(0), leader_epoch: LeaderEpoch::new(1), body };
             let journal = self.directories.journal(self.directories.of(partition(0)).unwrap()).ok_or(())?;
-            let (done, finished) = queue::bounded(&Bell::new(), 1);
+            let (done, finished) = queue::bounded(&Notifier::new(), 1);
             journal.submit(vec![entry], Box::new(move |result| drop(done.send(result)))).map_err(drop)?;
             finished.recv().unwrap().map_err(drop)?;
             for (_, end) in self.directories.take_synced(|_, _| true) {

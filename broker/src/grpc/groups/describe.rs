@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use vltava_coordinator::{Committed, GroupId, OffsetKey, SeenMember};
+use vltava_coordinator::{GroupId, MemberDescription, OffsetAndMetadata, OffsetKey};
 use vltava_model::{Refusal, TopicPartition};
 use vltava_proto::v1::{
     DescribeGroupRequest, DescribeGroupResponse, GroupMember, GroupPartition, LagReason, ListedGroup,
@@ -81,7 +81,7 @@ pub async fn describe(
     })
 }
 
-fn member(description: SeenMember, owned: Vec<OffsetKey>) -> GroupMember {
+fn member(description: MemberDescription, owned: Vec<OffsetKey>) -> GroupMember {
     GroupMember {
         member_id: description.member.to_string(),
         instance_id: description.instance.map(|instance| instance.to_string()),
@@ -97,7 +97,7 @@ fn named_partition(key: OffsetKey) -> NamedPartition {
 
 fn partition(
     (key, readers): (&OffsetKey, &Readers),
-    committed: Option<&Committed>,
+    committed: Option<&OffsetAndMetadata>,
     backlog: Option<&Backlog>,
     now_ms: i64,
 ) -> GroupPartition {

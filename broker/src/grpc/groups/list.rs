@@ -7,7 +7,7 @@ use vltava_proto::v1::group_admin_client::GroupAdminClient;
 use vltava_proto::v1::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
 use crate::channel::MAX_MESSAGE_BYTES;
-use crate::coordinators::listing::{self, ANSWER, Listed, Part};
+use crate::coordinators::listing::{self, ListItem, ListingPart, RESPONSE_TIMEOUT};
 use crate::groups::topic::OFFSETS;
 use crate::groups::{GroupCoordinators, requests as groups};
 use crate::requests::{Caller, Operation, Resource, may};
@@ -18,7 +18,7 @@ pub const fn group_type(is_consumer: bool) -> &'static str {
     if is_consumer { "consumer" } else { "classic" }
 }
 
-impl Listed for ListedGroup {
+impl ListItem for ListedGroup {
     const WHAT: &'static str = "groups";
 
     fn id(&self) -> &str {
@@ -51,10 +51,10 @@ async fn list_all(groups: &Arc<GroupCoordinators>) -> Result<ListGroupsResponse,
             } else {
                 list_remote(&groups.state, node).await?
             };
-            Ok::<_, Refusal>(Part { listed: response.groups, covered: response.covered })
+            Ok::<_, Refusal>(ListingPart { listed: response.groups, covered: response.covered })
         }
     };
-    let found = listing::everywhere(&groups.state, &OFFSETS, ask).await?;
+    let found = listing::list_cluster(&groups.state, &OFFSETS, ask).await?;
     let covered = found.covered();
     Ok(ListGroupsResponse { groups: found.listed, covered, error: found.missing.map(Into::into) })
 }
@@ -64,7 +64,7 @@ async fn list_remote(state: &BrokerState, node: NodeId) -> Result<ListGroupsResp
         let mut admin = GroupAdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         admin.list_groups(ListGroupsRequest { here: true }).await
     };
-    state.peers.ask(node, ANSWER, call).await
+    state.peers.request(node, RESPONSE_TIMEOUT, call).await
 }
 
 async fn list_local(groups: &Arc<GroupCoordinators>) -> ListGroupsResponse {

@@ -83,13 +83,16 @@ impl GroupPeer for GroupService {
         request: Request<MeasureBacklogsRequest>,
     ) -> Result<Response<MeasureBacklogsResponse>, Status> {
         authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
-            .map_err(status::refused)?;
+            .map_err(status::from_refusal)?;
         let queries =
             request.into_inner().partitions.iter().map(Query::from_proto).collect::<Option<Vec<_>>>();
         let queries =
             queries.ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a topic id has 16 bytes"))?;
-        let partitions =
-            backlog::here(&self.groups.state, queries).await.into_iter().map(Backlog::to_proto).collect();
+        let partitions = backlog::measure_local(&self.groups.state, queries)
+            .await
+            .into_iter()
+            .map(Backlog::to_proto)
+            .collect();
         Ok(Response::new(MeasureBacklogsResponse { partitions }))
     }
 
@@ -98,12 +101,13 @@ impl GroupPeer for GroupService {
         request: Request<ListCommittedRequest>,
     ) -> Result<Response<ListCommittedResponse>, Status> {
         authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
-            .map_err(status::refused)?;
+            .map_err(status::from_refusal)?;
         let ListCommittedRequest { group_ids, topic_ids } = request.into_inner();
         let topics = topic_ids.iter().map(|id| TopicId::from_slice(id)).collect::<Option<Vec<_>>>();
         let topics =
             topics.ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a topic id has 16 bytes"))?;
-        let found = consumed::here(&self.groups, group_ids.into_iter().map(GroupId::from), &topics).await;
+        let found =
+            consumed::list_local(&self.groups, group_ids.into_iter().map(GroupId::from), &topics).await;
         Ok(Response::new(ListCommittedResponse {
             groups: found.into_iter().map(consumed::to_proto).collect(),
         }))

@@ -21,7 +21,7 @@ use crate::groups::job::Turn;
 use crate::groups::topic::OFFSETS;
 use crate::groups::{GroupCoordinators, offset_changes, requests as groups};
 use crate::grpc::{describe, offsets};
-use crate::requests::several::{in_order, set_aside};
+use crate::requests::item_results::{merge_in_order, remove_refused};
 use crate::requests::{Caller, Operation, Resource, TopicRef, authorise, target};
 use crate::state::BrokerState;
 
@@ -54,7 +54,7 @@ pub async fn alter(
 
 fn describe_change(altered: &AlteredGroupOffset) -> String {
     let AlteredGroupOffset { topic, partition, before, offset } = altered;
-    offset_changes::described(&format!("{topic}-{partition}"), *before, Some(*offset))
+    offset_changes::describe_change(&format!("{topic}-{partition}"), *before, Some(*offset))
 }
 
 /// The range of a partition's log within which a reset may land.
@@ -91,10 +91,10 @@ async fn log_ranges(
     let mut by_leader: BTreeMap<(NodeId, TopicId), (Arc<TopicImage>, Vec<usize>)> = BTreeMap::new();
     for (index, new) in resets.iter().enumerate() {
         let topic = target::topic(state, &image, caller, Operation::Read, TopicRef::named(&new.topic))?;
-        let partition = image.partition(topic.name_partition(PartitionIndex::new(new.partition)));
+        let partition = image.partition(topic.topic_partition(PartitionIndex::new(new.partition)));
         let partition = partition.ok_or_else(|| {
             let message = format!("topic '{}' has no partition {}", new.topic, new.partition);
-            state.missing(&image, ErrorCode::UnknownTopicOrPartition, message)
+            state.not_found_error(&image, ErrorCode::UnknownTopicOrPartition, message)
         })?;
         let leader = partition.leader.ok_or_else(|| {
             let message = format!("{}-{} has no leader now", new.topic, new.partition);
@@ -227,7 +227,7 @@ pub async fn delete(
     mut request: DeleteGroupOffsetsRequest,
 ) -> Result<DeleteGroupOffsetsResponse, Refusal> {
     let group = GroupId::from(request.group_id);
-    let refused = set_aside(&mut request.partitions, |partition| {
+    let refused = remove_refused(&mut request.partitions, |partition| {
         let refusal = authorise(caller, Operation::Read, &Resource::Topic(&partition.topic)).err()?;
         Some(DeletedGroupOffset { partition: Some(partition.clone()), error: Some(refusal.into()) })
     });
@@ -252,7 +252,7 @@ pub async fn delete(
     let deleted = deleted.filter_map(|deleted| deleted.partition.as_ref());
     let changes: Vec<_> = deleted.map(describe_deletion).collect();
     offset_changes::log(caller, "delete_group_offsets", &group, &changes);
-    Ok(DeleteGroupOffsetsResponse { partitions: in_order(refused, partitions) })
+    Ok(DeleteGroupOffsetsResponse { partitions: merge_in_order(refused, partitions) })
 }
 
 fn describe_deletion(of: &NamedPartition) -> String {

@@ -13,7 +13,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vltava_coordinator::{Committed, ConsumerHeartbeat, GroupId, InstanceId, MemberId, OffsetKey, Standing};
+use vltava_coordinator::{
+    ConsumerHeartbeat, GroupId, InstanceId, MemberId, MemberStatus, OffsetAndMetadata, OffsetKey,
+};
 use vltava_model::{ErrorClass, ErrorCode, PartitionIndex, Refusal, TopicPartition};
 use vltava_proto::v1::subscribe_response::Event;
 use vltava_proto::v1::{
@@ -130,7 +132,8 @@ impl Member {
         let resumed = member.resume(&join.owned, &join.releasing).await?;
         let event = JoinedGroup { member_id: member.id.to_string(), resumed };
         member.send_event(Event::Joined(event));
-        let standing = if member.epoch > 0 { Standing::Member(member.epoch) } else { Standing::Joining };
+        let standing =
+            if member.epoch > 0 { MemberStatus::Member(member.epoch) } else { MemberStatus::Joining };
         member.heartbeat(standing, Some(subscription)).await?;
         Ok((member, lease))
     }
@@ -164,7 +167,7 @@ impl Member {
 
     /// Sends a regular heartbeat, and schedules a retry after a transient error.
     async fn regular_heartbeat(&mut self) -> Result<(), Refusal> {
-        match self.heartbeat(Standing::Member(self.epoch), None).await {
+        match self.heartbeat(MemberStatus::Member(self.epoch), None).await {
             Err(refusal)
                 if refusal.code != ErrorCode::NotCoordinator
                     && refusal.code.class() != ErrorClass::GiveUp =>
@@ -179,7 +182,7 @@ impl Member {
 
     async fn heartbeat(
         &mut self,
-        standing: Standing,
+        standing: MemberStatus,
         subscription: Option<Subscription>,
     ) -> Result<(), Refusal> {
         let (rebalance_timeout, topics, pattern) = match subscription {
@@ -190,7 +193,7 @@ impl Member {
         };
         let heartbeat = ConsumerHeartbeat {
             member: self.id.clone(),
-            standing,
+            status: standing,
             instance: self.instance.clone(),
             rack: None,
             client: groups::client(&self.caller),
@@ -237,7 +240,8 @@ impl Member {
                     return None;
                 }
                 // An offset of an earlier topic of that name does not count.
-                let is_of_current_topic = |at: &&Committed| at.topic_id.is_none_or(|id| id == of.topic);
+                let is_of_current_topic =
+                    |at: &&OffsetAndMetadata| at.topic_id.is_none_or(|id| id == of.topic);
                 Some(turn.groups.committed(&group, &key).filter(is_of_current_topic).cloned())
             };
             keys.iter().map(find).collect::<Vec<_>>()
@@ -276,7 +280,7 @@ impl Member {
     /// Frees the partitions at once. Those of a static member are kept for the client that returns with its
     /// name.
     async fn leave(&mut self) {
-        let standing = if self.instance.is_some() { Standing::Pausing } else { Standing::Leaving };
+        let standing = if self.instance.is_some() { MemberStatus::Pausing } else { MemberStatus::Leaving };
         (self.partitions, self.epoch) = (OwnedPartitions::default(), 0);
         if let Err(refusal) = self.heartbeat(standing, None).await {
             tracing::debug!(group = %self.group, member = %self.id, %refusal, "the heartbeat of a leaving member failed");

@@ -304,8 +304,8 @@ impl Member {
 /// A broker with an authorizer, where alice may do everything.
 pub(super) async fn start() -> Broker {
     let super_users = [Principal::user("alice")].into();
-    let acls = acls::Settings { enabled: true, super_users, ..Default::default() };
-    Broker::start(Settings { acls, ..Settings::default() }).await
+    let acls = acls::AuthorizerSettings { enabled: true, super_users, ..Default::default() };
+    Broker::start(AccessSettings { acls, ..AccessSettings::default() }).await
 }
 
 /// What a client sees of a call: its first message or its error.

@@ -12,7 +12,7 @@ const RECORDS: usize = 20;
 #[tokio::test]
 async fn unread_responses_share_a_budget_and_release_it() {
     with_timeout(async {
-        let broker = Broker::start(Settings::default()).await;
+        let broker = Broker::start(AccessSettings::default()).await;
         let mut log = log_client::LogClient::new(broker.channel.clone());
         for _ in 0..RECORDS {
             let record = Record { value: Some(vec![7; BYTES].into()), ..Default::default() };

@@ -28,9 +28,10 @@ async fn a_stream_ends_with_the_login_that_began_it() {
     with_timeout(async {
         let session = Duration::from_millis(300);
         let super_users = [Principal::user("alice")].into();
-        let acls = acls::Settings { enabled: true, super_users, ..Default::default() };
+        let acls = acls::AuthorizerSettings { enabled: true, super_users, ..Default::default() };
         let broker =
-            Broker::start(Settings { acls, session_max: Some(session), ..Settings::default() }).await;
+            Broker::start(AccessSettings { acls, session_max: Some(session), ..AccessSettings::default() })
+                .await;
         broker.set_access(&[]);
         let join = JoinGroup { group_id: "g".into(), topics: vec![ORDERS.into()], ..Default::default() };
         let join = SubscribeRequest { action: Some(subscribe_request::Action::Join(join)) };
@@ -116,7 +117,8 @@ async fn a_stream_is_limited_by_its_clients_quota() {
         const BATCHES: u32 = 6;
         // At 10,000 bytes per second each batch takes 100 ms, less the burst that the windows allow.
         let windows = Windows { count: 2, length: Duration::from_millis(100) };
-        let broker = Broker::start(Settings { quota_windows: windows, ..Settings::default() }).await;
+        let broker =
+            Broker::start(AccessSettings { quota_windows: windows, ..AccessSettings::default() }).await;
         let everybody = QuotaEntity::Client { user: Some(None), client_id: None };
         let quota = |key| record::quota(&everybody, key, Some(10_000.0));
         let least = Duration::from_millis(100) * (BATCHES - 1) - windows.length * windows.count;

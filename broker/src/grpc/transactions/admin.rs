@@ -62,7 +62,7 @@ fn or_unknown(state: &BrokerState, id: &TransactionalId, refusal: Refusal) -> Re
     if has_reached_coordinator || TOPIC.find(&image).is_some() {
         return refusal;
     }
-    state.check_current(&image).err().unwrap_or_else(|| requests::unknown(id))
+    state.check_current(&image).err().unwrap_or_else(|| requests::unknown_id(id))
 }
 
 async fn describe(

@@ -85,7 +85,7 @@ where
 {
     state
         .peers
-        .ask(coordinator, FORWARD_TIMEOUT, |channel| request(TransactionPeerClient::new(channel)))
+        .request(coordinator, FORWARD_TIMEOUT, |channel| request(TransactionPeerClient::new(channel)))
         .await
 }
 
@@ -138,7 +138,7 @@ pub(super) async fn finish_local(
     request: FinishTransactionRequest,
 ) -> Result<FinishTransactionResponse, Refusal> {
     let (id, producer) = producer(request.producer.as_ref())?;
-    let end = coordinator::Request::End(End { producer, commits: request.commit, version: Version::V2 });
+    let end = coordinator::Request::End(End { producer, is_commit: request.commit, version: Version::V2 });
     let next = requests::ask(transactions, caller, &id, end).await?;
     Ok(FinishTransactionResponse { producer: Some(identity(&id, next)) })
 }
@@ -213,9 +213,9 @@ async fn resolve_offsets(
     let offset = |requested: OffsetCommit| {
         let topic = target::topic(state, &image, caller, Operation::Read, TopicRef::named(&requested.topic))?;
         let key = OffsetKey { topic: topic.name.clone(), partition: index(&requested) };
-        if image.partition(topic.name_partition(key.partition)).is_none() {
+        if image.partition(topic.topic_partition(key.partition)).is_none() {
             let what = format!("topic '{}' has no partition {}", key.topic, key.partition);
-            return Err(state.missing(&image, ErrorCode::UnknownTopicOrPartition, what));
+            return Err(state.not_found_error(&image, ErrorCode::UnknownTopicOrPartition, what));
         }
         let offset = Offset::new(requested.offset);
         if offset > Offset::MAX {

@@ -1,6 +1,6 @@
 //! ListGroups, DescribeGroups and DeleteGroups.
 
-use vltava_coordinator::{GroupId, SeenGroup, SeenMember};
+use vltava_coordinator::{GroupDescription, GroupId, MemberDescription};
 use vltava_kafka::messages::delete_groups_request::DeleteGroupsRequest;
 use vltava_kafka::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use vltava_kafka::messages::describe_groups_request::DescribeGroupsRequest;
@@ -105,7 +105,7 @@ pub async fn describe(context: &Context, request: DescribeGroupsRequest) -> Desc
     DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() }
 }
 
-fn describe_group(group_id: String, description: SeenGroup) -> DescribedGroup {
+fn describe_group(group_id: String, description: GroupDescription) -> DescribedGroup {
     DescribedGroup {
         group_id,
         group_state: description.state.to_string(),
@@ -116,7 +116,7 @@ fn describe_group(group_id: String, description: SeenGroup) -> DescribedGroup {
     }
 }
 
-fn describe_member(member: SeenMember) -> DescribedGroupMember {
+fn describe_member(member: MemberDescription) -> DescribedGroupMember {
     DescribedGroupMember {
         member_id: member.member.to_string(),
         group_instance_id: member.instance.map(|instance| instance.to_string()),

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_coordinator::{
-    ConsumerHeartbeat, GroupId, MemberId, SeenConsumer, SeenGroup, SeenMember, Standing,
+    ConsumerHeartbeat, ConsumerMemberDescription, GroupDescription, GroupId, MemberDescription, MemberId,
+    MemberStatus,
 };
 use vltava_kafka::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use vltava_kafka::messages::consumer_group_describe_response::{
@@ -19,7 +20,7 @@ use vltava_metadata::Image;
 use vltava_model::{ErrorCode, Refusal, TopicId, TopicPartition};
 
 use super::instance;
-use crate::groups::facts::{by_topic, partitions};
+use crate::groups::consumer_records::{by_topic, partitions};
 use crate::groups::requests as groups;
 use crate::kafka::context::Context;
 use crate::kafka::{authorized_operations, errors};
@@ -80,13 +81,13 @@ fn parse_heartbeat(
     request: ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerHeartbeat, Refusal> {
     let standing = match request.member_epoch {
-        JOIN_EPOCH => Standing::Joining,
-        LEAVE_EPOCH => Standing::Leaving,
+        JOIN_EPOCH => MemberStatus::Joining,
+        LEAVE_EPOCH => MemberStatus::Leaving,
         STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
             return invalid("MemberEpoch -2 is for static members");
         }
-        STATIC_LEAVE_EPOCH => Standing::Pausing,
-        epoch if epoch > 0 => Standing::Member(epoch),
+        STATIC_LEAVE_EPOCH => MemberStatus::Pausing,
+        epoch if epoch > 0 => MemberStatus::Member(epoch),
         _ => return invalid("MemberEpoch is below -2"),
     };
     if request.instance_id.as_deref() == Some("") || request.rack_id.as_deref() == Some("") {
@@ -94,12 +95,12 @@ fn parse_heartbeat(
     }
     let member = match (request.member_id.is_empty(), standing) {
         (false, _) => MemberId::from(request.member_id),
-        (true, Standing::Joining) if context.version < CLIENT_CHOOSES_ID => {
+        (true, MemberStatus::Joining) if context.version < CLIENT_CHOOSES_ID => {
             MemberId::from(format!("{:032x}", rand::random::<u128>()))
         }
         (true, _) => return invalid("MemberId is empty"),
     };
-    if standing == Standing::Joining {
+    if standing == MemberStatus::Joining {
         if request.rebalance_timeout_ms < 0 {
             return invalid("a member that joins must set RebalanceTimeoutMs");
         }
@@ -119,7 +120,7 @@ fn parse_heartbeat(
     let rebalance_timeout = u64::try_from(request.rebalance_timeout_ms).ok().map(Duration::from_millis);
     Ok(ConsumerHeartbeat {
         member,
-        standing,
+        status: standing,
         instance: instance(request.instance_id),
         rack: request.rack_id.map(Into::into),
         client: groups::client(&context.caller),
@@ -169,7 +170,7 @@ fn describe_group(
     context: &Context,
     image: &Image,
     group_id: &str,
-    description: Option<SeenGroup>,
+    description: Option<GroupDescription>,
 ) -> Result<DescribedGroup, Refusal> {
     let description = description.ok_or_else(|| not_found(format!("there is no group '{group_id}'")))?;
     let epochs = description.epochs.ok_or_else(|| {
@@ -182,7 +183,7 @@ fn describe_group(
     let members: Vec<_> = members.collect();
     // The response names topics, which the caller must be allowed to describe. The refusal names none.
     let may_see = |name: &Arc<str>| may(&context.caller, Operation::Describe, &Resource::Topic(name));
-    let is_visible = |consumer: &SeenConsumer| {
+    let is_visible = |consumer: &ConsumerMemberDescription| {
         let read = consumer.assigned.iter().chain(&consumer.target).filter_map(|of| image.topic(of.topic));
         consumer.topics.iter().chain(read.map(|topic| &topic.name)).all(may_see)
     };
@@ -208,7 +209,11 @@ fn not_found(what: String) -> Refusal {
     Refusal::new(ErrorCode::GroupIdNotFound, what)
 }
 
-fn describe_member(image: &Image, member: SeenMember, consumer: SeenConsumer) -> described::Member {
+fn describe_member(
+    image: &Image,
+    member: MemberDescription,
+    consumer: ConsumerMemberDescription,
+) -> described::Member {
     let assignment = |partitions: &[TopicPartition]| {
         let topic = |(topic_id, partitions): ([u8; 16], Vec<i32>)| {
             let topic = TopicId::from_slice(&topic_id).and_then(|id| image.topic(id));

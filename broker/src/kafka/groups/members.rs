@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use vltava_coordinator::{
-    GroupId, Heartbeat, Join, JoinRefused, Joined, Leave, MemberId, Protocol, Sync, Synced,
+    GroupId, Heartbeat, Join, JoinError, JoinResult, Leave, MemberId, Protocol, Sync, SyncResult,
 };
 use vltava_kafka::messages::find_coordinator_request::FindCoordinatorRequest;
 use vltava_kafka::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
@@ -99,13 +99,13 @@ pub async fn join(context: &Context, request: JoinGroupRequest) -> JoinGroupResp
             .then(|| duration(request.rebalance_timeout_ms)),
         protocol_type: request.protocol_type.into(),
         protocols: request.protocols.into_iter().map(protocol).collect(),
-        id_first: context.version >= ID_FIRST,
-        knows_skip: context.version >= KNOWS_SKIP,
+        requires_member_id: context.version >= ID_FIRST,
+        supports_skip_assignment: context.version >= KNOWS_SKIP,
     };
     let joined = groups::join(context.groups(), caller, &request.group_id.into(), join).await;
     match joined {
         Ok(Ok(joined)) => join_response(joined),
-        Ok(Err(JoinRefused { code, member })) => {
+        Ok(Err(JoinError { code, member })) => {
             // A new member gets its id with this refusal.
             let member_id = member.map_or(request.member_id, |id| id.to_string());
             JoinGroupResponse { error_code: code.number(), member_id, ..JoinGroupResponse::default() }
@@ -126,7 +126,7 @@ fn duration(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or_default())
 }
 
-fn join_response(joined: Joined) -> JoinGroupResponse {
+fn join_response(joined: JoinResult) -> JoinGroupResponse {
     JoinGroupResponse {
         generation_id: joined.generation,
         protocol_type: Some(joined.protocol_type.to_string()),
@@ -139,7 +139,7 @@ fn join_response(joined: Joined) -> JoinGroupResponse {
     }
 }
 
-fn joined_member(member: vltava_coordinator::JoinedMember) -> JoinGroupResponseMember {
+fn joined_member(member: vltava_coordinator::JoinResultMember) -> JoinGroupResponseMember {
     JoinGroupResponseMember {
         member_id: member.member.to_string(),
         group_instance_id: member.instance.map(|instance| instance.to_string()),
@@ -159,7 +159,7 @@ pub async fn sync(context: &Context, request: SyncGroupRequest) -> SyncGroupResp
         assignments: assignments.collect(),
     };
     match groups::sync(context.groups(), &context.caller, &request.group_id.into(), sync).await {
-        Ok(Ok(Synced { protocol_type, protocol, assignment })) => SyncGroupResponse {
+        Ok(Ok(SyncResult { protocol_type, protocol, assignment })) => SyncGroupResponse {
             protocol_type: Some(protocol_type.to_string()),
             protocol_name: Some(protocol.to_string()),
             assignment,

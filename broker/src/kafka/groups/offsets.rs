@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use vltava_coordinator::{Committed, Coordinator, GroupId, MemberId, OffsetKey};
+use vltava_coordinator::{Coordinator, GroupId, MemberId, OffsetAndMetadata, OffsetKey};
 use vltava_kafka::messages::offset_delete_request::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -155,7 +155,7 @@ fn no_offset(partition_index: i32, error_code: i16) -> OffsetFetchResponsePartit
     }
 }
 
-fn committed_offset(partition_index: i32, committed: &Committed) -> OffsetFetchResponsePartitions {
+fn committed_offset(partition_index: i32, committed: &OffsetAndMetadata) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index,
         committed_offset: committed.offset.get() as i64,
@@ -178,7 +178,7 @@ async fn fetch_all(context: &Context, group: &GroupId, reader: OffsetReader) -> 
     let all = all.map_err(|refusal| (refusal, Vec::new()))?;
     let image = context.state.image();
     let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
-    let is_visible = |(key, committed, _): &(OffsetKey, Committed, _)| {
+    let is_visible = |(key, committed, _): &(OffsetKey, OffsetAndMetadata, _)| {
         is_of_current_topic(&image, key, committed)
             && may(&context.caller, Operation::Describe, &Resource::Topic(&key.topic))
     };
@@ -209,7 +209,7 @@ async fn fetch_all(context: &Context, group: &GroupId, reader: OffsetReader) -> 
 
 /// Whether an offset belongs to the topic that now has its name, or to a deleted one; not to one that was
 /// deleted and recreated.
-fn is_of_current_topic(image: &Image, key: &OffsetKey, committed: &Committed) -> bool {
+fn is_of_current_topic(image: &Image, key: &OffsetKey, committed: &OffsetAndMetadata) -> bool {
     image.topic_named(&key.topic).is_none_or(|topic| committed.topic_id.is_none_or(|id| id == topic.id))
 }
 
@@ -241,7 +241,7 @@ async fn fetch_some(
     let image = context.state.image();
     let committed =
         groups::ask_any(context.groups(), &context.caller, Operation::Describe, group, move |turn| {
-            let committed = |key: &Option<OffsetKey>| -> Result<Option<Committed>, ErrorCode> {
+            let committed = |key: &Option<OffsetKey>| -> Result<Option<OffsetAndMetadata>, ErrorCode> {
                 let Some(key) = key else { return Ok(None) };
                 reader.check_stable(turn.groups, &id, key)?;
                 let committed = turn.groups.committed(&id, key);
@@ -329,7 +329,7 @@ mod tests {
         let group = GroupId::from("g");
         let producer = ProducerId::new(1);
         let key = |index| OffsetKey { topic: "t".into(), partition: PartitionIndex::new(index) };
-        let value = Committed {
+        let value = OffsetAndMetadata {
             offset: Offset::new(5),
             leader_epoch: None,
             metadata: "".into(),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use vltava_access::Door;
+use vltava_access::ListenerAccess;
 use vltava_kafka::client::{Call, decode_response, frame_request};
 use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_kafka::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -41,17 +41,20 @@ struct TestListener(mpsc::UnboundedSender<DuplexStream>);
 
 impl TestListener {
     fn open(state: Arc<BrokerState>, mechanisms: &[Mechanism]) -> Self {
-        let door =
-            Door { mechanisms: mechanisms.to_vec(), access: state.access().clone(), ..Door::open("KAFKA") };
+        let listener_access = ListenerAccess {
+            mechanisms: mechanisms.to_vec(),
+            access: state.access().clone(),
+            ..ListenerAccess::open("KAFKA")
+        };
         testing::serve_clients(&state);
         let (pipes, incoming) = mpsc::unbounded_channel();
         let listener = Listener::Other(Box::new(Pipes(incoming)));
-        tokio::spawn(serve(server(state), door, listener, std::future::pending()));
+        tokio::spawn(serve(server(state), listener_access, listener, std::future::pending()));
         Self(pipes)
     }
 
     /// For alice and bob, whose passwords are `secret`.
-    fn for_users(settings: Settings, change: impl FnOnce(&mut crate::BrokerOptions)) -> Self {
+    fn for_users(settings: AccessSettings, change: impl FnOnce(&mut crate::BrokerOptions)) -> Self {
         let access = Access::new(settings);
         follow(&access, [user("alice", "secret"), user("bob", "secret")]);
         Self::open(state_with(&access, change), &[SCRAM, Mechanism::Plain])
@@ -104,7 +107,7 @@ impl Client {
     async fn log_in(&mut self, name: &str, password: &str) -> Option<i16> {
         assert_eq!(self.handshake(1, SCRAM).await, None);
         let login = Login::scram(ScramMechanism::Sha256, name, password).expect("it is a login");
-        let (mut client, mut message) = sasl::Client::begin(&login, &Nonce::new([7; 24]));
+        let (mut client, mut message) = sasl::ClientExchange::begin(&login, &Nonce::new([7; 24]));
         loop {
             let request = SaslAuthenticateRequest { auth_bytes: message.into() };
             let response = self.call(2, &request).await?;
@@ -183,7 +186,7 @@ async fn silent_unauthenticated_connections_do_not_block_logins() {
 #[tokio::test(start_paused = true)]
 async fn a_session_lasts_as_long_as_it_is_renewed() {
     let session_max = Some(Duration::from_secs(60));
-    let kafka = TestListener::for_users(Settings { session_max, ..settings() }, |_| {});
+    let kafka = TestListener::for_users(AccessSettings { session_max, ..settings() }, |_| {});
     let mut renewing = kafka.log_in("alice").await;
     let mut other = kafka.log_in("alice").await;
     for _ in 0..3 {

@@ -24,7 +24,7 @@ use vltava_security::principal::Principal;
 use vltava_transport::Dialer;
 
 use super::*;
-use crate::controller_client::controller_channel::Target;
+use crate::controller_client::controller_channel::ControllerTarget;
 use crate::groups::requests as groups;
 use crate::groups::topic::OFFSETS;
 use crate::kafka::context::Reply;
@@ -33,7 +33,7 @@ use crate::kafka::{connection, request};
 use crate::requests::{Operation, Resource};
 use crate::shard::command::Command;
 use crate::shard::handle::PartitionHandle;
-use crate::testing::{ME, alone, lead};
+use crate::testing::{ME, lead, single_replica};
 use crate::transactions::{self, TOPIC as TRANSACTIONS};
 
 /// A topic with one partition.
@@ -87,7 +87,7 @@ impl Broker {
         for (id, name, internal) in topics {
             let partition = TopicPartition::new(TopicId::new(id), PartitionIndex::new(0));
             records.push(record::topic_of_kind(partition.topic, name, internal));
-            records.push(record::partition(partition, &alone()));
+            records.push(record::partition(partition, &single_replica()));
         }
         let mut image = Image::empty();
         image.apply(MetadataOffset::ZERO, &records).expect("the records are valid");
@@ -98,7 +98,7 @@ impl Broker {
             partitions.push(lead(&state, partition, name).await);
         }
         let forwarded = Arc::default();
-        state.controller.set(Some(Target {
+        state.controller.set(Some(ControllerTarget {
             node: ME,
             channel: controller(&forwarded).await,
             committed: MetadataOffset::ZERO,
@@ -203,7 +203,7 @@ impl Broker {
     pub(super) async fn close(self) {
         for partition in self.partitions {
             let (done, closed) = tokio::sync::oneshot::channel();
-            partition.send_patiently(Command::Close { done }).await;
+            partition.send_waiting(Command::Close { done }).await;
             let _ = closed.await;
         }
     }
@@ -215,7 +215,7 @@ async fn controller(forwarded: &Arc<AtomicUsize>) -> tonic::transport::Channel {
     let address = listener.local_addr().expect("it has one").to_string();
     let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
     let (_, health) = tonic_health::server::health_reporter();
-    let mut server = tonic::transport::Server::builder().layer(testing::count_passed_on(forwarded));
+    let mut server = tonic::transport::Server::builder().layer(testing::count_forwarded(forwarded));
     tokio::spawn(server.add_service(health).serve_with_incoming(incoming));
     crate::channel::lazy(&Dialer::default(), &address).expect("it is an address")
 }

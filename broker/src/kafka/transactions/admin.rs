@@ -28,7 +28,7 @@ use crate::kafka::errors::{self, NONE};
 use crate::kafka::fields::partition;
 use crate::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use crate::transactions::check_topic;
-use crate::transactions::markers::{self, End};
+use crate::transactions::markers::{self, MarkerSpec};
 use crate::transactions::requests as transactional;
 
 /// States that Kafka has and this coordinator never uses.
@@ -97,7 +97,7 @@ pub async fn list(context: &Context, request: ListTransactionsRequest) -> ListTr
         }
     };
     let now_ms = context.state.clock.now_ms();
-    let matches_filters = |listed: &transactional::Listed| {
+    let matches_filters = |listed: &transactional::TransactionSummary| {
         let (producer_id, _) = producer_fields(listed.producer);
         let age = listed.started_ms.map_or(0, |started| now_ms.saturating_sub(started));
         (request.state_filters.is_empty() || request.state_filters.contains(&listed.state.to_string()))
@@ -112,7 +112,7 @@ pub async fn list(context: &Context, request: ListTransactionsRequest) -> ListTr
     }
 }
 
-fn listed_transaction(listed: transactional::Listed) -> ListedTransaction {
+fn listed_transaction(listed: transactional::TransactionSummary) -> ListedTransaction {
     ListedTransaction {
         transactional_id: listed.id.to_string(),
         producer_id: producer_fields(listed.producer).0,
@@ -159,12 +159,12 @@ pub async fn write_markers(context: &Context, request: WriteTxnMarkersRequest) -
     WriteTxnMarkersResponse { markers: results }
 }
 
-fn end(marker: &WritableTxnMarker) -> Result<End, Refusal> {
+fn end(marker: &WritableTxnMarker) -> Result<MarkerSpec, Refusal> {
     let producer = producer(marker.producer_id, marker.producer_epoch)?;
     let result = if marker.transaction_result { TransactionResult::Commit } else { TransactionResult::Abort };
     // Without an earlier marker, tools know no coordinator epoch.
     let coordinator_epoch = LeaderEpoch::new(u32::try_from(marker.coordinator_epoch).unwrap_or_default());
-    Ok(End {
+    Ok(MarkerSpec {
         marker: EndMarker { producer: producer.id, epoch: producer.epoch, result, coordinator_epoch },
         rule: match marker.transaction_version >= BUMPS_EPOCH {
             true => EpochRule::Raised,
@@ -173,7 +173,7 @@ fn end(marker: &WritableTxnMarker) -> Result<End, Refusal> {
     })
 }
 
-async fn write_local_markers(context: &Context, end: End, topic: &str, indexes: &[i32]) -> Vec<i16> {
+async fn write_local_markers(context: &Context, end: MarkerSpec, topic: &str, indexes: &[i32]) -> Vec<i16> {
     let image = context.state.image();
     let node = Caller::node();
     let find = |index: &i32| -> Result<TopicPartition, Refusal> {
@@ -185,7 +185,7 @@ async fn write_local_markers(context: &Context, end: End, topic: &str, indexes: 
     };
     let found: Vec<_> = indexes.iter().map(find).collect();
     let known: Vec<_> = found.iter().flatten().copied().collect();
-    let mut ended = markers::here(context.transactions(), end, known).await.into_iter();
+    let mut ended = markers::end_local(context.transactions(), end, known).await.into_iter();
     let code = |found: &Result<TopicPartition, Refusal>| match found {
         Ok(_) => match ended.next() {
             Some(Err(code)) => code.number(),

@@ -202,7 +202,7 @@ pub async fn end(context: &Context, request: EndTxnRequest) -> EndTxnResponse {
     let ended = async {
         let end = End {
             producer: producer(request.producer_id, request.producer_epoch)?,
-            commits: request.committed,
+            is_commit: request.committed,
             version: if context.version >= BUMPS_EPOCH { Version::V2 } else { Version::V1 },
         };
         let id = request.transactional_id.into();

@@ -23,7 +23,7 @@ use super::SLOTS_MAX;
 use super::congestion_window::SendPermission;
 use super::copier::Copier;
 use super::subscription::Subscription;
-use crate::wake::WakeSet;
+use crate::wake_set::WakeSet;
 
 /// How many bytes of batches go into one message.
 const MESSAGE_BYTES: usize = 512 * 1024;
@@ -225,7 +225,7 @@ impl Sender {
             } else if cold.is_none() {
                 let reader = subscription.reader.clone();
                 *cold = Some(vltava_threads::offload(move || {
-                    (slot, reader.read_behind(log_end, next, max, end))
+                    (slot, reader.read_for_follower(log_end, next, max, end))
                 }));
                 self.backlog.remove(&slot);
             }
@@ -262,7 +262,7 @@ impl Sender {
             let reader = subscription.reader.clone();
             let max = usize::try_from(bytes).unwrap_or(usize::MAX);
             self.copier.begin(slot, now);
-            let read = move || (slot, reader.read_behind(log_end, next, max, end));
+            let read = move || (slot, reader.read_for_follower(log_end, next, max, end));
             return (Some(vltava_threads::offload(read)), None);
         }
         (None, None)

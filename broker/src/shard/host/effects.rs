@@ -4,20 +4,20 @@
 //! A failure ends the step: its remaining effects are dropped. Decides nothing by itself.
 
 use vltava_commitlog::durability::{EntryBody, JournalEntry};
-use vltava_commitlog::log::{AppendError, Appended, LogError};
+use vltava_commitlog::log::{AppendError, AppendedBatch, LogError};
 use vltava_model::batch::Batch;
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset};
-use vltava_partition::{Effect, Event, Standing as Role, SubscribeReply, Token};
+use vltava_partition::{Effect, Event, ReplicaRole as Role, RequestToken, SubscribeReply};
 
 use super::{
     DELETION_TIMEOUT, Deletion, FlushState, Host, Payload, PendingRequest, StepStatus, Subscriber, respond,
 };
 use crate::replication::follower::{FollowSpec, SuspendSpec};
-use crate::shard::command::{Produced, SubscribeOutcome, Unacknowledged};
+use crate::shard::command::{ProduceAck, ProduceFailure, SubscribeOutcome};
 use crate::shard::convert::local_log;
 use crate::shard::group::Durable;
 use crate::shard::proposal::Proposal;
-use crate::shard::shared::Standing;
+use crate::shard::shared::ReplicaRole;
 use crate::shard::turn::{Shortage, Turn};
 
 impl Host {
@@ -90,7 +90,7 @@ impl Host {
             Effect::ReportProgress { .. } => self.report(turn),
             // Published once, after the step.
             Effect::WatermarkMoved { .. } => {}
-            Effect::StandingChanged(role) => self.publish_role(turn, role),
+            Effect::RoleChanged(role) => self.publish_role(turn, role),
             Effect::Alarm(alarm) => {
                 tracing::error!(partition = self.shared.name(), ?alarm, "replication alarm");
                 turn.state.metrics.alarms.add(1);
@@ -148,7 +148,7 @@ impl Host {
         let is_unwritten = |reply: &PendingRequest| matches!(reply, PendingRequest::Produce { place: Some(at), .. } if *at >= end);
         for (_, reply) in self.pending_requests.extract_if(.., |_, reply| is_unwritten(reply)) {
             if let PendingRequest::Produce { reply, .. } = reply {
-                respond(reply, Err(Unacknowledged::Refused(ErrorCode::KafkaStorageError)));
+                respond(reply, Err(ProduceFailure::Refused(ErrorCode::KafkaStorageError)));
             }
         }
     }
@@ -158,8 +158,8 @@ impl Host {
         turn.handle_error_later(self.partition, self.directory, error);
     }
 
-    fn appended(&mut self, turn: &mut Turn<'_>, appended: Appended) {
-        let Appended { base, end, bytes, segment, .. } = appended;
+    fn appended(&mut self, turn: &mut Turn<'_>, appended: AppendedBatch) {
+        let AppendedBatch { base, end, bytes, segment, .. } = appended;
         if self.assign.config.is_synced() {
             let body = EntryBody::Append { base_offset: base, end_offset: end, bytes, segment };
             // The current epoch, not the batch's: a follower also gets batches of older leaders, and appends
@@ -222,7 +222,7 @@ impl Host {
     /// A journaled truncation or reset failed. After `NoRoom` the log is unchanged, and a replay must not
     /// apply the frame later, when the log may have grown.
     fn truncation_failed(&mut self, turn: &mut Turn<'_>, payload: &mut Payload, error: &LogError) {
-        if let LogError::NoRoom = error {
+        if let LogError::DiskFull = error {
             self.journal_segment_sync(turn);
         }
         self.failed(turn, payload, error);
@@ -255,7 +255,7 @@ impl Host {
 
     /// Waits until none of this partition's journal entries is in flight.
     pub fn settle(&mut self, turn: &mut Turn<'_>) {
-        vltava_storage::calls::noted(|| {
+        vltava_storage::hang_detection::tracked(|| {
             while self.in_flight > 0 {
                 let Some(marks) = turn.wait_for(self.partition) else { return };
                 self.in_flight -= marks;
@@ -277,12 +277,12 @@ impl Host {
     pub(super) fn acknowledge(
         &mut self,
         turn: &Turn<'_>,
-        token: Token,
-        result: Result<vltava_partition::Acked, ErrorCode>,
+        token: RequestToken,
+        result: Result<vltava_partition::AckOffsets, ErrorCode>,
     ) {
         match self.pending_requests.remove(&token) {
             Some(PendingRequest::Produce { reply, place }) => {
-                let why = if place.is_some() { Unacknowledged::InDoubt } else { Unacknowledged::Refused };
+                let why = if place.is_some() { ProduceFailure::InDoubt } else { ProduceFailure::Refused };
                 respond(reply, result.map(produced).map_err(why));
             }
             Some(PendingRequest::Delete(reply)) => match result {
@@ -296,7 +296,7 @@ impl Host {
         }
     }
 
-    fn respond_to_subscription(&mut self, token: Token, outcome: SubscribeReply) {
+    fn respond_to_subscription(&mut self, token: RequestToken, outcome: SubscribeReply) {
         let Some(PendingRequest::Subscribe(request)) = self.pending_requests.remove(&token) else { return };
         let outcome = match outcome {
             SubscribeReply::Accepted { from, high_watermark, log_start } => {
@@ -317,7 +317,7 @@ impl Host {
     }
 
     /// Ends a follower's subscription.
-    fn drop_subscriber(&mut self, subscription: Token) {
+    fn drop_subscriber(&mut self, subscription: RequestToken) {
         let Some(place) = self.subscribers.iter().position(|known| known.subscription == subscription) else {
             return;
         };
@@ -345,11 +345,13 @@ impl Host {
         let standing = match role {
             Role::Leading { epoch, epoch_start } => {
                 turn.state.metrics.promotions.add(1);
-                Standing::Leading { epoch, epoch_start, reader }
+                ReplicaRole::Leading { epoch, epoch_start, reader }
             }
-            Role::Following { leader, epoch } => Standing::Following { epoch, leader: Some(leader), reader },
-            Role::Idle => Standing::Following { epoch: self.epoch(), leader: None, reader },
-            Role::Failed => Standing::Offline,
+            Role::Following { leader, epoch } => {
+                ReplicaRole::Following { epoch, leader: Some(leader), reader }
+            }
+            Role::Idle => ReplicaRole::Following { epoch: self.epoch(), leader: None, reader },
+            Role::Failed => ReplicaRole::Offline,
         };
         self.configure_log();
         // Offsets first: a reader that sees the new role must not read the old role's watermarks.
@@ -359,7 +361,7 @@ impl Host {
         self.log.commit(offsets.high_watermark);
         self.shared.set_first_unstable(self.log.first_unstable());
         self.shared.set_offsets(offsets.log_start, offsets.high_watermark, offsets.log_end);
-        self.shared.set_standing(standing);
+        self.shared.set_role(standing);
         // Wake the streams, so that they see that their leader epoch has ended.
         for subscriber in self.subscribers.drain(..) {
             subscriber.wake.mark(subscriber.slot);
@@ -367,6 +369,6 @@ impl Host {
     }
 }
 
-fn produced(acked: vltava_partition::Acked) -> Produced {
-    Produced { base_offset: acked.base_offset, log_start: acked.log_start }
+fn produced(acked: vltava_partition::AckOffsets) -> ProduceAck {
+    ProduceAck { base_offset: acked.base_offset, log_start: acked.log_start }
 }

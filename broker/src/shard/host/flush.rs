@@ -81,9 +81,9 @@ impl Host {
         }
         // The log forgets a truncation at the second advance past it, so the recovery point of the first
         // advance must be durable by then.
-        if self.log.remembers_cuts() && turn.points.iter().any(|(_, of, _)| *of == self.partition) {
+        if self.log.has_recent_truncations() && turn.points.iter().any(|(_, of, _)| *of == self.partition) {
             let points = std::mem::take(turn.points);
-            let saved = turn.state.directories.save_points(&points);
+            let saved = turn.state.directories.save_recovery_points(&points);
             turn.points.extend(points.into_iter().filter(|(_, of, _)| !saved.contains_key(of)));
             if !saved.contains_key(&self.partition) {
                 self.log.recovery_point_unsaved();

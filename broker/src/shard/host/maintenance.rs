@@ -5,7 +5,7 @@
 use std::time::Instant;
 
 use vltava_commitlog::durability::EntryBody;
-use vltava_commitlog::log::{Compacted, DeletedSegment, Due, Expiry, LogError};
+use vltava_commitlog::log::{CompactionResult, DeletedSegment, DeletionReason, LogError, RetentionScope};
 use vltava_model::Offset;
 use vltava_partition::Event;
 
@@ -48,9 +48,9 @@ impl Host {
             self.log.expire_producers(now_ms);
         }
         let due = match now_ms {
-            _ if !self.is_leader() => Due::BelowStart,
-            None => Due::Size,
-            Some(now_ms) => Due::SizeAndTime { now_ms },
+            _ if !self.is_leader() => RetentionScope::BelowStart,
+            None => RetentionScope::Size,
+            Some(now_ms) => RetentionScope::SizeAndTime { now_ms },
         };
         let all = turn.state.consumed.load();
         let groups = &self.assign.config.retention_until_consumed;
@@ -66,7 +66,7 @@ impl Host {
             Ok(deleted) => {
                 let to = self.log.log_start();
                 let is_unread =
-                    |gone: &DeletedSegment| gone.expiry != Expiry::LogStart && gone.end > consumed;
+                    |gone: &DeletedSegment| gone.expiry != DeletionReason::LogStart && gone.end > consumed;
                 if self.waits_for_groups() && deleted.iter().any(is_unread) {
                     tracing::warn!(
                         partition = self.shared.name(), %consumed, log_start = %to,
@@ -79,7 +79,7 @@ impl Host {
                 self.remove_deleted(turn);
             }
             // There may be space next time; reads still work.
-            Err(error @ LogError::NoRoom) => {
+            Err(error @ LogError::DiskFull) => {
                 tracing::warn!(partition = self.shared.name(), %error, "retention could not delete old segments");
             }
             Err(error) => turn.handle_error_later(self.partition, self.directory, &error),
@@ -87,7 +87,7 @@ impl Host {
     }
 
     /// Installs a compacted segment, and returns whether that succeeded.
-    pub fn install(&mut self, turn: &mut Turn<'_>, compacted: Compacted) -> bool {
+    pub fn install(&mut self, turn: &mut Turn<'_>, compacted: CompactionResult) -> bool {
         if !self.assign.config.cleanup.compact {
             // The policy has changed since this compaction began.
             return false;
@@ -95,7 +95,7 @@ impl Host {
         match self.log.install(compacted) {
             Ok(is_installed) => is_installed,
             // The segments are unchanged.
-            Err(error @ LogError::NoRoom) => {
+            Err(error @ LogError::DiskFull) => {
                 tracing::warn!(partition = self.shared.name(), %error, "cannot install a compacted segment");
                 false
             }

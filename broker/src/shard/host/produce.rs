@@ -11,7 +11,7 @@ use vltava_model::ErrorCode;
 use vltava_partition::{AwaitCommitted, Effect, Event};
 
 use super::{Host, Payload, PendingRequest, respond};
-use crate::shard::command::{Origin, Produce, Produced, Unacknowledged};
+use crate::shard::command::{AppendOrigin, Produce, ProduceAck, ProduceFailure};
 use crate::shard::turn::{Shortage, Turn};
 
 impl Host {
@@ -20,7 +20,7 @@ impl Host {
         if self.is_leader() && !turn.state.directories.has_room(self.directory) {
             for request in requests.drain(..) {
                 turn.state.metrics.refused_full_disk.add(1);
-                respond(request.reply, Err(Unacknowledged::Refused(ErrorCode::KafkaStorageError)));
+                respond(request.reply, Err(ProduceFailure::Refused(ErrorCode::KafkaStorageError)));
             }
             return self.suspend_appends(turn, Shortage::DiskSpace);
         }
@@ -45,13 +45,13 @@ impl Host {
         let producers = self.log.producers();
         let pending = &pending.batches;
         match &request.origin {
-            Origin::Client { joined_at } => {
-                producers.check_behind(pending, request.batch.header(), *joined_at)
+            AppendOrigin::Client { joined_at } => {
+                producers.check_after_pending(pending, request.batch.header(), *joined_at)
             }
-            Origin::Groups { joined_at } => {
+            AppendOrigin::Groups { joined_at } => {
                 producers.check_offsets(pending, request.batch.header(), *joined_at)
             }
-            Origin::Coordinator { marker, rule } => producers.check_marker(pending, marker, *rule),
+            AppendOrigin::Coordinator { marker, rule } => producers.check_marker(pending, marker, *rule),
         }
     }
 
@@ -103,6 +103,6 @@ impl Host {
     }
 }
 
-fn refuse(reply: oneshot::Sender<Result<Produced, Unacknowledged>>, code: ErrorCode) {
-    respond(reply, Err(Unacknowledged::Refused(code)))
+fn refuse(reply: oneshot::Sender<Result<ProduceAck, ProduceFailure>>, code: ErrorCode) {
+    respond(reply, Err(ProduceFailure::Refused(code)))
 }

@@ -19,7 +19,7 @@ impl Worker {
             return;
         }
         let points = std::mem::take(&mut self.points);
-        let saved = self.state.directories.save_points(&points);
+        let saved = self.state.directories.save_recovery_points(&points);
         for (_, partition, _) in points.iter().filter(|(_, of, _)| !saved.contains_key(of)) {
             self.with_host(*partition, |host, _| host.log().recovery_point_unsaved());
         }
@@ -128,7 +128,7 @@ impl Worker {
             let replica = host.assigned().shared.clone();
             match host.into_log().close_clean() {
                 Ok(point) => self.points.push((directory, partition, point)),
-                Err(LogError::NoRoom) => {
+                Err(LogError::DiskFull) => {
                     tracing::warn!(
                         partition = replica.name(),
                         "no room on the disk to close the log: the next start reads more"

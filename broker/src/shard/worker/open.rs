@@ -6,17 +6,17 @@
 
 use std::collections::BTreeMap;
 
-use vltava_commitlog::log::{Log, Scan};
+use vltava_commitlog::log::{Log, ScanMode};
 use vltava_model::{DirectoryId, LeaderEpoch, TopicPartition};
 use vltava_storage::is_full;
 
 use super::Worker;
-use crate::damages::{Cause, RepairAction};
+use crate::damage_tracker::{Cause, RepairAction};
 use crate::directories::{Journaling, OpenLogError, RecreateError};
 use crate::shard::command::Assign;
 use crate::shard::convert::log_config;
 use crate::shard::host::Host;
-use crate::shard::shared::{PartitionShared, Standing};
+use crate::shard::shared::{PartitionShared, ReplicaRole};
 
 impl Worker {
     /// Makes the directories of replicas that are new here.
@@ -60,11 +60,11 @@ impl Worker {
                 partition = assign.shared.name(),
                 "its log directory failed: the replica stays offline"
             );
-            return assign.shared.set_standing(Standing::Offline);
+            return assign.shared.set_role(ReplicaRole::Offline);
         };
         let was_offline = self.offline.remove(&partition).is_some();
         match self.state.damages.action(partition, self.state.node_id, &assign.image) {
-            RepairAction::Open => self.open(assign, directory, Scan::Needed),
+            RepairAction::Open => self.open(assign, directory, ScanMode::Needed),
             RepairAction::Recreate => self.recreate(assign, directory),
             RepairAction::Unrecorded | RepairAction::NewerFormat => self.keep_offline(assign),
             RepairAction::Leaderless if !was_offline && self.may_be_restored(&assign, directory) => {
@@ -72,7 +72,7 @@ impl Worker {
                     partition = assign.shared.name(),
                     "the replica was damaged and is not marked so any more: reading all of it"
                 );
-                self.open(assign, directory, Scan::All);
+                self.open(assign, directory, ScanMode::All);
             }
             RepairAction::Leaderless => {
                 self.log_advice(&assign, directory);
@@ -82,7 +82,7 @@ impl Worker {
     }
 
     fn keep_offline(&mut self, assign: Assign) {
-        assign.shared.set_standing(Standing::Offline);
+        assign.shared.set_role(ReplicaRole::Offline);
         self.offline.insert(assign.partition, assign);
     }
 
@@ -116,7 +116,7 @@ impl Worker {
         counts && matches!(self.state.directories.damage_mark(directory, partition), Ok(None))
     }
 
-    fn open(&mut self, assign: Assign, directory: DirectoryId, scan: Scan) {
+    fn open(&mut self, assign: Assign, directory: DirectoryId, scan: ScanMode) {
         let partition = assign.partition;
         let log = match self.open_log(&assign, directory, scan) {
             Ok(log) => log,
@@ -156,10 +156,10 @@ impl Worker {
                 tracing::error!(partition = assign.shared.name(), %error, "cannot open the log: its directory goes offline");
                 self.state.directories.fail(directory, &error.to_string());
                 self.fail_directory(directory);
-                return assign.shared.set_standing(Standing::Offline);
+                return assign.shared.set_role(ReplicaRole::Offline);
             }
         };
-        if scan == Scan::All {
+        if scan == ScanMode::All {
             tracing::info!(partition = assign.shared.name(), "the replica is intact: it is back in service");
             self.state.damages.restored(partition, assign.image.partition_epoch);
         }
@@ -176,7 +176,12 @@ impl Worker {
     }
 
     /// Opens a log and ensures that all of it is on stable storage, since only durable records count.
-    fn open_log(&mut self, assign: &Assign, directory: DirectoryId, scan: Scan) -> Result<Log, OpenLogError> {
+    fn open_log(
+        &mut self,
+        assign: &Assign,
+        directory: DirectoryId,
+        scan: ScanMode,
+    ) -> Result<Log, OpenLogError> {
         let config = log_config(&assign.config);
         let directories = &self.state.directories;
         let partition = assign.partition;
@@ -184,11 +189,11 @@ impl Worker {
         let mut log =
             directories.open_log(directory, partition, topic, (config, scan), self.state.clock.now_ms())?;
         let report = log.recovery_report();
-        if report.rewritten_bytes > 0 || report.cut.is_some() {
-            tracing::info!(partition = assign.shared.name(), rewritten = report.rewritten_bytes, cut = ?report.cut, "recovered the log");
+        if report.rewritten_bytes > 0 || report.torn_tail.is_some() {
+            tracing::info!(partition = assign.shared.name(), rewritten = report.rewritten_bytes, cut = ?report.torn_tail, "recovered the log");
         }
         let journaling = if assign.config.is_synced() { Journaling::Each } else { Journaling::None };
-        if let Some(point) = directories.secure(directory, partition, &mut log, journaling)? {
+        if let Some(point) = directories.ensure_durable(directory, partition, &mut log, journaling)? {
             self.points.push((directory, partition, point));
         }
         Ok(log)
@@ -269,12 +274,12 @@ impl Worker {
         let partition = assign.partition;
         // Unsaved recovery points belong to the log that is being deleted.
         self.points.retain(|(_, of, _)| *of != partition);
-        match self.state.directories.begin_anew(directory, partition) {
+        match self.state.directories.recreate_replica(directory, partition) {
             Ok(()) => {
                 tracing::info!(partition = assign.shared.name(), leader = ?assign.image.leader, "deleted the damaged replica: copying it anew from its leader");
                 self.state.metrics.recreated.add(1);
                 self.state.damages.recreated(partition, assign.image.partition_epoch);
-                self.open(assign, directory, Scan::Needed);
+                self.open(assign, directory, ScanMode::Needed);
             }
             Err(RecreateError::Journal) => self.keep_offline(assign),
             Err(RecreateError::Io(error)) if is_full(&error) => {

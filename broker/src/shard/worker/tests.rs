@@ -9,7 +9,7 @@ mod transactions;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use vltava_commitlog::durability::{Journal, RecoveredBody};
-use vltava_commitlog::log::{Log, LogConfig, Scan};
+use vltava_commitlog::log::{Log, LogConfig, ScanMode};
 use vltava_metadata::PartitionImage;
 use vltava_model::batch::{Batch, BatchBuilder, Compression};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
@@ -18,10 +18,10 @@ use vltava_partition::{ReplicaIdentity, StreamNumber};
 use vltava_storage::{CrashMode, Fault, FaultPoint, MemoryStorage};
 
 use super::*;
-use crate::shard::command::{Origin, Produce, Subscribe, SubscribeOutcome};
-use crate::shard::shared::{PartitionShared, Standing};
+use crate::shard::command::{AppendOrigin, Produce, Subscribe, SubscribeOutcome};
+use crate::shard::shared::{PartitionShared, ReplicaRole};
 use crate::testing::{DIR, ME, open, state};
-use crate::wake::WakeSet;
+use crate::wake_set::WakeSet;
 
 const LEADER: NodeId = NodeId::new(2);
 
@@ -56,7 +56,7 @@ impl Follower {
         let entered = runtime.enter();
         let state = state(&storage);
         drop(entered);
-        let bell = Bell::new();
+        let bell = Notifier::new();
         let (sender, commands) = queue::bounded(&bell, 64);
         let (proposals, proposed) = tokio::sync::mpsc::unbounded_channel();
         let shard = ShardHandle::new(sender);
@@ -166,7 +166,7 @@ impl Follower {
     fn after(&self, mode: CrashMode) -> Log {
         let directories = open(&self.survivor(mode));
         let id = directories.place(partition(), None).unwrap();
-        directories.open_log(id, partition(), "t", (LogConfig::default(), Scan::Needed), 5).unwrap()
+        directories.open_log(id, partition(), "t", (LogConfig::default(), ScanMode::Needed), 5).unwrap()
     }
 }
 
@@ -316,7 +316,7 @@ fn an_idle_log_keeps_no_batches_in_memory() {
         acks,
         deadline,
         expected_epoch: None,
-        origin: Origin::Client { joined_at: None },
+        origin: AppendOrigin::Client { joined_at: None },
         reply,
     })));
     alone.wait_until_durable(1);
@@ -367,5 +367,5 @@ fn a_partition_whose_name_is_not_durable_is_not_served() {
     follower.assign(1);
     assert_eq!(follower.worker.state.directories.failed().len(), 1);
     assert!(follower.worker.hosts.is_empty());
-    assert!(matches!(*follower.shared.standing(), Standing::Offline));
+    assert!(matches!(*follower.shared.role(), ReplicaRole::Offline));
 }

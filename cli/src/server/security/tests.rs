@@ -11,7 +11,7 @@ use vltava_metadata::{Image, record};
 use vltava_model::access::acl::{ANY, CLUSTER};
 use vltava_model::access::{Acl, PatternType, Permission, ResourceType};
 use vltava_model::{ClusterId, Level};
-use vltava_node::metrics::Value;
+use vltava_node::metrics::MetricValue;
 
 use super::*;
 
@@ -74,13 +74,13 @@ impl Home {
 }
 
 #[tokio::test]
-async fn a_file_becomes_doors_rules_and_the_first_user() {
+async fn a_file_becomes_listener_access_rules_and_the_first_user() {
     let home = Home::new();
     let security = home.open(FILE).unwrap();
     let access = security.access();
     assert!(access.is_enabled());
-    assert!(security.door(&ListenerName::KAFKA, &access).needs_login());
-    assert!(!security.door(&ListenerName::Grpc, &access).needs_login());
+    assert!(security.listener_access(&ListenerName::KAFKA, &access).needs_login());
+    assert!(!security.listener_access(&ListenerName::Grpc, &access).needs_login());
     assert!(security.certificates.dialer().is_encrypted());
     let first = security.first_user().unwrap();
     assert_eq!((first.name.as_str(), first.credentials.len()), ("admin", ScramMechanism::ALL.len()));
@@ -138,7 +138,7 @@ async fn a_certificate_is_replaced_while_the_node_runs_and_missed_before_it_ends
     let certificates = home.open(FILE).unwrap().certificates;
     let ends = || {
         let [sample] = &certificates.samples()[..] else { panic!("one figure") };
-        let Value::Gauges { values, .. } = &sample.value else { panic!("one for each listener") };
+        let MetricValue::Gauges { values, .. } = &sample.value else { panic!("one for each listener") };
         assert_eq!(values.len(), 4);
         values[0].1
     };
@@ -180,28 +180,32 @@ async fn metrics_are_for_those_who_may_describe_the_cluster() {
         [record::cluster(ClusterId::new(1)), record::level(Level::ACCESS_CONTROL), record::acl(&allow)];
     let records: Vec<_> = records.into_iter().chain(user("admin")).chain(user("bob")).collect();
     let empty = Image::empty();
-    access.follow(empty.replayed(empty.offset(), &records).unwrap().access());
+    access.apply_metadata(empty.replayed(empty.offset(), &records).unwrap().access());
 
-    let door = Door { mechanisms: vec![Mechanism::Plain], ..security.door(&ListenerName::Http, &access) };
+    let listener_access = ListenerAccess {
+        mechanisms: vec![Mechanism::Plain],
+        ..security.listener_access(&ListenerName::Http, &access)
+    };
     let sees = async |certificate: Option<&str>, login: Option<&str>| {
         let peer = Peer { address: None, certificate: certificate.map(Into::into) };
         let header = login.map(|login| format!("Basic {}", BASE64.encode(login)));
-        authorise_metrics(&door, &peer, header.as_deref()).await
+        authorise_metrics(&listener_access, &peer, header.as_deref()).await
     };
     assert_eq!(sees(None, Some("admin:secret")).await, Ok(()));
-    assert_eq!(sees(None, Some("bob:secret")).await, Err(Refused::Forbidden));
-    assert_eq!(sees(None, Some("admin:wrong")).await, Err(Refused::Unknown));
-    assert_eq!(sees(None, None).await, Err(Refused::Unknown));
+    assert_eq!(sees(None, Some("bob:secret")).await, Err(AccessDenial::Forbidden));
+    assert_eq!(sees(None, Some("admin:wrong")).await, Err(AccessDenial::Unknown));
+    assert_eq!(sees(None, None).await, Err(AccessDenial::Unknown));
     assert_eq!(sees(Some("CN=prometheus"), None).await, Ok(()));
-    assert_eq!(sees(Some("CN=other"), None).await, Err(Refused::Forbidden));
+    assert_eq!(sees(Some("CN=other"), None).await, Err(AccessDenial::Forbidden));
     assert!(security.metrics_check(&access).is_some());
 
-    let door = Door { mechanisms: vec![Mechanism::Scram(ScramMechanism::Sha512)], ..door };
+    let listener_access =
+        ListenerAccess { mechanisms: vec![Mechanism::Scram(ScramMechanism::Sha512)], ..listener_access };
     let peer = Peer { address: None, certificate: None };
     let login = format!("Basic {}", BASE64.encode("admin:secret"));
     assert_eq!(
-        authorise_metrics(&door, &peer, Some(&login)).await,
-        Err(Refused::Unknown),
+        authorise_metrics(&listener_access, &peer, Some(&login)).await,
+        Err(AccessDenial::Unknown),
         "PLAIN is not enabled"
     );
 }

@@ -1,6 +1,6 @@
 //! Access control lists, users and quotas.
 
-use vltava_metadata::access::{acl_to, credential_to, filter_to};
+use vltava_metadata::access::{acl_to_proto, credential_to_proto, filter_to_proto};
 use vltava_model::access::{
     Acl, AclFilter, AclOperation, PatternFilter, PatternType, Permission, QuotaEntity, QuotaKey,
     ResourceType, ScramCredential, ScramMechanism,
@@ -35,7 +35,7 @@ fn create(cluster: &mut Cluster, acls: &[v1::Acl]) -> Vec<String> {
 }
 
 fn delete(cluster: &mut Cluster, filters: &[AclFilter], validate_only: bool) -> Vec<Vec<v1::Acl>> {
-    let request = DeleteAclsRequest { filters: filters.iter().map(filter_to).collect(), validate_only };
+    let request = DeleteAclsRequest { filters: filters.iter().map(filter_to_proto).collect(), validate_only };
     let decision = delete_acls::decide(&cluster.view(), &request).unwrap();
     let deleted = |result: AclResult| {
         assert_eq!(result.error, None);
@@ -47,7 +47,7 @@ fn delete(cluster: &mut Cluster, filters: &[AclFilter], validate_only: bool) -> 
 #[test]
 fn each_acl_is_added_once_and_independently() {
     let mut cluster = Cluster::new();
-    let read = acl_to(&acl("User:alice", "orders"));
+    let read = acl_to_proto(&acl("User:alice", "orders"));
     let same = v1::Acl { host: "::ffff:10.0.0.1".into(), ..read.clone() };
     let also = v1::Acl { host: "10.0.0.1".into(), ..read.clone() };
     let bad = v1::Acl { host: String::new(), ..read.clone() };
@@ -63,7 +63,7 @@ fn each_acl_is_added_once_and_independently() {
 #[test]
 fn acls_without_effect_are_accepted_and_malformed_ones_refused() {
     let mut cluster = Cluster::new();
-    let good = acl_to(&acl("User:alice", "orders"));
+    let good = acl_to_proto(&acl("User:alice", "orders"));
     let on = |resource: v1::AclResource, name: &str, operation: v1::AclOperation| v1::Acl {
         resource: resource.into(),
         name: name.into(),
@@ -81,7 +81,7 @@ fn acls_without_effect_are_accepted_and_malformed_ones_refused() {
         by_name.clone(),
     ] {
         assert_eq!(create(&mut cluster, std::slice::from_ref(&legal)), ["NONE"], "{legal:?}");
-        assert!(cluster.image.access().acls().any(|acl| acl_to(acl) == legal), "{legal:?}");
+        assert!(cluster.image.access().acls().any(|acl| acl_to_proto(acl) == legal), "{legal:?}");
     }
     let everything = vec![AclFilter { host: Some("db1.example.com".into()), ..AclFilter::default() }];
     assert_eq!(delete(&mut cluster, &everything, false), [[by_name.clone()]]);
@@ -102,7 +102,7 @@ fn an_acl_is_deleted_by_the_first_filter_that_matches() {
     let mut cluster = Cluster::new();
     let [alice, bob, other] =
         [("User:alice", "orders"), ("User:bob", "orders"), ("User:bob", "x")].map(|(who, on)| acl(who, on));
-    create(&mut cluster, &[acl_to(&alice), acl_to(&bob), acl_to(&other)]);
+    create(&mut cluster, &[acl_to_proto(&alice), acl_to_proto(&bob), acl_to_proto(&other)]);
     let orders = AclFilter { name: Some("orders".into()), ..AclFilter::default() };
     let exactly_bob = AclFilter {
         resource: Some(bob.resource),
@@ -114,19 +114,19 @@ fn an_acl_is_deleted_by_the_first_filter_that_matches() {
         permission: Some(bob.permission),
     };
     let filters = [exactly_bob.clone(), orders.clone(), exactly_bob, orders];
-    let expected = [vec![acl_to(&bob)], vec![acl_to(&alice)], vec![], vec![]];
+    let expected = [vec![acl_to_proto(&bob)], vec![acl_to_proto(&alice)], vec![], vec![]];
     assert_eq!(delete(&mut cluster, &filters, true), expected);
     assert_eq!(cluster.image.access().acl_count(), 3, "it was only validated");
     assert_eq!(delete(&mut cluster, &filters, false), expected);
     assert_eq!(cluster.image.access().acls().collect::<Vec<_>>(), [&other]);
-    assert_eq!(delete(&mut cluster, &[AclFilter::default()], false), [[acl_to(&other)]]);
+    assert_eq!(delete(&mut cluster, &[AclFilter::default()], false), [[acl_to_proto(&other)]]);
 }
 
 #[test]
 fn too_many_scanning_filters_are_refused() {
     let cluster = Cluster::new();
     let decide = |filter: &AclFilter| {
-        let filters = vec![filter_to(filter); 1_001];
+        let filters = vec![filter_to_proto(filter); 1_001];
         delete_acls::decide(&cluster.view(), &DeleteAclsRequest { filters, validate_only: false })
     };
     assert_eq!(decide(&AclFilter::default()).unwrap_err().code, ErrorCode::InvalidRequest);
@@ -147,7 +147,10 @@ fn password(name: &str, mechanism: ScramMechanism) -> ScramRecord {
     let key = bytes::Bytes::from(vec![1; if mechanism == ScramMechanism::Sha256 { 32 } else { 64 }]);
     let salt = key.clone();
     let server_key = key.clone();
-    credential_to(name, &ScramCredential { mechanism, salt, iterations: 4096, stored_key: key, server_key })
+    credential_to_proto(
+        name,
+        &ScramCredential { mechanism, salt, iterations: 4096, stored_key: key, server_key },
+    )
 }
 
 fn removal(name: &str, mechanism: ScramMechanism) -> ScramRemovedRecord {
@@ -258,7 +261,7 @@ fn nothing_about_access_is_decided_before_the_upgrade_is_final() {
 #[test]
 fn a_new_cluster_gets_its_first_user_if_its_level_supports_users() {
     let (_, credential) =
-        vltava_metadata::access::credential_of(&password("admin", ScramMechanism::Sha512)).unwrap();
+        vltava_metadata::access::credential_from_proto(&password("admin", ScramMechanism::Sha512)).unwrap();
     let user = FirstUser { name: "admin".into(), credentials: vec![credential] };
     assert_eq!(user.check(), Ok(()));
     assert!(FirstUser { name: "ANONYMOUS".into(), ..user.clone() }.check().is_err());

@@ -113,7 +113,7 @@ fn brokers_create_internal_topics_on_demand() {
     let decision = create_internal_topic::decide(&cluster.view(), &create_request(&cluster)).unwrap();
     cluster.commit(decision);
     let topic = cluster.image.topic_named(OFFSETS).unwrap();
-    assert!(topic.internal);
+    assert!(topic.is_internal);
     assert_eq!((topic.partition_count(), topic.replication_factor()), (4, 2), "there are two brokers");
     let again = create_internal_topic::decide(&cluster.view(), &create_request(&cluster)).unwrap();
     assert!(again.records.is_empty());
@@ -152,7 +152,7 @@ fn internal_topics_get_more_replicas_when_brokers_join() {
     let joins = cluster.alter(1, id, &[1, 2]);
     let decision = alter_partitions::decide(&cluster.view(), &joins).unwrap();
     cluster.commit(decision);
-    assert_eq!(cluster.partition(id, 0).settled_replicas(), 2);
+    assert_eq!(cluster.partition(id, 0).effective_replica_count(), 2);
     let leaves = cluster.alter(1, id, &[1]);
     let decision = alter_partitions::decide(&cluster.view(), &leaves).unwrap();
     cluster.commit(decision);

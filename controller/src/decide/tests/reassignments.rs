@@ -139,7 +139,7 @@ fn new_replicas_neither_hold_up_writes_nor_lead_before_they_have_the_records() {
     let always = [("min.insync.replicas", "2"), ("unclean.leader.election.enable", "true")];
     let topic = cluster.topic("t", &[&[1]], &always);
     assert_eq!(cluster.reassign(topic, Some(&[2])), "-1* +2?");
-    assert_eq!(cluster.partition(topic, 0).settled_replicas(), 1);
+    assert_eq!(cluster.partition(topic, 0).effective_replica_count(), 1);
     cluster.fence(1);
     assert_eq!(cluster.summary(topic).0, None, "1 may come back with all records");
     let demand =

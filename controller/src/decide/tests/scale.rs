@@ -116,7 +116,7 @@ fn scale_of_reassignments() {
                 reassign_partitions::decide(&cluster.view(), &back).unwrap()
             });
             cluster.commit(decision);
-            assert_eq!(cluster.image.reassigned_partitions().count(), 0);
+            assert_eq!(cluster.image.reassigning_partitions().count(), 0);
         }
     }
 }

@@ -255,7 +255,7 @@ impl Simulation {
     }
 
     fn random_topic(&mut self) -> Option<String> {
-        let topics = self.cluster.image.topics().filter(|topic| !topic.internal);
+        let topics = self.cluster.image.topics().filter(|topic| !topic.is_internal);
         let all: Vec<_> = topics.map(|topic| topic.name.to_string()).collect();
         all.choose(&mut self.random).cloned()
     }
@@ -641,7 +641,7 @@ impl Simulation {
             self.history.check(&self.cluster.image, &self.cluster.view());
             self.history.in_sync.clear();
         }
-        let stuck = self.cluster.image.reassigned_partitions();
+        let stuck = self.cluster.image.reassigning_partitions();
         let stuck: Vec<_> = stuck.map(|of| self.cluster.image.partition(of).unwrap()).collect();
         assert!(stuck.iter().all(|image| image.leader.is_none()), "it has all that it needs: {stuck:?}");
         let decision = rebalance_leaders::decide(&self.cluster.view());

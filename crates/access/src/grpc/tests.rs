@@ -9,11 +9,11 @@ use tonic::Code;
 use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint, Server};
 use vltava_model::access::ResourceType;
-use vltava_transport::{Dialer, Places, ServerTls};
+use vltava_transport::{ConnectionLimits, Dialer, ServerTls};
 
 use super::*;
 use crate::testing::{Identity, access_with, allow, basic, image, listen};
-use crate::{Settings, may};
+use crate::{AccessSettings, may};
 
 /// Answers each call with the principal of its caller, as a header.
 #[derive(Clone)]
@@ -44,16 +44,20 @@ struct Broker {
 }
 
 impl Broker {
-    async fn start(door: Door) -> Self {
-        Self::start_with(door, None, &Dialer::default()).await
+    async fn start(listener_access: ListenerAccess) -> Self {
+        Self::start_with(listener_access, None, &Dialer::default()).await
     }
 
-    async fn start_with(door: Door, tls: Option<ServerTls>, dialer: &Dialer) -> Self {
+    async fn start_with(listener_access: ListenerAccess, tls: Option<ServerTls>, dialer: &Dialer) -> Self {
         let (address, listener) = listen(tls).await;
         let mut server = JoinSet::new();
         server.spawn(async move {
-            let incoming = listener.incoming(Places::new(10));
-            Server::builder().layer(Gate::new(door)).serve_with_incoming(Echo, incoming).await.unwrap();
+            let incoming = listener.incoming(ConnectionLimits::new(10));
+            Server::builder()
+                .layer(AuthenticationLayer::new(listener_access))
+                .serve_with_incoming(Echo, incoming)
+                .await
+                .unwrap();
         });
         let channel = dialer.connect_lazy(&Endpoint::from_shared(format!("http://{address}")).unwrap());
         Self { channel, _server: server }
@@ -76,17 +80,17 @@ impl Broker {
     }
 }
 
-fn door(mechanisms: &[Mechanism]) -> Door {
-    let access = access_with(Settings::default());
-    access.follow(&image(&[], &[("alice", "secret")], &[]));
-    Door { mechanisms: mechanisms.into(), access, ..Door::open("GRPC") }
+fn listener_access(mechanisms: &[Mechanism]) -> ListenerAccess {
+    let access = access_with(AccessSettings::default());
+    access.apply_metadata(&image(&[], &[("alice", "secret")], &[]));
+    ListenerAccess { mechanisms: mechanisms.into(), access, ..ListenerAccess::open("GRPC") }
 }
 
 const CALL: &str = "/vltava.v1.Admin/CreateTopics";
 
 #[tokio::test]
 async fn a_call_is_its_users_or_nobodys() {
-    let broker = Broker::start(door(&[])).await;
+    let broker = Broker::start(listener_access(&[])).await;
     assert_eq!(broker.call(CALL, None).await, Ok("User:ANONYMOUS from 127.0.0.1".into()));
     let alice = basic("alice", "secret");
     assert_eq!(broker.call(CALL, Some(&alice)).await, Ok("User:alice from 127.0.0.1".into()));
@@ -103,21 +107,21 @@ async fn a_call_is_its_users_or_nobodys() {
 /// Release 0.1.0 did so, and programs that send something of the kind go on working.
 #[tokio::test]
 async fn credentials_are_not_looked_at_where_nothing_depends_on_them() {
-    let broker = Broker::start(Door::open("GRPC")).await;
+    let broker = Broker::start(ListenerAccess::open("GRPC")).await;
     let anybody = Ok("User:ANONYMOUS from 127.0.0.1".into());
     assert_eq!(broker.call(CALL, Some(&basic("eve", "guess"))).await, anybody);
 }
 
 #[tokio::test]
 async fn where_clients_have_to_log_in_only_health_is_open() {
-    let broker = Broker::start(door(&[Mechanism::Plain])).await;
+    let broker = Broker::start(listener_access(&[Mechanism::Plain])).await;
     let (code, message) = broker.call(CALL, None).await.unwrap_err();
     assert_eq!(code, Code::Unauthenticated);
     assert!(message.starts_with("listener GRPC wants to know who calls: send the metadata"), "{message}");
     assert!(broker.call("/grpc.health.v1.Health/Check", None).await.is_ok());
     assert!(broker.call(CALL, Some(&basic("alice", "secret"))).await.is_ok());
 
-    let broker = Broker::start(door(&[Mechanism::OAuthBearer])).await;
+    let broker = Broker::start(listener_access(&[Mechanism::OAuthBearer])).await;
     let (_, message) = broker.call(CALL, Some(&basic("alice", "secret"))).await.unwrap_err();
     assert!(message.contains("PLAIN is not among its sasl.enabled.mechanisms"), "{message}");
 }
@@ -126,7 +130,7 @@ async fn where_clients_have_to_log_in_only_health_is_open() {
 async fn a_certificate_names_the_caller_unless_somebody_logs_in() {
     let [server, client] = ["server", "client"].map(Identity::new);
     let (tls, dialer) = (Some(server.server(&client)), Dialer::tls(client.client(&server)));
-    let broker = Broker::start_with(door(&[Mechanism::Plain]), tls, &dialer).await;
+    let broker = Broker::start_with(listener_access(&[Mechanism::Plain]), tls, &dialer).await;
     assert_eq!(broker.call(CALL, None).await, Ok("User:CN=client from 127.0.0.1".into()));
     let alice = broker.call(CALL, Some(&basic("alice", "secret"))).await;
     assert_eq!(alice, Ok("User:alice from 127.0.0.1".into()));
@@ -134,7 +138,7 @@ async fn a_certificate_names_the_caller_unless_somebody_logs_in() {
 
 #[tokio::test]
 async fn a_caller_is_known_for_as_long_as_its_login_is_good() {
-    let caller = |end| door(&[]).caller(anonymous(), NOWHERE, Some(end)).expires.unwrap();
+    let caller = |end| listener_access(&[]).caller(anonymous(), NOWHERE, Some(end)).expires.unwrap();
     let (now, minute) = (SystemTime::now(), Duration::from_secs(60));
     assert!((minute / 2..=minute).contains(&(caller(now + minute) - Instant::now())));
     assert!(caller(now - minute) <= Instant::now());
@@ -148,14 +152,14 @@ fn a_call_through_no_gate_may_do_nothing() {
 
 #[test]
 fn a_controller_learns_for_whom_a_broker_asks() {
-    let access = access_with(Settings::default());
+    let access = access_with(AccessSettings::default());
     let entry = allow("User:CN=broker", Operation::ClusterAction, ResourceType::Cluster, "kafka-cluster");
-    access.follow(&image(&[entry], &[], &[]));
+    access.apply_metadata(&image(&[entry], &[], &[]));
     let asked_by = |user: &str, caller: &Caller| {
         let mut request = Request::new(());
         request.extensions_mut().insert(crate::testing::caller(&access, user));
         on_behalf(caller, &mut request);
-        original(&request)
+        original_caller(&request)
     };
     let alice = Caller {
         host: "2001:db8::1".parse().unwrap(),

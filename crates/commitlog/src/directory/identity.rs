@@ -18,7 +18,7 @@ const PAYLOAD_BYTES: usize = 37;
 
 /// The node and the cluster that a log directory belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct DirectoryIdentity {
     /// A directory that was emptied gets a new one.
     pub directory: DirectoryId,
     pub node: NodeId,
@@ -50,7 +50,7 @@ pub enum DirectoryError {
          directory and let the data be replicated anew",
         path.display()
     )]
-    Anonymous {
+    MissingIdentity {
         path: PathBuf,
         /// An example of the data.
         entry: String,
@@ -73,10 +73,10 @@ pub(super) fn load_or_create(
     node: NodeId,
     cluster: Option<ClusterId>,
     fresh: DirectoryId,
-) -> Result<Identity, DirectoryError> {
+) -> Result<DirectoryIdentity, DirectoryError> {
     let Some(identity) = read(storage, dir)? else {
         check_has_no_data(storage, dir)?;
-        let identity = Identity { directory: fresh, node, cluster };
+        let identity = DirectoryIdentity { directory: fresh, node, cluster };
         return write(storage, dir, identity).map(|()| identity);
     };
     if identity.node != node {
@@ -92,14 +92,14 @@ pub(super) fn load_or_create(
 pub(super) fn bind(
     storage: &dyn Storage,
     dir: &Path,
-    identity: Identity,
+    identity: DirectoryIdentity,
     cluster: ClusterId,
-) -> Result<Identity, DirectoryError> {
+) -> Result<DirectoryIdentity, DirectoryError> {
     match identity.cluster {
         Some(found) if found == cluster => Ok(identity),
         Some(found) => Err(DirectoryError::OtherCluster { path: dir.into(), expected: cluster, found }),
         None => {
-            let bound = Identity { cluster: Some(cluster), ..identity };
+            let bound = DirectoryIdentity { cluster: Some(cluster), ..identity };
             write(storage, dir, bound).map(|()| bound)
         }
     }
@@ -114,12 +114,12 @@ fn check_has_no_data(storage: &dyn Storage, dir: &Path) -> Result<(), DirectoryE
     })?;
     let data = |name: &&String| *name == super::JOURNAL || super::parse_partition(name).is_some();
     match names.iter().find(data) {
-        Some(entry) => Err(DirectoryError::Anonymous { path: dir.into(), entry: entry.clone() }),
+        Some(entry) => Err(DirectoryError::MissingIdentity { path: dir.into(), entry: entry.clone() }),
         None => Ok(()),
     }
 }
 
-fn read(storage: &dyn Storage, dir: &Path) -> Result<Option<Identity>, DirectoryError> {
+fn read(storage: &dyn Storage, dir: &Path) -> Result<Option<DirectoryIdentity>, DirectoryError> {
     let path = dir.join(META);
     let checkpoint = match read_checkpoint(storage, &path, KIND) {
         Ok(None) => return Ok(None),
@@ -139,7 +139,7 @@ fn read(storage: &dyn Storage, dir: &Path) -> Result<Option<Identity>, Directory
         .ok_or_else(|| DirectoryError::Damaged { reason: format!("{} is malformed", path.display()) })
 }
 
-fn write(storage: &dyn Storage, dir: &Path, identity: Identity) -> Result<(), DirectoryError> {
+fn write(storage: &dyn Storage, dir: &Path, identity: DirectoryIdentity) -> Result<(), DirectoryError> {
     let path = dir.join(META);
     write_checkpoint(storage, &path, KIND, VERSION, &encode(identity)).map_err(|source| DirectoryError::Io {
         action: "write",
@@ -148,7 +148,7 @@ fn write(storage: &dyn Storage, dir: &Path, identity: Identity) -> Result<(), Di
     })
 }
 
-fn encode(identity: Identity) -> [u8; PAYLOAD_BYTES] {
+fn encode(identity: DirectoryIdentity) -> [u8; PAYLOAD_BYTES] {
     let mut bytes = [0; PAYLOAD_BYTES];
     bytes[..16].copy_from_slice(&identity.directory.to_bytes());
     bytes[16..20].copy_from_slice(&identity.node.get().to_be_bytes());
@@ -159,12 +159,12 @@ fn encode(identity: Identity) -> [u8; PAYLOAD_BYTES] {
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Option<Identity> {
+fn decode(bytes: &[u8]) -> Option<DirectoryIdentity> {
     if bytes.len() != PAYLOAD_BYTES {
         return None;
     }
     let cluster = ClusterId::from_slice(&bytes[21..])?;
-    Some(Identity {
+    Some(DirectoryIdentity {
         directory: DirectoryId::from_slice(&bytes[..16])?,
         node: NodeId::new(u32::from_be_bytes(bytes[16..20].try_into().ok()?)),
         cluster: match bytes[20] {

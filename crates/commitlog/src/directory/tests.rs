@@ -37,9 +37,9 @@ fn keeps_its_identity() {
     let first = open(&storage).unwrap();
     assert_eq!(
         first.identity(),
-        Identity { directory: DirectoryId::new(5), node: NODE, cluster: Some(CLUSTER) }
+        DirectoryIdentity { directory: DirectoryId::new(5), node: NODE, cluster: Some(CLUSTER) }
     );
-    assert_eq!(first.left_cleanly(), None);
+    assert_eq!(first.clean_shutdown_epoch(), None);
     drop(first);
     let again = open_as(&storage, NODE, None, 6).unwrap();
     assert_eq!(again.identity().directory, DirectoryId::new(5));
@@ -75,7 +75,7 @@ fn refuses_a_foreign_directory_and_names_the_remedy() {
     fails_with(open(&storage), "vltava.meta is damaged");
     storage.flip_bit(&path().join("vltava.meta"), 20, 1);
     assert_eq!(
-        open(&storage).unwrap().left_cleanly(),
+        open(&storage).unwrap().clean_shutdown_epoch(),
         Some(BrokerEpoch::new(9)),
         "a refused open changes nothing"
     );
@@ -94,8 +94,8 @@ fn a_real_lock_keeps_others_out() {
     assert!(matches!(open(), Err(DirectoryError::InUse { .. })));
     first.mark_clean(BrokerEpoch::new(4)).unwrap();
     drop(first);
-    assert_eq!(open().unwrap().left_cleanly(), Some(BrokerEpoch::new(4)));
-    assert_eq!(open().unwrap().left_cleanly(), None);
+    assert_eq!(open().unwrap().clean_shutdown_epoch(), Some(BrokerEpoch::new(4)));
+    assert_eq!(open().unwrap().clean_shutdown_epoch(), None);
 }
 
 /// The mark counts once: whatever happens to the start that read it, the next start finds none.
@@ -105,14 +105,14 @@ fn the_mark_of_a_clean_shutdown_is_gone_before_anything_else() {
     open(&storage).unwrap().mark_clean(BrokerEpoch::new(9)).unwrap();
     let marked = storage.operations();
     let directory = open(&storage).unwrap();
-    assert_eq!(directory.left_cleanly(), Some(BrokerEpoch::new(9)));
+    assert_eq!(directory.clean_shutdown_epoch(), Some(BrokerEpoch::new(9)));
     let opened = storage.operations();
     directory.create_partition(partition(1, 0)).unwrap();
     for operations in marked..=storage.operations() {
         for mode in CrashMode::ALL {
             for seed in 0..10 {
                 let survivor = storage.at(operations).survivor(&mut StdRng::seed_from_u64(seed), mode);
-                let clean = open(&survivor).unwrap().left_cleanly();
+                let clean = open(&survivor).unwrap().clean_shutdown_epoch();
                 if operations >= opened {
                     assert_eq!(clean, None, "after {operations} operations, {mode:?}, seed {seed}");
                 } else {
@@ -144,10 +144,10 @@ fn a_damaged_mark_proves_nothing_and_is_removed() {
     open(&storage).unwrap().mark_clean(BrokerEpoch::new(9)).unwrap();
     storage.flip_bit(&path().join("clean-shutdown"), 17, 3);
     let directory = open(&storage).unwrap();
-    assert_eq!((directory.left_cleanly(), directory.last_end()), (None, LastEnd::Damaged));
+    assert_eq!((directory.clean_shutdown_epoch(), directory.last_shutdown()), (None, LastShutdown::Damaged));
     drop(directory);
     assert!(!storage.exists(&path().join("clean-shutdown")).unwrap());
-    assert_eq!(open(&storage).unwrap().last_end(), LastEnd::Unknown);
+    assert_eq!(open(&storage).unwrap().last_shutdown(), LastShutdown::Unknown);
 }
 
 #[test]
@@ -235,5 +235,5 @@ fn the_first_failure_is_the_reason() {
     assert_eq!(directory.offline(), Some("the disk broke"));
     directory.mark_clean(BrokerEpoch::new(9)).unwrap();
     drop(directory);
-    assert_eq!(open(&storage).unwrap().left_cleanly(), None);
+    assert_eq!(open(&storage).unwrap().clean_shutdown_epoch(), None);
 }

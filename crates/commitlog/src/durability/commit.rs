@@ -15,7 +15,7 @@ use vltava_model::{Offset, TopicPartition};
 
 use super::dirty::{DirtySegments, add_segment};
 use super::entry::{EntryBody, JournalEntry};
-use super::error::{Done, JournalError, failed};
+use super::error::{CompletionCallback, JournalError, failed};
 use super::file::JournalFile;
 use super::format::{FILE_HEADER_BYTES, FRAME_HEADER_BYTES};
 use super::group::{GroupBuilder, group_len};
@@ -29,7 +29,7 @@ use vltava_threads::queue::Receiver;
 /// What one caller has submitted.
 pub(super) struct Submission {
     pub entries: Vec<JournalEntry>,
-    pub done: Done,
+    pub done: CompletionCallback,
     pub reservation: Reservation,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct Committer {
     requested_at: Option<u64>,
     builder: GroupBuilder,
     entries: Vec<JournalEntry>,
-    callbacks: Vec<(Done, Reservation)>,
+    callbacks: Vec<(CompletionCallback, Reservation)>,
 }
 
 /// For partitions whose segments were synced with a group: the end of the log to report once the group is

@@ -18,7 +18,7 @@ pub struct JournalError {
 }
 
 /// Called once with the result, on a thread of the journal, so it must neither block nor panic.
-pub type Done = Box<dyn FnOnce(Result<(), JournalError>) + Send>;
+pub type CompletionCallback = Box<dyn FnOnce(Result<(), JournalError>) + Send>;
 
 /// Why a submission was not taken.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -34,14 +34,14 @@ pub enum SubmitError {
 }
 
 /// A submission that was refused, given back whole.
-pub struct Refused {
+pub struct RefusedSubmission {
     pub error: SubmitError,
     pub entries: Vec<JournalEntry>,
     /// It was not called.
-    pub done: Done,
+    pub done: CompletionCallback,
 }
 
-impl std::fmt::Debug for Refused {
+impl std::fmt::Debug for RefusedSubmission {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Refused").field("error", &self.error).field("entries", &self.entries.len()).finish()
     }

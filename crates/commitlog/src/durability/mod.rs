@@ -46,7 +46,7 @@ use std::sync::Arc;
 
 use vltava_model::{Offset, TopicPartition};
 use vltava_threads::queue::{self as channel, Sender};
-use vltava_threads::{Bell, JoinHandle, lock};
+use vltava_threads::{JoinHandle, Notifier, lock};
 
 use commit::{Committer, Submission};
 use error::failed;
@@ -57,7 +57,7 @@ use shared::{
 use vltava_storage::{Storage, StorageFile};
 
 pub use entry::{EntryBody, JournalEntry, RecoveredBody, RecoveredFrame};
-pub use error::{Done, JournalError, RecoverError, Refused, SubmitError};
+pub use error::{CompletionCallback, JournalError, RecoverError, RefusedSubmission, SubmitError};
 pub use metrics::{JournalMetrics, JournalMetricsSnapshot};
 pub use options::{JournalObserver, JournalOptions};
 pub use recovery::RecoveredJournal;
@@ -122,7 +122,7 @@ impl Journal {
             state,
         ));
         // Bounded by the admission, which counts bytes as well.
-        let (queue, receiver) = channel::unbounded(&Bell::new());
+        let (queue, receiver) = channel::unbounded(&Notifier::new());
         let committer = Committer::new(
             Arc::clone(&shared),
             receiver,
@@ -161,8 +161,12 @@ impl Journal {
     /// failed. Submissions are completed in order.
     ///
     /// # Errors
-    /// [`Refused`] gives everything back; `done` is not called then.
-    pub fn submit(&self, entries: Vec<JournalEntry>, done: Done) -> Result<(), Refused> {
+    /// [`RefusedSubmission`] gives everything back; `done` is not called then.
+    pub fn submit(
+        &self,
+        entries: Vec<JournalEntry>,
+        done: CompletionCallback,
+    ) -> Result<(), RefusedSubmission> {
         let max = self.shared.options.group_frames_max();
         let admitted = if entries.len() > max {
             Err(SubmitError::TooManyEntries { entries: entries.len(), max })
@@ -173,7 +177,7 @@ impl Journal {
         };
         let reservation = match admitted {
             Ok(reservation) => reservation,
-            Err(error) => return Err(Refused { error, entries, done }),
+            Err(error) => return Err(RefusedSubmission { error, entries, done }),
         };
         let queue = self.queue.as_ref().expect("the queue is there until the journal is closed or dropped");
         let sent = queue.send(Submission { entries, done, reservation });
@@ -186,7 +190,11 @@ impl Journal {
     ///
     /// # Errors
     /// `done` is not called then.
-    pub fn sync_files(&self, files: Vec<Arc<dyn StorageFile>>, done: Done) -> Result<(), SubmitError> {
+    pub fn sync_files(
+        &self,
+        files: Vec<Arc<dyn StorageFile>>,
+        done: CompletionCallback,
+    ) -> Result<(), SubmitError> {
         self.shared.check()?;
         self.shared.change(|state| {
             if state.syncs.len() >= self.shared.options.queue_max {
@@ -202,7 +210,7 @@ impl Journal {
     ///
     /// # Errors
     /// The task does not run then.
-    pub fn at_leisure(&self, task: BackgroundTask) -> Result<(), SubmitError> {
+    pub fn run_in_background(&self, task: BackgroundTask) -> Result<(), SubmitError> {
         self.shared.check()?;
         self.shared.change(|state| {
             if state.tasks.len() >= self.shared.options.queue_max {

@@ -11,12 +11,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::dirty::DirtySegments;
-use super::error::{Done, JournalError, failed};
+use super::error::{CompletionCallback, JournalError, failed};
 use super::file::JournalFile;
 use super::metrics::JournalMetrics;
 use super::options::{JournalObserver, JournalOptions};
 use vltava_storage::{Storage, StorageFile};
-use vltava_threads::{Changed, lock};
+use vltava_threads::{ChangeSignal, lock};
 
 pub(super) struct JournalShared {
     pub storage: Arc<dyn Storage>,
@@ -33,7 +33,7 @@ pub(super) struct JournalShared {
     /// the disk in order.
     generation: Mutex<u64>,
     state: Mutex<JournalState>,
-    changed: Changed,
+    changed: ChangeSignal,
 }
 
 /// The files that are not being written, and the threads' requests to each other.
@@ -107,7 +107,7 @@ pub type BackgroundTask = Box<dyn FnOnce() + Send>;
 
 pub(super) struct SyncRequest {
     pub files: Vec<Arc<dyn StorageFile>>,
-    pub done: Done,
+    pub done: CompletionCallback,
 }
 
 impl JournalShared {
@@ -131,7 +131,7 @@ impl JournalShared {
             failure: OnceLock::new(),
             generation: Mutex::new(generation),
             state: Mutex::new(state),
-            changed: Changed::default(),
+            changed: ChangeSignal::default(),
         }
     }
 

@@ -15,7 +15,7 @@ use std::io;
 use std::path::PathBuf;
 
 use vltava_model::batch::{BatchHeader, TransactionResult};
-use vltava_model::fields::Fields;
+use vltava_model::fields::FieldReader;
 use vltava_model::{Offset, ProducerId, TopicPartition};
 use vltava_storage::replace_file_if_room;
 
@@ -54,7 +54,7 @@ impl AbortedBatches {
     }
 
     /// Whether a batch belongs to one of them.
-    pub fn has(&self, header: &BatchHeader) -> bool {
+    pub fn contains(&self, header: &BatchHeader) -> bool {
         let Some(stamp) = header.producer().filter(|_| header.is_transactional) else { return false };
         let began = (stamp.id, Offset::ZERO)..=(stamp.id, header.last_offset());
         self.0.range(began).next_back().is_some_and(|(_, marker)| header.last_offset() < *marker)
@@ -342,7 +342,7 @@ impl AbortedFileContent {
 /// Reads a partition's file for tools: the transactions before the first damaged entry, and how many entries
 /// there are from that one on. `None` if a broker would not use the file.
 pub(crate) fn inspect(partition: TopicPartition, bytes: &[u8]) -> Option<(Vec<AbortedTransaction>, usize)> {
-    let before = Fields(bytes.get(8..)?).u32()?;
+    let before = FieldReader(bytes.get(8..)?).u32()?;
     if bytes.first_chunk() != Some(&header(partition, before)) {
         return None;
     }
@@ -380,7 +380,7 @@ fn encode(transaction: &AbortedTransaction, stable_end: Offset) -> [u8; ENTRY_BY
 }
 
 fn decode(bytes: &[u8]) -> Option<AbortedEntry> {
-    let mut fields = Fields(bytes);
+    let mut fields = FieldReader(bytes);
     let producer = ProducerId::new(fields.u64()?);
     let mut offset = || fields.u64().map(Offset::new).filter(|offset| *offset <= Offset::MAX);
     let first = offset()?;

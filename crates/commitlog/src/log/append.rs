@@ -21,7 +21,7 @@ const RELATIVE_MAX: u64 = i32::MAX as u64;
 
 /// An appended batch that is not durable yet, as the journal needs it.
 #[derive(Clone)]
-pub struct Appended {
+pub struct AppendedBatch {
     pub base: Offset,
     /// The offset after its last record.
     pub end: Offset,
@@ -37,7 +37,7 @@ pub struct Appended {
 pub struct AppendedRun {
     /// How many of the given batches were appended.
     pub batches: usize,
-    /// See [`Appended::segment`].
+    /// See [`AppendResult::segment`].
     pub segment: Arc<dyn StorageFile>,
     /// Whether the first of them began a new segment.
     pub rolled: bool,
@@ -45,8 +45,8 @@ pub struct AppendedRun {
 
 impl AppendedRun {
     /// One of these batches, as the journal needs it.
-    pub fn appended(&self, batch: &Batch) -> Appended {
-        Appended {
+    pub fn appended(&self, batch: &Batch) -> AppendedBatch {
+        AppendedBatch {
             base: batch.header().base_offset,
             end: batch.header().end_offset(),
             bytes: batch.bytes().clone(),
@@ -62,9 +62,9 @@ impl Log {
     ///
     /// # Errors
     /// After [`AppendError::Failed`] the log refuses all changes; the other errors change nothing.
-    pub fn append(&mut self, batch: &Batch, now_ms: i64) -> Result<Appended, AppendError> {
+    pub fn append(&mut self, batch: &Batch, now_ms: i64) -> Result<AppendedBatch, AppendError> {
         let run = self.append_run(std::slice::from_ref(batch), now_ms)?;
-        Ok(Appended { rolled: run.rolled, ..run.appended(batch) })
+        Ok(AppendedBatch { rolled: run.rolled, ..run.appended(batch) })
     }
 
     /// Appends as many of `batches` as fit into one segment, at least one, by two writes in all.
@@ -80,7 +80,7 @@ impl Log {
         }
         self.check_next(&batches[0], self.log_end(), self.epochs.latest())?;
         match self.change(Self::finish_emptying) {
-            Err(LogError::NoRoom) => return Err(AppendError::DiskFull),
+            Err(LogError::DiskFull) => return Err(AppendError::DiskFull),
             finished => finished?,
         }
         let rolled = self.must_roll(&batches[0], now_ms);

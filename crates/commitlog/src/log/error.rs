@@ -31,7 +31,7 @@ pub enum AppendError {
     Failed(#[from] LogError),
 }
 
-/// Why a log could not be changed. After any error but [`LogError::NoRoom`] the log refuses every later
+/// Why a log could not be changed. After any error but [`LogError::DiskFull`] the log refuses every later
 /// change.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
@@ -44,7 +44,7 @@ pub enum LogError {
     /// There is no space for a small file that has to be written first. Nothing has changed: it may be tried
     /// again when there is.
     #[error("the disk is full")]
-    NoRoom,
+    DiskFull,
     /// An earlier change failed, so the content of the log's files is unknown.
     #[error("the log failed earlier")]
     FailedBefore,
@@ -53,14 +53,14 @@ pub enum LogError {
 impl LogError {
     /// The error of replacing a small file: on a full disk the old one stays.
     pub(super) fn replacing(error: io::Error) -> Self {
-        if is_full(&error) { Self::NoRoom } else { Self::Io(error) }
+        if is_full(&error) { Self::DiskFull } else { Self::Io(error) }
     }
 }
 
 /// Whether a change that can wait had enough disk space; passes on all other errors.
 pub(super) fn had_space(done: Result<(), LogError>) -> Result<bool, LogError> {
     match done {
-        Err(LogError::NoRoom) => Ok(false),
+        Err(LogError::DiskFull) => Ok(false),
         done => done.map(|()| true),
     }
 }

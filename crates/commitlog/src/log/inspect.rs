@@ -14,7 +14,7 @@ use super::producers::Producers;
 
 /// The segment to which a file belongs, according to its name and directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SegmentPlace {
+pub struct SegmentId {
     pub partition: TopicPartition,
     pub base: Offset,
 }
@@ -69,7 +69,7 @@ pub struct IndexedBatch {
     pub max_timestamp: Option<i64>,
 }
 
-impl SegmentPlace {
+impl SegmentId {
     fn seed(self) -> CheckSeed {
         CheckSeed::new(self.partition, self.base)
     }
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn a_torn_end_is_distinguished_from_damage() {
         let partition = TopicPartition::new(TopicId::new(7), PartitionIndex::new(1));
-        let place = SegmentPlace { partition, base: Offset::new(100) };
+        let place = SegmentId { partition, base: Offset::new(100) };
         let mut bytes = check::encode_header(partition, place.base, 5).to_vec();
         bytes.extend(check::encode_truncations(place.seed(), &TruncationHistory::default()));
         for ordinal in 0..3 {

@@ -119,7 +119,7 @@ mod tests {
 
     use super::*;
     use crate::log::testing::{batch_at, place};
-    use crate::log::{Log, LogConfig, RecoveryInput, Scan};
+    use crate::log::{Log, LogConfig, RecoveryInput, ScanMode};
     use vltava_storage::MemoryStorage;
 
     fn append(base: u64) -> RecoveredFrame {
@@ -171,13 +171,13 @@ mod tests {
         let unclean =
             |frames, scan| RecoveryInput { recovery_point: point, frames, clean: false, scan, now_ms: 5 };
         let frames = vec![append(9), append(12)];
-        assert!(matches!(open(unclean(frames.clone(), Scan::All)), Err(RecoveryError::Corrupt(_))));
+        assert!(matches!(open(unclean(frames.clone(), ScanMode::All)), Err(RecoveryError::Corrupt(_))));
         keep_frames(&storage, &dir, &frames[..1]).unwrap();
         keep_frames(&storage, &dir, &frames[1..]).unwrap();
-        assert!(matches!(open(unclean(Vec::new(), Scan::All)), Err(RecoveryError::Corrupt(_))));
+        assert!(matches!(open(unclean(Vec::new(), ScanMode::All)), Err(RecoveryError::Corrupt(_))));
 
         storage.flip_bit(&first, 70, 0);
-        let mut log = open(unclean(Vec::new(), Scan::All)).unwrap();
+        let mut log = open(unclean(Vec::new(), ScanMode::All)).unwrap();
         assert_eq!(log.log_end(), Offset::new(15));
         assert!(log.reader().read(Offset::new(12), 1, log.log_end()).is_ok());
         assert!(storage.exists(&dir.join(NAME)).unwrap(), "not synced yet");

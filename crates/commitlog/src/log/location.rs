@@ -11,7 +11,7 @@ use vltava_model::{Offset, TopicPartition};
 
 use super::damage::{Damage, INVALID_CONTENT};
 use super::error::too_new;
-use super::log::LogPlace;
+use super::log::LogContext;
 use super::recovery::RecoveryError;
 use vltava_storage::checkpoint::{Checkpoint, CheckpointError, CheckpointKind, read_checkpoint};
 use vltava_storage::{FilePool, Storage, with_reserve};
@@ -85,8 +85,8 @@ pub(crate) struct LogLocation {
 }
 
 impl LogLocation {
-    pub(crate) fn new(place: LogPlace, index_interval_bytes: u32) -> Self {
-        let LogPlace { files, dir, partition, topic_name, tail_budget: _ } = place;
+    pub(crate) fn new(place: LogContext, index_interval_bytes: u32) -> Self {
+        let LogContext { files, dir, partition, topic_name, tail_budget: _ } = place;
         let topic_name = topic_name.into();
         Self {
             storage: files.storage(),

@@ -30,7 +30,7 @@ use vltava_storage::{FilePool, StorageFile, is_full};
 
 /// The location of a log, and what it shares with other logs.
 #[derive(Clone)]
-pub struct LogPlace {
+pub struct LogContext {
     /// The disk, with a pool that limits how many files are open.
     pub files: FilePool,
     /// The log's own directory, created if it is missing.
@@ -92,7 +92,7 @@ impl Log {
     /// Recovery syncs what it repairs, but not what it finds intact. So keep the journal's frames until a
     /// [`SyncPoint`] was synced, and append nothing before that unless [`Self::is_kept_by_journal`]. If the
     /// log is damaged and may be restored later, keep the frames beside it ([`super::keep_frames`]).
-    pub fn open(place: LogPlace, config: LogConfig, input: RecoveryInput) -> Result<Self, RecoveryError> {
+    pub fn open(place: LogContext, config: LogConfig, input: RecoveryInput) -> Result<Self, RecoveryError> {
         let tail = Tail::new(place.tail_budget.clone(), config.tail_bytes_max);
         let location = Arc::new(LogLocation::new(place, config.index_interval_bytes));
         let kept = kept_frames::load(&location)?;
@@ -144,7 +144,8 @@ impl Log {
     /// Whether everything is on stable storage, in the segments or in the journal, right after opening. The
     /// journal must then keep its frames until everything above the recovery point is synced.
     pub fn is_kept_by_journal(&self) -> bool {
-        let RecoveryReport { scanned_bytes: _, rewritten_bytes, unproven_bytes, cut } = &self.report;
+        let RecoveryReport { scanned_bytes: _, rewritten_bytes, unproven_bytes, torn_tail: cut } =
+            &self.report;
         *rewritten_bytes == 0 && *unproven_bytes == 0 && cut.is_none() && !self.has_kept_frames
     }
 
@@ -261,7 +262,7 @@ impl Log {
             return Err(LogError::FailedBefore);
         }
         let result = change(self);
-        self.is_failed |= result.as_ref().is_err_and(|error| !matches!(error, LogError::NoRoom));
+        self.is_failed |= result.as_ref().is_err_and(|error| !matches!(error, LogError::DiskFull));
         result
     }
 }
@@ -408,7 +409,7 @@ impl Log {
 
     /// Whether a saved recovery point may be older than a truncation. If so, [`Self::recovery_point`] has to
     /// be saved before it moves again.
-    pub fn remembers_cuts(&self) -> bool {
+    pub fn has_recent_truncations(&self) -> bool {
         !self.truncations.is_empty()
     }
 

@@ -52,23 +52,24 @@ mod truncate;
 mod truncation_history;
 
 pub use aborted::{AbortedBatches, AbortedTransaction};
-pub use append::{Appended, AppendedRun};
+pub use append::{AppendedBatch, AppendedRun};
 pub use compaction::{
-    CompactError, Compacted, CompactionSettings, CompactionStats, CompactionStep, Compactor, Dirt,
+    CompactError, CompactionResult, CompactionSettings, CompactionStats, CompactionStep, Compactor,
+    DirtyStats,
 };
 pub use config::LogConfig;
 pub use damage::Damage;
 pub use error::{AppendError, LogError, NewerFormat};
-pub use inspect::{AbortedFile, CheckFile, CheckedBatch, IndexFile, IndexedBatch, SegmentPlace};
+pub use inspect::{AbortedFile, CheckFile, CheckedBatch, IndexFile, IndexedBatch, SegmentId};
 pub use kept_frames::keep_frames;
 pub use leader_epoch_file::UnsavedEpochs;
-pub use log::{Log, LogPlace, SyncPoint};
+pub use log::{Log, LogContext, SyncPoint};
 pub use producers::{
     EpochRule, LastMarker, ProducedBatch, ProducerCheck, ProducerState, Producers, REMEMBERED_BATCHES,
 };
 pub use reader::{LogReader, ReadBatches, ReadError, TailBatches, TimestampHit};
-pub use recovery::{RecoveryError, RecoveryInput, RecoveryReport, Scan};
-pub use retention::{DeletedSegment, Due, Expiry, LastAppend};
+pub use recovery::{RecoveryError, RecoveryInput, RecoveryReport, ScanMode};
+pub use retention::{DeletedSegment, DeletionReason, LastAppend, RetentionScope};
 pub use tail::TailBudget;
 
 #[cfg(test)]

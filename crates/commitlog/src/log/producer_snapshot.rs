@@ -12,7 +12,7 @@
 
 use std::io::{self, IoSlice};
 
-use vltava_model::fields::Fields;
+use vltava_model::fields::FieldReader;
 use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
 use super::aborted::AbortedWatermark;
@@ -97,7 +97,7 @@ pub(crate) fn decode(seed: CheckSeed, offset: Offset, bytes: &[u8]) -> Option<Pr
     if seed.sum(body).to_be_bytes() != *sum {
         return None;
     }
-    let mut fields = Fields(body);
+    let mut fields = FieldReader(body);
     if fields.take()? != *MAGIC {
         return None;
     }

@@ -146,7 +146,7 @@ impl Producers {
 
     /// As [`Self::check_joined`], for a batch that follows `pending` ones, which are not in the log yet.
     /// `None` if those do not decide it: ask again once they are appended.
-    pub fn check_behind(
+    pub fn check_after_pending(
         &self,
         pending: &[Batch],
         header: &BatchHeader,
@@ -163,7 +163,7 @@ impl Producers {
         is_next.then_some(ProducerCheck::Append)
     }
 
-    /// As [`Self::check_behind`], for offsets that the coordinator of a consumer group writes for a producer.
+    /// As [`Self::check_after_pending`], for offsets that the coordinator of a consumer group writes for a producer.
     /// As in Kafka, each of these batches begins at sequence number 0, so only the transaction is checked.
     pub fn check_offsets(
         &self,
@@ -185,7 +185,7 @@ impl Producers {
     }
 
     /// Decides about a marker that a transaction coordinator sends to the leader, after `pending` batches;
-    /// `None` as for [`Self::check_behind`]. A marker is accepted although no transaction is open: the
+    /// `None` as for [`Self::check_after_pending`]. A marker is accepted although no transaction is open: the
     /// coordinator repeats markers whose outcome it does not know, and a late batch must not begin a
     /// transaction that has ended.
     pub fn check_marker(
@@ -215,7 +215,7 @@ impl Producers {
     pub(crate) fn apply_batch(&mut self, batch: &Batch, append_ms: i64) -> Option<EndedTransaction> {
         let header = batch.header();
         match header.author {
-            Author::Unnamed => None,
+            Author::Anonymous => None,
             Author::Producer(stamp) => {
                 self.record_batch(header, stamp, append_ms);
                 None

@@ -189,7 +189,7 @@ impl LogReader {
 
     /// As [`Self::read`], but returns nothing before `end_there`, the end of a follower's log. That may be
     /// within a batch here, if compaction has removed the records before it.
-    pub fn read_behind(
+    pub fn read_for_follower(
         &self,
         end_there: Offset,
         from: Offset,

@@ -18,7 +18,7 @@ use super::segment::Segment;
 
 /// Which segments retention may delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Due {
+pub enum RetentionScope {
     /// Only those below the log start: a follower deletes what its leader has deleted.
     BelowStart,
     /// Also those in excess of `retention.bytes`.
@@ -42,7 +42,7 @@ pub struct LastAppend {
 
 /// Why a segment was deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Expiry {
+pub enum DeletionReason {
     /// All its records are older than `retention.ms`.
     Time,
     /// The log still has `retention.bytes` without it.
@@ -56,7 +56,7 @@ pub struct DeletedSegment {
     pub base: Offset,
     pub end: Offset,
     pub bytes: u64,
-    pub expiry: Expiry,
+    pub expiry: DeletionReason,
 }
 
 /// A deleted segment whose files still exist.
@@ -70,11 +70,15 @@ impl Log {
     /// Deletes expired segments durably; the log start moves up with them. Their files stay for
     /// `file.delete.delay.ms`, until [`Self::remove_deleted`] removes them. Without a delay, this waits for
     /// active readers.
-    pub fn retention(&mut self, due: Due, high_watermark: Offset) -> Result<Vec<DeletedSegment>, LogError> {
+    pub fn retention(
+        &mut self,
+        due: RetentionScope,
+        high_watermark: Offset,
+    ) -> Result<Vec<DeletedSegment>, LogError> {
         self.change(|log| log.delete_expired(due, high_watermark))
     }
 
-    /// The newest append, for [`Self::recall_last_append`]; `None` if its segment was deleted or sealed.
+    /// The newest append, for [`Self::restore_last_append`]; `None` if its segment was deleted or sealed.
     pub fn last_append(&self) -> Option<LastAppend> {
         let extent = self.active_extent();
         let newest = extent.end.get().checked_sub(1).filter(|_| extent.batches > 0)?;
@@ -84,7 +88,7 @@ impl Log {
 
     /// Restores the time of the newest append, which an earlier process has saved: a log that was just opened
     /// takes the time of its opening instead. Ignored if the log has changed since.
-    pub fn recall_last_append(&mut self, last: LastAppend) {
+    pub fn restore_last_append(&mut self, last: LastAppend) {
         let is_newest = |found: LastAppend| (found.end, found.epoch) == (last.end, last.epoch);
         if self.last_append().is_some_and(is_newest) {
             self.active().set_last_append(last.at_ms);
@@ -122,7 +126,11 @@ impl Log {
         Ok(start)
     }
 
-    fn delete_expired(&mut self, due: Due, high_watermark: Offset) -> Result<Vec<DeletedSegment>, LogError> {
+    fn delete_expired(
+        &mut self,
+        due: RetentionScope,
+        high_watermark: Offset,
+    ) -> Result<Vec<DeletedSegment>, LogError> {
         let deleted = self.expired(due, high_watermark)?;
         if deleted.is_empty() {
             return Ok(deleted);
@@ -171,10 +179,10 @@ impl Log {
         Ok(self.location.storage.sync_dir(&self.location.dir)?)
     }
 
-    fn expired(&self, due: Due, high_watermark: Offset) -> Result<Vec<DeletedSegment>, LogError> {
+    fn expired(&self, due: RetentionScope, high_watermark: Offset) -> Result<Vec<DeletedSegment>, LogError> {
         let view = self.shared.view.load_full();
         let mut surplus = match self.config.retention_bytes {
-            Some(keep) if due != Due::BelowStart => self.size_bytes()?.saturating_sub(keep),
+            Some(keep) if due != RetentionScope::BelowStart => self.size_bytes()?.saturating_sub(keep),
             Some(_) | None => 0,
         };
         let mut deleted = Vec::new();
@@ -190,11 +198,11 @@ impl Log {
             let is_active = at + 1 == view.segments.len();
             let bytes = u64::from(segment.extent()?.bytes);
             let expiry = if end <= view.log_start {
-                Expiry::LogStart
+                DeletionReason::LogStart
             } else if bytes <= surplus && !is_active {
-                Expiry::Size
+                DeletionReason::Size
             } else if is_expired(segment, &self.config, due)? {
-                Expiry::Time
+                DeletionReason::Time
             } else {
                 break;
             };
@@ -205,8 +213,10 @@ impl Log {
     }
 }
 
-fn is_expired(segment: &Arc<Segment>, config: &LogConfig, due: Due) -> Result<bool, LogError> {
-    let (Some(retention), Due::SizeAndTime { now_ms }) = (config.retention_ms, due) else { return Ok(false) };
+fn is_expired(segment: &Arc<Segment>, config: &LogConfig, due: RetentionScope) -> Result<bool, LogError> {
+    let (Some(retention), RetentionScope::SizeAndTime { now_ms }) = (config.retention_ms, due) else {
+        return Ok(false);
+    };
     let appended_ms = segment.extent()?.last_append_ms;
     let plausible_ms = appended_ms.saturating_add(millis(config.timestamp_ahead_max));
     let newest_ms = segment.max_timestamp()?.min(plausible_ms).max(appended_ms);

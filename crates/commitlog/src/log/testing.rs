@@ -5,7 +5,7 @@ use std::sync::Arc;
 use vltava_model::batch::{Batch, BatchBuilder, Compression};
 use vltava_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 
-use super::{LogPlace, TailBudget};
+use super::{LogContext, TailBudget};
 use vltava_storage::{FilePool, Storage};
 
 /// A batch of `records` records at `base`.
@@ -25,13 +25,13 @@ pub(crate) fn positioned(builder: BatchBuilder, base: u64, epoch: u32) -> Batch 
 }
 
 /// A partition's log on some storage.
-pub(crate) fn place(storage: Arc<dyn Storage>) -> LogPlace {
+pub(crate) fn place(storage: Arc<dyn Storage>) -> LogContext {
     place_with(storage, 1000)
 }
 
 /// Like [`place`], with a limit on open files.
-pub(crate) fn place_with(storage: Arc<dyn Storage>, open_files: usize) -> LogPlace {
-    LogPlace {
+pub(crate) fn place_with(storage: Arc<dyn Storage>, open_files: usize) -> LogContext {
+    LogContext {
         files: FilePool::new(storage, open_files, std::thread::sleep),
         dir: "/logs/topic-0".into(),
         partition: TopicPartition::new(TopicId::new(77), PartitionIndex::new(0)),

@@ -9,7 +9,7 @@ use vltava_model::seeded::{SeededBug, seeded};
 use super::{ClassicGroup, ClassicPhase, Member, PendingMember};
 use crate::group_step::GroupStep;
 use crate::ids::{InstanceId, MemberId};
-use crate::output::{JoinRefused, Joined, JoinedMember, Reply, Token};
+use crate::output::{JoinError, JoinResult, JoinResultMember, Reply, Token};
 use crate::request::{Join, Protocol};
 
 /// How long the join of a member that does not know its id yet may wait. It sends no heartbeats meanwhile,
@@ -25,8 +25,8 @@ impl ClassicGroup {
         self.complete_if_all_joined(step);
     }
 
-    fn try_join(&mut self, step: &mut GroupStep, token: Token, join: Join) -> Result<(), JoinRefused> {
-        let refuse = |code| Err(JoinRefused { code, member: join.member.clone() });
+    fn try_join(&mut self, step: &mut GroupStep, token: Token, join: Join) -> Result<(), JoinError> {
+        let refuse = |code| Err(JoinError { code, member: join.member.clone() });
         if join.session_timeout < step.settings.session_min
             || join.session_timeout > step.settings.session_max
         {
@@ -81,7 +81,7 @@ impl ClassicGroup {
             && join.protocols.iter().any(is_supported_by_all)
     }
 
-    fn join_new(&mut self, step: &mut GroupStep, token: Token, join: Join) -> Result<(), JoinRefused> {
+    fn join_new(&mut self, step: &mut GroupStep, token: Token, join: Join) -> Result<(), JoinError> {
         let stem = join.instance.as_ref().map_or(&*join.client.id, InstanceId::as_str);
         let id = MemberId::from(format!("{stem}-{:032x}", (step.context.random)()));
         if let Some(instance) = join.instance.clone() {
@@ -91,7 +91,7 @@ impl ClassicGroup {
             }
             return Ok(());
         }
-        if !join.id_first {
+        if !join.requires_member_id {
             self.admit(step, token, id, join);
             return Ok(());
         }
@@ -111,7 +111,7 @@ impl ClassicGroup {
         }
         let expires = step.context.now.after(join.session_timeout);
         self.pending.insert(id.clone(), PendingMember { connection, client_id, expires });
-        Err(JoinRefused { code: ErrorCode::MemberIdRequired, member: Some(id) })
+        Err(JoinError { code: ErrorCode::MemberIdRequired, member: Some(id) })
     }
 
     /// Adds a member for the next generation.
@@ -170,7 +170,7 @@ impl ClassicGroup {
         if was_leader {
             self.leader = Some(id.clone());
         }
-        let knows_skip = join.knows_skip;
+        let knows_skip = join.supports_skip_assignment;
         self.update(step, token, &id, join);
         let is_rebalancing =
             self.phase != ClassicPhase::Stable && !seeded(SeededBug::ReturnsWhileLeaderAssigns);
@@ -213,16 +213,16 @@ impl ClassicGroup {
     }
 
     /// The join response for a member in the current generation.
-    pub(super) fn join_result(&self, id: &MemberId, skip_assignment: bool) -> Joined {
+    pub(super) fn join_result(&self, id: &MemberId, skip_assignment: bool) -> JoinResult {
         let leader = self.leader.clone().unwrap_or_else(|| id.clone());
         let protocol = self.protocol.clone().unwrap_or_default();
-        let describe = |(id, member): (&MemberId, &Member)| JoinedMember {
+        let describe = |(id, member): (&MemberId, &Member)| JoinResultMember {
             member: id.clone(),
             instance: member.instance.clone(),
             metadata: member.metadata(&protocol),
         };
         let members = if leader == *id { self.members.iter().map(describe).collect() } else { Vec::new() };
-        Joined {
+        JoinResult {
             member: id.clone(),
             generation: self.generation,
             protocol_type: self.protocol_type.clone().unwrap_or_default(),

@@ -8,7 +8,7 @@ use vltava_model::seeded::{SeededBug, seeded};
 use super::{ClassicGroup, ClassicPhase};
 use crate::group_step::GroupStep;
 use crate::ids::{InstanceId, MemberId};
-use crate::output::{Reply, Synced, Token};
+use crate::output::{Reply, SyncResult, Token};
 use crate::request::{Commit, Heartbeat, Leave, Sync};
 
 impl ClassicGroup {
@@ -61,7 +61,7 @@ impl ClassicGroup {
         let Some(member) = self.members.get_mut(id) else { return };
         let Some(token) = member.syncing.take() else { return };
         member.renew_session(step.context.now);
-        let synced = Synced {
+        let synced = SyncResult {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             protocol: self.protocol.clone().unwrap_or_default(),
             assignment: member.assignment.clone(),

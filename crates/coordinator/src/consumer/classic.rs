@@ -12,15 +12,15 @@ use crate::classic::PendingMember;
 use crate::consumer_protocol::{self, CONSUMER, Subscription};
 use crate::group_step::GroupStep;
 use crate::ids::{InstanceId, MemberId};
-use crate::output::{JoinRefused, Joined, Reply, Synced, Token};
+use crate::output::{JoinError, JoinResult, Reply, SyncResult, Token};
 use crate::record::{ClassicMember, ConsumerMember};
 use crate::request::{Heartbeat, Join, Leave, Sync};
 
 impl ConsumerGroup {
     /// Handles `JoinGroup`. The response may be delayed until the next assignment. On an error, the caller
     /// rolls the group back.
-    pub fn join(&mut self, step: &mut GroupStep, token: Token, join: Join) -> Result<(), JoinRefused> {
-        let refuse = |code| JoinRefused { code, member: join.member.clone() };
+    pub fn join(&mut self, step: &mut GroupStep, token: Token, join: Join) -> Result<(), JoinError> {
+        let refuse = |code| JoinError { code, member: join.member.clone() };
         if join.session_timeout < step.settings.session_min
             || join.session_timeout > step.settings.session_max
         {
@@ -43,7 +43,7 @@ impl ConsumerGroup {
             None => match self.new_id(step, &join) {
                 Ok(id) => id,
                 Err(id) => {
-                    let refused = JoinRefused { code: ErrorCode::MemberIdRequired, member: Some(id) };
+                    let refused = JoinError { code: ErrorCode::MemberIdRequired, member: Some(id) };
                     step.reply(token, Reply::Join(Err(refused)));
                     return Ok(());
                 }
@@ -101,7 +101,7 @@ impl ConsumerGroup {
             self.rename(&other, &id);
             return Ok(id);
         }
-        if join.instance.is_some() || !join.id_first {
+        if join.instance.is_some() || !join.requires_member_id {
             return Ok(id);
         }
         // A second request from the same client means that the first response was lost.
@@ -142,7 +142,7 @@ impl ConsumerGroup {
             let session = member.metadata.classic.as_ref().map(|classic| classic.session_timeout);
             member.joining = None;
             member.expires = step.context.now.after(session.unwrap_or_default());
-            let joined = Joined {
+            let joined = JoinResult {
                 member: id.clone(),
                 generation: member.epoch,
                 protocol_type: CONSUMER.into(),
@@ -164,7 +164,7 @@ impl ConsumerGroup {
     }
 
     /// Handles `SyncGroup`.
-    pub fn sync(&mut self, step: &mut GroupStep, sync: &Sync) -> Result<Synced, ErrorCode> {
+    pub fn sync(&mut self, step: &mut GroupStep, sync: &Sync) -> Result<SyncResult, ErrorCode> {
         let member = self.classic_member(&sync.member, sync.instance.as_ref(), sync.generation)?;
         let protocol = protocol_of(&member);
         if differs(&sync.protocol_type, CONSUMER) || differs(&sync.protocol, &protocol) {
@@ -179,7 +179,7 @@ impl ConsumerGroup {
             step.cluster,
             member.assigned.keys(),
         ));
-        Ok(Synced { protocol_type: CONSUMER.into(), protocol, assignment })
+        Ok(SyncResult { protocol_type: CONSUMER.into(), protocol, assignment })
     }
 
     pub fn classic_heartbeat(

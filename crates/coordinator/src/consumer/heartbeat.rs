@@ -13,7 +13,7 @@ use crate::group_step::GroupStep;
 use crate::ids::{InstanceId, MemberId};
 use crate::output::ConsumerHeartbeatResult;
 use crate::record::ConsumerMember;
-use crate::request::{ConsumerHeartbeat, Standing};
+use crate::request::{ConsumerHeartbeat, MemberStatus};
 
 /// How the epoch in a heartbeat compares with the member's.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,11 +33,11 @@ impl ConsumerGroup {
         heartbeat: ConsumerHeartbeat,
         is_visible: TopicFilter,
     ) -> Result<ConsumerHeartbeatResult, Refusal> {
-        let sent_epoch = match heartbeat.standing {
-            Standing::Leaving => return self.leave_permanently(step, &heartbeat),
-            Standing::Pausing => return self.pause(step, &heartbeat),
-            Standing::Joining => None,
-            Standing::Member(epoch) => Some(epoch),
+        let sent_epoch = match heartbeat.status {
+            MemberStatus::Leaving => return self.leave_permanently(step, &heartbeat),
+            MemberStatus::Pausing => return self.pause(step, &heartbeat),
+            MemberStatus::Joining => None,
+            MemberStatus::Member(epoch) => Some(epoch),
         };
         check_assignor(step, heartbeat.assignor.as_deref())?;
         self.check_pattern(heartbeat.pattern.as_deref().unwrap_or_default())?;

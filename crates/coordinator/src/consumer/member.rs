@@ -7,7 +7,7 @@ use vltava_model::{Time, TopicPartition};
 
 use crate::assignors::Partitions;
 use crate::output::Token;
-use crate::record::{ConsumerMember, Holding, Progress};
+use crate::record::{ConsumerMember, CurrentAssignment, ReconciliationState};
 
 /// The epoch of a static member that has left temporarily.
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
@@ -50,24 +50,25 @@ impl Member {
     }
 
     /// Its reconciliation state.
-    pub fn progress(&self) -> Progress {
+    pub fn progress(&self) -> ReconciliationState {
         if !self.revoking.is_empty() {
-            Progress::Revoking
+            ReconciliationState::Revoking
         } else if self.assigned.len() < self.target.len() {
-            Progress::Waiting
+            ReconciliationState::Waiting
         } else {
-            Progress::Stable
+            ReconciliationState::Stable
         }
     }
 
     /// Whether it has reached this assignment, or will when it rejoins.
     pub fn is_reconciled(&self, epoch: i32) -> bool {
-        self.epoch == STATIC_LEAVE_EPOCH || (self.epoch == epoch && self.progress() == Progress::Stable)
+        self.epoch == STATIC_LEAVE_EPOCH
+            || (self.epoch == epoch && self.progress() == ReconciliationState::Stable)
     }
 
     /// Its current assignment, as stored.
-    pub fn current_assignment(&self) -> Option<Holding> {
-        (self.epoch != 0).then(|| Holding {
+    pub fn current_assignment(&self) -> Option<CurrentAssignment> {
+        (self.epoch != 0).then(|| CurrentAssignment {
             epoch: self.epoch,
             previous_epoch: self.previous_epoch,
             progress: Some(self.progress()),

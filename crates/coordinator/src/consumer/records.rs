@@ -11,22 +11,22 @@ use super::patterns::Pattern;
 use super::{ConsumerGroup, Member};
 use crate::assignors::Partitions;
 use crate::ids::MemberId;
-use crate::record::Fact;
+use crate::record::ConsumerGroupFact;
 
 impl ConsumerGroup {
     /// Replays a record. Derived state is built in [`Self::begin`], since other records may still be missing.
-    pub fn replay(&mut self, fact: Fact) {
+    pub fn replay(&mut self, fact: ConsumerGroupFact) {
         match fact {
-            Fact::Group(value) => self.group = value.unwrap_or_default(),
-            Fact::Assignment(value) => self.target = value.unwrap_or_default(),
-            Fact::Member(id, value) => self.replay_member(id, |member| {
+            ConsumerGroupFact::Group(value) => self.group = value.unwrap_or_default(),
+            ConsumerGroupFact::Assignment(value) => self.target = value.unwrap_or_default(),
+            ConsumerGroupFact::Member(id, value) => self.replay_member(id, |member| {
                 member.has_metadata = value.is_some();
                 member.metadata = value.unwrap_or_default();
             }),
-            Fact::Target(id, value) => self.replay_member(id, |member| {
+            ConsumerGroupFact::Target(id, value) => self.replay_member(id, |member| {
                 member.target = value.unwrap_or_default().into_iter().collect();
             }),
-            Fact::Current(id, value) => self.replay_member(id, |member| {
+            ConsumerGroupFact::Current(id, value) => self.replay_member(id, |member| {
                 let current_assignment = value.unwrap_or_default();
                 member.epoch = current_assignment.epoch;
                 member.previous_epoch = current_assignment.previous_epoch;
@@ -37,12 +37,12 @@ impl ConsumerGroup {
                     && current_assignment.progress.is_none())
                 .then(Time::default);
             }),
-            Fact::Pattern(text, Some(record)) => {
+            ConsumerGroupFact::Pattern(text, Some(record)) => {
                 let mut pattern = Pattern::new(&text);
                 pattern.record = Arc::new(record);
                 self.patterns.insert(text, pattern);
             }
-            Fact::Pattern(text, None) => _ = self.patterns.remove(&text),
+            ConsumerGroupFact::Pattern(text, None) => _ = self.patterns.remove(&text),
         }
     }
 
@@ -99,17 +99,17 @@ impl ConsumerGroup {
 
     /// The records to store after a step that began with `before`; with an empty group as `before`, the whole
     /// state.
-    pub fn changes(&self, before: &Self) -> Vec<Fact> {
+    pub fn changes(&self, before: &Self) -> Vec<ConsumerGroupFact> {
         let mut facts = Vec::new();
         if self.group != before.group {
-            facts.push(Fact::Group((self.group.epoch != 0).then_some(self.group)));
+            facts.push(ConsumerGroupFact::Group((self.group.epoch != 0).then_some(self.group)));
         }
         for pattern in before.patterns.diff(&self.patterns) {
             match pattern {
                 DiffItem::Add(text, now) | DiffItem::Update { new: (text, now), .. } => {
-                    facts.push(Fact::Pattern(text.clone(), Some((*now.record).clone())));
+                    facts.push(ConsumerGroupFact::Pattern(text.clone(), Some((*now.record).clone())));
                 }
-                DiffItem::Remove(text, _) => facts.push(Fact::Pattern(text.clone(), None)),
+                DiffItem::Remove(text, _) => facts.push(ConsumerGroupFact::Pattern(text.clone(), None)),
             }
         }
         for member in before.members.diff(&self.members) {
@@ -120,7 +120,7 @@ impl ConsumerGroup {
             }
         }
         if self.target != before.target {
-            facts.push(Fact::Assignment((self.target.epoch != 0).then_some(self.target)));
+            facts.push(ConsumerGroupFact::Assignment((self.target.epoch != 0).then_some(self.target)));
         }
         facts
     }
@@ -133,18 +133,21 @@ impl PartialEq for Pattern {
     }
 }
 
-fn diff_member(facts: &mut Vec<Fact>, id: &MemberId, old: &Member, now: &Member) {
+fn diff_member(facts: &mut Vec<ConsumerGroupFact>, id: &MemberId, old: &Member, now: &Member) {
     if old.has_metadata != now.has_metadata || old.metadata != now.metadata {
-        facts.push(Fact::Member(id.clone(), now.has_metadata.then(|| now.metadata.clone())));
+        facts.push(ConsumerGroupFact::Member(id.clone(), now.has_metadata.then(|| now.metadata.clone())));
     }
     if old.target != now.target {
-        facts.push(Fact::Target(id.clone(), (!now.target.is_empty()).then(|| to_vec(&now.target))));
+        facts.push(ConsumerGroupFact::Target(
+            id.clone(),
+            (!now.target.is_empty()).then(|| to_vec(&now.target)),
+        ));
     }
     let is_same = (old.epoch, old.previous_epoch) == (now.epoch, now.previous_epoch)
         && old.assigned == now.assigned
         && old.revoking == now.revoking;
     if !is_same {
-        facts.push(Fact::Current(id.clone(), now.current_assignment()));
+        facts.push(ConsumerGroupFact::Current(id.clone(), now.current_assignment()));
     }
 }
 

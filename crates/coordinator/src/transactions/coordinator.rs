@@ -156,7 +156,7 @@ impl Transactions {
     }
 
     /// Handles the outcomes of a marker, identified by its transactional id and number.
-    pub fn written(
+    pub fn on_marker_outcomes(
         &mut self,
         context: &mut Context<'_>,
         id: &TransactionalId,

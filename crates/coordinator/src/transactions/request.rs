@@ -25,7 +25,7 @@ pub struct Context<'a> {
     /// Milliseconds since 1970, for stored records.
     pub wall_ms: i64,
     /// Allocates an unused producer id; `None` while none is available.
-    pub fresh: &'a mut dyn FnMut() -> Option<ProducerId>,
+    pub next_producer_id: &'a mut dyn FnMut() -> Option<ProducerId>,
 }
 
 /// A request for a transactional id. Its response waits, up to a limit, while the previous transaction's
@@ -66,7 +66,7 @@ pub struct Add {
 pub struct End {
     pub producer: Producer,
     /// Commits it; otherwise it is aborted.
-    pub commits: bool,
+    pub is_commit: bool,
     pub version: Version,
 }
 
@@ -101,7 +101,7 @@ pub struct Marker {
     /// The producer, with the marker's epoch.
     pub producer: Producer,
     /// Whether the transaction is committed.
-    pub commits: bool,
+    pub is_commit: bool,
     /// With [`Version::V2`], a partition that has open records of the marker's own epoch rejects it: those
     /// belong to a later transaction.
     pub version: Version,

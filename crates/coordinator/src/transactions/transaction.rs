@@ -53,7 +53,7 @@ pub(super) struct PendingRequest {
 impl Transaction {
     /// The first producer of a transactional id.
     pub fn new(context: &mut Context, init: &Init) -> Result<Self, ErrorCode> {
-        let id = (context.fresh)().ok_or(ErrorCode::CoordinatorLoadInProgress)?;
+        let id = (context.next_producer_id)().ok_or(ErrorCode::CoordinatorLoadInProgress)?;
         let stored = TransactionRecord {
             producer: Producer { id, epoch: ProducerEpoch::ZERO },
             previous_id: None,
@@ -215,12 +215,12 @@ impl Transaction {
     fn end(&mut self, step: &mut TransactionStep, end: &End) -> Reply {
         let state = self.stored.state;
         let requested_state =
-            if end.commits { TransactionState::CompleteCommit } else { TransactionState::CompleteAbort };
+            if end.is_commit { TransactionState::CompleteCommit } else { TransactionState::CompleteAbort };
         match end.version {
             Version::V1 => {
                 let active = self.check_producer(end.producer)?;
                 match state {
-                    TransactionState::Ongoing => self.prepare(step, end.commits, Version::V1),
+                    TransactionState::Ongoing => self.prepare(step, end.is_commit, Version::V1),
                     _ if state == requested_state => Ok(active),
                     _ => Err(ErrorCode::InvalidTxnState),
                 }
@@ -235,8 +235,8 @@ impl Transaction {
             Version::V2 => {
                 let active = self.check_producer(end.producer)?;
                 match state {
-                    TransactionState::Ongoing => self.prepare(step, end.commits, Version::V2),
-                    _ if end.commits => Err(ErrorCode::InvalidTxnState),
+                    TransactionState::Ongoing => self.prepare(step, end.is_commit, Version::V2),
+                    _ if end.is_commit => Err(ErrorCode::InvalidTxnState),
                     // Nothing was written, or the write was rejected before it got here. Bump the epoch
                     // anyway: a write may still be in flight.
                     _ => {
@@ -287,7 +287,7 @@ impl Transaction {
         if active.epoch < LAST_EPOCH {
             self.stored.producer.epoch = active.epoch.next();
         } else {
-            let id = (context.fresh)().ok_or(ErrorCode::CoordinatorLoadInProgress)?;
+            let id = (context.next_producer_id)().ok_or(ErrorCode::CoordinatorLoadInProgress)?;
             self.stored.producer = Producer { id, epoch: ProducerEpoch::ZERO };
             self.stored.previous_id = Some(active.id);
         }
@@ -340,7 +340,7 @@ impl Transaction {
             id: id.clone(),
             number: markers.number,
             producer: self.stored.producer,
-            commits: self.stored.state == TransactionState::PrepareCommit,
+            is_commit: self.stored.state == TransactionState::PrepareCommit,
             version: self.stored.version,
             partitions,
         })

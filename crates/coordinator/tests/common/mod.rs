@@ -105,36 +105,36 @@ pub fn partitions(bytes: &mut &[u8]) -> Vec<u32> {
 
 /// A record's compaction key.
 fn key(record: &Record) -> String {
-    use vltava_coordinator::Fact;
+    use vltava_coordinator::ConsumerGroupFact;
     match record {
         Record::Offset { group, key, .. } => format!("offset {group} {key:?}"),
         Record::Group { group, .. } => format!("group {group}"),
         Record::PendingOffset { .. } => panic!("there are no transactions here"),
         Record::Consumer { group, fact } => match fact {
-            Fact::Group(_) => format!("epoch {group}"),
-            Fact::Assignment(_) => format!("assignment {group}"),
-            Fact::Member(id, _) => format!("member {group} {id}"),
-            Fact::Target(id, _) => format!("target {group} {id}"),
-            Fact::Current(id, _) => format!("current {group} {id}"),
-            Fact::Pattern(text, _) => format!("pattern {group} {text}"),
+            ConsumerGroupFact::Group(_) => format!("epoch {group}"),
+            ConsumerGroupFact::Assignment(_) => format!("assignment {group}"),
+            ConsumerGroupFact::Member(id, _) => format!("member {group} {id}"),
+            ConsumerGroupFact::Target(id, _) => format!("target {group} {id}"),
+            ConsumerGroupFact::Current(id, _) => format!("current {group} {id}"),
+            ConsumerGroupFact::Pattern(text, _) => format!("pattern {group} {text}"),
         },
     }
 }
 
 fn is_tombstone(record: &Record) -> bool {
-    use vltava_coordinator::Fact;
+    use vltava_coordinator::ConsumerGroupFact;
     match record {
         Record::Offset { value, .. } => value.is_none(),
         Record::Group { value, .. } => value.is_none(),
         Record::PendingOffset { .. } => false,
         Record::Consumer { fact, .. } => matches!(
             fact,
-            Fact::Group(None)
-                | Fact::Assignment(None)
-                | Fact::Member(_, None)
-                | Fact::Target(_, None)
-                | Fact::Current(_, None)
-                | Fact::Pattern(_, None)
+            ConsumerGroupFact::Group(None)
+                | ConsumerGroupFact::Assignment(None)
+                | ConsumerGroupFact::Member(_, None)
+                | ConsumerGroupFact::Target(_, None)
+                | ConsumerGroupFact::Current(_, None)
+                | ConsumerGroupFact::Pattern(_, None)
         ),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use vltava_coordinator::{ConsumerHeartbeat, GroupState, OffsetKey, Reply, Settings, Standing};
+use vltava_coordinator::{ConsumerHeartbeat, GroupState, MemberStatus, OffsetKey, Reply, Settings};
 use vltava_model::{ErrorCode, PartitionIndex};
 
 use crate::common;
@@ -39,7 +39,7 @@ fn a_classic_group_is_upgraded_and_downgraded() {
     assert_eq!(fixture.classic_heartbeat(&again), Ok(()));
 
     // The last member of the consumer protocol leaves, and the group is downgraded.
-    fixture.heartbeat(ConsumerHeartbeat { standing: Standing::Leaving, ..heartbeat("n", 2) });
+    fixture.heartbeat(ConsumerHeartbeat { status: MemberStatus::Leaving, ..heartbeat("n", 2) });
     assert_eq!(fixture.groups.describe(&group()).expect("the group exists").epochs, None);
     assert_eq!(fixture.commit(again.member.as_str(), 2, 0, 5), Ok(()), "before it joins again");
     assert_eq!(fixture.classic_heartbeat(&again), Err(ErrorCode::RebalanceInProgress));
@@ -59,7 +59,7 @@ fn offsets_survive_the_migration_of_an_empty_group() {
     fixture.heartbeat(joining("a", &["t"]));
     assert_eq!(fixture.commit("a", 1, 0, 5), Ok(()));
     fixture.wait(40);
-    fixture.heartbeat(ConsumerHeartbeat { standing: Standing::Leaving, ..heartbeat("a", 1) });
+    fixture.heartbeat(ConsumerHeartbeat { status: MemberStatus::Leaving, ..heartbeat("a", 1) });
     // Even a rejected classic join changes the group's type.
     fixture.classic_join(Some("x"), &[]);
     fixture.wait(40);
@@ -77,7 +77,7 @@ fn a_group_too_large_for_one_record_is_not_downgraded() {
     let owned: Vec<u32> = (0..300_000).collect();
     let token = fixture.classic_join(None, &owned);
     assert_eq!(fixture.joined(token).generation, 2);
-    fixture.heartbeat(ConsumerHeartbeat { standing: Standing::Leaving, ..heartbeat("n", 1) });
+    fixture.heartbeat(ConsumerHeartbeat { status: MemberStatus::Leaving, ..heartbeat("n", 1) });
     let description = fixture.groups.describe(&group()).expect("the group exists");
     assert!(description.epochs.is_some() && description.members.len() == 1);
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use vltava_coordinator::{
     Client, Commit, CommitOffset, ConsumerHeartbeat, ConsumerHeartbeatResult, Context, Coordinator, GroupId,
-    GroupState, Heartbeat, Join, Joined, OffsetKey, Output, Protocol, Record, Reply, Settings, Standing,
-    Sync, Token,
+    GroupState, Heartbeat, Join, JoinResult, MemberStatus, OffsetKey, Output, Protocol, Record, Reply,
+    Settings, Sync, Token,
 };
 use vltava_model::{ErrorCode, Offset, PartitionIndex, Refusal, Time, TopicPartition};
 
@@ -31,7 +31,7 @@ pub fn group() -> GroupId {
 pub fn heartbeat(member: &str, epoch: i32) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
         member: member.into(),
-        standing: Standing::Member(epoch),
+        status: MemberStatus::Member(epoch),
         instance: None,
         rack: None,
         client: client(member),
@@ -50,7 +50,7 @@ pub fn client(name: &str) -> Client {
 /// The first heartbeat of a member that subscribes to topics.
 pub fn joining(member: &str, topics: &[&str]) -> ConsumerHeartbeat {
     ConsumerHeartbeat {
-        standing: Standing::Joining,
+        status: MemberStatus::Joining,
         rebalance_timeout: Some(Duration::from_secs(30)),
         topics: Some(topics.iter().map(|name| (*name).into()).collect()),
         owned: Some(Vec::new()),
@@ -88,7 +88,7 @@ impl Fixture {
             members: 0,
             random: 0,
         };
-        fixture.groups.see(Arc::new(fixture.topics.clone()));
+        fixture.groups.set_cluster(Arc::new(fixture.topics.clone()));
         fixture
     }
 
@@ -143,7 +143,7 @@ impl Fixture {
             Some(partitions) => _ = self.topics.topics.insert(name.into(), partitions),
             None => _ = self.topics.topics.remove(name),
         }
-        self.groups.see(Arc::new(self.topics.clone()));
+        self.groups.set_cluster(Arc::new(self.topics.clone()));
         self.execute(|groups, context, output| groups.topics_changed(context, &[name.into()], output));
     }
 
@@ -153,7 +153,7 @@ impl Fixture {
 
     pub fn replay(&mut self, log: &[Record]) {
         self.groups = Coordinator::new(self.settings.clone());
-        self.groups.see(Arc::new(self.topics.clone()));
+        self.groups.set_cluster(Arc::new(self.topics.clone()));
         log.iter().for_each(|record| self.groups.replay(record.clone()));
         self.groups.begin(Time::new(self.now));
         self.wait(0);
@@ -161,7 +161,7 @@ impl Fixture {
 
     pub fn stored(&self) -> Vec<String> {
         let mut all: Vec<_> =
-            self.groups.stored(None, usize::MAX).0.iter().map(|record| format!("{record:?}")).collect();
+            self.groups.snapshot(None, usize::MAX).0.iter().map(|record| format!("{record:?}")).collect();
         all.sort();
         all
     }
@@ -193,14 +193,14 @@ impl Fixture {
             rebalance_timeout: Some(Duration::from_secs(60)),
             protocol_type: "consumer".into(),
             protocols: vec![Protocol { name: "range".into(), metadata: common::subscription("t", owned) }],
-            id_first: false,
-            knows_skip: false,
+            requires_member_id: false,
+            supports_skip_assignment: false,
         };
         self.execute(|groups, context, output| groups.join(context, token, &group(), join, output));
         token
     }
 
-    pub fn joined(&mut self, token: Token) -> Joined {
+    pub fn joined(&mut self, token: Token) -> JoinResult {
         match self.reply(token) {
             Reply::Join(Ok(joined)) => joined,
             other => panic!("{other:?}"),
@@ -212,7 +212,7 @@ impl Fixture {
         self.replies.remove(at).1
     }
 
-    pub fn sync(&mut self, joined: &Joined, partitions: &[u32]) -> Result<Vec<u32>, ErrorCode> {
+    pub fn sync(&mut self, joined: &JoinResult, partitions: &[u32]) -> Result<Vec<u32>, ErrorCode> {
         let sync = Sync {
             member: joined.member.clone(),
             instance: None,
@@ -228,7 +228,7 @@ impl Fixture {
         }
     }
 
-    pub fn classic_heartbeat(&mut self, joined: &Joined) -> Result<(), ErrorCode> {
+    pub fn classic_heartbeat(&mut self, joined: &JoinResult) -> Result<(), ErrorCode> {
         let member = joined.member.clone();
         let generation = joined.generation;
         let heartbeat = Heartbeat { member, instance: None, generation };

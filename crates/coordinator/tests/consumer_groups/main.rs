@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_coordinator::{
-    ConsumerHeartbeat, Fact, GroupState, Leave, OffsetKey, Record, Reply, SeenMember, Settings, Standing,
+    ConsumerGroupFact, ConsumerHeartbeat, GroupState, Leave, MemberDescription, MemberStatus, OffsetKey,
+    Record, Reply, Settings,
 };
 use vltava_model::{ErrorCode, PartitionIndex};
 
@@ -122,13 +123,13 @@ fn a_static_member_keeps_its_partitions_across_a_restart() {
     fixture.heartbeat(as_static(owning("a", 1, &[0, 1])));
     fixture.heartbeat(heartbeat("b", 2));
     assert_eq!(fixture.refused(as_static(joining("a2", &["t"]))), ErrorCode::UnreleasedInstanceId);
-    fixture.heartbeat(ConsumerHeartbeat { standing: Standing::Pausing, ..as_static(heartbeat("a", 2)) });
+    fixture.heartbeat(ConsumerHeartbeat { status: MemberStatus::Pausing, ..as_static(heartbeat("a", 2)) });
     fixture.wait(20);
     assert_eq!(fixture.heartbeat(heartbeat("b", 2)), (2, None), "nothing moves meanwhile");
     assert_eq!(fixture.heartbeat(as_static(joining("a2", &["t"]))), (2, Some(vec![0, 1])));
     assert_eq!(fixture.refused(as_static(heartbeat("a", 2))), ErrorCode::FencedInstanceId);
     // It is removed if it does not rejoin in time.
-    fixture.heartbeat(ConsumerHeartbeat { standing: Standing::Pausing, ..as_static(heartbeat("a2", 2)) });
+    fixture.heartbeat(ConsumerHeartbeat { status: MemberStatus::Pausing, ..as_static(heartbeat("a2", 2)) });
     for _ in 0..5 {
         fixture.wait(10);
         fixture.try_heartbeat(heartbeat("b", 2)).expect("the member stays");
@@ -142,7 +143,7 @@ fn a_static_member_with_a_pattern_rejoins_without_a_rebalance() {
     let mut fixture = Fixture::new(&[("t", 4)]);
     let as_static = |heartbeat| ConsumerHeartbeat { instance: Some("one".into()), ..heartbeat };
     assert_eq!(fixture.heartbeat(as_static(with_pattern("a", "t"))), (1, Some(vec![0, 1, 2, 3])));
-    fixture.heartbeat(ConsumerHeartbeat { standing: Standing::Pausing, ..as_static(heartbeat("a", 1)) });
+    fixture.heartbeat(ConsumerHeartbeat { status: MemberStatus::Pausing, ..as_static(heartbeat("a", 1)) });
     assert_eq!(fixture.heartbeat(as_static(with_pattern("a2", "t"))), (1, Some(vec![0, 1, 2, 3])));
 }
 
@@ -183,7 +184,8 @@ fn no_assignment_exceeds_the_record_size_limit() {
     let mut fixture = Fixture::with(settings, &[("t", 4)]);
     let targets = |fixture: &Fixture| {
         let description = fixture.groups.describe(&group()).expect("the group exists");
-        let target = |member: &SeenMember| member.consumer.as_ref().map_or(0, |member| member.target.len());
+        let target =
+            |member: &MemberDescription| member.consumer.as_ref().map_or(0, |member| member.target.len());
         description.members.iter().map(target).collect::<Vec<_>>()
     };
     fixture.heartbeat(joining("a", &["t"]));
@@ -269,7 +271,7 @@ fn the_heartbeat_interval_grows_with_the_member_count() {
         assert_eq!(interval, Duration::from_millis(millis), "{members} members");
     }
     fixture.topics.configs.heartbeat_interval = Some(Duration::from_secs(7));
-    fixture.groups.see(Arc::new(fixture.topics.clone()));
+    fixture.groups.set_cluster(Arc::new(fixture.topics.clone()));
     assert_eq!(
         fixture.try_heartbeat(heartbeat("a", 1)).expect("the heartbeat is accepted").interval,
         Duration::from_secs(7)
@@ -317,7 +319,7 @@ fn a_log_with_missing_or_leftover_records_is_replayed() {
     fixture.heartbeat(heartbeat("b", 2));
     // Compaction runs during replay: the record in which `a` revoked a partition is gone, and its successor
     // not yet read.
-    let is_assignment_of_a = |record: &Record| matches!(record, Record::Consumer { fact: Fact::Current(id, _), .. } if id.as_str() == "a");
+    let is_assignment_of_a = |record: &Record| matches!(record, Record::Consumer { fact: ConsumerGroupFact::Current(id, _), .. } if id.as_str() == "a");
     let last = fixture.log.iter().rposition(is_assignment_of_a).expect("a record of a");
     let mut torn = fixture.log.clone();
     torn.remove(last);
@@ -333,7 +335,7 @@ fn a_log_with_missing_or_leftover_records_is_replayed() {
 
     // Leftover records of a removed member are deleted automatically.
     let expected = fixture.log.clone();
-    let is_metadata_of_b = |record: &Record| matches!(record, Record::Consumer { fact: Fact::Member(id, _), .. } if id.as_str() == "b");
+    let is_metadata_of_b = |record: &Record| matches!(record, Record::Consumer { fact: ConsumerGroupFact::Member(id, _), .. } if id.as_str() == "b");
     let without: Vec<_> = expected.into_iter().filter(|record| !is_metadata_of_b(record)).collect();
     fixture.log = without.clone();
     fixture.replay(&without);
@@ -346,9 +348,9 @@ fn a_log_with_missing_or_leftover_records_is_replayed() {
     // A log may begin with tombstones.
     let deleted = |fact| Record::Consumer { group: group(), fact };
     let mut log = vec![
-        deleted(Fact::Current("x".into(), None)),
-        deleted(Fact::Member("x".into(), None)),
-        deleted(Fact::Group(None)),
+        deleted(ConsumerGroupFact::Current("x".into(), None)),
+        deleted(ConsumerGroupFact::Member("x".into(), None)),
+        deleted(ConsumerGroupFact::Group(None)),
         Record::Group { group: group(), value: None },
     ];
     fixture.replay(&log);
@@ -366,7 +368,7 @@ fn a_group_is_deleted_with_all_its_records() {
     let delete =
         |fixture: &mut Fixture| fixture.execute(|groups, _, output| groups.delete_group(&group(), output));
     assert_eq!(delete(&mut fixture), Err(ErrorCode::NonEmptyGroup));
-    fixture.heartbeat(ConsumerHeartbeat { standing: Standing::Leaving, ..heartbeat("a", 1) });
+    fixture.heartbeat(ConsumerHeartbeat { status: MemberStatus::Leaving, ..heartbeat("a", 1) });
     assert_eq!(fixture.state(), GroupState::Empty);
     assert_eq!(delete(&mut fixture), Ok(()));
     assert!(fixture.groups.describe(&group()).is_none());

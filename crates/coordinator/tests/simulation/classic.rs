@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Buf;
 use rand::RngExt;
-use vltava_coordinator::{Heartbeat, Join, Joined, MemberId, Protocol, Reply, Sync};
+use vltava_coordinator::{Heartbeat, Join, JoinResult, MemberId, Protocol, Reply, Sync};
 use vltava_model::ErrorCode;
 
 use crate::{ClassicState, DelayedMessage, Simulation, TOPIC, common, group};
@@ -96,8 +96,8 @@ impl Simulation {
             rebalance_timeout: Some(self.rebalance_timeout),
             protocol_type: "consumer".into(),
             protocols: vec![Protocol { name: name.into(), metadata: common::subscription(TOPIC, &owned) }],
-            id_first: true,
-            knows_skip: self.is_cooperative,
+            requires_member_id: true,
+            supports_skip_assignment: self.is_cooperative,
         };
         if self.chance(3) {
             let at = self.now + Duration::from_millis(self.random.random_range(0..20_000));
@@ -109,7 +109,7 @@ impl Simulation {
         self.processes[index].state = ClassicState::Joining { token, since: self.now };
     }
 
-    fn joined(&mut self, index: usize, joined: Joined) {
+    fn joined(&mut self, index: usize, joined: JoinResult) {
         let is_leader = joined.leader == joined.member;
         let process = &mut self.processes[index];
         process.id = Some(joined.member.clone());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rand::RngExt;
-use vltava_coordinator::{ConsumerHeartbeat, ConsumerHeartbeatResult, MemberId, Standing};
+use vltava_coordinator::{ConsumerHeartbeat, ConsumerHeartbeatResult, MemberId, MemberStatus};
 use vltava_model::{ErrorCode, Refusal};
 
 use crate::{ClientProtocol, DelayedMessage, Simulation, TOPIC, common, group};
@@ -13,14 +13,14 @@ impl Simulation {
         &mut self,
         index: usize,
         member: MemberId,
-        member_status: Standing,
+        member_status: MemberStatus,
     ) -> ConsumerHeartbeat {
         let client = self.client(index);
         let process = &self.processes[index];
-        let is_full = process.is_full || member_status == Standing::Joining;
+        let is_full = process.is_full || member_status == MemberStatus::Joining;
         ConsumerHeartbeat {
             member,
-            standing: member_status,
+            status: member_status,
             instance: process.instance.clone(),
             rack: None,
             client,
@@ -43,7 +43,7 @@ impl Simulation {
         }
         process.next_heartbeat = self.now + Duration::from_secs(5);
         let member_status =
-            if process.epoch == 0 { Standing::Joining } else { Standing::Member(process.epoch) };
+            if process.epoch == 0 { MemberStatus::Joining } else { MemberStatus::Member(process.epoch) };
         let id =
             process.id.clone().unwrap_or_else(|| format!("n{}-{}", process.incarnation, self.tokens).into());
         process.id = Some(id.clone());

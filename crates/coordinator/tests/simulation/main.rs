@@ -20,7 +20,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use vltava_coordinator::{
     Client, Commit, CommitOffset, ConsumerHeartbeat, Context, Coordinator, GroupId, GroupState, InstanceId,
-    Join, Leave, MemberId, OffsetKey, Output, Record, Reply, Settings, Standing, Token,
+    Join, Leave, MemberId, MemberStatus, OffsetKey, Output, Record, Reply, Settings, Token,
 };
 use vltava_model::{Offset, PartitionIndex, Time};
 
@@ -170,7 +170,7 @@ impl Simulation {
             has_faults: true,
             random,
         };
-        simulation.coordinator.see(Arc::new(simulation.topics.clone()));
+        simulation.coordinator.set_cluster(Arc::new(simulation.topics.clone()));
         simulation
     }
 
@@ -218,7 +218,7 @@ impl Simulation {
             self.log = common::compacted(&self.log, with_tombstones);
         }
         self.coordinator = Coordinator::new(self.settings.clone());
-        self.coordinator.see(Arc::new(self.topics.clone()));
+        self.coordinator.set_cluster(Arc::new(self.topics.clone()));
         self.log.iter().for_each(|record| self.coordinator.replay(record.clone()));
         self.coordinator.begin(Time::new(self.now));
         self.responses.clear();
@@ -237,7 +237,7 @@ impl Simulation {
         if self.chance(1) {
             let all = |groups: &Coordinator| {
                 let mut all: Vec<_> =
-                    groups.stored(None, usize::MAX).0.iter().map(|record| format!("{record:?}")).collect();
+                    groups.snapshot(None, usize::MAX).0.iter().map(|record| format!("{record:?}")).collect();
                 all.sort();
                 all
             };
@@ -247,18 +247,18 @@ impl Simulation {
         }
         if self.chance(2) {
             // Replace the log with a snapshot of the current state.
-            self.log = self.coordinator.stored(None, usize::MAX).0;
+            self.log = self.coordinator.snapshot(None, usize::MAX).0;
         }
         if self.chance(1) && self.topics.topics[TOPIC] < 9 {
             *self.topics.topics.get_mut(TOPIC).expect("the topic exists") += 1;
             self.topics.version += 1;
             let topics = Arc::new(self.topics.clone());
             let result = self.execute(|groups, context, output| {
-                groups.see(topics.clone());
+                groups.set_cluster(topics.clone());
                 groups.topics_changed(context, &[TOPIC.into()], output);
             });
             if result.is_none() {
-                self.coordinator.see(topics);
+                self.coordinator.set_cluster(topics);
             }
         }
         let due = |delayed: &mut (Duration, DelayedMessage)| delayed.0 <= self.now;
@@ -327,7 +327,7 @@ impl Simulation {
         {
             match self.processes[index].protocol {
                 ClientProtocol::Consumer { .. } => {
-                    let member_status = if is_static { Standing::Pausing } else { Standing::Leaving };
+                    let member_status = if is_static { MemberStatus::Pausing } else { MemberStatus::Leaving };
                     let heartbeat = self.heartbeat(index, id, member_status);
                     _ = self.execute(|groups, context, output| {
                         groups.consumer_heartbeat(context, &group(), heartbeat, &|_| true, output)

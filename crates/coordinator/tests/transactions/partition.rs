@@ -68,7 +68,7 @@ impl Partition {
         state.epoch = epoch;
         state.coordinator = coordinator;
         state.markers += 1;
-        self.ended.extend(state.open.drain(..).map(|transaction| (transaction, marker.commits)));
+        self.ended.extend(state.open.drain(..).map(|transaction| (transaction, marker.is_commit)));
         Outcome::Written
     }
 

@@ -48,11 +48,11 @@ fn add(producer: Producer, partitions: &[u32]) -> Request {
 }
 
 fn end(producer: Producer, commits: bool) -> Request {
-    Request::End(End { producer, commits, version: Version::V2 })
+    Request::End(End { producer, is_commit: commits, version: Version::V2 })
 }
 
 fn end_v1(producer: Producer, commits: bool) -> Request {
-    Request::End(End { producer, commits, version: Version::V1 })
+    Request::End(End { producer, is_commit: commits, version: Version::V1 })
 }
 
 impl Fixture {
@@ -85,7 +85,7 @@ impl Fixture {
             has_ids.then(|| ProducerId::new(*ids))
         };
         let wall_ms = self.now.as_millis() as i64;
-        let mut context = Context { now: Time::new(self.now), wall_ms, fresh: &mut fresh };
+        let mut context = Context { now: Time::new(self.now), wall_ms, next_producer_id: &mut fresh };
         action(&mut self.transactions, &mut context, &mut output);
         self.log.extend(output.records);
         self.replies = output.replies;
@@ -111,7 +111,7 @@ impl Fixture {
         for marker in std::mem::take(&mut self.markers) {
             let outcomes = marker.partitions.into_iter().map(|partition| (partition, outcome)).collect();
             self.run(|transactions, context, output| {
-                transactions.written(context, &marker.id, marker.number, outcomes, output);
+                transactions.on_marker_outcomes(context, &marker.id, marker.number, outcomes, output);
             });
         }
     }
@@ -202,7 +202,7 @@ fn markers_are_retried_until_every_partition_has_one() {
     assert_eq!(marker.partitions, [key(0), key(1)]);
     fixture.run(|transactions, context, output| {
         let outcomes = vec![(key(0), Outcome::Written), (key(1), Outcome::Failed)];
-        transactions.written(context, &id(), marker.number, outcomes, output);
+        transactions.on_marker_outcomes(context, &id(), marker.number, outcomes, output);
     });
     assert_eq!(fixture.transactions.missing(&id()).collect::<Vec<_>>(), [&key(1)]);
     // After a hundred failures it is still retried, with a backoff.
@@ -221,7 +221,7 @@ fn markers_are_retried_until_every_partition_has_one() {
     fixture.restart();
     fixture.tick();
     let again = fixture.markers[0].clone();
-    assert_eq!((again.producer, again.commits, again.version), (marker.producer, true, marker.version));
+    assert_eq!((again.producer, again.is_commit, again.version), (marker.producer, true, marker.version));
     assert_eq!(again.partitions, marker.partitions);
     assert_eq!(fixture.state(), TransactionState::PrepareCommit);
     fixture.report(Outcome::Written);
@@ -251,7 +251,7 @@ fn a_newer_producer_raises_the_epoch_once_for_the_abort_and_once_for_itself() {
     let old = fixture.ok(init(None));
     fixture.ok(add(old, &[0]));
     assert_eq!(fixture.send_request(init(None)), None, "the open transaction is aborted first");
-    assert_eq!((fixture.markers[0].producer, fixture.markers[0].commits), (producer(1, 1), false));
+    assert_eq!((fixture.markers[0].producer, fixture.markers[0].is_commit), (producer(1, 1), false));
     fixture.report(Outcome::Written);
     assert_eq!(fixture.replies, [(3, Ok(producer(1, 2)))]);
     for late in [end(old, true), end(old, false), add(old, &[0]), end_v1(old, true), init(Some(old))] {
@@ -381,7 +381,7 @@ fn an_administrator_aborts_only_the_named_transaction() {
     assert_eq!(fixture.send_request(abort(first)), Some(Err(none)));
     fixture.ok(add(first, &[0]));
     assert_eq!(fixture.send_request(abort(first)), None);
-    assert_eq!((fixture.markers[0].producer, fixture.markers[0].commits), (producer(1, 1), false));
+    assert_eq!((fixture.markers[0].producer, fixture.markers[0].is_commit), (producer(1, 1), false));
     fixture.report(Outcome::Written);
     assert_eq!(fixture.replies, [(5, Ok(producer(1, 2)))]);
     assert_eq!(fixture.ok(abort(first)), producer(1, 2), "the response was lost");
@@ -449,7 +449,7 @@ fn a_transaction_is_aborted_on_timeout() {
             TIMEOUT,
             "another partition does not prolong it, nor another coordinator"
         );
-        assert_eq!((fixture.markers[0].producer, fixture.markers[0].commits), (producer(1, 1), false));
+        assert_eq!((fixture.markers[0].producer, fixture.markers[0].is_commit), (producer(1, 1), false));
         fixture.report(Outcome::Written);
         assert_eq!(fixture.send_request(end_v1(first, true)), Some(Err(ErrorCode::ProducerFenced)));
         assert_eq!(fixture.send_request(end(first, true)), Some(Err(ErrorCode::InvalidTxnState)));

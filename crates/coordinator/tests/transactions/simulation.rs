@@ -190,7 +190,7 @@ impl Simulation {
             (!is_without_ids).then(|| ProducerId::new(self.producers))
         };
         let wall_ms = self.now.as_millis() as i64 + self.skew_ms;
-        let mut context = Context { now: Time::new(self.now), wall_ms, fresh: &mut fresh };
+        let mut context = Context { now: Time::new(self.now), wall_ms, next_producer_id: &mut fresh };
         action(&mut self.coordinator, &mut context, &mut output);
         if !output.records.is_empty() && self.chance(3) {
             if self.chance(50) {
@@ -286,7 +286,7 @@ impl Simulation {
             Message::Outcome(id, number, partition, outcome, machine) if machine == self.machine => {
                 let outcomes = vec![(partition, outcome)];
                 self.run(|transactions, context, output| {
-                    transactions.written(context, &id, number, outcomes, output);
+                    transactions.on_marker_outcomes(context, &id, number, outcomes, output);
                 });
             }
             Message::Outcome(..) => {}
@@ -406,7 +406,7 @@ impl Simulation {
             }
             ClientStage::Ending(commits) => {
                 let version = client.version;
-                self.send_request(index, Request::End(End { producer, commits, version }));
+                self.send_request(index, Request::End(End { producer, is_commit: commits, version }));
             }
         }
     }
@@ -468,8 +468,8 @@ impl Simulation {
             }
             (Request::Add(add), Ok(_)) => self.produce(index, add.partitions[0].partition.get()),
             (Request::End(end), Ok(producer)) => {
-                self.reported.insert(transaction, end.commits);
-                client.commits += u32::from(end.commits);
+                self.reported.insert(transaction, end.is_commit);
+                client.commits += u32::from(end.is_commit);
                 client.producer = producer;
                 if client.version == Version::V1 && client.has_write_in_doubt {
                     // Bump the epoch, so that delayed records are not mistaken for new ones.
@@ -491,7 +491,8 @@ impl Simulation {
                         | ErrorCode::InvalidTxnState
                 );
                 assert!(is_known, "seed {}: {request:?}: {code}", self.seed);
-                if matches!(request, Request::End(end) if end.commits) && code == ErrorCode::InvalidTxnState {
+                if matches!(request, Request::End(end) if end.is_commit) && code == ErrorCode::InvalidTxnState
+                {
                     self.reported.insert(transaction, false);
                 }
                 client.stage = ClientStage::Starting(Some(client.producer));

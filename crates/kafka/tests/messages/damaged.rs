@@ -34,7 +34,7 @@ fn corrupt_lengths_cause_no_panic() {
                 // If the corruption hits a plain number, the result is another valid message.
                 if let Ok(decoded) = (probe.pass)(version, corrupted) {
                     let again = (probe.pass)(version, decoded.encoded).expect("what was written can be read");
-                    assert_eq!(again.shown, decoded.shown);
+                    assert_eq!(again.debug_text, decoded.debug_text);
                 }
             }
         }

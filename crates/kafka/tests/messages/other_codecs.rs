@@ -17,7 +17,7 @@ fn the_reference_codec_agrees() {
     for Vector { probe, version, given, written, shown } in vectors(5) {
         let what = format!("{} {version}, seed {}", probe.name, seed());
         let decoded = (probe.pass)(version, given).unwrap_or_else(|error| panic!("{what}: {error}: {shown}"));
-        assert_eq!(decoded.shown, shown, "{what}");
+        assert_eq!(decoded.debug_text, shown, "{what}");
         assert_eq!(decoded.encoded, written, "{what}: {shown}");
         seen.insert((probe.name, version));
     }

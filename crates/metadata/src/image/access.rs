@@ -8,7 +8,7 @@ use imbl::{OrdMap, OrdSet};
 use vltava_model::access::{Acl, QuotaEntity, QuotaKey, ResourceType, ScramCredential, ScramMechanism};
 use vltava_proto::v1;
 
-use crate::access::{acl_of, credential_of, mechanism_of, quota_of};
+use crate::access::{acl_from_proto, credential_from_proto, mechanism_from_proto, quota_from_proto};
 use crate::error::RecordError;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,7 +96,7 @@ impl AccessImage {
     }
 
     pub(super) fn replay_acl(&mut self, record: &v1::Acl) -> Result<(), RecordError> {
-        let acl = acl_of(record)?;
+        let acl = acl_from_proto(record)?;
         if self.acls.contains(&acl) {
             return Err(RecordError::Exists(format!("the ACL `{acl}`")));
         }
@@ -105,7 +105,7 @@ impl AccessImage {
     }
 
     pub(super) fn replay_acl_removed(&mut self, record: &v1::Acl) -> Result<(), RecordError> {
-        let acl = acl_of(record)?;
+        let acl = acl_from_proto(record)?;
         match self.acls.remove(&acl) {
             Some(_) => Ok(()),
             None => Err(RecordError::Missing(format!("the ACL `{acl}`"))),
@@ -113,7 +113,7 @@ impl AccessImage {
     }
 
     pub(super) fn replay_scram(&mut self, record: &v1::ScramRecord) -> Result<(), RecordError> {
-        let (name, credential) = credential_of(record)?;
+        let (name, credential) = credential_from_proto(record)?;
         let mut credentials = self.other_credentials(&name, credential.mechanism);
         credentials.push(credential);
         credentials.sort_by_key(|credential| credential.mechanism);
@@ -125,7 +125,7 @@ impl AccessImage {
         &mut self,
         record: &v1::ScramRemovedRecord,
     ) -> Result<(), RecordError> {
-        let mechanism = mechanism_of(record.mechanism)?;
+        let mechanism = mechanism_from_proto(record.mechanism)?;
         if self.credential(&record.name, mechanism).is_none() {
             return Err(RecordError::Missing(format!("a password of {} for {mechanism}", record.name)));
         }
@@ -145,7 +145,7 @@ impl AccessImage {
     }
 
     pub(super) fn replay_quota(&mut self, record: &v1::QuotaRecord) -> Result<(), RecordError> {
-        let (entity, key, value) = quota_of(record)?;
+        let (entity, key, value) = quota_from_proto(record)?;
         match value {
             Some(value) => self.quotas.insert((entity, key), Limit(value)),
             None => self.quotas.remove(&(entity, key)),

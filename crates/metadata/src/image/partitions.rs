@@ -85,7 +85,7 @@ impl PartitionImage {
     /// How many replicas count for `min.insync.replicas`. New replicas that have not been in sync yet do not,
     /// or the partition could commit nothing until they have caught up. Never more than the larger of the
     /// original and the target assignment.
-    pub fn settled_replicas(&self) -> usize {
+    pub fn effective_replica_count(&self) -> usize {
         let is_settled = |node: &&NodeId| !self.adding.contains(node) || !self.emptied.contains(node);
         let settled = self.replicas.iter().filter(is_settled).count();
         settled.min(self.original().count().max(self.target().count()))

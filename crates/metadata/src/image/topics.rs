@@ -16,7 +16,7 @@ pub struct TopicImage {
     pub id: TopicId,
     pub name: Arc<str>,
     /// Whether only the cluster itself writes, changes and deletes it.
-    pub internal: bool,
+    pub is_internal: bool,
     partitions: Vector<Arc<PartitionImage>>,
 }
 
@@ -42,7 +42,7 @@ impl TopicImage {
         })
     }
 
-    pub fn name_partition(&self, index: PartitionIndex) -> TopicPartition {
+    pub fn topic_partition(&self, index: PartitionIndex) -> TopicPartition {
         TopicPartition::new(self.id, index)
     }
 }
@@ -140,9 +140,9 @@ impl TopicsImage {
         }
         let name: Arc<str> = record.name.as_str().into();
         let partitions = self.unfinished.remove(&id).unwrap_or_default().partitions;
-        let topic = TopicImage { id, name: name.clone(), internal: record.internal, partitions };
+        let topic = TopicImage { id, name: name.clone(), internal: record.is_internal, partitions };
         for (partition, image) in topic.partitions() {
-            self.index.update(topic.name_partition(partition), None, Some(image));
+            self.index.update(topic.topic_partition(partition), None, Some(image));
         }
         self.partition_count += topic.partitions.len();
         self.by_name.insert(name, id);
@@ -164,7 +164,7 @@ impl TopicsImage {
         };
         self.by_name.remove(&*topic.name);
         for (partition, image) in topic.partitions() {
-            self.index.update(topic.name_partition(partition), Some(image), None);
+            self.index.update(topic.topic_partition(partition), Some(image), None);
         }
         self.partition_count -= topic.partitions.len();
         Ok(Some(topic))

@@ -31,17 +31,17 @@ pub struct BatchBuilder {
 impl BatchBuilder {
     /// An empty batch with this codec.
     pub fn new(compression: Compression) -> Self {
-        Self::with_room(compression, 0)
+        Self::with_capacity(compression, 0)
     }
 
     /// An empty batch with an initial capacity of `bytes` before compression.
-    pub fn with_room(compression: Compression, bytes: usize) -> Self {
+    pub fn with_capacity(compression: Compression, bytes: usize) -> Self {
         let mut buffer = Vec::with_capacity(bytes.max(HEADER_BYTES));
         buffer.resize(HEADER_BYTES, 0);
         Self {
             compression,
             is_transactional: false,
-            author: Author::Unnamed,
+            author: Author::Anonymous,
             buffer,
             count: 0,
             base_timestamp: -1,

@@ -21,7 +21,7 @@ pub struct RecordView<'a> {
 
 /// The header changes for [`Batch::thin`].
 #[derive(Debug, Clone, Copy)]
-pub struct Thinned {
+pub struct FilterOptions {
     /// The new base offset: not above the first retained record, and at most 2^31 - 1 before the last offset.
     /// If it changes, the batch loses its producer, since sequence numbers count from the base offset.
     pub base: Offset,
@@ -69,9 +69,9 @@ impl Batch {
     ///
     /// # Panics
     /// When a retained record is below the new base, or the base is too far away: a bug in the caller.
-    pub fn thin(
+    pub fn filter_records(
         &self,
-        thinned: Thinned,
+        thinned: FilterOptions,
         mut keeps: impl FnMut(RecordView<'_>) -> bool,
     ) -> Result<Option<Self>, BatchError> {
         let header = &self.header;
@@ -114,7 +114,7 @@ impl Batch {
         };
         let is_named = thinned.keeps_producer && thinned.base == header.base_offset;
         let author = match header.author {
-            Author::Producer(_) if !is_named => Author::Unnamed,
+            Author::Producer(_) if !is_named => Author::Anonymous,
             author => author,
         };
         let header = BatchHeader {
@@ -140,10 +140,10 @@ impl Batch {
     /// # Errors
     /// When the records can't be decompressed, or one is malformed.
     pub fn from_offset(&self, offset: Offset) -> Result<Self, BatchError> {
-        let thinned = Thinned { base: offset, keeps_producer: false, delete_horizon_ms: None };
+        let thinned = FilterOptions { base: offset, keeps_producer: false, delete_horizon_ms: None };
         let epoch = self.header.leader_epoch.unwrap_or_default();
-        let left = self.thin(thinned, |record| record.offset >= offset)?;
-        let left = left.unwrap_or_else(|| Self::covering(offset, self.header.end_offset(), epoch));
+        let left = self.filter_records(thinned, |record| record.offset >= offset)?;
+        let left = left.unwrap_or_else(|| Self::gap_filler(offset, self.header.end_offset(), epoch));
         let Author::Producer(mut stamp) = self.header.author else { return Ok(left) };
         // Stays transactional: otherwise records of an open or aborted transaction would count as committed.
         stamp.base_sequence = stamp.base_sequence.advance(delta(self.header.base_offset, offset));
@@ -154,9 +154,9 @@ impl Batch {
 
     /// The batch without records. It preserves its producer's last sequence number.
     #[must_use]
-    pub fn emptied(&self) -> Self {
+    pub fn without_records(&self) -> Self {
         let Self { header, .. } = self;
-        let empty = Self::covering(header.base_offset, header.end_offset(), LeaderEpoch::default());
+        let empty = Self::gap_filler(header.base_offset, header.end_offset(), LeaderEpoch::default());
         let leader_epoch = header.leader_epoch;
         seal(BatchHeader { leader_epoch, author: header.author, ..empty.header }, vec![0; HEADER_BYTES])
     }
@@ -165,7 +165,7 @@ impl Batch {
     ///
     /// # Panics
     /// When it would cover nothing, or more than 2^31 offsets.
-    pub fn covering(base: Offset, end: Offset, leader_epoch: LeaderEpoch) -> Self {
+    pub fn gap_filler(base: Offset, end: Offset, leader_epoch: LeaderEpoch) -> Self {
         assert!(base < end, "nothing lies between {base} and {end}");
         let last_offset_delta = delta(base, Offset::new(end.get() - 1));
         let header = BatchHeader {
@@ -181,7 +181,7 @@ impl Batch {
             last_offset_delta,
             base_timestamp: NO_TIMESTAMP,
             max_timestamp: NO_TIMESTAMP,
-            author: Author::Unnamed,
+            author: Author::Anonymous,
             record_count: 0,
         };
         seal(header, vec![0; HEADER_BYTES])
@@ -222,8 +222,8 @@ mod tests {
         batch.records().unwrap().map(Result::unwrap).collect()
     }
 
-    fn thinned(base: u64) -> Thinned {
-        Thinned { base: Offset::new(base), keeps_producer: true, delete_horizon_ms: None }
+    fn thinned(base: u64) -> FilterOptions {
+        FilterOptions { base: Offset::new(base), keeps_producer: true, delete_horizon_ms: None }
     }
 
     #[test]
@@ -232,8 +232,8 @@ mod tests {
             let whole = batch(compression);
             for (base, horizon) in [(100, None), (90, None), (103, None), (0, Some(77_000))] {
                 let wanted = |offset: Offset| matches!(offset.get(), 103 | 106 | 107);
-                let how = Thinned { delete_horizon_ms: horizon, ..thinned(base) };
-                let thin = whole.thin(how, |record| wanted(record.offset)).unwrap().unwrap();
+                let how = FilterOptions { delete_horizon_ms: horizon, ..thinned(base) };
+                let thin = whole.filter_records(how, |record| wanted(record.offset)).unwrap().unwrap();
                 assert_eq!(Batch::parse(thin.bytes().clone()).as_ref(), Ok(&thin), "{compression}");
                 let expected: Vec<Record> =
                     records(&whole).into_iter().filter(|record| wanted(record.offset)).collect();
@@ -248,7 +248,7 @@ mod tests {
                 assert_eq!(header.producer(), (base == 100).then_some(STAMP));
                 assert_eq!(thin.delete_horizon_ms(), horizon);
                 // Filtering again changes nothing.
-                let again = thin.thin(thinned(base), |_| true).unwrap().unwrap();
+                let again = thin.filter_records(thinned(base), |_| true).unwrap().unwrap();
                 assert_eq!(again, thin);
             }
         }
@@ -257,16 +257,16 @@ mod tests {
     #[test]
     fn a_batch_with_append_time_keeps_it() {
         let whole = batch(Compression::Lz4).with_append_time(5_000);
-        let how = Thinned { delete_horizon_ms: Some(9_000), ..thinned(100) };
-        let thin = whole.thin(how, |record| record.offset.get() == 105).unwrap().unwrap();
+        let how = FilterOptions { delete_horizon_ms: Some(9_000), ..thinned(100) };
+        let thin = whole.filter_records(how, |record| record.offset.get() == 105).unwrap().unwrap();
         assert_eq!(records(&thin)[0].timestamp_ms, 5_000);
     }
 
     #[test]
     fn a_batch_without_records_covers_its_offsets_and_names_its_producer() {
         let whole = batch(Compression::Zstd);
-        assert_eq!(whole.thin(thinned(100), |_| false), Ok(None));
-        let empty = whole.emptied();
+        assert_eq!(whole.filter_records(thinned(100), |_| false), Ok(None));
+        let empty = whole.without_records();
         assert_eq!(Batch::parse(empty.bytes().clone()).as_ref(), Ok(&empty));
         assert!(records(&empty).is_empty());
         let header = empty.header();
@@ -279,7 +279,7 @@ mod tests {
         let last = whole.from_offset(Offset::new(108)).unwrap();
         assert_eq!((records(&last).len(), last.header().base_offset.get()), (2, 108));
         assert_eq!(records(&empty.from_offset(Offset::new(104)).unwrap()), []);
-        let filler = Batch::covering(Offset::new(5), Offset::new(6), LeaderEpoch::new(2));
+        let filler = Batch::gap_filler(Offset::new(5), Offset::new(6), LeaderEpoch::new(2));
         assert_eq!((filler.header().end_offset().get(), filler.bytes().len()), (6, HEADER_BYTES));
     }
 
@@ -311,7 +311,7 @@ mod tests {
     #[test]
     fn a_client_cannot_set_the_delete_horizon() {
         let claimed = batch(Compression::None)
-            .thin(Thinned { delete_horizon_ms: Some(1), ..thinned(100) }, |_| true)
+            .filter_records(FilterOptions { delete_horizon_ms: Some(1), ..thinned(100) }, |_| true)
             .unwrap()
             .unwrap();
         assert_eq!(claimed.clone().with_create_time(1_000).delete_horizon_ms(), None);

@@ -80,7 +80,7 @@ impl ProducerStamp {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Author {
     /// A producer without an id.
-    Unnamed,
+    Anonymous,
     /// An idempotent producer.
     Producer(ProducerStamp),
     /// The transaction coordinator, on behalf of a producer. A control batch has no sequence number.
@@ -183,14 +183,14 @@ impl BatchHeader {
     pub const fn producer(&self) -> Option<ProducerStamp> {
         match self.author {
             Author::Producer(stamp) => Some(stamp),
-            Author::Unnamed | Author::Coordinator { .. } => None,
+            Author::Anonymous | Author::Coordinator { .. } => None,
         }
     }
 
     /// The producer that wrote it, or whose transaction it ends.
     pub const fn producer_id(&self) -> Option<ProducerId> {
         match self.author {
-            Author::Unnamed => None,
+            Author::Anonymous => None,
             Author::Producer(stamp) => Some(stamp.id),
             Author::Coordinator { producer, .. } => Some(producer),
         }
@@ -237,7 +237,7 @@ impl BatchHeader {
                 (stamp.id.get() as i64, stamp.epoch.get() as i16, stamp.base_sequence.get() as i32)
             }
             Author::Coordinator { producer, epoch } => (producer.get() as i64, epoch.get() as i16, -1),
-            Author::Unnamed => (-1, -1, -1),
+            Author::Anonymous => (-1, -1, -1),
         };
         set(header, 0, self.base_offset.to_wire().to_be_bytes());
         set(header, LENGTH_AT, ((self.length - PREFIX_BYTES) as i32).to_be_bytes());
@@ -293,7 +293,7 @@ fn read_length(header: &[u8; HEADER_BYTES]) -> Result<usize, BatchError> {
 
 fn read_author(header: &[u8; HEADER_BYTES], is_control: bool) -> Result<Author, BatchError> {
     let Ok(id) = u64::try_from(i64::from_be_bytes(field(header, PRODUCER_ID_AT))) else {
-        return Ok(Author::Unnamed);
+        return Ok(Author::Anonymous);
     };
     let Ok(epoch) = u16::try_from(i16::from_be_bytes(field(header, PRODUCER_EPOCH_AT))) else {
         return Err(BatchError::Malformed("the batch has a producer id, but no producer epoch"));

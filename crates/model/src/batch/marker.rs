@@ -9,7 +9,7 @@
 
 use super::builder::seal;
 use super::{Author, Batch, BatchBuilder, BatchHeader, Compression};
-use crate::fields::Fields;
+use crate::fields::FieldReader;
 use crate::{LeaderEpoch, ProducerEpoch, ProducerId};
 
 /// The version that is written. Later versions only append fields.
@@ -66,8 +66,8 @@ impl Batch {
         let record = self.records().ok()?.next()?.ok()?;
         let key = record.key?;
         let value = record.value?;
-        let mut key = Fields(&key);
-        let mut value = Fields(&value);
+        let mut key = FieldReader(&key);
+        let mut value = FieldReader(&value);
         let _version = key.u16()?;
         let kind = key.u16()?;
         let result = match kind {
@@ -84,7 +84,7 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::{ProducerStamp, Record, Thinned};
+    use crate::batch::{FilterOptions, ProducerStamp, Record};
     use crate::{Offset, Sequence};
 
     const MARKER: EndMarker = EndMarker {
@@ -152,8 +152,8 @@ mod tests {
     #[test]
     fn a_marker_survives_filtering_and_recompression() {
         let batch = MARKER.to_batch(5).with_position(Offset::new(100), LeaderEpoch::new(4));
-        let how = Thinned { base: Offset::new(90), keeps_producer: false, delete_horizon_ms: Some(77) };
-        let thin = batch.thin(how, |_| true).unwrap().unwrap();
+        let how = FilterOptions { base: Offset::new(90), keeps_producer: false, delete_horizon_ms: Some(77) };
+        let thin = batch.filter_records(how, |_| true).unwrap().unwrap();
         assert_eq!(Batch::parse(thin.bytes().clone()).as_ref(), Ok(&thin));
         assert_eq!((thin.end_marker(), thin.delete_horizon_ms()), (Some(MARKER), Some(77)));
         let compressed = batch.with_compression(Compression::Zstd).unwrap();

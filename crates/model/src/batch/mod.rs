@@ -31,7 +31,7 @@ use bytes::{Bytes, BytesMut};
 pub use builder::BatchBuilder;
 pub use compression::Compression;
 pub use error::BatchError;
-pub use filter::{RecordView, Thinned};
+pub use filter::{FilterOptions, RecordView};
 pub use header::{Author, BatchHeader, HEADER_BYTES, MAGIC, PREFIX_BYTES, ProducerStamp, TimestampType};
 pub use marker::{EndMarker, TransactionResult};
 pub use reader::{MAX_DECOMPRESSED_BYTES, NO_TIMESTAMP, Records, RecordsSummary};

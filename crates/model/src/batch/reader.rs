@@ -40,7 +40,7 @@ pub struct RecordsSummary {
     pub decompressed_bytes: usize,
     /// Whether any record has no key, which a compacted topic rejects.
     pub has_null_key: bool,
-    /// Whether every Kafka client can decompress the records as they are: see [`Batch::compressed_anew`].
+    /// Whether every Kafka client can decompress the records as they are: see [`Batch::recompressed`].
     pub is_portable: bool,
 }
 
@@ -127,7 +127,7 @@ impl Batch {
 
 impl Records {
     /// The header's record count: an upper limit for the iterator.
-    pub const fn promised(&self) -> u32 {
+    pub const fn declared_count(&self) -> u32 {
         self.header.record_count
     }
 

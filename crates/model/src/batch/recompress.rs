@@ -22,7 +22,7 @@ impl Batch {
     ///
     /// # Errors
     /// When they can't be decompressed, or are too large.
-    pub fn compressed_anew(self) -> Result<Self, BatchError> {
+    pub fn recompressed(self) -> Result<Self, BatchError> {
         let compression = self.header.compression;
         self.compressed_as(compression)
     }
@@ -79,7 +79,7 @@ mod tests {
     fn a_non_portable_batch_is_recompressed() {
         let sent = Batch::parse(Bytes::from_static(include_bytes!("fixtures/linked-lz4.batch"))).unwrap();
         assert!(!sent.validate_records().unwrap().is_portable);
-        let stored = sent.clone().compressed_anew().unwrap();
+        let stored = sent.clone().recompressed().unwrap();
         assert!(stored.validate_records().unwrap().is_portable);
         assert_eq!(stored.header().compression, Compression::Lz4);
         let values = |batch: &Batch| {

@@ -11,10 +11,10 @@ pub struct BrokerConfig {
     pub is_drained: bool,
     /// `leader.replication.throttled.rate`: bytes per second that it sends at most to replicas that a
     /// reassignment adds; `None` for no limit.
-    pub copies_sent: Option<u64>,
+    pub leader_throttled_rate: Option<u64>,
     /// `follower.replication.throttled.rate`: bytes per second that all brokers together send it at most for
     /// such replicas.
-    pub copies_received: Option<u64>,
+    pub follower_throttled_rate: Option<u64>,
 }
 
 impl BrokerConfig {
@@ -27,8 +27,8 @@ impl BrokerConfig {
         Ok(Self {
             is_cordoned: layers.value(&table::CORDONED_LOG_DIRS)? == ConfigValue::Word("*"),
             is_drained: layers.value(&table::DRAINED)? == ConfigValue::Boolean(true),
-            copies_sent: layers.limit(&table::LEADER_REPLICATION_THROTTLED_RATE)?,
-            copies_received: layers.limit(&table::FOLLOWER_REPLICATION_THROTTLED_RATE)?,
+            leader_throttled_rate: layers.limit(&table::LEADER_REPLICATION_THROTTLED_RATE)?,
+            follower_throttled_rate: layers.limit(&table::FOLLOWER_REPLICATION_THROTTLED_RATE)?,
         })
     }
 }

@@ -51,13 +51,13 @@ impl ClusterConfig {
     /// Checks that the values are consistent.
     ///
     /// # Errors
-    /// [`NoRoomForHeartbeats`].
-    pub const fn check(&self) -> Result<(), NoRoomForHeartbeats> {
+    /// [`SessionTimeoutTooShort`].
+    pub const fn check(&self) -> Result<(), SessionTimeoutTooShort> {
         let session_ms = self.broker_session_timeout_ms;
         let heartbeat_ms = self.broker_heartbeat_interval_ms;
         match heartbeat_ms.saturating_mul(2) <= session_ms {
             true => Ok(()),
-            false => Err(NoRoomForHeartbeats { session_ms, heartbeat_ms }),
+            false => Err(SessionTimeoutTooShort { session_ms, heartbeat_ms }),
         }
     }
 }
@@ -68,7 +68,7 @@ impl ClusterConfig {
     "broker.session.timeout.ms ({session_ms}) must be at least twice broker.heartbeat.interval.ms ({heartbeat_ms}), so that one \
      heartbeat may be lost"
 )]
-pub struct NoRoomForHeartbeats {
+pub struct SessionTimeoutTooShort {
     /// `broker.session.timeout.ms`.
     pub session_ms: u64,
     /// `broker.heartbeat.interval.ms`.

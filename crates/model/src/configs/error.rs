@@ -18,13 +18,13 @@ pub enum ConfigError {
     },
     /// It can only be set for the whole cluster.
     #[error("config {name} can't differ from broker to broker: set it for the cluster")]
-    OfCluster {
+    ClusterOnly {
         /// The config's name.
         name: &'static str,
     },
     /// It can only be set on single brokers.
     #[error("config {name} is set on single brokers, not for the cluster")]
-    OfBroker {
+    BrokerOnly {
         /// The config's name.
         name: &'static str,
     },

@@ -12,7 +12,7 @@ const fn topic(name: &'static str, kind: ConfigKind, default: &'static str, doc:
         topic_name: Some(name),
         cluster_name: name,
         per_broker: false,
-        is_read: false,
+        has_effect: false,
         kind,
         default,
         instead: None,

@@ -18,7 +18,7 @@ mod topic;
 use std::fmt;
 
 pub use broker::BrokerConfig;
-pub use cluster::{ClusterConfig, NoRoomForHeartbeats};
+pub use cluster::{ClusterConfig, SessionTimeoutTooShort};
 pub use error::{ConfigError, Remedy};
 pub use nearest::{in_millis, nearest};
 pub use topic::{CleanupPolicy, TopicConfig};
@@ -151,7 +151,7 @@ pub struct ConfigKey {
     /// Whether one broker may have a value of its own.
     pub per_broker: bool,
     /// Whether it has any effect. Otherwise it is only recorded and listed, for Kafka's tools.
-    pub is_read: bool,
+    pub has_effect: bool,
     /// Which values it takes.
     pub kind: ConfigKind,
     /// The default value, as text.
@@ -316,16 +316,16 @@ pub fn in_files() -> Vec<(&'static str, &'static ConfigKey)> {
 /// The config of that name.
 ///
 /// # Errors
-/// [`ConfigError::Unknown`], with a suggestion; [`ConfigError::OfCluster`]; [`ConfigError::OfBroker`].
+/// [`ConfigError::Unknown`], with a suggestion; [`ConfigError::ClusterOnly`]; [`ConfigError::BrokerOnly`].
 pub fn find(scope: ConfigScope, name: &str) -> Result<&'static ConfigKey, ConfigError> {
     keys(scope).find(|key| key.name_on(scope) == Some(name)).ok_or_else(|| {
         let of_cluster = table::KEYS.iter().find(|key| key.cluster_name == name && !key.per_broker);
         if let (ConfigScope::Broker, Some(key)) = (scope, of_cluster) {
-            return ConfigError::OfCluster { name: key.cluster_name };
+            return ConfigError::ClusterOnly { name: key.cluster_name };
         }
         let of_broker = table::BROKER_KEYS.iter().find(|key| key.cluster_name == name);
         if let (ConfigScope::Cluster, Some(key)) = (scope, of_broker) {
-            return ConfigError::OfBroker { name: key.cluster_name };
+            return ConfigError::BrokerOnly { name: key.cluster_name };
         }
         ConfigError::Unknown { scope, name: name.to_owned(), remedy: remedy(scope, name) }
     })

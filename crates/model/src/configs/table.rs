@@ -26,7 +26,7 @@ const fn per_broker_default(
         topic_name,
         cluster_name,
         per_broker: true,
-        is_read: true,
+        has_effect: true,
         kind,
         default,
         instead: None,
@@ -50,7 +50,7 @@ const fn cluster_wide_default(
         topic_name,
         cluster_name,
         per_broker: false,
-        is_read: true,
+        has_effect: true,
         kind,
         default,
         instead: None,
@@ -71,7 +71,7 @@ const fn cluster(
         topic_name: None,
         cluster_name,
         per_broker: false,
-        is_read: true,
+        has_effect: true,
         kind,
         default,
         instead: None,
@@ -92,7 +92,7 @@ const fn broker(
         topic_name: None,
         cluster_name,
         per_broker: true,
-        is_read: true,
+        has_effect: true,
         kind,
         default,
         instead: None,
@@ -104,7 +104,7 @@ const fn broker(
 /// A topic config that Kafka's tools set and clear, and that has no effect.
 const fn ignored(topic_name: &'static str, example: &'static str, doc: &'static str) -> ConfigKey {
     ConfigKey {
-        is_read: false,
+        has_effect: false,
         ..cluster_wide_default(topic_name, topic_name, ConfigKind::Replicas, "", example, doc)
     }
 }
@@ -264,7 +264,7 @@ keys! {
         ConfigKind::Limit { min: 1 }, "-1", "50MiB",
         "The maximum bytes per second that a broker receives for replicas that a reassignment adds to it; \
          -1 means no limit. In Kafka it applies to the replicas in follower.replication.throttled.replicas.");
-    REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND = ConfigKey { is_read: false, ..broker(
+    REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND = ConfigKey { has_effect: false, ..broker(
         "replica.alter.log.dirs.io.max.bytes.per.second", ConfigKind::Limit { min: 1 }, "-1", "50000000",
         "Has no effect: replicas do not move from one log directory of a broker to another. Kafka's tools \
          set and clear it.") };

@@ -320,7 +320,7 @@ proptest! {
 
     #[test]
     fn what_is_accepted_resolves(value in prop_oneof![any::<i64>().prop_map(|n| n.to_string()), "-?[0-9]{1,12}"]) {
-        for (name, _) in all(ConfigScope::Topic).into_iter().filter(|(_, key)| key.is_read) {
+        for (name, _) in all(ConfigScope::Topic).into_iter().filter(|(_, key)| key.has_effect) {
             let accepted = validate(ConfigScope::Topic, name, &value).is_ok();
             let set = BTreeMap::from([(name, value.as_str())]);
             prop_assert_eq!(TopicConfig::resolve(&layer(&set), &[]).is_ok(), accepted);
@@ -357,11 +357,14 @@ fn every_config_has_a_reader() {
         let cluster = ClusterConfig::resolve(&[&layer(&set)]).unwrap() != ClusterConfig::default();
         let broker = BrokerConfig::resolve(&[&layer(&set)]).unwrap() != BrokerConfig::default();
         let topics = TopicConfig::resolve(&|_| None, &[&layer(&set)]).unwrap() != TopicConfig::default();
-        assert_eq!(key.is_read, !key.doc.starts_with("Has no effect"), "{}", key.name());
-        let expected =
-            if key.is_read { (key.topic_name.is_none(), key.topic_name.is_some()) } else { (false, false) };
+        assert_eq!(key.has_effect, !key.doc.starts_with("Has no effect"), "{}", key.name());
+        let expected = if key.has_effect {
+            (key.topic_name.is_none(), key.topic_name.is_some())
+        } else {
+            (false, false)
+        };
         assert_eq!((cluster != broker, topics), expected, "{}", key.name());
-        if let Some(name) = key.topic_name.filter(|_| key.is_read) {
+        if let Some(name) = key.topic_name.filter(|_| key.has_effect) {
             let set = BTreeMap::from([(name, value.as_str())]);
             assert_ne!(TopicConfig::resolve(&layer(&set), &[]).unwrap(), TopicConfig::default(), "{name}");
         }

@@ -131,7 +131,7 @@ pub(super) fn check_sum(config: &Config, memory: Option<u64>) -> Option<String> 
 mod tests {
     use std::path::Path;
 
-    use crate::config::{Config, ConfigErrors, Setting, Surroundings};
+    use crate::config::{Config, ConfigErrors, Environment, Setting};
 
     const MIB: usize = 1 << 20;
 
@@ -143,7 +143,7 @@ mod tests {
             ("controller.quorum.voters".to_owned(), Setting::from("1@127.0.0.1:7093")),
         ];
         all.extend(settings.iter().map(|(name, value)| ((*name).to_owned(), Setting::from(*value))));
-        let surroundings = Surroundings { memory: Some(memory as u64), variables: Vec::new() };
+        let surroundings = Environment { memory: Some(memory as u64), variables: Vec::new() };
         Config::from_settings("f", Path::new("/"), all, &surroundings)
     }
 

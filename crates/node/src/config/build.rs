@@ -8,16 +8,16 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use vltava_model::NodeId;
-use vltava_model::configs::{ClusterConfig, NoRoomForHeartbeats, TopicConfig};
+use vltava_model::configs::{ClusterConfig, SessionTimeoutTooShort, TopicConfig};
 
 use super::budgets::{self, RequestBudgets};
+use super::effective::Given;
 use super::error::{Complaint, ConfigError, ConfigErrors};
-use super::in_force::Given;
-use super::property::{Fallback, Kind, Value};
+use super::property::{Fallback, PropertyKind, Value};
 use super::source::{Entry, Setting};
 use super::variables::{self, Variable};
 use super::{
-    BrokerConfig, Config, ControllerConfig, LimitsConfig, MetadataEngine, Roles, StorageConfig, Surroundings,
+    BrokerConfig, Config, ControllerConfig, Environment, LimitsConfig, MetadataEngine, Roles, StorageConfig,
 };
 use super::{kafka, source, table};
 
@@ -39,7 +39,7 @@ pub(super) fn from_text(
     base: &Path,
     text: &str,
     overrides: Vec<(String, Setting)>,
-    surroundings: &Surroundings,
+    surroundings: &Environment,
 ) -> Result<Config, ConfigErrors> {
     let (mut entries, errors) = source::parse(origin, text);
     for (key, value) in overrides {
@@ -213,7 +213,7 @@ impl Draft {
         let given = self.values.iter().filter_map(|(name, (value, line))| {
             let kind = table::find(name)?.kind;
             let value = match value {
-                Value::Text(file) if kind == Kind::File => {
+                Value::Text(file) if kind == PropertyKind::File => {
                     &Value::Text(resolve(&self.base, file).display().to_string())
                 }
                 value => value,
@@ -363,8 +363,9 @@ impl Draft {
 
     /// The configs in the file that can also be changed while the cluster runs.
     fn shared(&mut self) -> (BTreeMap<String, String>, ClusterConfig, TopicConfig) {
-        let is_shared =
-            |name: &&str| table::find(name).is_some_and(|found| matches!(found.kind, Kind::Shared(_)));
+        let is_shared = |name: &&str| {
+            table::find(name).is_some_and(|found| matches!(found.kind, PropertyKind::Shared(_)))
+        };
         let set: BTreeMap<String, String> = self
             .values
             .iter()
@@ -375,7 +376,7 @@ impl Draft {
         // Each value has passed the check of its config, so reading all of them can't fail.
         let cluster = ClusterConfig::resolve(&[&file]).unwrap_or_default();
         let topics = TopicConfig::resolve(&|_| None, &[&file]).unwrap_or_default();
-        if let Err(NoRoomForHeartbeats { session_ms, heartbeat_ms }) = cluster.check() {
+        if let Err(SessionTimeoutTooShort { session_ms, heartbeat_ms }) = cluster.check() {
             self.blame(
                 "broker.session.timeout.ms",
                 format!("{session_ms} ms leaves no room for one lost heartbeat ({heartbeat_ms} ms)"),

@@ -7,17 +7,17 @@ use super::build::Draft;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupsConfig {
     /// `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
-    pub session_timeout: Range,
+    pub session_timeout: DurationRange,
     /// `group.initial.rebalance.delay.ms`.
     pub initial_rebalance_delay: Duration,
     /// `group.max.size`.
     pub size_max: usize,
     /// `group.consumer.session.timeout.ms`, with the range for single groups.
-    pub consumer_session_timeout: Chosen,
+    pub consumer_session_timeout: OverridableDuration,
     /// `group.consumer.heartbeat.interval.ms`, with the range for single groups.
-    pub consumer_heartbeat_interval: Chosen,
+    pub consumer_heartbeat_interval: OverridableDuration,
     /// `group.consumer.assignment.interval.ms`, with the range for single groups.
-    pub consumer_assignment_interval: Chosen,
+    pub consumer_assignment_interval: OverridableDuration,
     /// `group.consumer.max.size`.
     pub consumer_size_max: usize,
     /// `group.consumer.assignors`: at least one.
@@ -42,18 +42,18 @@ pub struct GroupsConfig {
 
 /// The allowed range of a duration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Range {
+pub struct DurationRange {
     pub min: Duration,
     pub max: Duration,
 }
 
 /// A default duration that single groups can override.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Chosen {
+pub struct OverridableDuration {
     /// For groups without a value of their own.
     pub default: Duration,
     /// The range for the value of a single group.
-    pub allowed: Range,
+    pub allowed: DurationRange,
 }
 
 impl Draft {
@@ -109,8 +109,8 @@ impl Draft {
         }
     }
 
-    fn range(&mut self, min: &'static str, max: &'static str) -> Range {
-        let range = Range { min: self.millis(min), max: self.millis(max) };
+    fn range(&mut self, min: &'static str, max: &'static str) -> DurationRange {
+        let range = DurationRange { min: self.millis(min), max: self.millis(max) };
         if range.min > range.max {
             let problem =
                 format!("{} ms is more than `{max}` ({} ms)", range.min.as_millis(), range.max.as_millis());
@@ -119,12 +119,12 @@ impl Draft {
         range
     }
 
-    fn chosen(&mut self, name: &'static str, min: &'static str, max: &'static str) -> Chosen {
+    fn chosen(&mut self, name: &'static str, min: &'static str, max: &'static str) -> OverridableDuration {
         let (default, allowed) = (self.millis(name), self.range(min, max));
         if default < allowed.min || default > allowed.max {
             let problem = format!("{} ms is not between `{min}` and `{max}`", default.as_millis());
             self.blame(name, problem, "change one of the three");
         }
-        Chosen { default, allowed }
+        OverridableDuration { default, allowed }
     }
 }

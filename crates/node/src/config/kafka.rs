@@ -213,7 +213,7 @@ pub(super) fn advice(name: &str, value: &Setting) -> String {
         return in_other_unit(name, property.name, value);
     }
     let names = table::properties().iter().map(|property| property.name);
-    match (instead_of_kafkas(name), nearest(name, names)) {
+    match (kafka_property_advice(name), nearest(name, names)) {
         (Some(advice), _) => advice,
         (None, Some(name)) => format!("did you mean `{name}`?"),
         (None, None) => "docs/configuration.md lists all names".into(),
@@ -221,7 +221,7 @@ pub(super) fn advice(name: &str, value: &Setting) -> String {
 }
 
 /// Advice for a property of Kafka that does not exist here; `None` if the name is not known from Kafka.
-pub fn instead_of_kafkas(name: &str) -> Option<String> {
+pub fn kafka_property_advice(name: &str) -> Option<String> {
     let fits = |pattern: &str| match pattern.strip_suffix('*') {
         Some(beginning) => name.starts_with(beginning),
         None => name == pattern,
@@ -240,7 +240,8 @@ fn for_one_listener(listener: &str, name: &str) -> String {
     };
     let name = Mechanism::ALL.iter().find_map(without).unwrap_or(name);
     let names = table::properties().iter().filter(|property| property.per_listener);
-    match (table::find(name), instead_of_kafkas(name), nearest(name, names.map(|property| property.name))) {
+    match (table::find(name), kafka_property_advice(name), nearest(name, names.map(|property| property.name)))
+    {
         (Some(property), ..) if property.per_listener => {
             format!("write `listener.name.{listener}.{name}`: it holds for all mechanisms")
         }
@@ -264,7 +265,7 @@ fn in_other_unit(name: &str, property: &str, value: &Setting) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::property::Kind;
+    use super::super::property::PropertyKind;
     use super::*;
 
     fn advised(name: &str) -> String {
@@ -319,7 +320,7 @@ mod tests {
     fn what_is_set_while_the_cluster_runs_is_no_property_of_a_node() {
         for (name, _) in vltava_model::configs::on_brokers() {
             let property = table::find(name);
-            assert!(property.is_none_or(|it| matches!(it.kind, Kind::Shared(_))), "{name}");
+            assert!(property.is_none_or(|it| matches!(it.kind, PropertyKind::Shared(_))), "{name}");
         }
     }
 

@@ -4,14 +4,14 @@
 //! `table.rs` lists every property, `shared.rs` those that a running cluster can change; `source.rs` reads TOML;
 //! `property.rs` checks one value; `build.rs`, `groups.rs`, `transactions.rs`, `network.rs` and `security.rs` check how the values fit
 //! together; `budgets.rs` divides the memory; `names.rs` knows properties of single listeners; `variables.rs` reads environment variables;
-//! `in_force.rs` shows what holds; `kafka.rs` knows what to write instead of Kafka's other properties. Nothing here starts or opens anything.
+//! `effective.rs` shows what holds; `kafka.rs` knows what to write instead of Kafka's other properties. Nothing here starts or opens anything.
 
 mod address;
 mod budgets;
 mod build;
+mod effective;
 mod error;
 mod groups;
-mod in_force;
 mod kafka;
 mod names;
 mod network;
@@ -34,11 +34,11 @@ use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::{ClusterId, NodeId, text};
 
 pub use address::{Listener, ListenerName, Listeners, SecurityProtocol, Voter};
+pub use effective::{EffectiveProperty, Origin};
 pub use error::{ConfigError, ConfigErrors};
-pub use groups::{Chosen, GroupsConfig, Range};
-pub use in_force::{InForce, Origin};
-pub use kafka::instead_of_kafkas;
-pub use property::{Fallback, Group, Kind, Property};
+pub use groups::{DurationRange, GroupsConfig, OverridableDuration};
+pub use kafka::kafka_property_advice;
+pub use property::{Fallback, Property, PropertyGroup, PropertyKind};
 pub use reference::reference_markdown;
 pub use security::{FirstUser, ListenerSecurity, SecurityConfig, TokensConfig};
 pub use source::Setting;
@@ -47,21 +47,21 @@ pub use transactions::TransactionsConfig;
 pub use units::{in_own_unit, parse_duration, parse_size};
 pub use vltava_model::Address;
 
-use in_force::Given;
+use effective::Given;
 
 /// The size limit for config files. A larger one must be a mistake.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Inputs of a node besides its config file.
 #[derive(Clone, Default, Debug)]
-pub struct Surroundings {
+pub struct Environment {
     /// The memory that the node may take, in bytes; `None` for no limit.
     pub memory: Option<u64>,
     /// Environment variables.
     pub variables: Vec<(String, String)>,
 }
 
-impl Surroundings {
+impl Environment {
     pub fn of_process() -> Self {
         let text =
             |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
@@ -126,7 +126,7 @@ pub struct Config {
     pub topics: TopicConfig,
     /// Valid settings that are probably mistakes, to be logged at the start.
     pub warnings: Vec<String>,
-    /// The values that were set, for [`Self::in_force`].
+    /// The values that were set, for [`Self::effective_properties`].
     given: BTreeMap<&'static str, Given>,
 }
 
@@ -212,7 +212,7 @@ pub struct LimitsConfig {
 impl Config {
     /// Reads a file. Paths in it are relative to the file.
     pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
-        Self::load_with(path, Vec::new(), &Surroundings::default())
+        Self::load_with(path, Vec::new(), &Environment::default())
     }
 
     /// Reads a file and replaces values by `overrides`. Values that neither sets may come from environment
@@ -220,7 +220,7 @@ impl Config {
     pub fn load_with(
         path: &Path,
         overrides: Vec<(String, Setting)>,
-        surroundings: &Surroundings,
+        surroundings: &Environment,
     ) -> Result<Self, ConfigErrors> {
         let origin = path.display().to_string();
         let text = read(path).map_err(|(problem, advice)| {
@@ -239,7 +239,7 @@ impl Config {
 
     /// Reads the text of a file. `origin` names it in messages, and paths are relative to `base`.
     pub fn parse(origin: &str, base: &Path, text: &str) -> Result<Self, ConfigErrors> {
-        build::from_text(origin, base, text, Vec::new(), &Surroundings::default())
+        build::from_text(origin, base, text, Vec::new(), &Environment::default())
     }
 
     /// Builds a configuration from settings by name, with the same checks as for a file.
@@ -247,7 +247,7 @@ impl Config {
         origin: &str,
         base: &Path,
         settings: Vec<(String, Setting)>,
-        surroundings: &Surroundings,
+        surroundings: &Environment,
     ) -> Result<Self, ConfigErrors> {
         build::from_text(origin, base, "", settings, surroundings)
     }

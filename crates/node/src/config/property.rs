@@ -16,11 +16,11 @@ use super::{kafka, shared};
 pub struct Property {
     /// Kafka's name, if Kafka has the property.
     pub name: &'static str,
-    pub kind: Kind,
+    pub kind: PropertyKind,
     /// The value if the property is not set.
     pub default: Fallback,
     /// The heading in the reference.
-    pub group: Group,
+    pub group: PropertyGroup,
     /// The description in the reference, in a sentence or two.
     pub doc: &'static str,
     /// An example value, as written in the file.
@@ -32,7 +32,7 @@ pub struct Property {
 impl Property {
     /// How the value can be changed, in words.
     pub(crate) fn change(&self) -> String {
-        let Kind::Shared(key) = self.kind else {
+        let PropertyKind::Shared(key) = self.kind else {
             return "in the file, with a restart".into();
         };
         match (key.topic_name, key.per_broker) {
@@ -49,7 +49,7 @@ impl Property {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[allow(missing_docs)]
-pub enum Group {
+pub enum PropertyGroup {
     Node,
     Network,
     Security,
@@ -63,7 +63,7 @@ pub enum Group {
     Topics,
 }
 
-impl Group {
+impl PropertyGroup {
     /// All groups, in the order of the reference.
     pub const ALL: [Self; 11] = [
         Self::Node,
@@ -109,7 +109,7 @@ pub enum Fallback {
 
 /// The type of a property's values.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Kind {
+pub enum PropertyKind {
     /// A whole number within a range.
     Integer { min: i64, max: i64 },
     /// A duration: a number of milliseconds, or text with a unit.
@@ -173,7 +173,7 @@ impl Value {
     }
 }
 
-impl Kind {
+impl PropertyKind {
     /// Whether values are never shown.
     pub const fn is_secret(self) -> bool {
         matches!(self, Self::Secret | Self::Pem)
@@ -389,32 +389,32 @@ mod tests {
 
     #[test]
     fn numbers_take_units_where_they_have_one() {
-        let time = Kind::Millis { min: 1, max: 100_000 };
+        let time = PropertyKind::Millis { min: 1, max: 100_000 };
         assert_eq!(time.check(&Setting::from("10s")), Ok(Value::Integer(10_000)));
         assert_eq!(time.check(&Setting::from(5)), Ok(Value::Integer(5)));
         assert!(time.check(&Setting::from("10 parsecs")).is_err());
         assert!(time.check(&Setting::from("1h")).unwrap_err().problem.contains("out of range"));
-        let size = Kind::Bytes { min: 0, max: i64::MAX };
+        let size = PropertyKind::Bytes { min: 0, max: i64::MAX };
         assert_eq!(size.check(&Setting::from("64 KiB")), Ok(Value::Integer(65_536)));
         assert_eq!(
             size.check(&Setting::from("9999999999TiB")).unwrap_err().problem,
             "is the text \"9999999999TiB\""
         );
-        let quoted = Kind::Integer { min: 0, max: 9 }.check(&Setting::from("3")).unwrap_err();
+        let quoted = PropertyKind::Integer { min: 0, max: 9 }.check(&Setting::from("3")).unwrap_err();
         assert_eq!(quoted.advice, "write 3 without quotes");
     }
 
     #[test]
     fn lists_may_be_written_with_commas() {
-        let kind = Kind::Words(&["controller", "broker"]);
+        let kind = PropertyKind::Words(&["controller", "broker"]);
         let both = Value::List(vec!["controller".into(), "broker".into()]);
         assert_eq!(kind.check(&Setting::from("controller, broker")), Ok(both.clone()));
         assert_eq!(kind.check(&Setting::from(vec!["controller", "broker"])), Ok(both));
         let typo = kind.check(&Setting::from(vec!["brokr"])).unwrap_err();
         assert_eq!(typo.advice, "did you mean \"broker\"?");
-        assert!(Kind::Directories.check(&Setting::List(vec![])).is_err());
-        assert!(Kind::Listeners.check(&Setting::from(vec!["GRPC:1"])).is_err());
-        assert!(Kind::Identity.check(&Setting::from("abc")).is_err());
-        assert!(Kind::Text.check(&Setting::from("a\nb")).is_err());
+        assert!(PropertyKind::Directories.check(&Setting::List(vec![])).is_err());
+        assert!(PropertyKind::Listeners.check(&Setting::from(vec!["GRPC:1"])).is_err());
+        assert!(PropertyKind::Identity.check(&Setting::from("abc")).is_err());
+        assert!(PropertyKind::Text.check(&Setting::from("a\nb")).is_err());
     }
 }

@@ -5,13 +5,13 @@ use std::fmt::Write;
 use vltava_model::configs::{ConfigKey, table};
 
 use super::address::ListenerName;
-use super::property::{Fallback, Group, Property};
+use super::property::{Fallback, Property, PropertyGroup};
 use super::table::properties;
 use super::{names, shared};
 
 pub fn reference_markdown() -> String {
     let mut page = String::from(INTRODUCTION);
-    for group in Group::ALL {
+    for group in PropertyGroup::ALL {
         let properties: Vec<_> = properties().iter().filter(|property| property.group == group).collect();
         if properties.is_empty() {
             continue;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use vltava_model::configs::nearest;
 use vltava_security::principal::{Principal, super_users};
 use vltava_security::sasl::Mechanism;
-use vltava_security::sasl::token::Rules;
+use vltava_security::sasl::token::TokenRules;
 use vltava_security::sasl::{MAX_NAME, MAX_PASSWORD};
 use vltava_transport::{ClientTlsOptions, Pem};
 use zeroize::Zeroizing;
@@ -69,7 +69,7 @@ pub struct TokensConfig {
     /// How often the keys are read again.
     pub refresh: Duration,
     /// The requirements for a token.
-    pub rules: Rules,
+    pub rules: TokenRules,
 }
 
 /// `first.user.name` and `first.user.password`.
@@ -180,8 +180,8 @@ impl Draft {
     }
 
     fn tokens(&mut self) -> Option<TokensConfig> {
-        let (defaults, audiences) = (Rules::default(), self.list("sasl.oauthbearer.expected.audience"));
-        let rules = Rules {
+        let (defaults, audiences) = (TokenRules::default(), self.list("sasl.oauthbearer.expected.audience"));
+        let rules = TokenRules {
             audiences: audiences.into_iter().filter(|audience| !audience.is_empty()).collect(),
             issuer: self.text("sasl.oauthbearer.expected.issuer").filter(|issuer| !issuer.is_empty()),
             subject_claim: self.text("sasl.oauthbearer.sub.claim.name").unwrap_or(defaults.subject_claim),

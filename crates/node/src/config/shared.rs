@@ -4,14 +4,14 @@
 use vltava_model::configs::{self, ConfigKey, ConfigKind, ConfigValue};
 
 use super::error::Complaint;
-use super::property::{Fallback, Group, Kind, Property, Value};
+use super::property::{Fallback, Property, PropertyGroup, PropertyKind, Value};
 use super::source::Setting;
 use super::units;
 
 pub(super) fn properties() -> impl Iterator<Item = Property> {
     configs::in_files().into_iter().map(|(name, key)| Property {
         name,
-        kind: Kind::Shared(key),
+        kind: PropertyKind::Shared(key),
         default: Fallback::Value(key.default),
         group: group(name, key),
         doc: key.doc,
@@ -94,13 +94,13 @@ fn with_unit(key: &ConfigKey, text: &str) -> Option<i64> {
     }
 }
 
-fn group(name: &str, key: &ConfigKey) -> Group {
+fn group(name: &str, key: &ConfigKey) -> PropertyGroup {
     match name.split('.').next() {
-        _ if key.topic_name.is_some() => Group::Topics,
-        Some("broker") => Group::Brokers,
-        Some("replica") => Group::Replication,
-        Some("leader") => Group::Controllers,
-        Some("auto") if name.starts_with("auto.leader") => Group::Controllers,
-        _ => Group::Topics,
+        _ if key.topic_name.is_some() => PropertyGroup::Topics,
+        Some("broker") => PropertyGroup::Brokers,
+        Some("replica") => PropertyGroup::Replication,
+        Some("leader") => PropertyGroup::Controllers,
+        Some("auto") if name.starts_with("auto.leader") => PropertyGroup::Controllers,
+        _ => PropertyGroup::Topics,
     }
 }

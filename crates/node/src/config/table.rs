@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use super::property::{Fallback, Group, Kind, Property};
+use super::property::{Fallback, Property, PropertyGroup, PropertyKind};
 use super::{names, shared};
 
 /// All properties, sorted by group.
@@ -29,8 +29,8 @@ const GIB: i64 = 1 << 30;
 
 const fn property(
     name: &'static str,
-    group: Group,
-    kind: Kind,
+    group: PropertyGroup,
+    kind: PropertyKind,
     default: Fallback,
     example: &'static str,
     doc: &'static str,
@@ -41,7 +41,7 @@ const fn property(
 /// A property that single listeners can override.
 const fn of_listeners(
     name: &'static str,
-    kind: Kind,
+    kind: PropertyKind,
     default: Fallback,
     example: &'static str,
     doc: &'static str,
@@ -49,16 +49,16 @@ const fn of_listeners(
     Property { name, kind, default, group: Security, doc, example, per_listener: true }
 }
 
-const fn millis(min: i64, max: i64) -> Kind {
-    Kind::Millis { min, max }
+const fn millis(min: i64, max: i64) -> PropertyKind {
+    PropertyKind::Millis { min, max }
 }
 
-const fn integer(min: i64, max: i64) -> Kind {
-    Kind::Integer { min, max }
+const fn integer(min: i64, max: i64) -> PropertyKind {
+    PropertyKind::Integer { min, max }
 }
 
-const fn bytes(min: i64, max: i64) -> Kind {
-    Kind::Bytes { min, max }
+const fn bytes(min: i64, max: i64) -> PropertyKind {
+    PropertyKind::Bytes { min, max }
 }
 
 use Fallback::{Required, Value, Words};
@@ -70,94 +70,94 @@ use Group::{
 const PROPERTIES: &[Property] = &[
     property("node.id", Node, integer(0, i32::MAX as i64), Required, "1",
         "The number of this node, different for each node of the cluster and the same at every start."),
-    property("process.roles", Node, Kind::Words(&["controller", "broker"]), Value("[\"controller\", \"broker\"]"),
+    property("process.roles", Node, PropertyKind::Words(&["controller", "broker"]), Value("[\"controller\", \"broker\"]"),
         "[\"controller\", \"broker\"]",
         "What this node does: keep the cluster's metadata (controller), keep partitions (broker), or both."),
-    property("cluster.id", Node, Kind::Identity, Words("chosen when the cluster is formed"),
+    property("cluster.id", Node, PropertyKind::Identity, Words("chosen when the cluster is formed"),
         "\"4f1d2c3b4a5968778695a4b3c2d1e0f9\"",
         "The cluster that this node belongs to. A data directory of another cluster is refused."),
-    property("broker.rack", Node, Kind::Text, Words("none"), "\"eu-central-1a\"",
+    property("broker.rack", Node, PropertyKind::Text, Words("none"), "\"eu-central-1a\"",
         "Where the node stands. Replicas of a partition are spread over racks."),
 
-    property("listeners", Network, Kind::Listeners, Words("on 127.0.0.1, ports 9092 (KAFKA), 7092 (GRPC), 7093 (CONTROLLER) and 8092 (HTTP), as the roles need them; without KAFKA where port 9092 is taken"),
+    property("listeners", Network, PropertyKind::Listeners, Words("on 127.0.0.1, ports 9092 (KAFKA), 7092 (GRPC), 7093 (CONTROLLER) and 8092 (HTTP), as the roles need them; without KAFKA where port 9092 is taken"),
         "[\"KAFKA://0.0.0.0:9092\", \"GRPC://0.0.0.0:7092\", \"CONTROLLER://0.0.0.0:7093\", \"HTTP://0.0.0.0:8092\"]",
         "Where the node listens. KAFKA serves clients of Apache Kafka, GRPC clients and other brokers, CONTROLLER the quorum, HTTP health, metrics and the console. Any other name is a further listener for clients of Apache Kafka, and stands in `listener.security.protocol.map`. An empty host means all addresses of the machine, of IPv6 and IPv4, 0.0.0.0 those of IPv4; both need `advertised.listeners`. Listeners are neither encrypted nor ask for a login unless `listener.security.protocol.map` says so: keep such ones within a trusted network."),
-    property("listener.security.protocol.map", Network, Kind::Protocols, Words("PLAINTEXT for the names above; SSL, SASL_SSL and the like for listeners of these names"),
+    property("listener.security.protocol.map", Network, PropertyKind::Protocols, Words("PLAINTEXT for the names above; SSL, SASL_SSL and the like for listeners of these names"),
         "[\"KAFKA:SASL_SSL\", \"GRPC:SSL\", \"CONTROLLER:SSL\", \"HTTP:SSL\"]",
         "How each listener is secured: not at all (PLAINTEXT), by TLS (SSL), by logins (SASL_PLAINTEXT), or by both (SASL_SSL). CONTROLLER and HTTP take PLAINTEXT and SSL, GRPC takes SASL_SSL, too. Names of your own for listeners that serve clients of Apache Kafka stand here as well. A client gets the brokers' `advertised.listeners` of the name that it came to, so networks in which brokers have other addresses need a listener each: see [operations.md](operations.md#containers-and-other-networks)."),
-    property("advertised.listeners", Network, Kind::Listeners, Words("as `listeners`"),
+    property("advertised.listeners", Network, PropertyKind::Listeners, Words("as `listeners`"),
         "[\"KAFKA://10.0.0.1:9092\", \"GRPC://10.0.0.1:7092\", \"CONTROLLER://10.0.0.1:7093\"]",
         "Under which addresses others reach the listeners. Those not named here are advertised as in `listeners`."),
-    property("controller.quorum.voters", Network, Kind::Voters, Required,
+    property("controller.quorum.voters", Network, PropertyKind::Voters, Required,
         "[\"1@10.0.0.1:7093\", \"2@10.0.0.2:7093\", \"3@10.0.0.3:7093\"]",
         "The controllers that form the cluster at its first start, each with its CONTROLLER address: 1, 3 or 5 of them, the same list on all nodes. Later changes are made with `vltava quorum add|remove`; the list then serves to find the quorum, so a new address of a controller belongs here too."),
-    property("console.enable", Network, Kind::Boolean, Words("true where HTTP is on a loopback address"), "true",
+    property("console.enable", Network, PropertyKind::Boolean, Words("true where HTTP is on a loopback address"), "true",
         "Whether HTTP serves [the console](console.md), which shows the cluster in a browser. Where there are users, it asks for a login."),
 
-    property("inter.broker.listener.name", Security, Kind::Text, Value("GRPC"), "\"GRPC\"",
+    property("inter.broker.listener.name", Security, PropertyKind::Text, Value("GRPC"), "\"GRPC\"",
         "The listener by which brokers reach each other. It is always GRPC; files for Apache Kafka that say otherwise are refused."),
-    property("security.inter.broker.protocol", Security, Kind::Word(&["PLAINTEXT", "SSL"]), Words("SSL if GRPC and CONTROLLER use TLS"), "\"SSL\"",
+    property("security.inter.broker.protocol", Security, PropertyKind::Word(&["PLAINTEXT", "SSL"]), Words("SSL if GRPC and CONTROLLER use TLS"), "\"SSL\"",
         "How this node connects to the others. It is only needed while a running cluster changes over to TLS: its nodes take encrypted connections first (`ssl.plaintext.enable`), and open them when all of them do."),
-    of_listeners("ssl.keystore.type", Kind::Word(&["PEM"]), Value("PEM"), "\"PEM\"",
+    of_listeners("ssl.keystore.type", PropertyKind::Word(&["PEM"]), Value("PEM"), "\"PEM\"",
         "The format of the keystore."),
-    of_listeners("ssl.keystore.location", Kind::File, Words("none"), "\"tls/node.pem\"",
+    of_listeners("ssl.keystore.location", PropertyKind::File, Words("none"), "\"tls/node.pem\"",
         "The node's private key and its certificate, with those of the authorities between it and the root, in one file. It is read again when it changes. The node also shows this certificate when it connects to others. Relative ones are relative to this file."),
-    of_listeners("ssl.keystore.key", Kind::Pem, Words("that of `ssl.keystore.location`"), "\"-----BEGIN PRIVATE KEY-----\\nMIG...\"",
+    of_listeners("ssl.keystore.key", PropertyKind::Pem, Words("that of `ssl.keystore.location`"), "\"-----BEGIN PRIVATE KEY-----\\nMIG...\"",
         "The private key itself, instead of a file."),
-    of_listeners("ssl.keystore.certificate.chain", Kind::Pem, Words("that of `ssl.keystore.location`"), "\"-----BEGIN CERTIFICATE-----\\nMIIB...\"",
+    of_listeners("ssl.keystore.certificate.chain", PropertyKind::Pem, Words("that of `ssl.keystore.location`"), "\"-----BEGIN CERTIFICATE-----\\nMIIB...\"",
         "The certificates that go with `ssl.keystore.key`, the node's own first."),
-    of_listeners("ssl.truststore.type", Kind::Word(&["PEM"]), Value("PEM"), "\"PEM\"",
+    of_listeners("ssl.truststore.type", PropertyKind::Word(&["PEM"]), Value("PEM"), "\"PEM\"",
         "The format of the truststore."),
-    of_listeners("ssl.truststore.location", Kind::File, Words("none: clients' certificates can't be checked, and those of other nodes must be signed by an authority that the system knows"), "\"tls/ca.pem\"",
+    of_listeners("ssl.truststore.location", PropertyKind::File, Words("none: clients' certificates can't be checked, and those of other nodes must be signed by an authority that the system knows"), "\"tls/ca.pem\"",
         "The certificates of the authorities that sign those of nodes and clients. Keys of tokens are also read from servers that they certify. It is read again when it changes. Relative ones are relative to this file."),
-    of_listeners("ssl.truststore.certificates", Kind::Pem, Words("those of `ssl.truststore.location`"), "\"-----BEGIN CERTIFICATE-----\\nMIIB...\"",
+    of_listeners("ssl.truststore.certificates", PropertyKind::Pem, Words("those of `ssl.truststore.location`"), "\"-----BEGIN CERTIFICATE-----\\nMIIB...\"",
         "These certificates themselves, instead of a file."),
-    of_listeners("ssl.client.auth", Kind::Word(&["none", "requested", "required"]), Value("none"), "\"required\"",
+    of_listeners("ssl.client.auth", PropertyKind::Word(&["none", "requested", "required"]), Value("none"), "\"required\"",
         "Whether clients show certificates: none does, those do that have one, or each must. A client with a certificate is the user that `ssl.principal.mapping.rules` makes of it. As in Kafka, a listener with SASL_SSL only goes by its own value; GRPC then asks for certificates, so that nodes can show theirs. HTTP asks nobody for more than `requested` unless by its own value, since health checks have none."),
-    of_listeners("ssl.principal.mapping.rules", Kind::MappingRules, Value("DEFAULT"), "\"RULE:^CN=([^,]*).*$/$1/L, DEFAULT\"",
+    of_listeners("ssl.principal.mapping.rules", PropertyKind::MappingRules, Value("DEFAULT"), "\"RULE:^CN=([^,]*).*$/$1/L, DEFAULT\"",
         "How the name in a client's certificate becomes a user's name; the first rule that fits decides. DEFAULT takes it as it is, such as `CN=alice,OU=sales`. A rule has a pattern, its replacement, and an L or a U for lower or upper case. Who fits no rule is refused."),
-    property("ssl.endpoint.identification.algorithm", Security, Kind::Word(&["https", ""]), Value("https"), "\"https\"",
+    property("ssl.endpoint.identification.algorithm", Security, PropertyKind::Word(&["https", ""]), Value("https"), "\"https\"",
         "Whether the certificates of other nodes must name the host to which this node connects. \"\" lets any host show any certificate that the truststore vouches for."),
-    of_listeners("ssl.plaintext.enable", Kind::Boolean, Value("false"), "false",
+    of_listeners("ssl.plaintext.enable", PropertyKind::Boolean, Value("false"), "false",
         "Lets GRPC and CONTROLLER take connections without TLS besides those with it, while a running cluster changes over: see `security.inter.broker.protocol`. Other listeners only go by their own value."),
-    of_listeners("sasl.enabled.mechanisms", Kind::Words(MECHANISMS), Value("[\"SCRAM-SHA-512\", \"SCRAM-SHA-256\", \"PLAIN\"]"), "[\"SCRAM-SHA-512\", \"OAUTHBEARER\"]",
+    of_listeners("sasl.enabled.mechanisms", PropertyKind::Words(MECHANISMS), Value("[\"SCRAM-SHA-512\", \"SCRAM-SHA-256\", \"PLAIN\"]"), "[\"SCRAM-SHA-512\", \"OAUTHBEARER\"]",
         "How clients log in to listeners with SASL_PLAINTEXT or SASL_SSL. `vltava users create` makes users for SCRAM and PLAIN; OAUTHBEARER takes tokens of an identity provider. `/metrics` takes passwords with PLAIN, and tokens with OAUTHBEARER."),
-    property("sasl.oauthbearer.jwks.endpoint.url", Security, Kind::Text, Words("none: tokens are refused"), "\"https://id.example.com/keys\"",
+    property("sasl.oauthbearer.jwks.endpoint.url", Security, PropertyKind::Text, Words("none: tokens are refused"), "\"https://id.example.com/keys\"",
         "Where the identity provider publishes the keys that it signs tokens with (JWKS): an address, or a file."),
     property("sasl.oauthbearer.jwks.endpoint.refresh.ms", Security, millis(1000, 366 * 24 * HOUR_MS), Value("3600000"), "\"1h\"",
         "How often these keys are read again."),
-    property("sasl.oauthbearer.expected.audience", Security, Kind::Texts, Words("none: only tokens that name no audience are taken"), "[\"vltava\"]",
+    property("sasl.oauthbearer.expected.audience", Security, PropertyKind::Texts, Words("none: only tokens that name no audience are taken"), "[\"vltava\"]",
         "For whom tokens must be issued: one of these."),
-    property("sasl.oauthbearer.expected.issuer", Security, Kind::Text, Words("any"), "\"https://id.example.com\"",
+    property("sasl.oauthbearer.expected.issuer", Security, PropertyKind::Text, Words("any"), "\"https://id.example.com\"",
         "By whom tokens must be issued."),
-    property("sasl.oauthbearer.sub.claim.name", Security, Kind::Text, Value("sub"), "\"email\"",
+    property("sasl.oauthbearer.sub.claim.name", Security, PropertyKind::Text, Value("sub"), "\"email\"",
         "The claim of a token that has the user's name."),
-    property("sasl.oauthbearer.scope.claim.name", Security, Kind::Text, Value("scope"), "\"scp\"",
+    property("sasl.oauthbearer.scope.claim.name", Security, PropertyKind::Text, Value("scope"), "\"scp\"",
         "The claim of a token that has its scopes."),
     property("sasl.oauthbearer.clock.skew.seconds", Security, integer(0, 86_400), Value("30"), "10",
         "How many seconds the identity provider's clock may be wrong."),
     property("connections.max.reauth.ms", Security, millis(0, i64::MAX), Value("0"), "\"1h\"",
         "How long a login holds. After that, clients of Apache Kafka log in again on the open connection, and streams of gRPC clients end with an error to retry. 0 sets no limit; a login by a token always ends with the token."),
-    property("authorizer.class.name", Security, Kind::Word(&["StandardAuthorizer", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"]), Words("none: everybody may do everything"), "\"StandardAuthorizer\"",
+    property("authorizer.class.name", Security, PropertyKind::Word(&["StandardAuthorizer", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"]), Words("none: everybody may do everything"), "\"StandardAuthorizer\"",
         "Whether access control lists decide who may do what: `vltava acls` changes them. The same on all nodes."),
-    property("super.users", Security, Kind::Principals, Words("none"), "\"User:CN=vltava-node;User:admin\"",
+    property("super.users", Security, PropertyKind::Principals, Words("none"), "\"User:CN=vltava-node;User:admin\"",
         "Users who may do everything, whatever access control lists say: the nodes of the cluster by the names in their certificates, and administrators. The same on all nodes."),
-    property("allow.everyone.if.no.acl.found", Security, Kind::Boolean, Value("false"), "false",
+    property("allow.everyone.if.no.acl.found", Security, PropertyKind::Boolean, Value("false"), "false",
         "Whether everybody may do everything to a resource that no access control list names. The same on all nodes."),
-    property("audit.log.allowed.enable", Security, Kind::Boolean, Value("false"), "true",
+    property("audit.log.allowed.enable", Security, PropertyKind::Boolean, Value("false"), "true",
         "Whether the log also tells what was allowed, and not only what was denied."),
-    property("metrics.anonymous.enable", Security, Kind::Boolean, Words("true where no listener asks for a login and HTTP has no TLS"), "true",
+    property("metrics.anonymous.enable", Security, PropertyKind::Boolean, Words("true where no listener asks for a login and HTTP has no TLS"), "true",
         "Whether `/metrics` is shown to everybody. Otherwise it takes a user who may describe the cluster, by password, token or certificate. `/health/live` and `/health/ready` are always open."),
-    property("first.user.name", Security, Kind::Text, Words("none"), "\"admin\"",
+    property("first.user.name", Security, PropertyKind::Text, Words("none"), "\"admin\"",
         "A user that the first start of the cluster makes, so that somebody can log in and make others. Later starts ignore it."),
-    property("first.user.password", Security, Kind::Secret, Words("none"), "\"change-me\"",
+    property("first.user.password", Security, PropertyKind::Secret, Words("none"), "\"change-me\"",
         "That user's password. It can be taken out of the file after the first start."),
 
-    property("log.dirs", Storage, Kind::Directories, Required, "[\"/var/lib/vltava/data\"]",
+    property("log.dirs", Storage, PropertyKind::Directories, Required, "[\"/var/lib/vltava/data\"]",
         "Directories for partitions, best each on a disk of its own. One may fail while the others serve. Relative ones are relative to this file."),
-    property("metadata.log.dir", Storage, Kind::Directory, Words("`__metadata` in the first of `log.dirs`"), "\"/var/lib/vltava/metadata\"",
+    property("metadata.log.dir", Storage, PropertyKind::Directory, Words("`__metadata` in the first of `log.dirs`"), "\"/var/lib/vltava/metadata\"",
         "Where a controller keeps the metadata log, best on a disk without much other traffic."),
-    property("metadata.log.engine", Storage, Kind::Word(&["wal", "sled"]), Words("what `metadata.log.dir` holds; `wal` in a new one"), "\"wal\"",
+    property("metadata.log.engine", Storage, PropertyKind::Word(&["wal", "sled"]), Words("what `metadata.log.dir` holds; `wal` in a new one"), "\"wal\"",
         "On what a controller's metadata log lies: a write-ahead log of Vltava's own, or the database sled. A directory that holds the other one is refused: to change over, replace the controller with `vltava quorum remove` and `add`."),
     property("log.journal.file.bytes", Storage, bytes(1 << 20, 4 * GIB), Value("67108864"), "\"128MiB\"",
         "The size of a file of the journal that makes the writes of many partitions durable together. Each log directory keeps a few of them."),
@@ -219,9 +219,9 @@ const PROPERTIES: &[Property] = &[
         "The longest such time that can be set for a group."),
     property("group.consumer.max.size", Groups, integer(1, i32::MAX as i64), Value("2147483647"), "1000",
         "How many members a group may have whose partitions the broker assigns."),
-    property("group.consumer.assignors", Groups, Kind::Words(&["uniform", "range"]), Value("[\"uniform\", \"range\"]"), "[\"range\"]",
+    property("group.consumer.assignors", Groups, PropertyKind::Words(&["uniform", "range"]), Value("[\"uniform\", \"range\"]"), "[\"range\"]",
         "How a broker can assign partitions: the same number for each member (uniform), or neighbouring ones, and the same ones of several topics (range). The first serves members that choose none by `group.remote.assignor`."),
-    property("group.consumer.migration.policy", Groups, Kind::Word(&["bidirectional", "upgrade", "downgrade", "disabled"]), Value("bidirectional"), "\"upgrade\"",
+    property("group.consumer.migration.policy", Groups, PropertyKind::Word(&["bidirectional", "upgrade", "downgrade", "disabled"]), Value("bidirectional"), "\"upgrade\"",
         "Whether a group with members changes its type: a classic group when the first consumer with `group.protocol=consumer` joins (upgrade), such a group when only classic members are left (downgrade), or both. An empty group always can."),
     property("offset.metadata.max.bytes", Groups, integer(0, 1 << 20), Value("4096"), "4096",
         "The longest text that a client may store beside a committed offset."),

@@ -190,7 +190,7 @@ fn overrides_win_and_are_checked_like_the_file() {
     let path = dir.path().join("n.toml");
     std::fs::write(&path, MINIMAL).unwrap();
     let with = |key: &str, value: &str| {
-        Config::load_with(&path, vec![(key.into(), Setting::from_text(value))], &Surroundings::default())
+        Config::load_with(&path, vec![(key.into(), Setting::from_text(value))], &Environment::default())
     };
     assert_eq!(with("node.id", "1").unwrap().node_id, NodeId::new(1));
     assert_eq!(with("broker.rack", "r1").unwrap().rack.as_deref(), Some("r1"));
@@ -222,10 +222,10 @@ fn settings_of_a_program_get_the_same_checks() {
         ("controller.quorum.voters".to_owned(), Setting::from(vec!["2@127.0.0.1:7093"])),
     ];
     let config =
-        Config::from_settings("dev", Path::new("/base"), settings.clone(), &Surroundings::default()).unwrap();
+        Config::from_settings("dev", Path::new("/base"), settings.clone(), &Environment::default()).unwrap();
     assert_eq!(config.storage.log_dirs, [PathBuf::from("/base/d")]);
     let errors =
-        Config::from_settings("dev", Path::new("/"), settings[..1].to_vec(), &Surroundings::default())
+        Config::from_settings("dev", Path::new("/"), settings[..1].to_vec(), &Environment::default())
             .unwrap_err();
     assert!(errors.to_string().contains("dev: log.dirs: is missing"), "{errors}");
 }
@@ -271,7 +271,7 @@ fn every_property_has_a_reader() {
     let asked = super::build::ASKED.take();
     for property in properties() {
         // One that takes a single value says nothing.
-        if !matches!(property.kind, Kind::Shared(_) | Kind::Word([_])) {
+        if !matches!(property.kind, PropertyKind::Shared(_) | PropertyKind::Word([_])) {
             assert!(asked.contains(property.name), "{}", property.name);
             assert!(asked.contains(&own(property)), "{}", own(property));
         }
@@ -285,7 +285,7 @@ fn examples_are_what_a_node_takes_one_by_one_and_together() {
         let config = parse(&all).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(config.warnings, Vec::<String>::new());
     }
-    for property in properties().iter().filter(|property| matches!(property.kind, Kind::Shared(_))) {
+    for property in properties().iter().filter(|property| matches!(property.kind, PropertyKind::Shared(_))) {
         let text = format!("{MINIMAL}{}", line(property.name, property.example));
         parse(&text).unwrap_or_else(|error| panic!("{error}"));
     }

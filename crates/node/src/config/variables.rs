@@ -164,14 +164,14 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::config::{Origin, Surroundings, build};
+    use crate::config::{Environment, Origin, build};
 
     const FILE: &str = "node.id = 1\nlog.dirs = [\"d\"]\ncontroller.quorum.voters = [\"1@127.0.0.1:7093\"]\n";
 
     fn config(file: &str, variables: &[(&str, &str)]) -> Config {
         let variables =
             variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let surroundings = Surroundings { memory: None, variables };
+        let surroundings = Environment { memory: None, variables };
         build::from_text("f", Path::new("/"), file, Vec::new(), &surroundings).unwrap()
     }
 
@@ -200,7 +200,11 @@ mod tests {
         assert_eq!((config.topics.max_message_bytes, config.cluster.num_partitions), (5_000_000, 3));
         assert_eq!((config.topics.retention_ms, config.rack.as_deref()), (Some(172_800_000), Some("7")));
         assert_eq!(config.shared["auto.create.topics.enable"], "false");
-        let rack = config.in_force().into_iter().find(|held| held.property.name == "broker.rack").unwrap();
+        let rack = config
+            .effective_properties()
+            .into_iter()
+            .find(|held| held.property.name == "broker.rack")
+            .unwrap();
         assert_eq!(rack.origin, Origin::Environment);
         let told = config.warnings.join("\n");
         assert!(told.contains("`message.max.bytes` (KAFKA_MESSAGE_MAX_BYTES)"), "{told}");

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep};
 use tokio_stream::StreamExt;
-use vltava_transport::{Connection, Incoming, Listener, Places};
+use vltava_transport::{Connection, ConnectionLimits, Incoming, Listener};
 
 /// Limited by the file descriptors that logs and clients leave.
 pub(super) const CONNECTIONS_MAX: usize = 100;
@@ -49,7 +49,7 @@ pub(super) struct Connections {
 
 impl Connections {
     pub fn of(listener: Listener) -> Self {
-        let incoming = listener.incoming(Places::new(CONNECTIONS_MAX));
+        let incoming = listener.incoming(ConnectionLimits::new(CONNECTIONS_MAX));
         Self { incoming, open: Open::default(), handshakes: JoinSet::new() }
     }
 }

@@ -51,7 +51,7 @@ async fn ask(mut stream: impl ByteStream, path: &str, header: &str) -> String {
     answer
 }
 
-fn pages(metrics_check: Option<Check>) -> Pages {
+fn pages(metrics_check: Option<AccessCheck>) -> Pages {
     Pages { health: Health::new(), metrics: Metrics::new(), metrics_check, console: None }
 }
 
@@ -116,13 +116,13 @@ async fn connections_that_say_nothing_make_room_for_others() {
 
 #[tokio::test]
 async fn metrics_are_shown_to_those_who_may_see_them() {
-    let check = Check::new(async |peer: Peer, authorization: Option<String>| {
+    let check = AccessCheck::new(async |peer: Peer, authorization: Option<String>| {
         assert!(peer.address.is_some_and(|address| address.is_loopback()) && peer.certificate.is_none());
         match authorization.as_deref() {
             Some("Bearer good") => Ok(()),
-            Some("Bearer poor") => Err(Refused::Forbidden),
-            Some("Bearer early") => Err(Refused::NotNow),
-            _ => Err(Refused::Unknown),
+            Some("Bearer poor") => Err(AccessDenial::Forbidden),
+            Some("Bearer early") => Err(AccessDenial::NotNow),
+            _ => Err(AccessDenial::Unknown),
         }
     });
     let server = Server::start(pages(Some(check)), None).await;
@@ -160,9 +160,9 @@ async fn a_certificate_says_who_asks() {
         client_auth: ClientAuth::Requested,
         plaintext_too: false,
     });
-    let check = Check::new(async |peer: Peer, _| match peer.certificate.as_deref() {
+    let check = AccessCheck::new(async |peer: Peer, _| match peer.certificate.as_deref() {
         Some("CN=prometheus") => Ok(()),
-        _ => Err(Refused::Unknown),
+        _ => Err(AccessDenial::Unknown),
     });
     let server = Server::start(pages(Some(check)), Some(tls.unwrap())).await;
     // It does not keep others from being served.

@@ -33,7 +33,7 @@ impl Default for Distribution {
 
 /// The values of a [`Distribution`] at one moment.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Observed {
+pub struct DistributionSnapshot {
     /// Upper bounds in seconds, with the number of durations up to each. These are cumulative.
     pub within: Vec<(f64, u64)>,
     /// The number of all durations.
@@ -61,7 +61,7 @@ impl Distribution {
         self.count.load(Ordering::Relaxed)
     }
 
-    pub fn observed(&self) -> Observed {
+    pub fn snapshot(&self) -> DistributionSnapshot {
         let mut sum = 0;
         let each = self.within.iter().map(|bucket| {
             sum += bucket.load(Ordering::Relaxed);
@@ -69,7 +69,7 @@ impl Distribution {
         });
         let within: Vec<_> = bounds().zip(each).collect();
         let longest = within.last().map_or(0, |(_, count)| *count);
-        Observed {
+        DistributionSnapshot {
             within,
             // Read last, and never less than the buckets say, because readers take the difference for the
             // longest durations.
@@ -91,7 +91,7 @@ mod tests {
             {
                 let distribution = Distribution::default();
                 distribution.observe(Duration::from_micros(micros));
-                let observed = distribution.observed();
+                let observed = distribution.snapshot();
                 let first = observed.within.iter().position(|(_, count)| *count == 1).unwrap_or(BOUNDS);
                 assert_eq!((first, observed.count), (least, 1), "{micros} µs");
                 assert!((observed.sum - micros as f64 / 1e6).abs() < 1e-9);
@@ -99,6 +99,6 @@ mod tests {
         }
         let nothing = Distribution::default();
         nothing.observe(Duration::ZERO);
-        assert_eq!(nothing.observed().within[0].1, 1);
+        assert_eq!(nothing.snapshot().within[0].1, 1);
     }
 }

@@ -47,8 +47,8 @@ fn a_follower_subscribes_with_its_log_end_and_last_epoch() {
     let mut harness = Harness::new(44, &[(2, 0), (7, 30)], 1);
     let effects = harness.step(assigned(state(Some(2), 9, 1, &[2])));
     assert_eq!(subscribed(&effects), Some((44, Some(7))));
-    let role = Standing::Following { leader: node(2), epoch: epoch(9) };
-    assert!(effects.contains(&Effect::StandingChanged(role)));
+    let role = ReplicaRole::Following { leader: node(2), epoch: epoch(9) };
+    assert!(effects.contains(&Effect::RoleChanged(role)));
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn committed_records_are_not_truncated() {
     let effects = harness.step(diverging_at(39));
     assert!(matches!(
         effects[0],
-        Effect::Alarm(Alarm::CommittedRecordsDiverge { verdict: Verdict::Kept, .. })
+        Effect::Alarm(Alarm::CommittedRecordsDiverge { verdict: DivergenceAction::Kept, .. })
     ));
     assert_eq!(harness.machine.offsets().log_end, at(44));
     // It stays suspended until the leader changes.
@@ -196,7 +196,7 @@ fn metadata_older_than_the_log_is_ignored() {
     let effects = harness.step(assigned(state(Some(2), 6, 1, &[2])));
     let alarm = Alarm::MetadataOlderThanLog { assigned: epoch(6), logged: epoch(7) };
     assert_eq!(effects, [Effect::Alarm(alarm)]);
-    assert_eq!(harness.machine.standing(), Standing::Idle);
+    assert_eq!(harness.machine.role(), ReplicaRole::Idle);
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn an_empty_log_moves_back_to_where_the_leaders_first_batch_begins() {
         high_watermark: at(12),
         epochs: epochs(&[]),
     };
-    let mut harness = Harness::on(log, Settings::new(1, LAG, Durability::Synced));
+    let mut harness = Harness::on(log, PartitionSettings::new(1, LAG, Durability::Synced));
     harness.step(assigned(state(Some(2), 9, 1, &[2])));
     let effects = harness.step(Event::LeaderStartAt { leader_epoch: epoch(9), log_start: at(10) });
     assert_eq!(effects[0], Effect::StartAt { offset: at(10) });

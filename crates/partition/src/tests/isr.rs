@@ -12,11 +12,11 @@ fn leader(isr: &[u32]) -> Harness {
 }
 
 fn failed(proposal: ProposalId, code: ErrorCode) -> Event {
-    Event::IsrAnswered { proposal, outcome: IsrOutcome::Failed(code) }
+    Event::IsrResponse { proposal, outcome: IsrOutcome::Failed(code) }
 }
 
 fn applied(proposal: ProposalId, state: PartitionState) -> Event {
-    Event::IsrAnswered { proposal, outcome: IsrOutcome::Applied(state) }
+    Event::IsrResponse { proposal, outcome: IsrOutcome::Applied(state) }
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_joining_follower_counts_before_the_controller_responds() {
     let mut harness = leader(&[1]);
     let (_, effects) = harness.subscribe(replica(2), 5, 10, Some(3));
     let (proposal, _) = proposed(&effects).unwrap();
-    harness.step(Event::FollowerGone { follower: node(2), subscription: Token::new(1) });
+    harness.step(Event::FollowerGone { follower: node(2), subscription: RequestToken::new(1) });
     harness.produce(1, Acks::All);
     harness.sync();
     assert_eq!(harness.high_watermark(), 10);
@@ -65,7 +65,7 @@ fn a_change_with_an_unknown_outcome_stays_pending() {
     let mut harness = leader(&[1]);
     let (_, effects) = harness.subscribe(replica(2), 5, 10, Some(3));
     let (first, _) = proposed(&effects).unwrap();
-    harness.step(Event::FollowerGone { follower: node(2), subscription: Token::new(1) });
+    harness.step(Event::FollowerGone { follower: node(2), subscription: RequestToken::new(1) });
     harness.produce(1, Acks::All);
     harness.sync();
     // The first attempt may still be executed. A rejection of the second says nothing about it.

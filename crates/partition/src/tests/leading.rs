@@ -16,8 +16,8 @@ fn a_new_leader_records_its_epoch_before_it_writes() {
     let mut harness = Harness::new(7, &[(3, 0)], 1);
     let effects = harness.step(assigned(state(Some(1), 5, 1, &[1, 2])));
     assert_eq!(effects[0], Effect::AssignEpoch { epoch: epoch(5), start: at(7) });
-    let role = Standing::Leading { epoch: epoch(5), epoch_start: at(7) };
-    assert!(effects.contains(&Effect::StandingChanged(role)));
+    let role = ReplicaRole::Leading { epoch: epoch(5), epoch_start: at(7) };
+    assert!(effects.contains(&Effect::RoleChanged(role)));
     // A follower whose last epoch is 3 learns where that ended, though nothing was written in 5.
     let (reply, _) = harness.subscribe(replica(2), 5, 9, Some(3));
     assert_eq!(reply, SubscribeReply::Diverging { epoch: epoch(3), end: at(7) });
@@ -60,7 +60,7 @@ fn a_delayed_subscription_of_an_earlier_stream_is_rejected() {
     let mut harness = leader(1, &[1]);
     harness.produce(3, Acks::Leader);
     harness.sync();
-    let subscription = Token::new(harness.tokens + 1);
+    let subscription = RequestToken::new(harness.tokens + 1);
     harness.stream = StreamNumber::new(2);
     let (reply, _) = harness.subscribe(replica(2), 5, 0, None);
     assert!(matches!(reply, SubscribeReply::Accepted { .. }));
@@ -143,21 +143,22 @@ fn a_duplicate_batch_waits_like_the_original() {
     harness.produce(4, Acks::None);
     let deadline = Time::new(harness.now + Duration::from_secs(9));
     let mut duplicate = AwaitCommitted {
-        token: Token::new(77),
+        token: RequestToken::new(77),
         base_offset: at(1),
         end_offset: at(3),
         acks: Acks::All,
         deadline,
     };
     assert_eq!(harness.step(Event::AwaitCommitted(duplicate)), []);
-    assert_eq!(response(&harness.sync(), Token::new(77)), Some(Ok(1)));
-    duplicate.token = Token::new(78);
-    assert_eq!(response(&harness.step(Event::AwaitCommitted(duplicate)), Token::new(78)), Some(Ok(1)));
+    assert_eq!(response(&harness.sync(), RequestToken::new(77)), Some(Ok(1)));
+    duplicate.token = RequestToken::new(78);
+    assert_eq!(response(&harness.step(Event::AwaitCommitted(duplicate)), RequestToken::new(78)), Some(Ok(1)));
 }
 
 #[test]
 fn pending_requests_are_bounded_and_time_out() {
-    let settings = Settings { max_waiting_acks: 1, ..Settings::new(1, LAG, Durability::Synced) };
+    let settings =
+        PartitionSettings { max_waiting_acks: 1, ..PartitionSettings::new(1, LAG, Durability::Synced) };
     let mut harness = Harness::with(0, &[], settings);
     harness.step(assigned(state(Some(1), 5, 1, &[1])));
     let (first, _) = harness.produce(1, Acks::All);
@@ -174,7 +175,7 @@ fn pending_requests_are_bounded_and_time_out() {
 
 #[test]
 fn relaxed_partitions_count_what_was_appended() {
-    let mut harness = Harness::with(0, &[], Settings::new(1, LAG, Durability::Relaxed));
+    let mut harness = Harness::with(0, &[], PartitionSettings::new(1, LAG, Durability::Relaxed));
     harness.step(assigned(state(Some(1), 5, 1, &[1])));
     let (own, effects) = harness.produce(1, Acks::Leader);
     assert_eq!(response(&effects, own), Some(Ok(0)));
@@ -187,7 +188,7 @@ fn clients_and_followers_of_other_epochs_are_refused() {
     let mut harness = leader(1, &[1]);
     for (expected, code) in [(4, ErrorCode::FencedLeaderEpoch), (6, ErrorCode::UnknownLeaderEpoch)] {
         let deadline = Time::new(harness.now);
-        let token = Token::new(900 + u64::from(expected));
+        let token = RequestToken::new(900 + u64::from(expected));
         let expected_leader_epoch = Some(epoch(expected));
         let produce = Produce { token, records: 1, acks: Acks::All, deadline, expected_leader_epoch };
         assert_eq!(response(&harness.step(Event::Produce(produce)), token), Some(Err(code)));
@@ -220,7 +221,7 @@ fn failed_storage_is_final() {
     let position = harness.machine.log_position();
     let effects = harness.step(Event::StorageFailed);
     assert_eq!(response(&effects, waiting), Some(Err(ErrorCode::KafkaStorageError)));
-    assert!(effects.contains(&Effect::StandingChanged(Standing::Failed)));
+    assert!(effects.contains(&Effect::RoleChanged(ReplicaRole::Failed)));
     assert_eq!(harness.step(Event::Durable(position)), []);
     assert_eq!(harness.step(assigned(state(Some(1), 6, 2, &[1]))), []);
     let (late, effects) = harness.produce(1, Acks::None);
@@ -249,12 +250,12 @@ fn a_follower_below_the_log_start_resets_its_log() {
     let mut harness = leader(1, &[1]);
     harness.produce(9, Acks::All);
     harness.sync();
-    let delete = |before| Event::DeleteRecords { token: Token::new(500), before };
+    let delete = |before| Event::DeleteRecords { token: RequestToken::new(500), before };
     let effects = harness.step(delete(Some(at(10))));
-    assert_eq!(response(&effects, Token::new(500)), Some(Err(ErrorCode::OffsetOutOfRange)));
+    assert_eq!(response(&effects, RequestToken::new(500)), Some(Err(ErrorCode::OffsetOutOfRange)));
     let effects = harness.step(delete(Some(at(6))));
     assert_eq!(effects[0], Effect::AdvanceLogStart { to: at(6) });
-    assert_eq!(response(&effects, Token::new(500)), Some(Ok(6)));
+    assert_eq!(response(&effects, RequestToken::new(500)), Some(Ok(6)));
     assert_eq!(harness.subscribe(replica(2), 5, 3, Some(5)).0, SubscribeReply::StartAt(at(6)));
 }
 
@@ -300,11 +301,11 @@ fn the_feed_may_lag_behind_a_response_of_the_controller() {
     let (_, effects) = harness.subscribe(replica(2), 5, 0, None);
     let (proposal, _) = proposed(&effects).unwrap();
     let outcome = IsrOutcome::Applied(state(Some(2), 6, 3, &[2]));
-    harness.step(Event::IsrAnswered { proposal, outcome });
-    let role = Standing::Following { leader: node(2), epoch: epoch(6) };
-    assert_eq!(harness.machine.standing(), role);
+    harness.step(Event::IsrResponse { proposal, outcome });
+    let role = ReplicaRole::Following { leader: node(2), epoch: epoch(6) };
+    assert_eq!(harness.machine.role(), role);
     assert_eq!(harness.step(assigned(state(Some(1), 5, 2, &[1, 2]))), []);
-    assert_eq!(harness.machine.standing(), role);
+    assert_eq!(harness.machine.role(), role);
 }
 
 /// Records were deleted up to the middle of a batch: an empty follower must get the whole batch, or it could
@@ -318,7 +319,7 @@ fn an_empty_follower_begins_with_the_whole_batch_that_the_log_start_lies_in() {
         high_watermark: at(40),
         epochs: epochs(&[(4, 12)]),
     };
-    let mut harness = Harness::on(log, Settings::new(1, LAG, Durability::Synced));
+    let mut harness = Harness::on(log, PartitionSettings::new(1, LAG, Durability::Synced));
     harness.step(assigned(state(Some(1), 5, 1, &[1])));
     harness.first_batch = Some(at(10));
     let mut ask = |log_end| harness.subscribe(replica(2), 5, log_end, None).0;

@@ -69,10 +69,10 @@ struct Harness {
 impl Harness {
     /// An empty replica, or one with a synced log.
     fn new(log_end: u64, known: &[(u32, u64)], min_insync: u32) -> Self {
-        Self::with(log_end, known, Settings::new(min_insync, LAG, Durability::Synced))
+        Self::with(log_end, known, PartitionSettings::new(min_insync, LAG, Durability::Synced))
     }
 
-    fn with(log_end: u64, known: &[(u32, u64)], settings: Settings) -> Self {
+    fn with(log_end: u64, known: &[(u32, u64)], settings: PartitionSettings) -> Self {
         let log = LocalLog {
             log_start: at(0),
             log_end: at(log_end),
@@ -83,7 +83,7 @@ impl Harness {
         Self::on(log, settings)
     }
 
-    fn on(log: LocalLog, settings: Settings) -> Self {
+    fn on(log: LocalLog, settings: PartitionSettings) -> Self {
         let machine = Partition::new(replica(1), log, settings);
         Self {
             machine,
@@ -105,12 +105,12 @@ impl Harness {
         self.step(Event::Tick)
     }
 
-    fn token(&mut self) -> Token {
+    fn token(&mut self) -> RequestToken {
         self.tokens += 1;
-        Token::new(self.tokens)
+        RequestToken::new(self.tokens)
     }
 
-    fn produce(&mut self, records: u32, acks: Acks) -> (Token, Vec<Effect>) {
+    fn produce(&mut self, records: u32, acks: Acks) -> (RequestToken, Vec<Effect>) {
         let token = self.token();
         let deadline = Time::new(self.now).after(Duration::from_secs(30));
         let produce = Produce { token, records, acks, deadline, expected_leader_epoch: None };
@@ -176,7 +176,7 @@ fn proposed(effects: &[Effect]) -> Option<(ProposalId, Vec<u32>)> {
 }
 
 /// The response to a client among these effects, if any.
-fn response(effects: &[Effect], to: Token) -> Option<Result<u64, vltava_model::ErrorCode>> {
+fn response(effects: &[Effect], to: RequestToken) -> Option<Result<u64, vltava_model::ErrorCode>> {
     effects.iter().find_map(|effect| match effect {
         Effect::Ack { token, result } if *token == to => Some(result.map(|acked| acked.base_offset.get())),
         _ => None,

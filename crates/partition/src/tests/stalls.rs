@@ -10,7 +10,10 @@ const RECHECK: Duration = Duration::from_millis(201);
 
 /// Node 1 leads in epoch 5 over ten synced records of epoch 3; `following` of those in sync have all of it.
 fn leader(min_insync: u32, isr: &[u32], following: &[u32]) -> Harness {
-    let settings = Settings { stall_time_max: STALL, ..Settings::new(min_insync, LAG, Durability::Synced) };
+    let settings = PartitionSettings {
+        stall_time_max: STALL,
+        ..PartitionSettings::new(min_insync, LAG, Durability::Synced)
+    };
     let mut harness = Harness::with(10, &[(3, 0)], settings);
     harness.step(assigned(state(Some(1), 5, 1, isr)));
     for id in following {
@@ -81,7 +84,7 @@ fn a_paused_leader_reads_pending_reports_before_it_removes_followers() {
 #[test]
 fn a_follower_stalls_from_the_end_of_its_subscription() {
     let mut harness = leader(2, &[1, 2, 3], &[2, 3]);
-    harness.step(Event::FollowerGone { follower: node(3), subscription: Token::new(2) });
+    harness.step(Event::FollowerGone { follower: node(3), subscription: RequestToken::new(2) });
     // As long as nothing waits for it, it may stay.
     assert_eq!(after_silence(&mut harness), None);
     harness.produce(1, Acks::All);
@@ -97,12 +100,12 @@ fn a_suspended_follower_leaves_at_once_and_rejoins_normally() {
     harness.produce(1, Acks::All);
     harness.sync();
     harness.progress(2, 5, 11);
-    harness.step(Event::FollowerGone { follower: node(3), subscription: Token::new(2) });
+    harness.step(Event::FollowerGone { follower: node(3), subscription: RequestToken::new(2) });
     let (proposal, isr) = proposed(&harness.step(suspended(3, 5))).unwrap();
     assert_eq!(isr, [1, 2]);
     assert_eq!(harness.high_watermark(), 10, "it counts until the controller confirms the removal");
     let outcome = IsrOutcome::Applied(state(Some(1), 5, 2, &[1, 2]));
-    harness.step(Event::IsrAnswered { proposal, outcome });
+    harness.step(Event::IsrResponse { proposal, outcome });
     assert_eq!(harness.high_watermark(), 11);
     let (_, effects) = harness.subscribe(replica(3), 5, 10, Some(3));
     assert_eq!(proposed(&effects), None);
@@ -114,7 +117,7 @@ fn a_suspension_from_an_earlier_stream_does_not_override_a_subscription() {
     let mut harness = leader(2, &[1, 2, 3], &[2, 3]);
     assert_eq!(proposed(&harness.step(suspended(3, 5))), None);
     harness.subscribe(replica(3), 5, 10, Some(3));
-    harness.step(Event::FollowerGone { follower: node(3), subscription: Token::new(3) });
+    harness.step(Event::FollowerGone { follower: node(3), subscription: RequestToken::new(3) });
     assert_eq!(proposed(&harness.wait(Duration::ZERO)), None, "it subscribed after the notice");
 }
 
@@ -141,7 +144,7 @@ fn a_leader_whose_followers_all_stall_steps_down() {
     harness.sync();
     assert_eq!(after_silence(&mut harness), Some(vec![2, 3]));
     // Rejected, because the controller has lost one of them too: it keeps leading, and retries.
-    let refused = Event::IsrAnswered {
+    let refused = Event::IsrResponse {
         proposal: ProposalId::new(1),
         outcome: IsrOutcome::Failed(ErrorCode::IneligibleReplica),
     };
@@ -158,10 +161,10 @@ fn a_leader_does_not_step_down_for_too_few_successors() {
     assert_eq!(after_silence(&mut harness), Some(vec![1]));
     // A suspended follower is no successor.
     let mut harness = leader(2, &[1, 2, 3], &[2, 3]);
-    harness.step(Event::FollowerGone { follower: node(3), subscription: Token::new(2) });
+    harness.step(Event::FollowerGone { follower: node(3), subscription: RequestToken::new(2) });
     let (proposal, _) = proposed(&harness.step(suspended(3, 5))).unwrap();
     harness
-        .step(Event::IsrAnswered { proposal, outcome: IsrOutcome::Applied(state(Some(1), 5, 2, &[1, 2])) });
+        .step(Event::IsrResponse { proposal, outcome: IsrOutcome::Applied(state(Some(1), 5, 2, &[1, 2])) });
     harness.produce(1, Acks::All);
     harness.sync();
     assert_eq!(after_silence(&mut harness), Some(vec![1]));
@@ -170,10 +173,14 @@ fn a_leader_does_not_step_down_for_too_few_successors() {
 #[test]
 fn a_leader_that_cannot_append_steps_down_if_others_can() {
     let mut harness = leader(2, &[1, 2, 3], &[2, 3]);
-    let effects = harness.step(Event::Ability(Ability::Hindered));
+    let effects = harness.step(Event::AppendStatusChanged(Ability::Blocked));
     assert_eq!(proposed(&effects).map(|(_, isr)| isr), Some(vec![2, 3]));
     let mut harness = leader(2, &[1, 2], &[2]);
-    assert_eq!(proposed(&harness.step(Event::Ability(Ability::Hindered))), None, "one alone can't commit");
+    assert_eq!(
+        proposed(&harness.step(Event::AppendStatusChanged(Ability::Blocked))),
+        None,
+        "one alone can't commit"
+    );
     let (_, effects) = harness.subscribe(replica(3), 5, 10, Some(3));
     assert_eq!(proposed(&effects).map(|(_, isr)| isr), Some(vec![1, 2, 3]), "until there are two");
 }
@@ -199,8 +206,8 @@ fn a_follower_that_cannot_append_notifies_each_leader_until_it_can() {
     let mut harness = Harness::new(10, &[(3, 0)], 2);
     harness.step(assigned(state(Some(2), 5, 1, &[1, 2, 3])));
     let suspend = |leader, in_epoch| Effect::Suspend { leader: node(leader), leader_epoch: epoch(in_epoch) };
-    assert_eq!(harness.step(Event::Ability(Ability::Hindered)), [suspend(2, 5)]);
-    assert_eq!(harness.step(Event::Ability(Ability::Hindered)), []);
+    assert_eq!(harness.step(Event::AppendStatusChanged(Ability::Blocked)), [suspend(2, 5)]);
+    assert_eq!(harness.step(Event::AppendStatusChanged(Ability::Blocked)), []);
     // Late messages are ignored.
     let watermark =
         Event::LeaderWatermark { leader_epoch: epoch(5), high_watermark: at(10), log_start: at(0) };
@@ -219,7 +226,7 @@ fn a_follower_that_cannot_append_notifies_each_leader_until_it_can() {
     assert_eq!(harness.wait(Duration::from_millis(1)), [suspend(2, 5)]);
     let effects = harness.step(assigned(state(Some(3), 6, 2, &[1, 2, 3])));
     assert!(effects.contains(&suspend(3, 6)) && !effects.contains(&Effect::Unsubscribe { leader: node(2) }));
-    let effects = harness.step(Event::Ability(Ability::Able));
+    let effects = harness.step(Event::AppendStatusChanged(Ability::Writable));
     assert!(matches!(effects[..], [Effect::Subscribe { leader, .. }] if leader == node(3)), "{effects:?}");
-    assert_eq!(harness.step(Event::Ability(Ability::Able)), []);
+    assert_eq!(harness.step(Event::AppendStatusChanged(Ability::Writable)), []);
 }

@@ -178,12 +178,12 @@ impl World {
         let surveyor = &mut self.replicas[at];
         if !has_responded {
             surveyor.unqueried.clear();
-            surveyor.survey.take(BTreeMap::new());
+            surveyor.survey.record(BTreeMap::new());
             return;
         }
         surveyor.responses.insert(NodeId::new(next as u32), response);
         if surveyor.unqueried.is_empty() {
-            let below = surveyor.survey.take(std::mem::take(&mut surveyor.responses)).get();
+            let below = surveyor.survey.record(std::mem::take(&mut surveyor.responses)).get();
             // Once removable, a tombstone stays removable.
             surveyor.removable_below = surveyor.removable_below.max(below);
         }
@@ -230,7 +230,7 @@ fn an_offset_counts_after_two_consecutive_surveys_of_the_same_processes() {
         (0..2).map(|at| (NodeId::new(at as u32), replica(at))).collect::<BTreeMap<_, _>>()
     };
     let mut survey = TombstoneSurvey::default();
-    let mut take = |responses| survey.take(responses).get();
+    let mut take = |responses| survey.record(responses).get();
     assert_eq!(take(responses([1, 2], [50, 70])), 0);
     assert_eq!(take(responses([1, 2], [60, 40])), 40);
     assert_eq!(take(responses([1, 2], [80, 90])), 40);

@@ -4,7 +4,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use vltava_model::{NodeId, Offset};
-use vltava_partition::{Ability, Acks, AwaitCommitted, Event, Produce, Standing, Token};
+use vltava_partition::{Acks, AppendStatus, AwaitCommitted, Event, Produce, ReplicaRole, RequestToken};
 
 use crate::disk::{Crash, Disk};
 use crate::node::Request;
@@ -130,9 +130,9 @@ impl World {
     /// Fills a disk for a while.
     fn fill_disk(&mut self, node: NodeId) {
         let Some(process) = self.nodes[&node].process() else { return };
-        self.later(1, SimEvent::DiskSpace { process, append_status: Ability::Hindered });
+        self.later(1, SimEvent::DiskSpace { process, append_status: Ability::Blocked });
         let full = *[20 * MS, 300 * MS, 1_000 * MS].choose(&mut self.rng).expect("the list is not empty");
-        self.at(self.now + full, SimEvent::DiskSpace { process, append_status: Ability::Able });
+        self.at(self.now + full, SimEvent::DiskSpace { process, append_status: Ability::Writable });
     }
 
     /// Ends a process that cannot go on, and schedules its restart.
@@ -153,7 +153,7 @@ impl World {
         let is_only = !meta.state.isr.iter().any(|node| *node != id);
         let enough = !is_only && self.oracle.wiped.is_empty() && self.setup.settings.min_insync >= 2;
         let may_be_counted = self.nodes.values().filter_map(|node| node.machine.as_ref()).any(|machine| {
-            matches!(machine.standing(), Standing::Leading { .. }) && machine.may_be_in_sync(id)
+            matches!(machine.role(), ReplicaRole::Leading { .. }) && machine.may_be_in_sync(id)
         });
         if (matters || may_be_counted) && !enough {
             return;
@@ -219,9 +219,9 @@ impl World {
         self.step(node, Event::DeleteRecords { token, before }, Vec::new())
     }
 
-    fn request(&mut self, node: NodeId, values: Vec<u64>, acks: Acks) -> Option<Token> {
+    fn request(&mut self, node: NodeId, values: Vec<u64>, acks: Acks) -> Option<RequestToken> {
         self.nodes[&node].machine.as_ref()?;
-        let token = Token::new(self.number());
+        let token = RequestToken::new(self.number());
         let deadline = self.now + self.rng.random_range(50 * MS..2_000 * MS);
         let request = Request { values, acks, deadline };
         self.nodes.get_mut(&node).expect("all nodes are known").requests.insert(token, request);
@@ -249,9 +249,14 @@ impl World {
         self.produce(leader, values, acks).map(|_| ())
     }
 
-    pub fn produce(&mut self, node: NodeId, values: Vec<u64>, acks: Acks) -> Result<Option<Token>, String> {
+    pub fn produce(
+        &mut self,
+        node: NodeId,
+        values: Vec<u64>,
+        acks: Acks,
+    ) -> Result<Option<RequestToken>, String> {
         let records = values.len() as u32;
-        if self.nodes[&node].append_status == Ability::Hindered {
+        if self.nodes[&node].append_status == Ability::Blocked {
             // Rejected before it reaches the state machine.
             return Ok(None);
         }
@@ -268,7 +273,7 @@ impl World {
     fn send_duplicate(&mut self, node: NodeId) -> CheckResult {
         let Some(machine) = &self.nodes[&node].machine else { return Ok(()) };
         let offsets = machine.offsets();
-        let is_leader = matches!(machine.standing(), Standing::Leading { .. });
+        let is_leader = matches!(machine.role(), ReplicaRole::Leading { .. });
         if !is_leader || offsets.log_start == offsets.log_end {
             return Ok(());
         }
@@ -295,7 +300,7 @@ impl World {
         }
         for process in self.nodes.values().filter_map(|node| node.process()).collect::<Vec<_>>() {
             self.later(300 * MS, SimEvent::Unfence(process));
-            self.later(100 * MS, SimEvent::DiskSpace { process, append_status: Ability::Able });
+            self.later(100 * MS, SimEvent::DiskSpace { process, append_status: Ability::Writable });
         }
     }
 }

@@ -18,7 +18,7 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use vltava_partition::{Acks, Standing};
+use vltava_partition::{Acks, ReplicaRole};
 
 use crate::oracle::CheckResult;
 use crate::world::{MS, World};
@@ -77,12 +77,8 @@ fn check_convergence(world: &mut World) -> CheckResult {
         let machine = node.machine.as_ref().ok_or("a node does not run")?;
         let offsets = machine.offsets();
         let is_caught_up = node.disk.written.end() == end && offsets.high_watermark == end;
-        if !is_caught_up || matches!(machine.standing(), Standing::Idle | Standing::Failed) {
-            return Err(format!(
-                "{} is {:?} at {offsets:?}, the log ends at {end}",
-                node.id,
-                machine.standing()
-            ));
+        if !is_caught_up || matches!(machine.role(), ReplicaRole::Idle | ReplicaRole::Failed) {
+            return Err(format!("{} is {:?} at {offsets:?}, the log ends at {end}", node.id, machine.role()));
         }
         if let Some((token, request)) = node.requests.first_key_value() {
             return Err(format!("{token:?} of {} never got a response: {request:?}", node.id));

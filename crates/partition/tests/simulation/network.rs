@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use rand::RngExt;
 use vltava_model::{LeaderEpoch, NodeId, Offset};
 use vltava_partition::{
-    Event, FollowerProgress, FollowerSubscribe, FollowerSuspended, LeaderData, ReplicaIdentity, StreamNumber,
-    SubscribeReply, Token,
+    Event, FollowerProgress, FollowerSubscribe, FollowerSuspended, LeaderData, ReplicaIdentity, RequestToken,
+    StreamNumber, SubscribeReply,
 };
 
 use crate::disk::Record;
@@ -39,7 +39,7 @@ struct Stream {
     leader: NodeId,
     leader_process: Option<Process>,
     leader_epoch: LeaderEpoch,
-    subscription: Option<Token>,
+    subscription: Option<RequestToken>,
     /// When the last message of each direction arrives.
     to_leader: Micros,
     to_follower: Micros,
@@ -168,7 +168,7 @@ impl World {
     }
 
     /// Records the token under which the leader accepted this stream's subscription.
-    pub fn subscribed(&mut self, id: StreamId, subscription: Token) {
+    pub fn subscribed(&mut self, id: StreamId, subscription: RequestToken) {
         let stream = self.network.streams.get_mut(&id).expect("streams are never forgotten");
         stream.subscription = Some(subscription);
         // A stream that broke earlier could not report the loss under this token.
@@ -195,7 +195,7 @@ impl World {
         let follower = stream.follower;
         match message {
             Message::Subscribe(mut request) => {
-                request.token = Token::new(self.number());
+                request.token = RequestToken::new(self.number());
                 request.stream = StreamNumber::new(id.0);
                 self.nodes
                     .get_mut(&receiver.node)

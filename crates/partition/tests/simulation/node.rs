@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use rand::RngExt;
 use vltava_model::{BrokerEpoch, DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset};
 use vltava_partition::{
-    Ability, Acked, Acks, Durability, Effect, Event, FollowerSubscribe, FollowerSuspended, IsrOutcome,
-    LeaderData, LocalLog, LogPosition, Partition, ProposalId, ReplicaIdentity, Standing, StreamNumber,
-    SubscribeReply, Token,
+    AckOffsets, Acks, AppendStatus, Durability, Effect, Event, FollowerSubscribe, FollowerSuspended,
+    IsrOutcome, LeaderData, LocalLog, LogPosition, Partition, ProposalId, ReplicaIdentity, ReplicaRole,
+    RequestToken, StreamNumber, SubscribeReply,
 };
 
 use crate::controller::AlterIsr;
@@ -45,13 +45,13 @@ pub struct Node {
     is_syncing: bool,
     sync_up_to: Option<LogPosition>,
     pub stream: Option<StreamId>,
-    pub pending_subscribes: BTreeMap<Token, StreamId>,
-    pub subscribers: BTreeMap<Token, Subscriber>,
-    pub requests: BTreeMap<Token, Request>,
+    pub pending_subscribes: BTreeMap<RequestToken, StreamId>,
+    pub subscribers: BTreeMap<RequestToken, Subscriber>,
+    pub requests: BTreeMap<RequestToken, Request>,
     /// A write or sync of this process failed: later writes do not count.
     pub disk_failed: bool,
     /// Whether its disk has free space.
-    pub append_status: Ability,
+    pub append_status: AppendStatus,
 }
 
 impl Node {
@@ -72,7 +72,7 @@ impl Node {
             subscribers: BTreeMap::new(),
             requests: BTreeMap::new(),
             disk_failed: false,
-            append_status: Ability::Able,
+            append_status: Ability::Writable,
         }
     }
 
@@ -90,7 +90,7 @@ impl Node {
         self.subscribers.clear();
         self.requests.clear();
         self.disk_failed = false;
-        self.append_status = Ability::Able;
+        self.append_status = Ability::Writable;
     }
 }
 
@@ -261,7 +261,7 @@ impl World {
                 self.propose(id, proposal, request);
             }
             Effect::Subscribe { leader, leader_epoch, log_start, log_end, durable_end, last_epoch } => {
-                let token = Token::new(0);
+                let token = RequestToken::new(0);
                 let follower = identity;
                 let process = self.nodes[&id].process().expect("the node is running");
                 let request = FollowerSubscribe {
@@ -302,8 +302,8 @@ impl World {
                         node.machine.as_ref().map_or(Offset::ZERO, Partition::watermark_to_checkpoint);
                 }
             }
-            Effect::StandingChanged(Standing::Leading { epoch, .. }) => return self.oracle.leads(id, epoch),
-            Effect::StandingChanged(_) => {}
+            Effect::RoleChanged(ReplicaRole::Leading { epoch, .. }) => return self.oracle.leads(id, epoch),
+            Effect::RoleChanged(_) => {}
             Effect::Alarm(alarm) => return Err(format!("{id} met a contradiction between logs: {alarm:?}")),
             Effect::Ack { .. } => unreachable!("acks are handled separately"),
         }
@@ -348,7 +348,7 @@ impl World {
     }
 
     fn append(&mut self, id: NodeId, base: Offset, records: Vec<Record>) -> CheckResult {
-        if self.nodes[&id].append_status == Ability::Hindered {
+        if self.nodes[&id].append_status == Ability::Blocked {
             return Err(format!("{id} appends at {base} though its disk is full"));
         }
         if self.nodes[&id].disk_failed {
@@ -362,7 +362,7 @@ impl World {
         Ok(())
     }
 
-    fn reply(&mut self, id: NodeId, token: Token, reply: SubscribeReply) {
+    fn reply(&mut self, id: NodeId, token: RequestToken, reply: SubscribeReply) {
         let Some(stream) = self.node(id).pending_subscribes.remove(&token) else { return };
         self.send(stream, Message::Reply(reply));
         if let SubscribeReply::Accepted { from, .. } = reply {
@@ -374,7 +374,7 @@ impl World {
     /// Sends followers the records that they lack, in chunks.
     fn send_to_followers(&mut self, id: NodeId) {
         let Some(machine) = &self.nodes[&id].machine else { return };
-        let Standing::Leading { epoch, .. } = machine.standing() else { return };
+        let ReplicaRole::Leading { epoch, .. } = machine.role() else { return };
         let offsets = machine.offsets();
         let tokens: Vec<_> = self.nodes[&id].subscribers.keys().copied().collect();
         for token in tokens {
@@ -453,7 +453,7 @@ impl World {
         }
     }
 
-    fn acknowledged(&mut self, id: NodeId, token: Token, result: Option<Acked>) -> CheckResult {
+    fn acknowledged(&mut self, id: NodeId, token: RequestToken, result: Option<AckOffsets>) -> CheckResult {
         let Some(request) = self.node(id).requests.remove(&token) else {
             return Err(format!("{token:?} got two responses"));
         };

@@ -9,7 +9,10 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use vltava_model::{DirectoryId, ErrorCode, NodeId};
-use vltava_partition::{Ability, Durability, Event, IsrOutcome, ProposalId, Settings, Standing, Time, Token};
+use vltava_partition::{
+    AppendStatus, Durability, Event, IsrOutcome, PartitionSettings, ProposalId, ReplicaRole, RequestToken,
+    Time,
+};
 
 use crate::controller::{AlterIsr, Controller};
 use crate::disk::Record;
@@ -52,7 +55,7 @@ pub enum SimEvent {
     /// A timer of the state machine fires.
     Tick(Process),
     /// A disk becomes full, or has free space again.
-    DiskSpace { process: Process, append_status: Ability },
+    DiskSpace { process: Process, append_status: AppendStatus },
     /// A process exits after its disk failed.
     End(Process),
     /// A message arrives.
@@ -60,7 +63,7 @@ pub enum SimEvent {
     /// The follower's end of a stream notices that it is gone.
     StreamLost { process: Process, event: Event },
     /// The leader's end of a stream notices that it is gone.
-    FollowerGone { process: Process, follower: NodeId, subscription: Token },
+    FollowerGone { process: Process, follower: NodeId, subscription: RequestToken },
     /// A proposal arrives at a controller, possibly a deposed one.
     AlterIsr { process: Process, proposal: ProposalId, request: AlterIsr, sent: Micros },
     /// The response to a proposal arrives.
@@ -81,7 +84,7 @@ pub enum SimEvent {
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub replicas: Vec<NodeId>,
-    pub settings: Settings,
+    pub settings: PartitionSettings,
 }
 
 pub struct World {
@@ -112,11 +115,11 @@ impl World {
         let min_insync = if rng.random_bool(0.7) { 2 } else { rng.random_range(1..=3) };
         let durability = if rng.random_bool(0.75) { Durability::Synced } else { Durability::Relaxed };
         let stall_time_max = *[60, 150, 300].choose(&mut rng).expect("the list is not empty");
-        let settings = Settings {
+        let settings = PartitionSettings {
             stall_time_max: Duration::from_millis(stall_time_max),
             proposal_timeout: Duration::from_millis(500),
             max_waiting_acks: if rng.random_bool(0.1) { 3 } else { 1_000 },
-            ..Settings::new(min_insync, Duration::from_millis(300), durability)
+            ..PartitionSettings::new(min_insync, Duration::from_millis(300), durability)
         };
         let mut world = Self {
             now: 0,
@@ -260,7 +263,7 @@ impl World {
             }
             SimEvent::DiskSpace { process, append_status } => {
                 self.nodes.get_mut(&process.node).expect("all nodes are known").append_status = append_status;
-                self.step(process.node, Event::Ability(append_status), Vec::new())
+                self.step(process.node, Event::AppendStatusChanged(append_status), Vec::new())
             }
             SimEvent::Metadata(process) => self.metadata(process),
             SimEvent::Unfence(process) => self.unfence(process),
@@ -279,7 +282,7 @@ impl World {
                 self.step(process.node, Event::FollowerGone { follower, subscription }, Vec::new())
             }
             SimEvent::IsrAnswered { process, proposal, outcome } => {
-                self.step(process.node, Event::IsrAnswered { proposal, outcome }, Vec::new())
+                self.step(process.node, Event::IsrResponse { proposal, outcome }, Vec::new())
             }
         }
     }
@@ -346,7 +349,7 @@ impl World {
         let leader = &self.nodes[&id];
         let Some(machine) = &leader.machine else { return Ok(()) };
         let is_newest =
-            matches!(machine.standing(), Standing::Leading { epoch, .. } if epoch == state.leader_epoch);
+            matches!(machine.role(), ReplicaRole::Leading { epoch, .. } if epoch == state.leader_epoch);
         if !is_newest {
             return Ok(());
         }

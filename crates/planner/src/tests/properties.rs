@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use vltava_model::{NodeId, PartitionIndex, TopicId, TopicPartition};
 
-use crate::cluster::{Broker, Cluster, Goal, Impossible, Move, Obstacle, Partition};
+use crate::cluster::{Broker, Cluster, Goal, Move, Obstacle, Partition, PlanError};
 use crate::plan;
 
 /// A small deterministic random number generator.
@@ -30,7 +30,7 @@ fn random(seed: u64, brokers: u64, racks: u64, partitions: u64) -> Cluster {
         is_cordoned: source.below(8) == 0,
         is_drained: node % 7 == 6,
         capacity: 100 * (1 + source.below(2)),
-        room: if source.below(4) == 0 { source.below(2_000) } else { 1_000_000 },
+        free_bytes: if source.below(4) == 0 { source.below(2_000) } else { 1_000_000 },
     };
     let brokers: Vec<Broker> = (0..brokers).map(broker).collect();
     let partition = |number: u64| {
@@ -99,7 +99,7 @@ fn check_rules(cluster: &Cluster, goal: &Goal, moves: &[Move]) {
         }
     }
     for (node, bytes) in received {
-        assert!(bytes <= broker(&node).room, "broker {node} has no room for {bytes}");
+        assert!(bytes <= broker(&node).free_bytes, "broker {node} has no room for {bytes}");
     }
 }
 
@@ -151,7 +151,7 @@ proptest! {
                 prop_assert!(moves.iter().all(|it| it.bytes == 0));
                 prop_assert!(cluster.after(&moves).partitions.iter().all(|it| it.leader != Some(node)));
             }
-            Err(Impossible::Partition { of, why: Obstacle::NoOtherReplica(_) }) => {
+            Err(PlanError::Partition { of, why: Obstacle::NoOtherReplica(_) }) => {
                 prop_assert!(cluster.partitions.iter().any(|it| it.of == of && is_alone(it)));
             }
             Err(other) => panic!("{other}"),
@@ -183,7 +183,7 @@ proptest! {
         prop_assert!(moves.iter().all(|it| it.bytes == 0));
         let after = cluster.after(&moves);
         // No broker above its share leads a partition that a broker below its share could lead.
-        let led = after.carried();
+        let led = after.usage();
         let leads = |it: &&Broker| it.is_active && !it.is_drained && led[&it.node].replicas > 0;
         let total: u64 = cluster.brokers.iter().filter(leads).map(|it| led[&it.node].leaders).sum();
         let capacity: u64 = cluster.brokers.iter().filter(leads).map(|it| it.capacity).sum();

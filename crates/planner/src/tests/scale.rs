@@ -26,7 +26,7 @@ fn cluster() -> Cluster {
         is_cordoned: false,
         is_drained: false,
         capacity: 1,
-        room: u64::MAX / 2,
+        free_bytes: u64::MAX / 2,
     };
     let partition = |number: u64| {
         let old = BROKERS - NEW;

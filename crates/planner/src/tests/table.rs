@@ -7,7 +7,7 @@
 //! rack     a  a  b
 //! t-0      L  .  x  10
 //! ```
-//! Other rows that a broker can have: `room`, `capacity`, `state` (`up`, `down`, `cordoned` or `drained`). A
+//! Other rows that a broker can have: `free_bytes`, `capacity`, `state` (`up`, `down`, `cordoned` or `drained`). A
 //! move is the partition's row afterwards, with the bytes that are copied.
 
 use std::collections::BTreeMap;
@@ -60,7 +60,7 @@ pub(super) fn cluster(table: &str) -> Cluster {
         is_cordoned: cell("state", at) == Some("cordoned"),
         is_drained: cell("state", at) == Some("drained"),
         capacity: cell("capacity", at).map_or(1, |text| text.parse().unwrap()),
-        room: cell("room", at).map_or(u64::MAX / 2, |text| text.parse().unwrap()),
+        free_bytes: cell("room", at).map_or(u64::MAX / 2, |text| text.parse().unwrap()),
     };
     Cluster { brokers: nodes.iter().enumerate().map(broker).collect(), partitions }
 }

@@ -28,7 +28,7 @@ use crate::principal::Principal;
 
 /// The configuration of the authorizer.
 #[derive(Clone, Default, Debug)]
-pub struct Settings {
+pub struct AuthorizerSettings {
     /// Whether access control is enabled: `authorizer.class.name` is set.
     pub enabled: bool,
     /// `super.users`
@@ -41,7 +41,7 @@ pub struct Settings {
 /// few milliseconds for 10,000 entries.
 #[derive(Debug)]
 pub struct Authorizer {
-    settings: Settings,
+    settings: AuthorizerSettings,
     resources: BTreeMap<ResourceType, AclIndex>,
 }
 
@@ -49,12 +49,12 @@ pub struct Authorizer {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Decision<'a> {
     pub allowed: bool,
-    pub reason: Reason<'a>,
+    pub reason: DecisionReason<'a>,
 }
 
 /// The reason for a decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Reason<'a> {
+pub enum DecisionReason<'a> {
     /// There is no authorizer, so everybody may do everything.
     Disabled,
     /// The principal is one of `super.users`.
@@ -67,7 +67,7 @@ pub enum Reason<'a> {
     NotAllowed,
 }
 
-impl fmt::Display for Reason<'_> {
+impl fmt::Display for DecisionReason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Disabled => f.write_str("access control is disabled"),
@@ -81,7 +81,7 @@ impl fmt::Display for Reason<'_> {
 
 impl Authorizer {
     /// Builds an index of all entries.
-    pub fn new(settings: Settings, acls: impl IntoIterator<Item = Acl>) -> Self {
+    pub fn new(settings: AuthorizerSettings, acls: impl IntoIterator<Item = Acl>) -> Self {
         let mut resources: BTreeMap<_, Vec<Acl>> = BTreeMap::new();
         for acl in acls {
             resources.entry(acl.resource).or_default().push(acl);
@@ -108,13 +108,13 @@ impl Authorizer {
         let candidates = index.callers(principal, host).flat_map(|patterns| patterns.matching(name));
         for acl in candidates.filter(|acl| applies_to(acl, operation)) {
             match acl.permission {
-                Permission::Deny => return Decision { allowed: false, reason: Reason::Acl(acl) },
+                Permission::Deny => return Decision { allowed: false, reason: DecisionReason::Acl(acl) },
                 Permission::Allow => allowing = allowing.or(Some(acl)),
             }
         }
         match allowing {
-            Some(acl) => Decision { allowed: true, reason: Reason::Acl(acl) },
-            None if index.names(name) => Decision { allowed: false, reason: Reason::NotAllowed },
+            Some(acl) => Decision { allowed: true, reason: DecisionReason::Acl(acl) },
+            None if index.names(name) => Decision { allowed: false, reason: DecisionReason::NotAllowed },
             None => self.without_acl(),
         }
     }
@@ -155,24 +155,24 @@ impl Authorizer {
             .filter(|acl| acl.permission == Permission::Allow && applies_to(acl, operation))
             .find(|acl| !denied(acl));
         match allowing {
-            Some(acl) => Decision { allowed: true, reason: Reason::Acl(acl) },
-            None => Decision { allowed: false, reason: Reason::NotAllowed },
+            Some(acl) => Decision { allowed: true, reason: DecisionReason::Acl(acl) },
+            None => Decision { allowed: false, reason: DecisionReason::NotAllowed },
         }
     }
 
     /// The reason if access control lists are not checked.
-    fn exemption(&self, principal: &Principal) -> Option<Reason<'static>> {
+    fn exemption(&self, principal: &Principal) -> Option<DecisionReason<'static>> {
         if !self.settings.enabled {
-            Some(Reason::Disabled)
+            Some(DecisionReason::Disabled)
         } else if self.settings.super_users.contains(principal) {
-            Some(Reason::SuperUser)
+            Some(DecisionReason::SuperUser)
         } else {
             None
         }
     }
 
     fn without_acl(&self) -> Decision<'static> {
-        Decision { allowed: self.settings.allow_if_no_acl, reason: Reason::NoAcl }
+        Decision { allowed: self.settings.allow_if_no_acl, reason: DecisionReason::NoAcl }
     }
 }
 

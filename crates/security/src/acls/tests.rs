@@ -24,16 +24,16 @@ fn acl(text: &str) -> Acl {
     }
 }
 
-fn settings() -> Settings {
+fn settings() -> AuthorizerSettings {
     let super_users = [Principal::user("root")].into();
-    Settings { enabled: true, super_users, allow_if_no_acl: false }
+    AuthorizerSettings { enabled: true, super_users, allow_if_no_acl: false }
 }
 
 fn authorizer(acls: &str) -> Authorizer {
     authorizer_with(settings(), acls)
 }
 
-fn authorizer_with(settings: Settings, acls: &str) -> Authorizer {
+fn authorizer_with(settings: AuthorizerSettings, acls: &str) -> Authorizer {
     Authorizer::new(settings, acls.lines().map(str::trim).filter(|line| !line.is_empty()).map(acl))
 }
 
@@ -168,7 +168,7 @@ fn hosts_are_compared_as_addresses() {
 #[test]
 fn everybody_may_use_what_no_entry_names_if_so_configured() {
     let acls = "Allow User:alice Read on Topic orders (Literal) from *";
-    let open = authorizer_with(Settings { allow_if_no_acl: true, ..settings() }, acls);
+    let open = authorizer_with(AuthorizerSettings { allow_if_no_acl: true, ..settings() }, acls);
     check(
         &open,
         "User:bob Read Topic orders
@@ -182,14 +182,14 @@ fn everybody_may_use_what_no_entry_names_if_so_configured() {
     );
     let all_named = format!("{acls}\nAllow User:alice Read on Topic * (Literal) from *");
     check(
-        &authorizer_with(Settings { allow_if_no_acl: true, ..settings() }, &all_named),
+        &authorizer_with(AuthorizerSettings { allow_if_no_acl: true, ..settings() }, &all_named),
         "User:bob Read Topic payments
          no: no ACL allows it
          User:bob Read Topic
          no: no ACL allows it",
     );
     check(
-        &authorizer_with(Settings::default(), acls),
+        &authorizer_with(AuthorizerSettings::default(), acls),
         "User:bob Write Topic orders
          yes: access control is disabled",
     );
@@ -223,7 +223,7 @@ fn a_prefix_that_is_denied_covers_longer_ones() {
 
 /// The rules without an index: every entry is read.
 fn scan(
-    settings: &Settings,
+    settings: &AuthorizerSettings,
     acls: &[Acl],
     (principal, host, operation): (&str, &str, AclOperation),
     name: &str,
@@ -275,7 +275,7 @@ proptest! {
 
     #[test]
     fn the_index_decides_as_a_scan_does(acls in prop::collection::vec(any_acl(), 0..14), allow_if_no_acl: bool) {
-        let settings = Settings { allow_if_no_acl, ..settings() };
+        let settings = AuthorizerSettings { allow_if_no_acl, ..settings() };
         let authorizer = Authorizer::new(settings.clone(), acls.clone());
         for principal in ["User:a", "User:b", "User:c", "Group:a"] {
             for (host, operation) in [("10.0.0.1", AclOperation::Read), ("10.0.0.3", AclOperation::Describe)] {
@@ -286,7 +286,7 @@ proptest! {
                 for name in NAMES.iter().copied().chain(["abac", "ac", "d"]) {
                     let decision = authorizer.decide(&principal, host, operation, ResourceType::Topic, name);
                     prop_assert_eq!(decision.allowed, scan(name), "{:?} {} {:?}", requested, name, decision);
-                    if let Reason::Acl(acl) = decision.reason {
+                    if let DecisionReason::Acl(acl) = decision.reason {
                         prop_assert!(acls.contains(acl));
                         prop_assert_eq!(decision.allowed, acl.permission == Permission::Allow);
                     }

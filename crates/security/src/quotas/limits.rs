@@ -10,7 +10,7 @@ use vltava_model::access::{QuotaEntity, QuotaKey};
 
 /// The user and the client id of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Client<'a> {
+pub struct QuotaClient<'a> {
     /// The user's name, without `User:`.
     pub user: &'a str,
     /// The client id.
@@ -30,7 +30,7 @@ pub(super) enum Scope {
 
 /// All configured quotas.
 #[derive(Clone, Default, Debug)]
-pub struct Limits {
+pub struct QuotaLimits {
     clients: BTreeMap<QuotaKey, ClientLimits>,
     connections: WithDefault<IpAddr, f64>,
 }
@@ -71,7 +71,7 @@ impl<K: Ord, V> WithDefault<K, V> {
     }
 }
 
-impl Limits {
+impl QuotaLimits {
     /// Sets the quota of an entity, in units per second.
     fn set(&mut self, entity: QuotaEntity, key: QuotaKey, limit: f64) {
         match entity {
@@ -102,7 +102,7 @@ impl Limits {
     }
 
     /// The quota of a client for a resource, and who shares it.
-    pub(super) fn of_client(&self, key: QuotaKey, client: Client<'_>) -> Option<(f64, Scope)> {
+    pub(super) fn of_client(&self, key: QuotaKey, client: QuotaClient<'_>) -> Option<(f64, Scope)> {
         let limits = self.clients.get(&key)?;
         let of_id =
             |clients: &WithDefault<Arc<str>, f64>| clients.named.get(client.id).copied().or(clients.default);
@@ -122,7 +122,7 @@ impl Limits {
     }
 }
 
-impl FromIterator<(QuotaEntity, QuotaKey, f64)> for Limits {
+impl FromIterator<(QuotaEntity, QuotaKey, f64)> for QuotaLimits {
     /// Ignores entities that can't have the quota, and invalid addresses: controllers accept neither.
     fn from_iter<I: IntoIterator<Item = (QuotaEntity, QuotaKey, f64)>>(quotas: I) -> Self {
         let mut limits = Self::default();
@@ -162,39 +162,42 @@ mod tests {
             Scope::Client,
             Scope::Client,
         ];
-        let client = Client { user: "ann", id: "app" };
+        let client = QuotaClient { user: "ann", id: "app" };
         for (first, scope) in scopes.into_iter().enumerate() {
             let quotas =
                 (first..order.len()).map(|number| (entity(order[number]), ProducerByteRate, number as f64));
-            let limits: Limits = quotas.collect();
+            let limits: QuotaLimits = quotas.collect();
             assert_eq!(limits.of_client(ProducerByteRate, client), Some((first as f64, scope)));
         }
-        assert_eq!(Limits::default().of_client(ProducerByteRate, client), None);
+        assert_eq!(QuotaLimits::default().of_client(ProducerByteRate, client), None);
     }
 
     #[test]
     fn a_client_without_a_quota_gets_the_default() {
         let quotas =
             [("* -", 1.0), ("- *", 2.0), ("* *", 3.0), ("ann -", 4.0), ("ann app", 5.0), ("bob *", 6.0)];
-        let limits: Limits =
+        let limits: QuotaLimits =
             quotas.into_iter().map(|(who, limit)| (entity(who), ProducerByteRate, limit)).collect();
-        let limit = |user, id| limits.of_client(ProducerByteRate, Client { user, id }).unwrap().0;
+        let limit = |user, id| limits.of_client(ProducerByteRate, QuotaClient { user, id }).unwrap().0;
         assert_eq!(
             [limit("ann", "app"), limit("ann", "x"), limit("bob", "app"), limit("eve", "app")],
             [5.0, 4.0, 6.0, 3.0]
         );
         assert_eq!(limit("eve", ""), 3.0, "nobody escapes by having no name");
-        assert_eq!(limits.of_client(QuotaKey::ConsumerByteRate, Client { user: "ann", id: "app" }), None);
+        assert_eq!(
+            limits.of_client(QuotaKey::ConsumerByteRate, QuotaClient { user: "ann", id: "app" }),
+            None
+        );
     }
 
     #[test]
     fn an_address_has_its_own_quota_or_the_default() {
         let ip = |address: &str| QuotaEntity::Ip(Some(address.into()));
         let own = (ip("10.0.0.1"), ConnectionCreationRate, 5.0);
-        let limit = |limits: &Limits, address: &str| limits.of_address(address.parse().unwrap());
-        let limits = Limits::from_iter([own.clone()]);
+        let limit = |limits: &QuotaLimits, address: &str| limits.of_address(address.parse().unwrap());
+        let limits = QuotaLimits::from_iter([own.clone()]);
         assert_eq!((limit(&limits, "10.0.0.1"), limit(&limits, "10.0.0.2")), (Some(5.0), None));
-        let limits = Limits::from_iter([
+        let limits = QuotaLimits::from_iter([
             own,
             (QuotaEntity::Ip(None), ConnectionCreationRate, 9.0),
             (ip("somewhere"), ConnectionCreationRate, 1.0),

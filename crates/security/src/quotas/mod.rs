@@ -9,7 +9,7 @@
 //! | `rate` | a rate over the latest windows |
 //! | `bucket` | a token bucket, for changes that come in bursts |
 //!
-//! Time is an argument. A caller has one [`Limits`], built from the metadata, and one [`ClientUsage`],
+//! Time is an argument. A caller has one [`QuotaLimits`], built from the metadata, and one [`ClientUsage`],
 //! [`MutationUsage`] or [`ConnectionUsage`] for each [`QuotaKey`], each behind a lock that is held only for a
 //! call.
 //!
@@ -23,7 +23,7 @@ mod usage;
 
 use std::time::Duration;
 
-pub use limits::{Client, Limits};
+pub use limits::{QuotaClient, QuotaLimits};
 pub use usage::{ClientUsage, ConnectionUsage, MutationUsage};
 
 /// The time windows over which rates are measured.

@@ -9,7 +9,7 @@ use vltava_model::access::QuotaKey;
 use super::Windows;
 use super::accounts::Accounts;
 use super::bucket::TokenBucket;
-use super::limits::{Client, Limits, Scope};
+use super::limits::{QuotaClient, QuotaLimits, Scope};
 use super::rate::Rate;
 
 /// How many bytes of a name are compared, because clients may send long ones.
@@ -26,7 +26,7 @@ enum Account {
 }
 
 impl Account {
-    fn new(scope: Scope, client: Client<'_>) -> Self {
+    fn new(scope: Scope, client: QuotaClient<'_>) -> Self {
         let user = short(client.user);
         let id = short(client.id);
         match scope {
@@ -58,7 +58,13 @@ impl ClientUsage {
     ///
     /// If a fetch returns no records because of that, its bytes have to be recorded again as a negative
     /// amount.
-    pub fn record(&mut self, limits: &Limits, client: Client<'_>, used: f64, now: Time) -> Duration {
+    pub fn record(
+        &mut self,
+        limits: &QuotaLimits,
+        client: QuotaClient<'_>,
+        used: f64,
+        now: Time,
+    ) -> Duration {
         let Some((limit, scope)) = limits.of_client(self.key, client) else { return Duration::ZERO };
         let rest = Account::Rest(short(client.user));
         let rate = self.accounts.meter(Account::new(scope, client), rest, self.windows, now);
@@ -72,7 +78,7 @@ impl ClientUsage {
     }
 
     /// How much a client may use at once without having to wait; `None` for no limit.
-    pub fn most_at_once(&self, limits: &Limits, client: Client<'_>) -> Option<f64> {
+    pub fn burst_limit(&self, limits: &QuotaLimits, client: QuotaClient<'_>) -> Option<f64> {
         let (limit, _) = limits.of_client(self.key, client)?;
         Some(limit * self.windows.complete().as_secs_f64())
     }
@@ -96,8 +102,8 @@ impl MutationUsage {
     /// If the change is refused: how long the client has to wait before it tries again.
     pub fn admit(
         &mut self,
-        limits: &Limits,
-        client: Client<'_>,
+        limits: &QuotaLimits,
+        client: QuotaClient<'_>,
         partitions: f64,
         now: Time,
     ) -> Result<(), Duration> {
@@ -113,14 +119,25 @@ impl MutationUsage {
 
     /// Adds a change without a check, for clients that do not know the error for a refusal. Returns how long
     /// the client has to wait afterwards.
-    pub fn record(&mut self, limits: &Limits, client: Client<'_>, partitions: f64, now: Time) -> Duration {
+    pub fn record(
+        &mut self,
+        limits: &QuotaLimits,
+        client: QuotaClient<'_>,
+        partitions: f64,
+        now: Time,
+    ) -> Duration {
         let windows = self.windows;
         let Some((bucket, limit)) = self.bucket(limits, client, now) else { return Duration::ZERO };
         bucket.take(partitions, limit, now);
         bucket.debt(windows, now)
     }
 
-    fn bucket(&mut self, limits: &Limits, client: Client<'_>, now: Time) -> Option<(&mut TokenBucket, f64)> {
+    fn bucket(
+        &mut self,
+        limits: &QuotaLimits,
+        client: QuotaClient<'_>,
+        now: Time,
+    ) -> Option<(&mut TokenBucket, f64)> {
         let (limit, scope) = limits.of_client(QuotaKey::ControllerMutationRate, client)?;
         let rest = Account::Rest(short(client.user));
         Some((self.accounts.meter(Account::new(scope, client), rest, self.windows, now), limit))
@@ -143,7 +160,7 @@ impl ConnectionUsage {
     ///
     /// # Errors
     /// If the connection has to be closed, after the returned time. It does not count then.
-    pub fn admit(&mut self, limits: &Limits, address: IpAddr, now: Time) -> Result<(), Duration> {
+    pub fn admit(&mut self, limits: &QuotaLimits, address: IpAddr, now: Time) -> Result<(), Duration> {
         let address = address.to_canonical();
         let Some(limit) = limits.of_address(address) else { return Ok(()) };
         // No client has this address. It stands for all addresses beyond those that are measured separately.
@@ -171,7 +188,7 @@ mod tests {
     }
 
     /// One quota, for a user and a client id: `None` for none, `*` for the default.
-    fn limits(key: QuotaKey, quotas: &[(Option<&str>, Option<&str>, f64)]) -> Limits {
+    fn limits(key: QuotaKey, quotas: &[(Option<&str>, Option<&str>, f64)]) -> QuotaLimits {
         let name = |name: &str| (name != "*").then(|| name.into());
         let entity = |user: Option<&str>, id: Option<&str>| QuotaEntity::Client {
             user: user.map(name),
@@ -188,7 +205,8 @@ mod tests {
             &[(Some("ann"), None, 4000.0), (Some("ann"), Some("app"), 5000.0), (None, Some("*"), 2000.0)],
         );
         let mut usage = ClientUsage::new(key, Windows::default());
-        let mut waits = |user, id, used| !usage.record(&limits, Client { user, id }, used, at(0)).is_zero();
+        let mut waits =
+            |user, id, used| !usage.record(&limits, QuotaClient { user, id }, used, at(0)).is_zero();
         assert!(!waits("ann", "app", 49_500.0), "it has a quota of its own");
         assert!(waits("ann", "x", 49_500.0));
         assert!(waits("ann", "y", 0.0), "what x used counts for y, too");
@@ -202,7 +220,7 @@ mod tests {
     #[test]
     fn a_changed_quota_holds_at_once() {
         let key = QuotaKey::ConsumerByteRate;
-        let client = Client { user: "ann", id: "app" };
+        let client = QuotaClient { user: "ann", id: "app" };
         let mut usage = ClientUsage::new(key, Windows::default());
         let mut wait =
             |limit, used| usage.record(&limits(key, &[(Some("*"), None, limit)]), client, used, at(0));
@@ -210,8 +228,8 @@ mod tests {
         assert_eq!(wait(3000.0, 0.0), Duration::ZERO);
         assert_eq!(wait(1000.0, 0.0), Duration::from_secs(20));
         let limits = limits(key, &[(Some("*"), None, 10.0)]);
-        assert_eq!(usage.most_at_once(&limits, client), Some(100.0));
-        assert_eq!(usage.most_at_once(&Limits::default(), client), None);
+        assert_eq!(usage.burst_limit(&limits, client), Some(100.0));
+        assert_eq!(usage.burst_limit(&QuotaLimits::default(), client), None);
     }
 
     #[test]
@@ -219,14 +237,14 @@ mod tests {
         let key = QuotaKey::RequestPercentage;
         let limits = limits(key, &[(Some("*"), None, 10.0)]);
         let mut usage = ClientUsage::new(key, Windows::default());
-        let wait = usage.record(&limits, Client { user: "ann", id: "app" }, 5000.0, at(0));
+        let wait = usage.record(&limits, QuotaClient { user: "ann", id: "app" }, 5000.0, at(0));
         assert_eq!(wait, Duration::from_secs(1));
     }
 
     #[test]
     fn a_change_is_refused_after_too_many() {
         let limits = limits(QuotaKey::ControllerMutationRate, &[(Some("ann"), Some("app"), 10.0)]);
-        let client = Client { user: "ann", id: "app" };
+        let client = QuotaClient { user: "ann", id: "app" };
         let windows = Windows { count: 10, ..Windows::default() };
         let mut strict = MutationUsage::new(windows);
         // A hundred tokens are there: the second change takes 80 more than that, and the third one has to
@@ -236,7 +254,7 @@ mod tests {
         assert_eq!(strict.admit(&limits, client, 90.0, at(0)), Err(Duration::from_secs(8)));
         assert_eq!(strict.admit(&limits, client, 90.0, at(5000)), Err(Duration::from_secs(3)));
         assert_eq!(strict.admit(&limits, client, 90.0, at(8000)), Ok(()));
-        assert_eq!(strict.admit(&limits, Client { user: "bob", id: "app" }, 1e9, at(0)), Ok(()));
+        assert_eq!(strict.admit(&limits, QuotaClient { user: "bob", id: "app" }, 1e9, at(0)), Ok(()));
 
         let mut permissive = MutationUsage::new(windows);
         let waits =
@@ -246,7 +264,7 @@ mod tests {
 
     #[test]
     fn an_address_opens_connections_at_its_rate() {
-        let limits = Limits::from_iter([(QuotaEntity::Ip(None), QuotaKey::ConnectionCreationRate, 2.0)]);
+        let limits = QuotaLimits::from_iter([(QuotaEntity::Ip(None), QuotaKey::ConnectionCreationRate, 2.0)]);
         let mut usage = ConnectionUsage::new(Windows::default());
         let mut admit = |address: &str, now| usage.admit(&limits, address.parse().unwrap(), at(now));
         for _ in 0..20 {
@@ -268,17 +286,18 @@ mod tests {
         let mut waits = 0;
         for number in 0..ACCOUNTS_MAX + 1000 {
             let id = format!("{number}{}", "x".repeat(300));
-            let wait = usage.record(&limits, Client { user: "eve", id: &id }, 100.0, at(number as u64 / 10));
+            let wait =
+                usage.record(&limits, QuotaClient { user: "eve", id: &id }, 100.0, at(number as u64 / 10));
             waits += u32::from(!wait.is_zero());
         }
         assert_eq!(usage.accounts.len(), ACCOUNTS_MAX + 1);
         assert_eq!(waits, 1000 - 10, "those beyond share one quota");
         assert_eq!(
-            usage.record(&limits, Client { user: "ann", id: "new" }, 1000.0, at(1200)),
+            usage.record(&limits, QuotaClient { user: "ann", id: "new" }, 1000.0, at(1200)),
             Duration::ZERO
         );
         // Idle accounts are removed.
-        usage.record(&limits, Client { user: "ann", id: "new" }, 1.0, at(13_000));
+        usage.record(&limits, QuotaClient { user: "ann", id: "new" }, 1.0, at(13_000));
         assert_eq!(usage.accounts.len(), 1);
     }
 }

@@ -2,7 +2,7 @@
 //! responds with nothing, or with an error, which the client acknowledges by a single byte before the login
 //! fails.
 
-use super::Malformed;
+use super::MalformedMessage;
 use super::gs2::Gs2;
 
 /// The response to a client whose token is refused.
@@ -22,24 +22,25 @@ pub(super) struct Bearer<'a> {
 
 impl<'a> Bearer<'a> {
     /// Reads a message. Checks the form of extensions, but ignores them.
-    pub fn parse(message: &'a [u8]) -> Result<Self, Malformed> {
-        let text = std::str::from_utf8(message).map_err(|_| Malformed("it is not UTF-8"))?;
+    pub fn parse(message: &'a [u8]) -> Result<Self, MalformedMessage> {
+        let text = std::str::from_utf8(message).map_err(|_| MalformedMessage("it is not UTF-8"))?;
         let Gs2 { authorisation_id, rest, .. } = Gs2::parse(text)?;
         let pairs = rest
             .strip_prefix(SEPARATOR)
             .and_then(|rest| rest.strip_suffix("\x01\x01"))
-            .ok_or(Malformed("its pairs do not begin and end as they should"))?;
+            .ok_or(MalformedMessage("its pairs do not begin and end as they should"))?;
         let mut token = None;
         for pair in pairs.split(SEPARATOR) {
-            let (key, value) = pair.split_once('=').ok_or(Malformed("it has a key without a value"))?;
+            let (key, value) =
+                pair.split_once('=').ok_or(MalformedMessage("it has a key without a value"))?;
             if !is_key(key) || !is_value(value) {
-                return Err(Malformed("a key or a value has characters that it may not have"));
+                return Err(MalformedMessage("a key or a value has characters that it may not have"));
             }
             if key == "auth" && token.replace(bearer_token(value)?).is_some() {
-                return Err(Malformed("it has two tokens"));
+                return Err(MalformedMessage("it has two tokens"));
             }
         }
-        let token = token.ok_or(Malformed("it has no token"))?;
+        let token = token.ok_or(MalformedMessage("it has no token"))?;
         Ok(Self { authorisation_id, token })
     }
 
@@ -48,10 +49,10 @@ impl<'a> Bearer<'a> {
     }
 }
 
-fn bearer_token(value: &str) -> Result<&str, Malformed> {
+fn bearer_token(value: &str) -> Result<&str, MalformedMessage> {
     match value.split_once(' ') {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Ok(token.trim_start_matches(' ')),
-        _ => Err(Malformed("its authorisation is not a bearer's token")),
+        _ => Err(MalformedMessage("its authorisation is not a bearer's token")),
     }
 }
 

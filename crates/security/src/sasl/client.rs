@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 use super::exchange::MAX_MESSAGE;
 use super::plain::Plain;
 use super::scram::client::{AwaitingChallenge, AwaitingSignature, Password, begin};
-use super::{MAX_NAME, MAX_PASSWORD, Malformed, Mechanism, Nonce, bearer, excerpt};
+use super::{MAX_NAME, MAX_PASSWORD, MalformedMessage, Mechanism, Nonce, bearer, excerpt};
 
 /// The credentials for a login. Clones share the keys that SCRAM derives from the password, so that only the
 /// first login is slow: use one for all connections of a client.
@@ -30,7 +30,7 @@ enum LoginKind {
 
 /// Why credentials can't be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Unusable {
+pub enum InvalidCredentials {
     /// Empty, too long, or with a zero byte.
     #[error("a user's name has 1 to {most} bytes, none of them zero", most = MAX_NAME)]
     Name,
@@ -44,21 +44,21 @@ pub enum Unusable {
 
 impl Login {
     /// For PLAIN, which sends the password itself: only for encrypted connections.
-    pub fn plain(name: &str, password: &str) -> Result<Self, Unusable> {
+    pub fn plain(name: &str, password: &str) -> Result<Self, InvalidCredentials> {
         check(name, password)?;
         Ok(Self::of(LoginKind::Plain { name: name.into(), password: Zeroizing::new(password.into()) }))
     }
 
-    pub fn scram(mechanism: ScramMechanism, name: &str, password: &str) -> Result<Self, Unusable> {
+    pub fn scram(mechanism: ScramMechanism, name: &str, password: &str) -> Result<Self, InvalidCredentials> {
         check(name, password)?;
         Ok(Self::of(LoginKind::Scram(Arc::new(Password::new(mechanism, name, password)))))
     }
 
     /// For OAUTHBEARER.
-    pub fn token(token: &str) -> Result<Self, Unusable> {
+    pub fn token(token: &str) -> Result<Self, InvalidCredentials> {
         let fits = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
         let kind = fits.then(|| LoginKind::Token(Zeroizing::new(token.into())));
-        kind.map(Self::of).ok_or(Unusable::Token)
+        kind.map(Self::of).ok_or(InvalidCredentials::Token)
     }
 
     pub fn mechanism(&self) -> Mechanism {
@@ -80,18 +80,18 @@ impl fmt::Debug for Login {
     }
 }
 
-fn check(name: &str, password: &str) -> Result<(), Unusable> {
+fn check(name: &str, password: &str) -> Result<(), InvalidCredentials> {
     fn fits(text: &str, max_bytes: usize) -> bool {
         (1..=max_bytes).contains(&text.len()) && !text.contains('\0')
     }
     if !fits(name, MAX_NAME) {
-        return Err(Unusable::Name);
+        return Err(InvalidCredentials::Name);
     }
-    fits(password, MAX_PASSWORD).then_some(()).ok_or(Unusable::Password)
+    fits(password, MAX_PASSWORD).then_some(()).ok_or(InvalidCredentials::Password)
 }
 
 /// A login that waits for the server's next message.
-pub struct Client(ClientState);
+pub struct ClientExchange(ClientState);
 
 enum ClientState {
     /// The server has everything that it needs.
@@ -106,7 +106,7 @@ enum ClientState {
 #[derive(Debug)]
 pub enum ClientStep {
     /// The server needs another message.
-    Continue { client: Client, message: Vec<u8> },
+    Continue { client: ClientExchange, message: Vec<u8> },
     /// The login was successful. With SCRAM the server has also proven that it knows the user.
     Done,
 }
@@ -116,7 +116,7 @@ pub enum ClientStep {
 pub enum ClientError {
     /// The server's message is invalid for the mechanism.
     #[error("malformed response to a login: {0}")]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedMessage),
     /// The server has refused the login, with this message.
     #[error("the server refuses the login: {0:?}")]
     Refused(String),
@@ -128,7 +128,7 @@ pub enum ClientError {
     Impostor,
 }
 
-impl Client {
+impl ClientExchange {
     /// Begins a login, and returns the first message. Only SCRAM uses the nonce.
     pub fn begin(login: &Login, nonce: &Nonce) -> (Self, Vec<u8>) {
         match &*login.0 {
@@ -145,7 +145,7 @@ impl Client {
     /// processor, but only at the first login.
     pub fn step(self, response: &[u8]) -> Result<ClientStep, ClientError> {
         if response.len() > MAX_MESSAGE {
-            return Err(Malformed("it is too long").into());
+            return Err(MalformedMessage("it is too long").into());
         }
         match self.0 {
             ClientState::Sent if response.is_empty() => Ok(ClientStep::Done),
@@ -163,7 +163,7 @@ impl Client {
     }
 }
 
-impl fmt::Debug for Client {
+impl fmt::Debug for ClientExchange {
     /// Omits secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0 {

@@ -13,8 +13,8 @@ use vltava_model::access::{ScramCredential, ScramMechanism};
 
 use super::plain::Plain;
 use super::scram::server::{AwaitingProof, challenge};
-use super::token::{TokenError, Tokens};
-use super::{Malformed, Mechanism, Nonce, Passwords, bearer, excerpt};
+use super::token::{TokenError, TokenVerifier};
+use super::{MalformedMessage, Mechanism, Nonce, PasswordVerifier, bearer, excerpt};
 
 /// The maximum size of a message in bytes. Tokens are the longest.
 pub const MAX_MESSAGE: usize = 32 << 10;
@@ -26,11 +26,11 @@ pub trait Users {
 }
 
 /// The server's state that decides about a login.
-pub struct Server<'a, U> {
+pub struct ServerContext<'a, U> {
     pub users: &'a U,
-    pub passwords: &'a Passwords,
+    pub passwords: &'a PasswordVerifier,
     /// `None` if no tokens are accepted.
-    pub tokens: Option<&'a Tokens>,
+    pub tokens: Option<&'a TokenVerifier>,
     pub now: SystemTime,
 }
 
@@ -45,12 +45,12 @@ enum ExchangeState {
     ScramFinal(Box<AwaitingProof>),
     Bearer,
     /// The client was told that its token is refused, and has to acknowledge that.
-    BearerRefused(Refusal),
+    BearerRefused(LoginFailure),
 }
 
 /// The result of a message from the client.
 #[derive(Debug)]
-pub enum Step {
+pub enum ExchangeStep {
     /// The client has to send another message.
     Continue { exchange: Exchange, response: Vec<u8> },
     /// The login was successful.
@@ -62,16 +62,16 @@ pub enum Step {
         session_lifetime: Option<Duration>,
     },
     /// The login has failed. The client gets [`Mechanism::refusal`].
-    Refused(Refusal),
+    Refused(LoginFailure),
 }
 
 /// Why a login has failed: for the log, not for the client.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum LoginFailure {
     #[error("a message of {0} bytes is too long")]
     TooLong(usize),
     #[error("malformed message: {0}")]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedMessage),
     /// The user does not exist, or has no credential for this mechanism.
     #[error("unknown user {0:?}, or one without a password for this mechanism")]
     UnknownUser(String),
@@ -91,14 +91,14 @@ pub enum Refusal {
     Busy,
 }
 
-impl Refusal {
+impl LoginFailure {
     /// Whether a token could not be verified for lack of a key: the issuer's keys may have changed.
     pub fn lacks_key(&self) -> bool {
         matches!(self, Self::NoTokens | Self::Token(TokenError::UnknownKey { .. }))
     }
 }
 
-impl Step {
+impl ExchangeStep {
     /// Whether a token is about to be refused for lack of a key. With newer keys, a new exchange may accept
     /// the same message.
     pub fn lacks_key(&self) -> bool {
@@ -123,8 +123,8 @@ impl Exchange {
     }
 
     /// Whether the message takes milliseconds of a processor, and should not be processed on a runtime's
-    /// worker: it has a plain password that is not remembered (see [`Passwords::check`]).
-    pub fn is_slow<U: Users>(&self, message: &[u8], server: &Server<'_, U>) -> bool {
+    /// worker: it has a plain password that is not remembered (see [`PasswordVerifier::check`]).
+    pub fn is_slow<U: Users>(&self, message: &[u8], server: &ServerContext<'_, U>) -> bool {
         let ExchangeState::Plain = self.0 else { return false };
         let remembers =
             |plain: Plain<'_>| server.passwords.remembers(server.users, plain.name, plain.password);
@@ -132,38 +132,42 @@ impl Exchange {
     }
 
     /// Processes a message from the client.
-    pub fn step<U: Users>(self, message: &[u8], server: &Server<'_, U>) -> Step {
+    pub fn step<U: Users>(self, message: &[u8], server: &ServerContext<'_, U>) -> ExchangeStep {
         if message.len() > MAX_MESSAGE {
-            return Step::Refused(Refusal::TooLong(message.len()));
+            return ExchangeStep::Refused(LoginFailure::TooLong(message.len()));
         }
-        self.advance(message, server).unwrap_or_else(Step::Refused)
+        self.advance(message, server).unwrap_or_else(ExchangeStep::Refused)
     }
 
-    fn advance<U: Users>(self, message: &[u8], server: &Server<'_, U>) -> Result<Step, Refusal> {
+    fn advance<U: Users>(
+        self,
+        message: &[u8],
+        server: &ServerContext<'_, U>,
+    ) -> Result<ExchangeStep, LoginFailure> {
         match self.0 {
             ExchangeState::Plain => {
                 let Plain { authorisation_id, name, password } = Plain::parse(message)?;
                 may_act_as(name, Some(authorisation_id).filter(|id| !id.is_empty()))?;
                 server.passwords.check(server.users, name, password)?;
-                Ok(Step::Done { name: name.into(), response: Vec::new(), session_lifetime: None })
+                Ok(ExchangeStep::Done { name: name.into(), response: Vec::new(), session_lifetime: None })
             }
             ExchangeState::ScramFirst(mechanism, nonce) => {
                 let (challenged, response) =
                     challenge(mechanism, &nonce, message, server.users, server.passwords)?;
-                Ok(Step::Continue {
+                Ok(ExchangeStep::Continue {
                     exchange: Self(ExchangeState::ScramFinal(Box::new(challenged))),
                     response,
                 })
             }
             ExchangeState::ScramFinal(challenged) => {
                 let (name, response) = challenged.finish(message)?;
-                Ok(Step::Done { name, response, session_lifetime: None })
+                Ok(ExchangeStep::Done { name, response, session_lifetime: None })
             }
             ExchangeState::Bearer => Ok(match admit_token(message, server) {
                 Ok((name, lifetime)) => {
-                    Step::Done { name, response: Vec::new(), session_lifetime: Some(lifetime) }
+                    ExchangeStep::Done { name, response: Vec::new(), session_lifetime: Some(lifetime) }
                 }
-                Err(refusal) => Step::Continue {
+                Err(refusal) => ExchangeStep::Continue {
                     exchange: Self(ExchangeState::BearerRefused(refusal)),
                     response: bearer::REFUSAL.into(),
                 },
@@ -174,9 +178,9 @@ impl Exchange {
 }
 
 /// Returns the user of a token, and how long the login lasts.
-fn admit_token<U>(message: &[u8], server: &Server<'_, U>) -> Result<(String, Duration), Refusal> {
+fn admit_token<U>(message: &[u8], server: &ServerContext<'_, U>) -> Result<(String, Duration), LoginFailure> {
     let message = bearer::Bearer::parse(message)?;
-    let token = server.tokens.ok_or(Refusal::NoTokens)?.check(message.token, server.now)?;
+    let token = server.tokens.ok_or(LoginFailure::NoTokens)?.check(message.token, server.now)?;
     may_act_as(&token.subject, message.authorisation_id.as_deref())?;
     // A token that has just expired may be accepted because of the tolerated clock difference. It then lasts
     // for a second.
@@ -185,10 +189,10 @@ fn admit_token<U>(message: &[u8], server: &Server<'_, U>) -> Result<(String, Dur
 }
 
 /// Checks that a client wants to act as itself. Acting for others is not supported.
-pub(super) fn may_act_as(name: &str, wanted: Option<&str>) -> Result<(), Refusal> {
+pub(super) fn may_act_as(name: &str, wanted: Option<&str>) -> Result<(), LoginFailure> {
     match wanted {
         Some(wanted) if wanted != name => {
-            Err(Refusal::OtherIdentity { name: name.into(), wanted: excerpt(wanted) })
+            Err(LoginFailure::OtherIdentity { name: name.into(), wanted: excerpt(wanted) })
         }
         _ => Ok(()),
     }

@@ -1,7 +1,7 @@
 //! The header of a client's first message in SCRAM and OAUTHBEARER (RFC 5801): channel binding, and the user
 //! as whom the client wants to act.
 
-use super::Malformed;
+use super::MalformedMessage;
 
 /// The header and the rest of a message.
 #[derive(PartialEq, Eq, Debug)]
@@ -14,19 +14,19 @@ pub(super) struct Gs2<'a> {
 }
 
 impl<'a> Gs2<'a> {
-    pub fn parse(message: &'a str) -> Result<Self, Malformed> {
-        let (binding, after) = message.split_once(',').ok_or(Malformed("it has no header"))?;
+    pub fn parse(message: &'a str) -> Result<Self, MalformedMessage> {
+        let (binding, after) = message.split_once(',').ok_or(MalformedMessage("it has no header"))?;
         match binding {
             // `y`: the client supports channel binding and believes that this server does not, which is true.
             "n" | "y" => {}
-            _ if binding.starts_with("p=") => return Err(Malformed("channel binding is not offered")),
-            _ => return Err(Malformed("its header does not begin with n or y")),
+            _ if binding.starts_with("p=") => return Err(MalformedMessage("channel binding is not offered")),
+            _ => return Err(MalformedMessage("its header does not begin with n or y")),
         }
-        let (id, rest) = after.split_once(',').ok_or(Malformed("its header has no end"))?;
+        let (id, rest) = after.split_once(',').ok_or(MalformedMessage("its header has no end"))?;
         let authorisation_id = match id {
             "" => None,
             _ => {
-                let id = id.strip_prefix("a=").ok_or(Malformed("its header has an unknown part"))?;
+                let id = id.strip_prefix("a=").ok_or(MalformedMessage("its header has an unknown part"))?;
                 Some(unescape(id)?)
             }
         };
@@ -40,7 +40,7 @@ pub(super) fn escape(name: &str) -> String {
 }
 
 /// Reverses [`escape`]. The name is not empty.
-pub(super) fn unescape(text: &str) -> Result<String, Malformed> {
+pub(super) fn unescape(text: &str) -> Result<String, MalformedMessage> {
     let mut parts = text.split('=');
     let mut name = String::with_capacity(text.len());
     name.extend(parts.next());
@@ -50,13 +50,13 @@ pub(super) fn unescape(text: &str) -> Result<String, Malformed> {
         } else if let Some(rest) = part.strip_prefix("3D") {
             ('=', rest)
         } else {
-            return Err(Malformed("a name has an equals sign that begins no escape"));
+            return Err(MalformedMessage("a name has an equals sign that begins no escape"));
         };
         name.push(sign);
         name.push_str(rest);
     }
     if name.is_empty() || name.contains('\0') {
-        return Err(Malformed("a name is empty or has a zero byte"));
+        return Err(MalformedMessage("a name is empty or has a zero byte"));
     }
     Ok(name)
 }

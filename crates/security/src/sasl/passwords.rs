@@ -6,13 +6,13 @@ use bytes::Bytes;
 use ring::hmac;
 use vltava_model::access::{ScramCredential, ScramMechanism};
 
-use super::exchange::{Refusal, Users};
+use super::exchange::{LoginFailure, Users};
 use super::password_cache::PasswordCache;
 use super::scram::keys::{Hash, SaltedPassword, same};
 use super::scram::{ITERATIONS, SALT_RANDOMNESS, salt};
 
 /// Checks passwords for a whole broker.
-pub struct Passwords {
+pub struct PasswordVerifier {
     decoys: hmac::Key,
     cache: PasswordCache,
 }
@@ -27,16 +27,16 @@ pub(super) struct CredentialLookup {
 
 impl CredentialLookup {
     /// Accepts the login if the user exists and has proven to know the password.
-    pub fn admit(&self, proven: bool, name: &str) -> Result<(), Refusal> {
+    pub fn admit(&self, proven: bool, name: &str) -> Result<(), LoginFailure> {
         match (self.user_exists, proven) {
             (true, true) => Ok(()),
-            (true, false) => Err(Refusal::WrongPassword(name.into())),
-            (false, _) => Err(Refusal::UnknownUser(name.into())),
+            (true, false) => Err(LoginFailure::WrongPassword(name.into())),
+            (false, _) => Err(LoginFailure::UnknownUser(name.into())),
         }
     }
 }
 
-impl Passwords {
+impl PasswordVerifier {
     /// `cluster_secret` generates the challenges for users that do not exist. It has to be the same on every
     /// broker and after every start: otherwise such a challenge would change, while those of existing users
     /// do not. `process_key` is random and not stored.
@@ -51,11 +51,11 @@ impl Passwords {
     ///
     /// Takes some milliseconds of a processor unless [`remembers`](Self::remembers) returns true, so it
     /// should not run on a runtime's worker.
-    pub fn check(&self, users: &impl Users, name: &str, password: &str) -> Result<(), Refusal> {
+    pub fn check(&self, users: &impl Users, name: &str, password: &str) -> Result<(), LoginFailure> {
         if self.remembers(users, name, password) {
             return Ok(());
         }
-        let mut verdict = Err(Refusal::UnknownUser(name.into()));
+        let mut verdict = Err(LoginFailure::UnknownUser(name.into()));
         // Checks all mechanisms for everybody, because the time would otherwise show who exists.
         for &mechanism in ScramMechanism::ALL {
             let user = self.find(users, name, mechanism);
@@ -65,7 +65,7 @@ impl Passwords {
                     self.cache.add(password, &user.credential);
                     verdict = Ok(());
                 }
-                Err(Refusal::UnknownUser(_)) => {}
+                Err(LoginFailure::UnknownUser(_)) => {}
                 wrong => verdict = verdict.or(wrong),
             }
         }
@@ -128,9 +128,12 @@ mod tests {
             assert_eq!(passwords.check(&users, name, password), Ok(()), "{name}");
         }
         for (name, password) in [("alice", "bob's"), ("bob", "old"), ("bob", "")] {
-            assert_eq!(passwords.check(&users, name, password), Err(Refusal::WrongPassword(name.into())));
+            assert_eq!(
+                passwords.check(&users, name, password),
+                Err(LoginFailure::WrongPassword(name.into()))
+            );
         }
-        assert_eq!(passwords.check(&users, "eve", "old"), Err(Refusal::UnknownUser("eve".into())));
+        assert_eq!(passwords.check(&users, "eve", "old"), Err(LoginFailure::UnknownUser("eve".into())));
     }
 
     #[test]
@@ -155,15 +158,22 @@ mod tests {
     fn a_decoy_credential_is_stable_and_unique_per_user() {
         let users = UserTable::default();
         let passwords = passwords();
-        let salt_of = |passwords: &Passwords, name, mechanism| {
+        let salt_of = |passwords: &PasswordVerifier, name, mechanism| {
             let found = passwords.find(&users, name, mechanism);
-            assert_eq!(found.admit(true, name), Err(Refusal::UnknownUser(name.into())), "whatever is proven");
+            assert_eq!(
+                found.admit(true, name),
+                Err(LoginFailure::UnknownUser(name.into())),
+                "whatever is proven"
+            );
             found.credential.salt
         };
         let first = salt_of(&passwords, "eve", ScramMechanism::Sha256);
-        assert_eq!(first, salt_of(&Passwords::new(b"cluster", &[2; 32]), "eve", ScramMechanism::Sha256));
+        assert_eq!(
+            first,
+            salt_of(&PasswordVerifier::new(b"cluster", &[2; 32]), "eve", ScramMechanism::Sha256)
+        );
         assert_ne!(first, salt_of(&passwords, "eva", ScramMechanism::Sha256));
         assert_ne!(first, salt_of(&passwords, "eve", ScramMechanism::Sha512));
-        assert_ne!(first, salt_of(&Passwords::new(b"other", &[1; 32]), "eve", ScramMechanism::Sha256));
+        assert_ne!(first, salt_of(&PasswordVerifier::new(b"other", &[1; 32]), "eve", ScramMechanism::Sha256));
     }
 }

@@ -1,7 +1,7 @@
 //! The only message of PLAIN (RFC 4616): the user as whom the client wants to act, its name and its password,
 //! separated by zero bytes.
 
-use super::{MAX_NAME, MAX_PASSWORD, Malformed};
+use super::{MAX_NAME, MAX_PASSWORD, MalformedMessage};
 
 pub(super) struct Plain<'a> {
     /// The user as whom the client wants to act; empty for itself.
@@ -11,19 +11,19 @@ pub(super) struct Plain<'a> {
 }
 
 impl<'a> Plain<'a> {
-    pub fn parse(message: &'a [u8]) -> Result<Self, Malformed> {
-        let text = std::str::from_utf8(message).map_err(|_| Malformed("it is not UTF-8"))?;
+    pub fn parse(message: &'a [u8]) -> Result<Self, MalformedMessage> {
+        let text = std::str::from_utf8(message).map_err(|_| MalformedMessage("it is not UTF-8"))?;
         let mut parts = text.split('\0');
         let (Some(authorisation_id), Some(name), Some(password), None) =
             (parts.next(), parts.next(), parts.next(), parts.next())
         else {
-            return Err(Malformed("it does not have three parts"));
+            return Err(MalformedMessage("it does not have three parts"));
         };
         if name.is_empty() || name.len() > MAX_NAME {
-            return Err(Malformed("the name is empty or too long"));
+            return Err(MalformedMessage("the name is empty or too long"));
         }
         if password.is_empty() || password.len() > MAX_PASSWORD {
-            return Err(Malformed("the password is empty or too long"));
+            return Err(MalformedMessage("the password is empty or too long"));
         }
         Ok(Self { authorisation_id, name, password })
     }

@@ -61,7 +61,7 @@ impl Nonce {
 
 /// Why a credential can't be created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Unacceptable {
+pub enum ScramCredentialError {
     /// With fewer iterations the password could be guessed, with more a login would take too long.
     #[error("{0} iterations, where {min} to {max} are allowed", min = ALLOWED_ITERATIONS.start(), max = ALLOWED_ITERATIONS.end())]
     Iterations(u32),
@@ -82,9 +82,9 @@ pub fn credential(
     password: &str,
     salt: Bytes,
     iterations: u32,
-) -> Result<ScramCredential, Unacceptable> {
+) -> Result<ScramCredential, ScramCredentialError> {
     if password.is_empty() || password.len() > MAX_PASSWORD {
-        return Err(Unacceptable::Password(password.len()));
+        return Err(ScramCredentialError::Password(password.len()));
     }
     let rounds = check(&salt, iterations)?;
     let salted = SaltedPassword::derive(Hash::of(mechanism), password, &salt, rounds);
@@ -97,24 +97,24 @@ pub fn credential_of_salted(
     salted_password: &[u8],
     salt: Bytes,
     iterations: u32,
-) -> Result<ScramCredential, Unacceptable> {
+) -> Result<ScramCredential, ScramCredentialError> {
     check(&salt, iterations)?;
     let expected = Hash::of(mechanism).len();
     let found = salted_password.len();
     if expected != found {
-        return Err(Unacceptable::SaltedPassword { mechanism, expected, found });
+        return Err(ScramCredentialError::SaltedPassword { mechanism, expected, found });
     }
     let salted = SaltedPassword::given(Hash::of(mechanism), salted_password);
     Ok(to_credential(mechanism, &salted, salt, iterations))
 }
 
-fn check(salt: &[u8], iterations: u32) -> Result<NonZeroU32, Unacceptable> {
+fn check(salt: &[u8], iterations: u32) -> Result<NonZeroU32, ScramCredentialError> {
     if salt.is_empty() || salt.len() > MAX_SALT {
-        return Err(Unacceptable::Salt(salt.len()));
+        return Err(ScramCredentialError::Salt(salt.len()));
     }
     NonZeroU32::new(iterations)
         .filter(|_| ALLOWED_ITERATIONS.contains(&iterations))
-        .ok_or(Unacceptable::Iterations(iterations))
+        .ok_or(ScramCredentialError::Iterations(iterations))
 }
 
 fn to_credential(
@@ -207,7 +207,7 @@ mod tests {
             ring::pbkdf2::derive(Hash::of(mechanism).pbkdf2, rounds, &salt, b"secret", &mut salted);
             assert!(credential_of_salted(mechanism, &salted, salt.clone(), 5000) == Ok(made));
             let short = credential_of_salted(mechanism, &salted[1..], salt, 5000);
-            assert!(matches!(short, Err(Unacceptable::SaltedPassword { .. })));
+            assert!(matches!(short, Err(ScramCredentialError::SaltedPassword { .. })));
         }
     }
 
@@ -216,10 +216,10 @@ mod tests {
         let make = |password, salt: &'static [u8], iterations| {
             credential(ScramMechanism::Sha256, password, Bytes::from_static(salt), iterations).map(|_| ())
         };
-        assert_eq!(make("secret", b"salt", 4095), Err(Unacceptable::Iterations(4095)));
-        assert_eq!(make("secret", b"salt", 16_385), Err(Unacceptable::Iterations(16_385)));
-        assert_eq!(make("secret", b"salt", 0), Err(Unacceptable::Iterations(0)));
-        assert_eq!(make("secret", b"", 4096), Err(Unacceptable::Salt(0)));
-        assert_eq!(make("", b"salt", 4096), Err(Unacceptable::Password(0)));
+        assert_eq!(make("secret", b"salt", 4095), Err(ScramCredentialError::Iterations(4095)));
+        assert_eq!(make("secret", b"salt", 16_385), Err(ScramCredentialError::Iterations(16_385)));
+        assert_eq!(make("secret", b"salt", 0), Err(ScramCredentialError::Iterations(0)));
+        assert_eq!(make("secret", b"", 4096), Err(ScramCredentialError::Salt(0)));
+        assert_eq!(make("", b"salt", 4096), Err(ScramCredentialError::Password(0)));
     }
 }

@@ -12,9 +12,9 @@ use vltava_model::access::{ScramCredential, ScramMechanism};
 
 use super::exchange::Users;
 use super::jwks::Jwks;
-use super::passwords::Passwords;
+use super::passwords::PasswordVerifier;
 use super::scram::{ITERATIONS, SALT_RANDOMNESS, credential, salt};
-use super::token::{Rules, Tokens};
+use super::token::{TokenRules, TokenVerifier};
 
 /// Users in memory.
 #[derive(Default)]
@@ -38,8 +38,8 @@ impl Users for UserTable {
     }
 }
 
-pub(super) fn passwords() -> Passwords {
-    Passwords::new(b"cluster", &[1; 32])
+pub(super) fn passwords() -> PasswordVerifier {
+    PasswordVerifier::new(b"cluster", &[1; 32])
 }
 
 /// The public key of the ES256 example in RFC 7515, whose private key is public.
@@ -48,9 +48,9 @@ const Y: &str = "x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0";
 const PRIVATE: &str = "jpsQnnGQmL-YBIffH1136cspYG6-0iY7X1fCE9-E9LI";
 
 /// Verifies tokens from [`token`].
-pub(super) fn tokens(rules: Rules) -> Tokens {
+pub(super) fn tokens(rules: TokenRules) -> TokenVerifier {
     let keys = json!({ "keys": [{ "kty": "EC", "crv": "P-256", "kid": "1", "x": X, "y": Y }] });
-    Tokens { keys: Jwks::parse(&keys.to_string()).unwrap(), rules }
+    TokenVerifier { keys: Jwks::parse(&keys.to_string()).unwrap(), rules }
 }
 
 pub(super) fn token(header: &Value, claims: &Value) -> String {

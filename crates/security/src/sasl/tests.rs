@@ -13,15 +13,15 @@ use vltava_model::access::ScramMechanism;
 use super::client::{ClientError, ClientStep};
 use super::scram::credential;
 use super::testing::{UserTable, fewer_cases, passwords, token, tokens};
-use super::token::{Rules, TokenError, Tokens};
+use super::token::{TokenError, TokenRules, TokenVerifier};
 use super::*;
 
 const NOW: u64 = 1_800_000_000;
 
 struct Broker {
     users: UserTable,
-    passwords: Passwords,
-    tokens: Option<Tokens>,
+    passwords: PasswordVerifier,
+    tokens: Option<TokenVerifier>,
 }
 
 impl Broker {
@@ -30,30 +30,30 @@ impl Broker {
         for &mechanism in ScramMechanism::ALL {
             users.add(name, mechanism, password);
         }
-        Self { users, passwords: passwords(), tokens: Some(tokens(Rules::default())) }
+        Self { users, passwords: passwords(), tokens: Some(tokens(TokenRules::default())) }
     }
 
-    fn server(&self) -> Server<'_, UserTable> {
+    fn server(&self) -> ServerContext<'_, UserTable> {
         let Self { users, passwords, tokens } = self;
         let now: SystemTime = UNIX_EPOCH + Duration::from_secs(NOW);
-        Server { users, passwords, tokens: tokens.as_ref(), now }
+        ServerContext { users, passwords, tokens: tokens.as_ref(), now }
     }
 
     /// Takes the first message of a login.
-    fn first(&self, mechanism: Mechanism, message: &[u8]) -> Step {
+    fn first(&self, mechanism: Mechanism, message: &[u8]) -> ExchangeStep {
         Exchange::begin(mechanism, Nonce::new([2; 24])).step(message, &self.server())
     }
 
     /// Lets a client log in. `change` sees each message on its way, the client's first one as number 0.
     fn log_in(&self, login: &Login, mut change: impl FnMut(usize, &mut Vec<u8>)) -> Result<String, String> {
-        let (mut client, mut message) = Client::begin(login, &Nonce::new([1; 24]));
+        let (mut client, mut message) = ClientExchange::begin(login, &Nonce::new([1; 24]));
         let mut exchange = Exchange::begin(login.mechanism(), Nonce::new([2; 24]));
         for number in (0..).step_by(2) {
             change(number, &mut message);
             let (mut response, next) = match exchange.step(&message, &self.server()) {
-                Step::Continue { exchange, response } => (response, Ok(exchange)),
-                Step::Done { name, response, .. } => (response, Err(name)),
-                Step::Refused(refusal) => return Err(refusal.to_string()),
+                ExchangeStep::Continue { exchange, response } => (response, Ok(exchange)),
+                ExchangeStep::Done { name, response, .. } => (response, Err(name)),
+                ExchangeStep::Refused(refusal) => return Err(refusal.to_string()),
             };
             change(number + 1, &mut response);
             match (client.step(&response).map_err(|error| error.to_string())?, next) {
@@ -97,16 +97,19 @@ fn the_example_of_rfc_7677_comes_out_on_both_sides() {
         broker.users.insert("user", credential(mechanism, "pencil", salt, 4096).unwrap());
 
         let login = Login::scram(mechanism, "user", "pencil").unwrap();
-        let (client, first) = Client::begin(&login, &Nonce::literal("rOprNGfwEbeRWgbNEkqO"));
+        let (client, first) = ClientExchange::begin(&login, &Nonce::literal("rOprNGfwEbeRWgbNEkqO"));
         assert_eq!(first, b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let exchange = Exchange::begin(login.mechanism(), Nonce::literal("%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0"));
-        let Step::Continue { exchange, response } = exchange.step(&first, &broker.server()) else { panic!() };
+        let ExchangeStep::Continue { exchange, response } = exchange.step(&first, &broker.server()) else {
+            panic!()
+        };
         let nonce = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
         let expected = format!("r={nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096");
         assert_eq!(String::from_utf8_lossy(&response), expected);
         let Ok(ClientStep::Continue { client, message }) = client.step(&response) else { panic!() };
         assert_eq!(String::from_utf8_lossy(&message), format!("c=biws,r={nonce},p={proof}"));
-        let Step::Done { name, response, session_lifetime } = exchange.step(&message, &broker.server())
+        let ExchangeStep::Done { name, response, session_lifetime } =
+            exchange.step(&message, &broker.server())
         else {
             panic!()
         };
@@ -141,8 +144,13 @@ fn a_proof_is_good_once() {
     let mut captured = Vec::new();
     assert!(broker.log_in(&login, |_, message| captured.push(message.clone())).is_ok());
     let exchange = Exchange::begin(login.mechanism(), Nonce::new([3; 24]));
-    let Step::Continue { exchange, .. } = exchange.step(&captured[0], &broker.server()) else { panic!() };
-    assert!(matches!(exchange.step(&captured[2], &broker.server()), Step::Refused(Refusal::Malformed(_))));
+    let ExchangeStep::Continue { exchange, .. } = exchange.step(&captured[0], &broker.server()) else {
+        panic!()
+    };
+    assert!(matches!(
+        exchange.step(&captured[2], &broker.server()),
+        ExchangeStep::Refused(LoginFailure::Malformed(_))
+    ));
 }
 
 #[test]
@@ -152,7 +160,7 @@ fn a_client_cannot_tell_which_users_exist() {
         let challenge = |name: &str| {
             let message = format!("n,,n={name},r=stranger");
             match broker.first(Mechanism::Scram(mechanism), message.as_bytes()) {
-                Step::Continue { response, .. } => String::from_utf8(response).unwrap(),
+                ExchangeStep::Continue { response, .. } => String::from_utf8(response).unwrap(),
                 step => panic!("{step:?}"),
             }
         };
@@ -189,7 +197,7 @@ fn a_server_without_the_credential_is_detected() {
 fn a_client_refuses_challenges_that_weaken_it() {
     let [_, login, _] = logins("alice", "secret");
     let answer = |challenge: String| {
-        let (client, _) = Client::begin(&login, &Nonce::literal("client"));
+        let (client, _) = ClientExchange::begin(&login, &Nonce::literal("client"));
         client.step(challenge.as_bytes()).map(|_| ())
     };
     assert_eq!(answer("r=clientserver,s=c2FsdA==,i=4096".into()), Ok(()));
@@ -209,13 +217,13 @@ fn nobody_acts_as_somebody_else() {
     let good = token(&json!({ "alg": "ES256" }), &json!({ "sub": "alice", "exp": NOW + 60 }));
     for (wanted, admitted) in [("alice", true), ("bob", false)] {
         let plain = broker.first(Mechanism::Plain, format!("{wanted}\0alice\0secret").as_bytes());
-        assert_eq!(matches!(plain, Step::Done { .. }), admitted, "{plain:?}");
+        assert_eq!(matches!(plain, ExchangeStep::Done { .. }), admitted, "{plain:?}");
         let first = format!("n,a={wanted},n=alice,r=nonce");
         let scram = broker.first(Mechanism::Scram(ScramMechanism::Sha256), first.as_bytes());
-        assert_eq!(matches!(scram, Step::Continue { .. }), admitted, "{scram:?}");
+        assert_eq!(matches!(scram, ExchangeStep::Continue { .. }), admitted, "{scram:?}");
         let first = format!("n,a={wanted},\x01auth=Bearer {good}\x01\x01");
         let bearer = broker.first(Mechanism::OAuthBearer, first.as_bytes());
-        assert_eq!(matches!(bearer, Step::Done { .. }), admitted, "{bearer:?}");
+        assert_eq!(matches!(bearer, ExchangeStep::Done { .. }), admitted, "{bearer:?}");
     }
 }
 
@@ -224,9 +232,9 @@ fn a_token_lets_in_for_as_long_as_it_is_good() {
     let broker = Broker::new("alice", "secret");
     let log_in = |end: u64| {
         let token = token(&json!({ "alg": "ES256" }), &json!({ "sub": "carol", "exp": end }));
-        let (_, first) = Client::begin(&Login::token(&token).unwrap(), &Nonce::new([0; 24]));
+        let (_, first) = ClientExchange::begin(&Login::token(&token).unwrap(), &Nonce::new([0; 24]));
         match broker.first(Mechanism::OAuthBearer, &first) {
-            Step::Done { name, response, session_lifetime } => {
+            ExchangeStep::Done { name, response, session_lifetime } => {
                 assert_eq!((name.as_str(), response.len()), ("carol", 0));
                 session_lifetime
             }
@@ -244,11 +252,11 @@ fn a_refused_token_gets_an_error_and_then_the_end() {
     let login = Login::token(&expired).unwrap();
     let mut captured = Vec::new();
     let end = broker.log_in(&login, |_, message| captured.push(message.clone()));
-    assert_eq!(end, Err(Refusal::Token(TokenError::Expired(60)).to_string()));
+    assert_eq!(end, Err(LoginFailure::Token(TokenError::Expired(60)).to_string()));
     assert_eq!(captured[1..], [br#"{"status":"invalid_token"}"#.to_vec(), b"\x01".to_vec()]);
 
     broker.tokens = None;
-    assert_eq!(broker.log_in(&login, |_, _| {}), Err(Refusal::NoTokens.to_string()));
+    assert_eq!(broker.log_in(&login, |_, _| {}), Err(LoginFailure::NoTokens.to_string()));
 }
 
 #[test]
@@ -256,7 +264,7 @@ fn secrets_are_not_shown() {
     let [plain, scram, _] = logins("alice", "secret");
     let token = Login::token("secret").unwrap();
     for login in [plain, scram, token] {
-        let (client, _) = Client::begin(&login, &Nonce::new([0; 24]));
+        let (client, _) = ClientExchange::begin(&login, &Nonce::new([0; 24]));
         let shown = format!("{login:?} {client:?}");
         assert!(!shown.contains("secret"), "{shown}");
     }
@@ -301,12 +309,12 @@ proptest! {
             let mut exchange = Exchange::begin(mechanism, Nonce::new([2; 24]));
             for message in &messages {
                 match exchange.step(message, &broker.server()) {
-                    Step::Continue { exchange: next_state, .. } => exchange = next_state,
-                    Step::Refused(refusal) => {
+                    ExchangeStep::Continue { exchange: next_state, .. } => exchange = next_state,
+                    ExchangeStep::Refused(refusal) => {
                         prop_assert!(!refusal.to_string().is_empty());
                         break;
                     }
-                    Step::Done { name, .. } => return Err(TestCaseError::fail(format!("{name} is let in"))),
+                    ExchangeStep::Done { name, .. } => return Err(TestCaseError::fail(format!("{name} is let in"))),
                 }
             }
         }
@@ -315,7 +323,7 @@ proptest! {
     #[test]
     fn no_bytes_stop_a_client(messages in prop::collection::vec(message(), 1..3)) {
         for login in logins("alice", "secret") {
-            let (mut client, _) = Client::begin(&login, &Nonce::literal("a"));
+            let (mut client, _) = ClientExchange::begin(&login, &Nonce::literal("a"));
             for message in &messages {
                 match client.step(message) {
                     Ok(ClientStep::Continue { client: next_state, .. }) => client = next_state,

@@ -17,15 +17,15 @@ mod tests;
 
 /// Verifies tokens.
 #[derive(Debug)]
-pub struct Tokens {
+pub struct TokenVerifier {
     pub keys: Jwks,
     /// The requirements for a token.
-    pub rules: Rules,
+    pub rules: TokenRules,
 }
 
 /// The requirements for a token.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Rules {
+pub struct TokenRules {
     /// `sasl.oauthbearer.expected.audience`: the token has to be for one of these. If this is empty, a token
     /// that names an audience is refused, because it is not for us.
     pub audiences: Vec<String>,
@@ -39,7 +39,7 @@ pub struct Rules {
     pub clock_skew: Duration,
 }
 
-impl Default for Rules {
+impl Default for TokenRules {
     fn default() -> Self {
         Self {
             audiences: Vec::new(),
@@ -100,7 +100,7 @@ struct Header {
     crit: Option<IgnoredAny>,
 }
 
-impl Tokens {
+impl TokenVerifier {
     pub fn check(&self, token: &str, now: SystemTime) -> Result<Token, TokenError> {
         let parts = token.rsplit_once('.').and_then(|(signed, signature)| {
             signed.split_once('.').map(|(header, claims)| (signed, header, claims, signature))
@@ -116,7 +116,7 @@ impl Tokens {
     }
 }
 
-impl Rules {
+impl TokenRules {
     fn accept(&self, claims: &Map<String, Value>, now: SystemTime) -> Result<Token, TokenError> {
         let expires = self.check_times(claims, now)?;
 

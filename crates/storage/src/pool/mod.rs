@@ -122,7 +122,7 @@ impl FilePool {
     }
 
     /// As [`Self::create`], but waits for a file descriptor.
-    pub fn create_patiently(&self, path: &Path) -> io::Result<Arc<PooledFile>> {
+    pub fn create_blocking(&self, path: &Path) -> io::Result<Arc<PooledFile>> {
         let file = self.0.claim(Patience::Wait, || self.0.storage.create(path))?;
         Ok(self.adopt(path, file))
     }

@@ -11,8 +11,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 
-use super::ahead::Ahead;
 use super::error::explain;
+use super::read_ahead::Ahead;
 use super::{HANDSHAKE, ServerTls, subject};
 use crate::{ByteStream, client_log};
 

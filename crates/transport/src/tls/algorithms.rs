@@ -89,7 +89,9 @@ mod tests {
     use x509_cert::Certificate;
     use x509_cert::der::Decode;
 
-    use super::super::{ClientAuth, ClientTls, ClientTlsOptions, Pem, ServerTls, ServerTlsOptions, rehearse};
+    use super::super::{
+        ClientAuth, ClientTls, ClientTlsOptions, Pem, ServerTls, ServerTlsOptions, test_handshake,
+    };
     use super::*;
 
     /// Keystores that OpenSSL has made, each with its authority's certificate at the end.
@@ -110,7 +112,7 @@ mod tests {
                 plaintext_too: false,
             };
             let client = ClientTlsOptions { keystore: Some(keystore), truststore, check_name: true };
-            let met = rehearse(
+            let met = test_handshake(
                 &ClientTls::new(client).unwrap(),
                 &ServerTls::new(server).unwrap(),
                 "localhost:7092",

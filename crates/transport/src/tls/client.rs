@@ -14,9 +14,9 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, Signatur
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::ahead::Ahead;
 use super::error::{Problem, TlsError, explain};
 use super::identity::Identity;
+use super::read_ahead::Ahead;
 use super::reload::{Reloading, Stores, Text};
 use super::{HANDSHAKE, Pem, pem, provider};
 use crate::ByteStream;

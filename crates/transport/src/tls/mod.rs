@@ -11,22 +11,22 @@
 //! | [`reload`] | settings made of PEM texts, and made anew when the files change |
 //! | [`server`] | the settings of a listener |
 //! | [`accept`], [`secured`] | a connection that came in: its handshake, and its bytes |
-//! | [`ahead`] | bytes that are read before they are asked for |
+//! | [`read_ahead`] | bytes that are read before they are asked for |
 //! | [`client`] | the settings for connections to others, and their handshakes |
-//! | [`rehearsal`] | handshakes in memory, to see whether two sides fit |
+//! | [`handshake_test`] | handshakes in memory, to see whether two sides fit |
 //! | [`subject`] | the subject of a certificate as text |
 //! | [`error`] | errors with cause and remedy: unusable files, failed handshakes |
 
 mod accept;
-mod ahead;
 mod algorithms;
 mod authorities;
 mod client;
 mod ec_key;
 mod error;
+mod handshake_test;
 mod identity;
 mod pem;
-mod rehearsal;
+mod read_ahead;
 mod reload;
 mod secured;
 mod server;
@@ -39,7 +39,7 @@ mod tests;
 pub use authorities::unusable_authorities;
 pub use client::{ClientTls, ClientTlsOptions};
 pub use error::TlsError;
-pub use rehearsal::{Mismatch, rehearse};
+pub use handshake_test::{HandshakeMismatch, test_handshake};
 pub use server::{ClientAuth, ServerTls, ServerTlsOptions};
 pub use subject::subject_text;
 

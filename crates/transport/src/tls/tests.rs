@@ -22,7 +22,7 @@ use super::identity::Identity;
 use super::reload::Text;
 use super::testing::Authority;
 use super::*;
-use crate::{ByteStream, Connection, Dialer, Incoming, Listener, PeerInfo, Places};
+use crate::{ByteStream, Connection, ConnectionLimits, Dialer, Incoming, Listener, PeerInfo};
 
 /// A listener of this machine, and its address.
 async fn listen(tls: Option<ServerTls>) -> (Incoming, SocketAddr) {
@@ -32,7 +32,7 @@ async fn listen(tls: Option<ServerTls>) -> (Incoming, SocketAddr) {
         Some(tls) => Listener::from(socket).with_tls(tls),
         None => socket.into(),
     };
-    (listener.incoming(Places::new(100)), address)
+    (listener.incoming(ConnectionLimits::new(100)), address)
 }
 
 /// Answers each client that sends five bytes with the name that it has here.

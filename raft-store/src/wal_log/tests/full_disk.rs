@@ -15,7 +15,7 @@ fn fill(log: &mut WalLog, from: u64) -> u64 {
         };
         match written {
             Ok(()) => {}
-            Err(LogError::NoRoom) => {
+            Err(LogError::DiskFull) => {
                 let after = contents(log);
                 assert_eq!((before.0, before.3), (after.0, after.3), "nothing has changed");
                 return index;
@@ -37,9 +37,9 @@ fn a_full_disk_is_not_fatal() {
     assert!(storage.list(&Path::new(DIR).join(RESERVE)).unwrap().is_empty());
     let before = contents(&log);
     for _ in 0..3 {
-        assert!(matches!(log.append(&[stored(1, next, 900)]), Err(LogError::NoRoom)));
-        assert!(matches!(log.save_vote(vote(1 << 40)), Err(LogError::NoRoom)));
-        assert!(matches!(log.truncate_from(next - 1), Err(LogError::NoRoom)));
+        assert!(matches!(log.append(&[stored(1, next, 900)]), Err(LogError::DiskFull)));
+        assert!(matches!(log.save_vote(vote(1 << 40)), Err(LogError::DiskFull)));
+        assert!(matches!(log.truncate_from(next - 1), Err(LogError::DiskFull)));
     }
     assert_eq!(contents(&log), before);
     drop(log);
@@ -48,7 +48,7 @@ fn a_full_disk_is_not_fatal() {
     survivor.set_capacity(Some(survivor.used()));
     let mut log = open_in(&survivor);
     assert_eq!(contents(&log), before);
-    assert!(matches!(log.append(&[stored(1, next, 900)]), Err(LogError::NoRoom)));
+    assert!(matches!(log.append(&[stored(1, next, 900)]), Err(LogError::DiskFull)));
     survivor.set_capacity(None);
     log.append(&[stored(1, next, 900)]).unwrap();
     log.save_vote(vote(1 << 40)).unwrap();
@@ -76,7 +76,7 @@ fn a_group_that_is_too_large_leaves_the_reserve_to_others() {
     let storage = memory();
     let mut log = open_in(&storage);
     storage.set_capacity(Some(storage.used()));
-    assert!(matches!(log.append(&[stored(1, 0, 2 << 20)]), Err(LogError::NoRoom)));
+    assert!(matches!(log.append(&[stored(1, 0, 2 << 20)]), Err(LogError::DiskFull)));
     assert_eq!(storage.list(&Path::new(DIR).join(RESERVE)).unwrap().len(), 4);
     log.append(&[stored(1, 0, 9000)]).unwrap();
     log.append(&[stored(1, 1, 9000)]).unwrap();

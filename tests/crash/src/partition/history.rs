@@ -85,7 +85,7 @@ impl Content {
     /// The records of clients that hold, or may.
     fn records(&self) -> impl Iterator<Item = Record> {
         let aborted = AbortedBatches::new(&self.aborted());
-        let holds = move |batch: &&Batch| !batch.header().is_control && !aborted.has(batch.header());
+        let holds = move |batch: &&Batch| !batch.header().is_control && !aborted.contains(batch.header());
         let batches = self.batches.iter().filter(holds);
         let records = batches.flat_map(|batch| batch.records().into_iter().flatten().flatten());
         records.filter(|record| record.offset.get() >= self.start)

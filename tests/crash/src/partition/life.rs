@@ -12,7 +12,7 @@ use vltava_commitlog::durability::{EntryBody, JournalEntry};
 use vltava_commitlog::log::{SyncPoint, UnsavedEpochs};
 use vltava_model::{BrokerEpoch, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use vltava_storage::MemoryStorage;
-use vltava_threads::Bell;
+use vltava_threads::Notifier;
 use vltava_threads::queue::{Receiver, Sender, unbounded};
 
 use super::history::{Ack, Content, History};
@@ -194,9 +194,9 @@ impl<'a> Worker<'a> {
             marks: BTreeMap::new(),
             in_flight: 0,
             flushing: 0,
-            done: unbounded(&Bell::new()),
-            flushed: unbounded(&Bell::new()),
-            saved: unbounded(&Bell::new()),
+            done: unbounded(&Notifier::new()),
+            flushed: unbounded(&Notifier::new()),
+            saved: unbounded(&Notifier::new()),
             saving: BTreeMap::new(),
             savings: 0,
             topics: 2 + life.epoch as u64,
@@ -356,7 +356,7 @@ impl<'a> Worker<'a> {
         let Some(log) = self.process.logs.get_mut(&partition) else { return };
         if self.process.points.iter().any(|(_, of, _)| *of == partition) {
             let points = std::mem::take(&mut self.process.points);
-            self.process.directories.save_points(&points);
+            self.process.directories.save_recovery_points(&points);
         }
         log.synced(&point).expect("the disk is whole");
         self.process.points.push((self.process.directory, partition, log.recovery_point()));
@@ -397,7 +397,7 @@ impl<'a> Worker<'a> {
             drop(tell.send(Saved { partition: of, number, epochs }));
         };
         let journal = self.process.directories.journal(self.process.directory).expect("the disk is whole");
-        journal.at_leisure(Box::new(save)).expect("the queue is longer than a life");
+        journal.run_in_background(Box::new(save)).expect("the queue is longer than a life");
     }
 
     /// Takes news of epochs that were saved.

@@ -11,7 +11,7 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use vltava_broker::directories::{Directories, Journaling, OpenInput, OpenLogError};
-use vltava_commitlog::log::{Log, LogConfig, Scan};
+use vltava_commitlog::log::{Log, LogConfig, ScanMode};
 use vltava_model::batch::Batch;
 use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, NodeId, Offset, TopicPartition};
@@ -185,7 +185,7 @@ impl Process {
         let directory = directories.working()[0];
         Ok(Self {
             storage: storage.clone(),
-            left_cleanly: directories.left_cleanly(),
+            left_cleanly: directories.clean_shutdown_epoch(),
             directories: Arc::new(directories),
             directory,
             logs: BTreeMap::new(),
@@ -202,7 +202,7 @@ impl Process {
         assert_eq!(placed, Some(self.directory), "there is one directory, and it works");
         let opened = match self.open(partition) {
             Err(OpenLogError::Damaged(_)) if may_begin_anew => {
-                let deleted = self.directories.begin_anew(self.directory, partition);
+                let deleted = self.directories.recreate_replica(self.directory, partition);
                 deleted.map_err(|error| error.to_string()).and_then(|()| {
                     self.points.retain(|(_, of, _)| *of != partition);
                     self.open(partition).map_err(|error| error.to_string())
@@ -222,9 +222,11 @@ impl Process {
 
     /// Opens a log and sees to it that all of it is on stable storage, as a shard does.
     fn open(&mut self, partition: TopicPartition) -> Result<Log, OpenLogError> {
-        let config = (self.setup.log_config(), Scan::Needed);
+        let config = (self.setup.log_config(), ScanMode::Needed);
         let mut log = self.directories.open_log(self.directory, partition, "topic", config, NOW_MS)?;
-        if let Some(point) = self.directories.secure(self.directory, partition, &mut log, Journaling::Each)? {
+        if let Some(point) =
+            self.directories.ensure_durable(self.directory, partition, &mut log, Journaling::Each)?
+        {
             self.points.push((self.directory, partition, point));
         }
         Ok(log)
@@ -235,7 +237,7 @@ impl Process {
         if self.points.is_empty() {
             return;
         }
-        for (partition, point) in self.directories.save_points(&std::mem::take(&mut self.points)) {
+        for (partition, point) in self.directories.save_recovery_points(&std::mem::take(&mut self.points)) {
             if let Some(log) = self.logs.get_mut(&partition) {
                 log.recovery_point_saved(point).expect("the disk is whole");
             }

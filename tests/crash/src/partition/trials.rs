@@ -244,7 +244,7 @@ fn go_on(life: &Life, process: &mut Process, dice: &mut Dice) -> Result<(), Stri
         after.batches.push(batch);
         expected.push(after);
     }
-    let (done, finished) = vltava_threads::queue::unbounded(&vltava_threads::Bell::new());
+    let (done, finished) = vltava_threads::queue::unbounded(&vltava_threads::Notifier::new());
     let journal = process.directories.journal(process.directory).ok_or("the journal is gone")?;
     let told = journal.submit(entries, Box::new(move |outcome| drop(done.send(outcome))));
     told.map_err(|refused| format!("it does not go on: {}", refused.error))?;

@@ -53,7 +53,7 @@ pub(super) fn run(input: &[u8]) {
     drop(directory);
     let again = open(&storage).expect("a directory that was taken can be taken again");
     assert_eq!(again.identity(), identity);
-    assert_eq!(again.left_cleanly(), None, "the mark is gone once it was read");
+    assert_eq!(again.clean_shutdown_epoch(), None, "the mark is gone once it was read");
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use vltava_broker::groups::records;
 use vltava_coordinator::{
-    AssignmentRecord, ClassicMember, ConsumerGroupRecord, ConsumerMember, Context, Coordinator, Fact,
-    Holding, Output, PatternRecord, Progress, Protocol, Record, Settings,
+    AssignmentRecord, ClassicMember, ConsumerGroupFact, ConsumerGroupRecord, ConsumerMember, Context,
+    Coordinator, CurrentAssignment, Output, PatternRecord, Protocol, ReconciliationState, Record, Settings,
 };
 use vltava_model::{PartitionIndex, Time, TopicId, TopicPartition};
 
@@ -55,7 +55,7 @@ pub(super) fn run(input: &[u8]) {
         groups.tick(&mut context, &mut output);
         let listed: Vec<_> = groups.list().map(|group| group.id).collect();
         listed.iter().for_each(|id| assert!(groups.describe(id).is_some()));
-        groups.stored(None, usize::MAX);
+        groups.snapshot(None, usize::MAX);
     }
     assert_eq!(groups.member_count(), 0, "nobody has sent heartbeats for weeks");
 }
@@ -75,23 +75,33 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let protocols =
         vec![Protocol { name: "range".into(), metadata: Bytes::from_static(b"\0\0\0\0\0\x01\0\x01t") }];
     let classic = ClassicMember { session_timeout: Duration::from_secs(9), protocols };
-    let holding = |assigned, revoking: Vec<_>| Holding {
+    let holding = |assigned, revoking: Vec<_>| CurrentAssignment {
         epoch: 2,
         previous_epoch: 1,
-        progress: Some(if revoking.is_empty() { Progress::Stable } else { Progress::Revoking }),
+        progress: Some(if revoking.is_empty() {
+            ReconciliationState::Stable
+        } else {
+            ReconciliationState::Revoking
+        }),
         assigned,
         revoking,
     };
     let facts = [
-        Fact::Group(Some(ConsumerGroupRecord { epoch: 2, topics_hash: 7 })),
-        Fact::Pattern("t.*".into(), Some(PatternRecord { topics: vec!["t".into()], version: 3, at_ms: 4 })),
-        Fact::Member("a".into(), member(Some("t.*"), None)),
-        Fact::Member("b".into(), member(None, Some(classic))),
-        Fact::Target("a".into(), Some(vec![partition(0)])),
-        Fact::Assignment(Some(AssignmentRecord { epoch: 2, at_ms: 5 })),
-        Fact::Current("a".into(), Some(holding(vec![(partition(0), 2)], vec![(partition(1), 1)]))),
-        Fact::Current("b".into(), Some(holding(vec![(partition(1), 2)], vec![]))),
-        Fact::Member("a".into(), None),
+        ConsumerGroupFact::Group(Some(ConsumerGroupRecord { epoch: 2, topics_hash: 7 })),
+        ConsumerGroupFact::Pattern(
+            "t.*".into(),
+            Some(PatternRecord { topics: vec!["t".into()], version: 3, at_ms: 4 }),
+        ),
+        ConsumerGroupFact::Member("a".into(), member(Some("t.*"), None)),
+        ConsumerGroupFact::Member("b".into(), member(None, Some(classic))),
+        ConsumerGroupFact::Target("a".into(), Some(vec![partition(0)])),
+        ConsumerGroupFact::Assignment(Some(AssignmentRecord { epoch: 2, at_ms: 5 })),
+        ConsumerGroupFact::Current(
+            "a".into(),
+            Some(holding(vec![(partition(0), 2)], vec![(partition(1), 1)])),
+        ),
+        ConsumerGroupFact::Current("b".into(), Some(holding(vec![(partition(1), 2)], vec![]))),
+        ConsumerGroupFact::Member("a".into(), None),
     ];
     let mut seed = Vec::new();
     for fact in facts {

@@ -2,9 +2,9 @@
 //!
 //! Each input is tried as a record's value, as a history file, and as the body of a file's only frame.
 
-use vltava_history::event::{Event, Seen};
+use vltava_history::event::{Event, PolledRecords};
 use vltava_history::format::{Reader, Writer};
-use vltava_history::generate::{Shape, good_history};
+use vltava_history::generate::{HistoryOptions, good_history};
 use vltava_history::{Checker, Options, Payload, report};
 
 /// The checker's work grows with the number of records that a history claims, so larger ones are only
@@ -47,8 +47,8 @@ fn record_count(event: &Event) -> u64 {
         Event::Produce(produce) => u64::from(produce.count),
         Event::Poll(poll) => {
             let counts = poll.seen.iter().map(|seen| match seen {
-                Seen::Records { count, .. } => u64::from(*count),
-                Seen::Alien { .. } => 1,
+                PolledRecords::Records { count, .. } => u64::from(*count),
+                PolledRecords::Invalid { .. } => 1,
             });
             counts.sum()
         }
@@ -57,7 +57,7 @@ fn record_count(event: &Event) -> u64 {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let shape = Shape { length: std::time::Duration::from_millis(900), ..Shape::SMALL };
+    let shape = HistoryOptions { length: std::time::Duration::from_millis(900), ..HistoryOptions::SMALL };
     let mut seeds = Vec::new();
     for seed in 0..3 {
         let mut writer = Writer::new(Vec::new()).expect("writing to memory can't fail");

@@ -34,7 +34,7 @@ fn message(kind: usize, version: i16, body: Bytes) {
     let Ok(passed) = (probe.pass)(version, body) else { return };
     let again = (probe.pass)(version, passed.encoded.clone()).expect("what was written can be read");
     assert!(
-        again.shown == passed.shown && again.encoded == passed.encoded,
+        again.debug_text == passed.debug_text && again.encoded == passed.encoded,
         "{} {version} loses nothing",
         probe.name
     );

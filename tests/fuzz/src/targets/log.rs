@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use vltava_commitlog::log::{Log, LogConfig, LogPlace, RecoveryInput, Scan, TailBudget};
+use vltava_commitlog::log::{Log, LogConfig, LogContext, RecoveryInput, ScanMode, TailBudget};
 use vltava_model::batch::{Batch, BatchBuilder, Compression, EndMarker, ProducerStamp, TransactionResult};
 use vltava_model::{
     LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,
@@ -27,8 +27,8 @@ pub(super) fn partition() -> TopicPartition {
     TopicPartition::new(TopicId::new(77), PartitionIndex::new(0))
 }
 
-fn place(storage: &MemoryStorage) -> LogPlace {
-    LogPlace {
+fn place(storage: &MemoryStorage) -> LogContext {
+    LogContext {
         files: FilePool::new(Arc::new(storage.clone()), 3, std::thread::sleep),
         dir: PathBuf::from(DIR),
         partition: partition(),
@@ -103,7 +103,7 @@ pub(super) fn run(input: &[u8]) {
     };
     let clean = how & 8 != 0;
     let storage = disk(&files);
-    let scan = if how & 16 != 0 { Scan::All } else { Scan::Needed };
+    let scan = if how & 16 != 0 { ScanMode::All } else { ScanMode::Needed };
     let input = RecoveryInput { recovery_point, clean, scan, now_ms: NOW_MS, frames: Vec::new() };
     open_and_use(&storage, input);
 }

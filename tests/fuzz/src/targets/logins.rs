@@ -12,8 +12,10 @@ use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use vltava_model::access::{ScramCredential, ScramMechanism};
 use vltava_security::sasl::client::ClientStep;
 use vltava_security::sasl::jwks::Jwks;
-use vltava_security::sasl::token::{Rules, Tokens};
-use vltava_security::sasl::{Client, Exchange, Login, Mechanism, Nonce, Passwords, Server, Step, Users};
+use vltava_security::sasl::token::{TokenRules, TokenVerifier};
+use vltava_security::sasl::{
+    ClientExchange, Exchange, ExchangeStep, Login, Mechanism, Nonce, PasswordVerifier, ServerContext, Users,
+};
 
 /// The key of RFC 7515's example for ES256, whose private part is published with it.
 const X: &str = "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU";
@@ -50,7 +52,7 @@ pub(super) fn run(input: &[u8]) {
             if let Ok(text) = std::str::from_utf8(rest)
                 && let Ok(keys) = Jwks::parse(text)
             {
-                let tokens = Tokens { keys, rules: Rules::default() };
+                let tokens = TokenVerifier { keys, rules: TokenRules::default() };
                 assert!(tokens.check("e30.e30.e30", now()).is_err(), "nobody signed it");
             }
         }
@@ -65,15 +67,15 @@ pub(super) fn run(input: &[u8]) {
 
 /// Sends the lines to a server, and to a client as if a server had sent them.
 fn log_in(mechanism: Mechanism, lines: &[u8]) {
-    let (passwords, tokens) = (Passwords::new(b"cluster", &[0; 32]), tokens());
-    let server = Server { users: &Alice, passwords: &passwords, tokens: Some(&tokens), now: now() };
+    let (passwords, tokens) = (PasswordVerifier::new(b"cluster", &[0; 32]), tokens());
+    let server = ServerContext { users: &Alice, passwords: &passwords, tokens: Some(&tokens), now: now() };
     let mut waiting = Some(Exchange::begin(mechanism, Nonce::new([1; 24])));
     for line in lines.split(|byte| *byte == b'\n') {
         let Some(exchange) = waiting.take() else { break };
         match exchange.step(line, &server) {
-            Step::Continue { exchange, .. } => waiting = Some(exchange),
-            Step::Refused(refusal) => assert!(!refusal.to_string().is_empty()),
-            Step::Done { name, session_lifetime, .. } => {
+            ExchangeStep::Continue { exchange, .. } => waiting = Some(exchange),
+            ExchangeStep::Refused(refusal) => assert!(!refusal.to_string().is_empty()),
+            ExchangeStep::Done { name, session_lifetime, .. } => {
                 assert!(
                     mechanism == Mechanism::OAuthBearer && session_lifetime.is_some(),
                     "{name} has no password"
@@ -88,7 +90,7 @@ fn log_in(mechanism: Mechanism, lines: &[u8]) {
         Mechanism::OAuthBearer => Login::token("a.b.c"),
     };
     let Ok(login) = login else { return };
-    let mut waiting = Some(Client::begin(&login, &Nonce::new([0; 24])).0);
+    let mut waiting = Some(ClientExchange::begin(&login, &Nonce::new([0; 24])).0);
     for line in lines.split(|byte| *byte == b'\n') {
         let Some(client) = waiting.take() else { break };
         if let Ok(ClientStep::Continue { client, .. }) = client.step(line) {
@@ -117,9 +119,9 @@ fn sign(claims: &[u8]) -> String {
     format!("{signed}.{}", BASE64.encode(signature))
 }
 
-fn tokens() -> Tokens {
+fn tokens() -> TokenVerifier {
     let keys = format!(r#"{{"keys":[{{"kty":"EC","crv":"P-256","x":"{X}","y":"{Y}"}}]}}"#);
-    Tokens { keys: Jwks::parse(&keys).expect("a constant"), rules: Rules::default() }
+    TokenVerifier { keys: Jwks::parse(&keys).expect("a constant"), rules: TokenRules::default() }
 }
 
 fn now() -> SystemTime {

@@ -74,10 +74,10 @@ fn plain(bytes: &[u8]) {
     let is_transactional = plain.producer_id.is_some_and(|id| id % 2 == 1);
     let Ok(batch) = plain::encode(&plain, 1_000, is_transactional) else { return };
     let end = Offset::new(sent as u64);
-    let mut unpacking = plain::Unpacking::new(batch, Offset::ZERO, end).expect("a batch of our own is whole");
+    let mut unpacking = plain::Unpacker::new(batch, Offset::ZERO, end).expect("a batch of our own is whole");
     let mut read = 0;
     while !unpacking.is_done() {
-        let answer = unpacking.answer(1_000).expect("a batch of our own can be read");
+        let answer = unpacking.next_chunk(1_000).expect("a batch of our own can be read");
         assert!(answer.bytes <= 1_000 || answer.records.len() == 1);
         read += answer.records.len();
         assert_eq!(answer.next, Offset::new(read as u64));

@@ -46,7 +46,7 @@ fn snapshot(bytes: &[u8]) {
         let path = Path::new(DIR).join(format!("{:020}-{:020}.snapshot", 6, 2));
         let storage = Arc::new(disk(&vec![(path.clone(), file)]));
         let opened = SnapshotStore::open(storage.clone(), Path::new(DIR));
-        if matches!(opened, Err(OpenError::Newer { .. })) {
+        if matches!(opened, Err(OpenError::NewerFormat { .. })) {
             continue;
         }
         let (store, found) = opened.expect("a damaged snapshot is set aside");

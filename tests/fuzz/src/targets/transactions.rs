@@ -36,13 +36,19 @@ pub(super) fn run(input: &[u8]) {
         Some(ProducerId::new(ids))
     };
     while let Some(now) = transactions.next_tick() {
-        let mut context = Context { now, wall_ms: 1, fresh: &mut fresh };
+        let mut context = Context { now, wall_ms: 1, next_producer_id: &mut fresh };
         let mut output = Output::default();
         transactions.tick(&mut context, &mut output);
         for marker in output.markers {
             let outcomes = marker.partitions.into_iter().map(|partition| (partition, Outcome::Written));
             let outcomes = outcomes.collect();
-            transactions.written(&mut context, &marker.id, marker.number, outcomes, &mut Output::default());
+            transactions.on_marker_outcomes(
+                &mut context,
+                &marker.id,
+                marker.number,
+                outcomes,
+                &mut Output::default(),
+            );
         }
     }
     for (id, record) in transactions.list() {

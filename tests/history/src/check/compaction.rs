@@ -67,7 +67,7 @@ impl Compaction {
             SlotContent::Record(RecordId { producer, seq }) => {
                 slot.read_by == ReadBy::Final && !self.is_removable(producer, seq)
             }
-            SlotContent::Alien => false,
+            SlotContent::Invalid => false,
         };
         log.range(offsets.start, offsets.end).filter(|(_, slot)| is_permanent(slot)).count() as u64
     }
@@ -83,7 +83,7 @@ impl Compaction {
 mod tests {
     use vltava_model::{Offset, PartitionIndex, TopicId};
 
-    use crate::check::{Kind, Options, check_events};
+    use crate::check::{Options, ViolationKind, check_events};
     use crate::event::*;
 
     const WRITER: ClientRef = ClientRef::new(0);
@@ -91,7 +91,7 @@ mod tests {
 
     /// The violations if `written` (sequence number, is acked) went to the offsets of those numbers, and
     /// `remaining` is the final log.
-    fn violations_of(written: &[(u64, bool)], remaining: &[u64]) -> Vec<Kind> {
+    fn violations_of(written: &[(u64, bool)], remaining: &[u64]) -> Vec<ViolationKind> {
         let mut events = vec![
             Event::Client(Client { client: WRITER, name: "w".to_owned(), role: Role::IdempotentProducer }),
             Event::Partition(Partition {
@@ -115,8 +115,12 @@ mod tests {
                 outcome: if *is_acked { acked } else { Outcome::Unknown("no response".to_owned()) },
             }));
         }
-        let seen =
-            |seq: &u64| Seen::Records { offset: Offset::new(*seq), producer: WRITER, seq: *seq, count: 1 };
+        let seen = |seq: &u64| PolledRecords::Records {
+            offset: Offset::new(*seq),
+            producer: WRITER,
+            seq: *seq,
+            count: 1,
+        };
         events.push(Event::Poll(Poll {
             consumer: ClientRef::new(1),
             partition: PARTITION,
@@ -136,9 +140,9 @@ mod tests {
         for good in [&[10, 11][..], &[8, 9, 10, 11], &[4, 5, 6, 7, 8, 9, 10, 11], &[3, 7, 10, 11]] {
             assert_eq!(violations_of(&all, good), [], "{good:?}");
         }
-        assert_eq!(violations_of(&all, &[11]), [Kind::LostWrite], "the last value of a key");
-        assert_eq!(violations_of(&all, &[6, 11]), [Kind::LostWrite], "an old value in its place");
-        assert_eq!(violations_of(&all, &[4, 10, 11]), [Kind::LostWrite], "a deleted key is back");
+        assert_eq!(violations_of(&all, &[11]), [ViolationKind::LostWrite], "the last value of a key");
+        assert_eq!(violations_of(&all, &[6, 11]), [ViolationKind::LostWrite], "an old value in its place");
+        assert_eq!(violations_of(&all, &[4, 10, 11]), [ViolationKind::LostWrite], "a deleted key is back");
         assert_eq!(violations_of(&all, &[0, 8, 10, 11]), [], "the key is still deleted");
     }
 
@@ -148,6 +152,6 @@ mod tests {
         (all[8].1, all[10].1) = (false, false);
         assert_eq!(violations_of(&all, &[11]), []);
         assert_eq!(violations_of(&all, &[4, 6, 11]), []);
-        assert_eq!(violations_of(&all, &[0, 6, 11]), [Kind::LostWrite]);
+        assert_eq!(violations_of(&all, &[0, 6, 11]), [ViolationKind::LostWrite]);
     }
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::verdict::Violations;
-use crate::event::{Action, Alien, Event, Outcome, Poll, Produce, Seen, SentOffset, TransactionEnds};
+use crate::event::{
+    Action, Event, InvalidRecord, Outcome, Poll, PolledRecords, Produce, SentOffset, TransactionEnds,
+};
 
 /// How many entries of a poll are described.
 const POLL_ENTRIES_MAX: usize = 6;
@@ -16,7 +18,7 @@ pub(super) struct EventDescriber {
 
 impl EventDescriber {
     pub(super) fn new(violations: &Violations) -> Self {
-        let named = violations.told().iter().flat_map(|violation| &violation.events);
+        let named = violations.detailed().iter().flat_map(|violation| &violation.events);
         Self { descriptions: named.map(|event| (*event, String::new())).collect(), index: 0 }
     }
 
@@ -98,12 +100,14 @@ fn describe_poll(poll: &Poll) -> String {
     );
     for seen in poll.seen.iter().take(POLL_ENTRIES_MAX) {
         let entry = match seen {
-            Seen::Records { offset, producer, seq, count } => {
+            PolledRecords::Records { offset, producer, seq, count } => {
                 format!(" {offset}+{count} = producer {producer}'s {seq}..;")
             }
-            Seen::Alien { offset, alien } => match &**alien {
-                Alien::Corrupt(reason) => format!(" {offset} corrupt ({reason});"),
-                Alien::Misplaced(payload) | Alien::Foreign(payload) => format!(" {offset} {payload};"),
+            PolledRecords::Invalid { offset, alien } => match &**alien {
+                InvalidRecord::Corrupt(reason) => format!(" {offset} corrupt ({reason});"),
+                InvalidRecord::Misplaced(payload) | InvalidRecord::Foreign(payload) => {
+                    format!(" {offset} {payload};")
+                }
             },
         };
         text.push_str(&entry);

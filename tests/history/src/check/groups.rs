@@ -14,8 +14,8 @@ use vltava_model::Offset;
 use super::partition::PartitionState;
 use super::read_process_write::{self, TransactionalOffset};
 use super::transactions::Transactions;
-use super::verdict::{Kind, Violations};
-use crate::event::{At, ClientRef, Commit, FetchedCommit, Outcome, Seen, SentOffset};
+use super::verdict::{ViolationKind, Violations};
+use crate::event::{At, ClientRef, Commit, FetchedCommit, Outcome, PolledRecords, SentOffset};
 
 /// One group's commits and reads in one partition.
 #[derive(Default)]
@@ -109,10 +109,10 @@ impl GroupState {
         }
     }
 
-    pub(super) fn read(&mut self, seen: &Seen) {
+    pub(super) fn read(&mut self, seen: &PolledRecords) {
         let (first, count) = match seen {
-            Seen::Records { offset, count, .. } => (offset.get(), u64::from(*count)),
-            Seen::Alien { offset, .. } => (offset.get(), 1),
+            PolledRecords::Records { offset, count, .. } => (offset.get(), u64::from(*count)),
+            PolledRecords::Invalid { offset, .. } => (offset.get(), 1),
         };
         self.read.add(first, first + count);
     }
@@ -158,7 +158,7 @@ impl GroupState {
                 None => "a member fetched no offset".to_owned(),
             };
             if fetch.offset.is_some() && self.candidates(fetch).next().is_none() {
-                violations.add(Kind::Phantom, 1, || {
+                violations.add(ViolationKind::Phantom, 1, || {
                     let text =
                         format!("{fetch_text}, which was never committed, or whose commit definitely failed");
                     (place.to_owned(), text, vec![fetch.event.into()])
@@ -170,14 +170,14 @@ impl GroupState {
                 self.candidates(fetch)
                     .all(|commit| commit.effective_by.is_some_and(|effective_by| effective_by < by.invoked))
             };
-            let replaced = [(&acked, Kind::LostCommit), (&seen, Kind::CommitWentBack)];
+            let replaced = [(&acked, ViolationKind::LostCommit), (&seen, ViolationKind::CommitWentBack)];
             let replaced = replaced
                 .into_iter()
                 .find_map(|(history, kind)| Some((history.before(fetch.invoked).filter(is_replaced)?, kind)));
             let Some((by, kind)) = replaced else { continue };
             violations.add(kind, 1, || {
                 let why = match kind {
-                    Kind::LostCommit => "a later commit had been acknowledged",
+                    ViolationKind::LostCommit => "a later commit had been acknowledged",
                     _ => "a member had fetched a later commit",
                 };
                 (
@@ -206,7 +206,7 @@ impl GroupState {
             let mut since = before.iter().rev().take_while(|(effective_by, _)| *effective_by > assigned);
             let other = since.find(|(_, other)| other.member != commit.member && other.invoked > assigned);
             let Some((_, other)) = other else { continue };
-            violations.add(Kind::UnfencedCommit, 1, || {
+            violations.add(ViolationKind::UnfencedCommit, 1, || {
                 let text = format!(
                     "client {} committed, and then client {}, which had the partition before that",
                     other.member, commit.member
@@ -222,7 +222,7 @@ impl GroupState {
         let last = self.commits.iter().rev().find(|(_, commits)| is_acked(commits));
         let Some((&committed, commits)) = last else { return };
         for (from, to) in self.read.gaps(partition.trimmed, committed) {
-            violations.add(Kind::SkippedByGroup, partition.count_stored(from, to), || {
+            violations.add(ViolationKind::SkippedByGroup, partition.count_stored(from, to), || {
                 let text = format!(
                     "no member received the records from {from} to {}, and {committed} was committed",
                     to - 1
@@ -312,7 +312,7 @@ mod tests {
     }
 
     /// The violations in a history of a group with two members.
-    fn violations_of(events: &[Event]) -> Vec<Kind> {
+    fn violations_of(events: &[Event]) -> Vec<ViolationKind> {
         let client = Client { client: MEMBER, name: "m".to_owned(), role: Role::Consumer };
         let partition = Partition {
             partition: PARTITION,
@@ -325,7 +325,7 @@ mod tests {
         let declared = [Event::Client(client), Event::Partition(partition), member(MEMBER), member(OTHER)];
         let all: Vec<Event> = declared.into_iter().chain(events.iter().cloned()).collect();
         let violations = check_events(&all, Options::default()).violations;
-        assert!(violations.told().iter().all(|told| !told.operations.is_empty()), "{violations:?}");
+        assert!(violations.detailed().iter().all(|told| !told.operations.is_empty()), "{violations:?}");
         violations.counts().map(|(kind, _)| kind).collect()
     }
 
@@ -353,9 +353,9 @@ mod tests {
     #[test]
     fn a_lost_commit_is_found() {
         let ok = || Outcome::Ok(());
-        assert_eq!(violations_of(&[commit(5, 0, 1, ok()), fetched(None, 2, 3)]), [Kind::LostCommit]);
+        assert_eq!(violations_of(&[commit(5, 0, 1, ok()), fetched(None, 2, 3)]), [ViolationKind::LostCommit]);
         let replaced = [commit(5, 0, 1, ok()), commit(7, 2, 3, ok()), fetched(Some(5), 4, 5)];
-        assert_eq!(violations_of(&replaced), [Kind::LostCommit]);
+        assert_eq!(violations_of(&replaced), [ViolationKind::LostCommit]);
     }
 
     #[test]
@@ -364,7 +364,7 @@ mod tests {
         let seen = [commit(5, 0, 1, Outcome::Ok(())), commit(7, 2, 3, unknown), fetched(Some(7), 4, 5)];
         assert_eq!(violations_of(&seen), []);
         let gone = [&seen[..], &[fetched(Some(5), 6, 7)]].concat();
-        assert_eq!(violations_of(&gone), [Kind::CommitWentBack]);
+        assert_eq!(violations_of(&gone), [ViolationKind::CommitWentBack]);
     }
 
     #[test]
@@ -378,7 +378,7 @@ mod tests {
         ];
         assert_eq!(violations_of(&taken_over), []);
         let stale_commit = [&taken_over[..], &[commit(8, 8, 9, ok())]].concat();
-        assert_eq!(violations_of(&stale_commit), [Kind::UnfencedCommit]);
+        assert_eq!(violations_of(&stale_commit), [ViolationKind::UnfencedCommit]);
         let refused = [&taken_over[..], &[commit(8, 8, 9, Outcome::Failed("fenced".to_owned()))]].concat();
         assert_eq!(violations_of(&refused), []);
         let comes_back = [&taken_over[..], &[fetched(Some(7), 8, 9), commit(8, 10, 11, ok())]].concat();
@@ -387,9 +387,12 @@ mod tests {
 
     #[test]
     fn an_offset_that_was_never_committed_is_a_phantom() {
-        assert_eq!(violations_of(&[fetched(Some(5), 0, 1)]), [Kind::Phantom]);
+        assert_eq!(violations_of(&[fetched(Some(5), 0, 1)]), [ViolationKind::Phantom]);
         let refused = Outcome::Failed("fenced".to_owned());
-        assert_eq!(violations_of(&[commit(5, 0, 1, refused), fetched(Some(5), 2, 3)]), [Kind::Phantom]);
+        assert_eq!(
+            violations_of(&[commit(5, 0, 1, refused), fetched(Some(5), 2, 3)]),
+            [ViolationKind::Phantom]
+        );
     }
 
     #[test]

@@ -18,7 +18,7 @@ pub(super) struct RecordId {
 pub(super) enum SlotContent {
     Record(RecordId),
     /// A record that does not belong here; reported when it was read.
-    Alien,
+    Invalid,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,7 +65,7 @@ impl Log {
             self.pages.entry(offset / PAGE).or_insert_with(|| vec![None; PAGE as usize].into_boxed_slice());
         let slot = &mut page[(offset % PAGE) as usize];
         let read_by = match reading {
-            Reading::Along => ReadBy::Along,
+            Reading::DuringLoad => ReadBy::Along,
             Reading::Final => ReadBy::Final,
         };
         let Some(known) = slot else {

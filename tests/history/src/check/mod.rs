@@ -1,7 +1,7 @@
 //! The checker: one pass over the history, then one over the records that were read. Time is linear in the
 //! records, and each takes some tens of bytes of memory.
 //!
-//! It sees only the history. The kinds of violations, listed in [`Kind`], follow Jepsen's Kafka checker.
+//! It sees only the history. The kinds of violations, listed in [`ViolationKind`], follow Jepsen's Kafka checker.
 //! Topics are identified by id, so a recreated topic is a different one.
 
 mod compaction;
@@ -25,11 +25,11 @@ use vltava_model::TopicId;
 
 pub use figures::{Figures, Histogram, Second};
 pub use liveness::{Gap, Liveness, Recovery};
-pub use verdict::{Counts, FaultSpan, Judgement, Kind, Verdict, Violation, Violations};
+pub use verdict::{Counts, FaultSpan, Judgement, Verdict, Violation, ViolationKind, Violations};
 
 use crate::event::{
     Acks, Action, Admin, At, Begin, Client, ClientRef, Event, FaultBegins, FaultRef, Outcome, PartitionRef,
-    Poll, Produce, Reading, Role, Seen, TransactionEnds,
+    Poll, PolledRecords, Produce, Reading, Role, TransactionEnds,
 };
 use crate::format::{ReadError, Reader};
 use groups::GroupState;
@@ -43,12 +43,12 @@ pub struct Options {
     /// If set, a longer time without an ack while no fault is active is a violation.
     pub unavailable: Option<Duration>,
     /// How many violations of each kind are reported in detail.
-    pub told: u64,
+    pub detailed_max: u64,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { settle: Duration::from_secs(10), unavailable: None, told: 20 }
+        Self { settle: Duration::from_secs(10), unavailable: None, detailed_max: 20 }
     }
 }
 
@@ -115,7 +115,7 @@ impl Checker {
             groups: BTreeMap::new(),
             transactions: Transactions::default(),
             counts: Counts::default(),
-            violations: Violations::new(options.told),
+            violations: Violations::new(options.detailed_max),
             tracker: liveness::LivenessTracker::default(),
             figures: Figures::default(),
             faults: Vec::new(),
@@ -200,7 +200,7 @@ impl Checker {
 
     fn report_malformed(&mut self, text: String) {
         let event = self.counts.events;
-        self.violations.add(Kind::Malformed, 1, || (String::new(), text, vec![event]));
+        self.violations.add(ViolationKind::Malformed, 1, || (String::new(), text, vec![event]));
     }
 
     fn group(&mut self, member: ClientRef, partition: PartitionRef) -> Option<&mut GroupState> {
@@ -237,7 +237,7 @@ impl Checker {
             (Outcome::Unknown(_), _) => &mut self.counts.unknown,
             (Outcome::Ok(_), Acks::All) => &mut self.counts.acked,
             (Outcome::Ok(_), Acks::Leader) => &mut self.counts.acked_weakly,
-            (Outcome::Ok(_), Acks::None) => &mut self.counts.unanswered,
+            (Outcome::Ok(_), Acks::None) => &mut self.counts.sent_without_acks,
         };
         *total += count;
         let second = self.figures.second(produce.completed.get());
@@ -272,8 +272,8 @@ impl Checker {
             .seen
             .iter()
             .map(|seen| match seen {
-                Seen::Records { count, .. } => u64::from(*count),
-                Seen::Alien { .. } => 1,
+                PolledRecords::Records { count, .. } => u64::from(*count),
+                PolledRecords::Invalid { .. } => 1,
             })
             .sum();
         if let Some(group) = self.members.get(&poll.consumer) {
@@ -282,11 +282,11 @@ impl Checker {
         }
         self.counts.polls += 1;
         match poll.reading {
-            Reading::Along => {
-                self.counts.read_along += read;
+            Reading::DuringLoad => {
+                self.counts.read_during_load += read;
                 self.figures.second(poll.completed.get()).read += read;
             }
-            Reading::Final => self.counts.read_finally += read,
+            Reading::Final => self.counts.read_after_load += read,
         }
     }
 
@@ -353,7 +353,7 @@ impl Checker {
             self.partitions.iter().map(|(partition, state)| (*partition, state.name())).collect();
         if let Some(limit) = self.options.unavailable {
             for gap in liveness.gaps.iter().filter(|gap| gap.healthy > limit) {
-                self.violations.add(Kind::Unavailable, 1, || {
+                self.violations.add(ViolationKind::Unavailable, 1, || {
                     let place = liveness.names.get(&gap.partition).cloned().unwrap_or_default();
                     let text = format!(
                         "no ack from {} to {}, for {:.1?} of that without any fault; allowed are {limit:.1?}",

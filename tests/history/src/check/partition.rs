@@ -6,9 +6,10 @@ use std::collections::HashMap;
 use vltava_model::Offset;
 
 use super::log::{Log, ReadBy, RecordId, Slot, SlotContent};
-use super::verdict::{Counts, Kind, Violations};
+use super::verdict::{Counts, ViolationKind, Violations};
 use crate::event::{
-    Acks, Alien, Assign, ClientRef, Outcome, Partition, Poll, Produce, Reading, Retention, Seen,
+    Acks, Assign, ClientRef, InvalidRecord, Outcome, Partition, Poll, PolledRecords, Produce, Reading,
+    Retention,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -151,7 +152,7 @@ impl PartitionState {
         violations: &mut Violations,
     ) {
         // A record that a `read_committed` consumer does not receive may still be in the log.
-        let reading = if is_committed { Reading::Along } else { poll.reading };
+        let reading = if is_committed { Reading::DuringLoad } else { poll.reading };
         let log_start = poll.log_start.map_or(0, Offset::get);
         if self.declared.retention == Retention::Recent {
             self.trimmed = self.trimmed.max(log_start);
@@ -166,7 +167,7 @@ impl PartitionState {
             }
             self.move_cursor((poll.consumer, is_committed), first, count, event, violations);
             let above = watermark.map_or(0, |watermark| (first + count).saturating_sub(watermark.max(first)));
-            violations.add(Kind::UncommittedRead, above, || {
+            violations.add(ViolationKind::UncommittedRead, above, || {
                 let mark = watermark.unwrap_or_default();
                 let text = format!("{above} records were returned at or above the high watermark {mark}");
                 (self.place(first.max(mark)), text, vec![u64::from(event)])
@@ -195,20 +196,20 @@ impl PartitionState {
     /// Adds records to the log; returns their first offset and their count.
     fn record_reads(
         &mut self,
-        seen: &Seen,
+        seen: &PolledRecords,
         reading: Reading,
         event: u32,
         violations: &mut Violations,
     ) -> (u64, u64) {
         match seen {
-            Seen::Records { offset, producer, seq, count } => {
+            PolledRecords::Records { offset, producer, seq, count } => {
                 let first = offset.get();
                 let count = u64::from(*count);
                 for at in 0..count {
                     let id = RecordId { producer: *producer, seq: seq + at };
                     let conflict = self.log.record_read(first + at, SlotContent::Record(id), reading, event);
                     let Some(conflict) = conflict else { continue };
-                    violations.add(Kind::InconsistentOffset, 1, || {
+                    violations.add(ViolationKind::InconsistentOffset, 1, || {
                         let RecordId { producer, seq } = conflict.before;
                         let text = format!(
                             "shows producer {}'s record {}, and showed producer {producer}'s record {seq} before",
@@ -219,17 +220,21 @@ impl PartitionState {
                 }
                 (first, count)
             }
-            Seen::Alien { offset, alien } => {
+            PolledRecords::Invalid { offset, alien } => {
                 let first = offset.get();
                 let (kind, text) = match &**alien {
-                    Alien::Corrupt(reason) => {
-                        (Kind::Corrupt, format!("bytes that no producer sent: {reason}"))
+                    InvalidRecord::Corrupt(reason) => {
+                        (ViolationKind::Corrupt, format!("bytes that no producer sent: {reason}"))
                     }
-                    Alien::Misplaced(payload) => (Kind::Misplaced, format!("holds {payload}")),
-                    Alien::Foreign(payload) => (Kind::Phantom, format!("of another run: {payload}")),
+                    InvalidRecord::Misplaced(payload) => {
+                        (ViolationKind::Misplaced, format!("holds {payload}"))
+                    }
+                    InvalidRecord::Foreign(payload) => {
+                        (ViolationKind::Phantom, format!("of another run: {payload}"))
+                    }
                 };
                 violations.add(kind, 1, || (self.place(first), text, vec![u64::from(event)]));
-                self.log.record_read(first, SlotContent::Alien, reading, event);
+                self.log.record_read(first, SlotContent::Invalid, reading, event);
                 (first, 1)
             }
         }
@@ -251,7 +256,7 @@ impl PartitionState {
             self.skips.push(skip);
         }
         if first < next {
-            violations.add(Kind::NonMonotonicPoll, 1, || {
+            violations.add(ViolationKind::NonMonotonicPoll, 1, || {
                 let text = format!("consumer {consumer} received offset {first} instead of {next}");
                 (self.place(first), text, vec![u64::from(before.event), u64::from(event)])
             });

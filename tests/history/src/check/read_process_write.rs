@@ -4,7 +4,7 @@
 use super::groups::OffsetFetch;
 use super::partition::PartitionState;
 use super::transactions::Transactions;
-use super::verdict::{Kind, Violations};
+use super::verdict::{ViolationKind, Violations};
 use crate::event::{At, ClientRef};
 
 /// A group's offset `to` in a transaction that holds the results of the records `from..to`.
@@ -82,7 +82,7 @@ fn compare(
     let expected = last.map_or(partition.trimmed, |last| last.to).max(partition.trimmed);
     let events = || last.map(|last| last.event.into()).into_iter().chain([next.event.into()]).collect();
     if let Some(last) = last.filter(|last| next.offset < last.to) {
-        violations.add(Kind::ResultsWithoutOffsets, count(next.offset, last.to), || {
+        violations.add(ViolationKind::ResultsWithoutOffsets, count(next.offset, last.to), || {
             let text = format!(
                 "producer {}'s committed transaction has the results of the records from {} to {}, but {}",
                 last.producer,
@@ -93,7 +93,7 @@ fn compare(
             (place.to_owned(), text, events())
         });
     } else if next.offset > expected {
-        violations.add(Kind::OffsetsWithoutResults, count(expected, next.offset), || {
+        violations.add(ViolationKind::OffsetsWithoutResults, count(expected, next.offset), || {
             let text = format!(
                 "no committed transaction has the results of the records from {expected} to {}, but {}",
                 next.offset - 1,

@@ -6,7 +6,7 @@ use super::compaction::Compaction;
 use super::log::{ReadBy, RecordId, SlotContent};
 use super::partition::{Attempt, AttemptOutcome, PartitionState};
 use super::transactions::Transactions;
-use super::verdict::{Counts, Kind, Violations};
+use super::verdict::{Counts, ViolationKind, Violations};
 use crate::event::ClientRef;
 
 /// Facts from the rest of the history.
@@ -87,14 +87,14 @@ impl Reconciler<'_> {
                 }
                 uncommitted.push(offset);
                 let event = slot.event;
-                self.violations.add(Kind::UncommittedRead, 1, || {
+                self.violations.add(ViolationKind::UncommittedRead, 1, || {
                     let text = match slot.content {
                         SlotContent::Record(RecordId { producer, seq }) => {
                             format!(
                                 "producer {producer}'s record {seq} was read, but is not in the final log"
                             )
                         }
-                        SlotContent::Alien => "an invalid record was read, and is gone".to_owned(),
+                        SlotContent::Invalid => "an invalid record was read, and is gone".to_owned(),
                     };
                     (partition.place(offset), text, vec![u64::from(event)])
                 });
@@ -152,7 +152,7 @@ impl Reconciler<'_> {
     }
 
     fn report_malformed(&mut self, producer: ClientRef, attempt: &Attempt) {
-        self.violations.add(Kind::Malformed, 1, || {
+        self.violations.add(ViolationKind::Malformed, 1, || {
             let text = format!("producer {producer}'s record {} has two outcomes", attempt.seq);
             (self.partition.name(), text, vec![u64::from(attempt.event)])
         });
@@ -174,7 +174,7 @@ impl Reconciler<'_> {
                 self.counts.reordered += 1;
                 continue;
             }
-            self.violations.add(Kind::Reorder, 1, || {
+            self.violations.add(ViolationKind::Reorder, 1, || {
                 let text = format!(
                     "producer {producer}'s record {} is stored before its record {}, which is at {}",
                     now.seq, before.seq, before.offset
@@ -187,7 +187,7 @@ impl Reconciler<'_> {
 
     fn report_phantoms(&mut self, producer: ClientRef, unsent: &[StoredRecord]) {
         for stored in unsent {
-            self.violations.add(Kind::Phantom, 1, || {
+            self.violations.add(ViolationKind::Phantom, 1, || {
                 let text = format!("producer {producer} never sent a record {}", stored.seq);
                 (self.partition.place(stored.offset), text, vec![u64::from(stored.event)])
             });
@@ -207,7 +207,7 @@ impl Reconciler<'_> {
             return;
         }
         for duplicate in duplicates {
-            self.violations.add(Kind::Duplicate, 1, || {
+            self.violations.add(ViolationKind::Duplicate, 1, || {
                 let text =
                     format!("producer {producer}'s record {} is also stored at {}", first.seq, first.offset);
                 let events =
@@ -229,7 +229,7 @@ impl Reconciler<'_> {
                 }
                 self.explain_hole(acked);
                 let stored = found[0];
-                self.violations.add(Kind::InconsistentOffset, 1, || {
+                self.violations.add(ViolationKind::InconsistentOffset, 1, || {
                     let text = format!(
                         "producer {producer}'s record {seq} is stored here, but was acknowledged at {acked}"
                     );
@@ -248,7 +248,7 @@ impl Reconciler<'_> {
             (AttemptOutcome::Unknown, []) => self.counts.unknown_absent += 1,
             (AttemptOutcome::Unknown, _) => self.counts.unknown_appeared += 1,
             (AttemptOutcome::Failed, []) => {}
-            (AttemptOutcome::Failed, [stored, ..]) => self.violations.add(Kind::Phantom, 1, || {
+            (AttemptOutcome::Failed, [stored, ..]) => self.violations.add(ViolationKind::Phantom, 1, || {
                 let text = format!("producer {producer}'s record {seq} is stored, but definitely failed");
                 let events = vec![u64::from(attempt.event), u64::from(stored.event)];
                 (self.partition.place(stored.offset), text, events)
@@ -260,7 +260,7 @@ impl Reconciler<'_> {
     fn check_missing(&mut self, producer: ClientRef, seq: u64, acked: u64, attempt: &Attempt) {
         let partition = self.partition;
         let slot = partition.log.get(acked);
-        if slot.is_some_and(|slot| slot.content == SlotContent::Alien && slot.read_by == ReadBy::Final) {
+        if slot.is_some_and(|slot| slot.content == SlotContent::Invalid && slot.read_by == ReadBy::Final) {
             self.counts.damaged += 1;
             return;
         }
@@ -274,10 +274,10 @@ impl Reconciler<'_> {
                 self.explain_hole(acked);
                 let older_survivor =
                     self.compaction.as_ref().and_then(|known| known.older_survivor(producer, seq));
-                self.violations.add(Kind::LostWrite, 1, || {
+                self.violations.add(ViolationKind::LostWrite, 1, || {
                     let here = match slot.map(|slot| (slot.read_by, slot.content)) {
                         None | Some((ReadBy::Along, _)) => "the final log has no record there".to_owned(),
-                        Some((ReadBy::Final, SlotContent::Alien)) => {
+                        Some((ReadBy::Final, SlotContent::Invalid)) => {
                             "bytes that no producer sent are stored there".to_owned()
                         }
                         Some((ReadBy::Final, SlotContent::Record(RecordId { producer, seq }))) => {
@@ -306,7 +306,7 @@ impl Reconciler<'_> {
         match partition.final_read {
             None if self.context.is_deleted => self.counts.deleted += 1,
             Some(_) if partition.trimmed > 0 || self.was_removed(producer, seq) => self.counts.trimmed += 1,
-            Some(read) if read.covers(u64::MAX) => self.violations.add(Kind::LostWrite, 1, || {
+            Some(read) if read.covers(u64::MAX) => self.violations.add(ViolationKind::LostWrite, 1, || {
                 let text =
                     format!("producer {producer}'s record {seq} was acknowledged but is not in the log");
                 (partition.name(), text, vec![u64::from(attempt.event)])
@@ -318,7 +318,7 @@ impl Reconciler<'_> {
     fn report_holes(&mut self) {
         for hole in &self.holes {
             let missing = (hole.to - hole.from).saturating_sub(hole.explained);
-            self.violations.add(Kind::Hole, missing, || {
+            self.violations.add(ViolationKind::Hole, missing, || {
                 let text = format!("no records from here to {}", hole.to - 1);
                 (self.partition.place(hole.from), text, Vec::new())
             });
@@ -334,7 +334,7 @@ impl Reconciler<'_> {
                 None if skip.is_committed => partition.count_delivered(from, skip.to),
                 None => partition.count_stored(from, skip.to),
             };
-            self.violations.add(Kind::SkippedPoll, skipped, || {
+            self.violations.add(ViolationKind::SkippedPoll, skipped, || {
                 let text = format!(
                     "consumer {} continued at {} and never received the {skipped} records from here",
                     skip.consumer, skip.to

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::partition::{Attempt, PartitionState};
 use super::reconcile::{PartitionPointNear, StoredRecord};
-use super::verdict::{Counts, Kind, Violations};
+use super::verdict::{Counts, ViolationKind, Violations};
 use crate::event::{At, ClientRef, Outcome, PartitionRef, TransactionEnds};
 
 /// All transactions, in the order in which their producers began them.
@@ -179,8 +179,8 @@ impl Transaction {
         };
         *total += 1;
         if self.end != TransactionOutcome::Aborted {
-            counts.given += self.delivered.count;
-            counts.not_given_yet += self.unread;
+            counts.delivered += self.delivered.count;
+            counts.undelivered += self.unread;
         }
     }
 
@@ -189,7 +189,7 @@ impl Transaction {
         &self,
         producer: ClientRef,
         place: impl Fn(TransactionRecord) -> String,
-    ) -> Option<(Kind, u64, TransactionRecord, String)> {
+    ) -> Option<(ViolationKind, u64, TransactionRecord, String)> {
         let outcome_text = match self.end {
             TransactionOutcome::Committed => "was committed",
             TransactionOutcome::Aborted => "was aborted",
@@ -201,7 +201,7 @@ impl Transaction {
                     "a read_committed consumer received producer {producer}'s record {}, whose transaction {outcome_text}",
                     delivered.seq
                 );
-                Some((Kind::AbortedRead, self.delivered.count, delivered, text))
+                Some((ViolationKind::AbortedRead, self.delivered.count, delivered, text))
             }
             (_, Some(delivered), Some(withheld)) => {
                 let text = format!(
@@ -210,14 +210,14 @@ impl Transaction {
                     withheld.seq,
                     place(withheld)
                 );
-                Some((Kind::TornTransaction, 1, delivered, text))
+                Some((ViolationKind::TornTransaction, 1, delivered, text))
             }
             (TransactionOutcome::Committed, None, Some(withheld)) => {
                 let text = format!(
                     "producer {producer}'s transaction {outcome_text}; read_committed consumers received none of its {} records, such as record {} here",
                     self.withheld.count, withheld.seq
                 );
-                Some((Kind::LostTransaction, 1, withheld, text))
+                Some((ViolationKind::LostTransaction, 1, withheld, text))
             }
             _ => None,
         }
@@ -233,7 +233,7 @@ pub(super) fn check_stable_offset(partition: &PartitionState, violations: &mut V
     if stable >= end {
         return;
     }
-    violations.add(Kind::HeldUp, 1, || {
+    violations.add(ViolationKind::StuckStableOffset, 1, || {
         let first = partition.log.range(stable, end).next();
         let stored = match first.map(|(offset, slot)| (offset, slot.content)) {
             Some((offset, super::log::SlotContent::Record(record))) => {

@@ -10,7 +10,7 @@ use crate::event::{At, Begin};
 
 /// The kinds of violations.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Kind {
+pub enum ViolationKind {
     /// A record that was acknowledged with acks=all is missing from the final log. In a compacted log: while
     /// an older record of its key remains, or no later one can have replaced it.
     LostWrite,
@@ -51,7 +51,7 @@ pub enum Kind {
     /// `read_committed` consumers received no record of a committed transaction.
     LostTransaction,
     /// `read_committed` consumers can't reach the log end although all transactions have ended.
-    HeldUp,
+    StuckStableOffset,
     /// A transaction committed results without the offsets of their inputs, which are then processed twice.
     ResultsWithoutOffsets,
     /// A group's offsets were committed, but not the results of the records before them.
@@ -62,7 +62,7 @@ pub enum Kind {
     Malformed,
 }
 
-impl Kind {
+impl ViolationKind {
     pub const ALL: [Self; 23] = [
         Self::LostWrite,
         Self::Duplicate,
@@ -82,7 +82,7 @@ impl Kind {
         Self::TornTransaction,
         Self::AbortedRead,
         Self::LostTransaction,
-        Self::HeldUp,
+        Self::StuckStableOffset,
         Self::ResultsWithoutOffsets,
         Self::OffsetsWithoutResults,
         Self::Unavailable,
@@ -110,7 +110,7 @@ impl Kind {
             Self::TornTransaction => "torn transaction",
             Self::AbortedRead => "aborted record read",
             Self::LostTransaction => "lost transaction",
-            Self::HeldUp => "reader held up",
+            Self::StuckStableOffset => "reader held up",
             Self::ResultsWithoutOffsets => "results without offsets",
             Self::OffsetsWithoutResults => "offsets without results",
             Self::Unavailable => "unavailability",
@@ -119,7 +119,7 @@ impl Kind {
     }
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for ViolationKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.name())
     }
@@ -127,7 +127,7 @@ impl fmt::Display for Kind {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    pub kind: Kind,
+    pub kind: ViolationKind,
     /// Topic, partition and offset, as far as they apply.
     pub place: String,
     pub text: String,
@@ -140,7 +140,7 @@ pub struct Violation {
 /// All violations are counted; only the first few of each kind are kept in detail.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Violations {
-    counts: BTreeMap<Kind, u64>,
+    counts: BTreeMap<ViolationKind, u64>,
     detailed: Vec<Violation>,
     detailed_max: u64,
 }
@@ -155,7 +155,7 @@ impl Violations {
     /// the place, the text and the events.
     pub(crate) fn add(
         &mut self,
-        kind: Kind,
+        kind: ViolationKind,
         count: u64,
         describe: impl FnOnce() -> (String, String, Vec<u64>),
     ) {
@@ -171,7 +171,7 @@ impl Violations {
         }
     }
 
-    pub fn count(&self, kind: Kind) -> u64 {
+    pub fn count(&self, kind: ViolationKind) -> u64 {
         self.counts.get(&kind).copied().unwrap_or_default()
     }
 
@@ -180,12 +180,12 @@ impl Violations {
     }
 
     /// The kinds that occur, with their counts.
-    pub fn counts(&self) -> impl Iterator<Item = (Kind, u64)> + '_ {
+    pub fn counts(&self) -> impl Iterator<Item = (ViolationKind, u64)> + '_ {
         self.counts.iter().map(|(kind, count)| (*kind, *count))
     }
 
     /// The violations that are kept in detail.
-    pub fn told(&self) -> &[Violation] {
+    pub fn detailed(&self) -> &[Violation] {
         &self.detailed
     }
 
@@ -215,7 +215,7 @@ pub struct Counts {
     /// Of these, lost, which is allowed.
     pub weakly_lost: u64,
     /// Sent with acks=0.
-    pub unanswered: u64,
+    pub sent_without_acks: u64,
     /// Of unknown outcome.
     pub unknown: u64,
     /// Of these, read.
@@ -231,9 +231,9 @@ pub struct Counts {
     /// Fetch responses.
     pub polls: u64,
     /// Read during the load, by all consumers together.
-    pub read_along: u64,
+    pub read_during_load: u64,
     /// Read after the load.
-    pub read_finally: u64,
+    pub read_after_load: u64,
     /// Acknowledged offset commits, one for each partition.
     pub commits: u64,
     /// Committed offsets that were fetched.
@@ -245,9 +245,9 @@ pub struct Counts {
     /// Transactions whose commit has an unknown outcome.
     pub undecided: u64,
     /// Records of transactions that were not aborted, delivered to `read_committed` consumers.
-    pub given: u64,
+    pub delivered: u64,
     /// Records of such transactions that those consumers did not reach.
-    pub not_given_yet: u64,
+    pub undelivered: u64,
     /// Admin operations.
     pub admin: u64,
     pub faults: u64,
@@ -304,7 +304,7 @@ impl Verdict {
     pub fn judgement(&self) -> Judgement {
         if self.violations.total() > 0 {
             Judgement::Fail
-        } else if self.ended.is_none() || self.counts.unread + self.counts.not_given_yet > 0 {
+        } else if self.ended.is_none() || self.counts.unread + self.counts.undelivered > 0 {
             Judgement::Inconclusive
         } else {
             Judgement::Pass

@@ -31,10 +31,10 @@ fn is_valid(event: &event::Event) -> bool {
             is_range(produce.seq, produce.count) && is_range(offset.map_or(0, Offset::get), produce.count)
         }
         event::Event::Poll(poll) => poll.seen.iter().all(|seen| match *seen {
-            event::Seen::Records { offset, seq, count, .. } => {
+            event::PolledRecords::Records { offset, seq, count, .. } => {
                 is_range(seq, count) && is_range(offset.get(), count)
             }
-            event::Seen::Alien { offset, .. } => is_range(offset.get(), 1),
+            event::PolledRecords::Invalid { offset, .. } => is_range(offset.get(), 1),
         }),
         event::Event::SentOffset(sent) => sent.from <= sent.to,
         _ => true,
@@ -96,7 +96,7 @@ macro_rules! enumerations {
 
 enumerations! {
     Acks: Acks::None, Acks::Leader, Acks::All;
-    Reading: Reading::Along, Reading::Final;
+    Reading: Reading::DuringLoad, Reading::Final;
     Retention: Retention::Everything, Retention::Recent, Retention::Latest;
     Role: Role::IdempotentProducer, Role::PlainProducer, Role::TransactionalProducer, Role::Consumer,
         Role::CommittedConsumer, Role::Administrator;
@@ -292,18 +292,22 @@ struct Records {
     foreign: Option<Payload>,
 }
 
-impl Proto<Records> for event::Seen {
+impl Proto<Records> for event::PolledRecords {
     fn to_proto(&self) -> Records {
-        let (Self::Records { offset, .. } | Self::Alien { offset, .. }) = self;
+        let (Self::Records { offset, .. } | Self::Invalid { offset, .. }) = self;
         let empty = Records { offset: offset.get(), ..Records::default() };
         match self {
             &Self::Records { producer, seq, count, .. } => {
                 Records { producer: producer.get(), seq, count, ..empty }
             }
-            Self::Alien { alien, .. } => match &**alien {
-                event::Alien::Corrupt(reason) => Records { corrupt: Some(reason.clone()), ..empty },
-                event::Alien::Misplaced(payload) => Records { misplaced: Some(payload.to_proto()), ..empty },
-                event::Alien::Foreign(payload) => Records { foreign: Some(payload.to_proto()), ..empty },
+            Self::Invalid { alien, .. } => match &**alien {
+                event::InvalidRecord::Corrupt(reason) => Records { corrupt: Some(reason.clone()), ..empty },
+                event::InvalidRecord::Misplaced(payload) => {
+                    Records { misplaced: Some(payload.to_proto()), ..empty }
+                }
+                event::InvalidRecord::Foreign(payload) => {
+                    Records { foreign: Some(payload.to_proto()), ..empty }
+                }
             },
         }
     }
@@ -311,14 +315,18 @@ impl Proto<Records> for event::Seen {
     fn from_proto(proto: Records) -> Result<Self> {
         let offset = Offset::new(proto.offset);
         let alien = match proto {
-            Records { corrupt: Some(reason), .. } => event::Alien::Corrupt(reason),
-            Records { misplaced: Some(payload), .. } => event::Alien::Misplaced(Proto::from_proto(payload)?),
-            Records { foreign: Some(payload), .. } => event::Alien::Foreign(Proto::from_proto(payload)?),
+            Records { corrupt: Some(reason), .. } => event::InvalidRecord::Corrupt(reason),
+            Records { misplaced: Some(payload), .. } => {
+                event::InvalidRecord::Misplaced(Proto::from_proto(payload)?)
+            }
+            Records { foreign: Some(payload), .. } => {
+                event::InvalidRecord::Foreign(Proto::from_proto(payload)?)
+            }
             Records { producer, seq, count, .. } => {
                 return Ok(Self::Records { offset, producer: ClientRef::new(producer), seq, count });
             }
         };
-        Ok(Self::Alien { offset, alien: Box::new(alien) })
+        Ok(Self::Invalid { offset, alien: Box::new(alien) })
     }
 }
 

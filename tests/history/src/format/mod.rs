@@ -9,7 +9,7 @@ mod messages;
 mod reader;
 mod writer;
 
-pub use reader::{Ended, ReadError, Reader};
+pub use reader::{FileEnd, ReadError, Reader};
 pub use writer::Writer;
 
 const MAGIC: [u8; 8] = *b"VLTHIST2";

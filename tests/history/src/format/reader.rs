@@ -21,7 +21,7 @@ pub enum ReadError {
 
 /// How a history file ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Ended {
+pub enum FileEnd {
     /// With a complete frame.
     #[default]
     Whole,
@@ -37,7 +37,7 @@ pub struct Reader<R> {
     frame_end: u64,
     /// The part of the current frame that is not decoded yet.
     body: Bytes,
-    ended: Option<Ended>,
+    ended: Option<FileEnd>,
     has_failed: bool,
 }
 
@@ -57,16 +57,16 @@ impl<R: Read> Reader<R> {
     }
 
     /// How the file ended; `None` before its end and after an error.
-    pub fn ended(&self) -> Option<Ended> {
+    pub fn ended(&self) -> Option<FileEnd> {
         self.ended
     }
 
     /// Buffers the next frame, or returns how the file ends.
-    fn read_frame(&mut self) -> Result<Option<Ended>, ReadError> {
+    fn read_frame(&mut self) -> Result<Option<FileEnd>, ReadError> {
         self.frame_start = self.frame_end;
         let header = read_up_to(&mut self.input, HEADER_SIZE)?;
         let Ok([a, b, c, d, checksum @ ..]) = <[u8; HEADER_SIZE]>::try_from(header.as_slice()) else {
-            return Ok(Some(if header.is_empty() { Ended::Whole } else { Ended::Torn }));
+            return Ok(Some(if header.is_empty() { FileEnd::Whole } else { FileEnd::Torn }));
         };
         let length = u32::from_le_bytes([a, b, c, d]) as usize;
         let body = read_up_to(&mut self.input, length)?;
@@ -80,7 +80,7 @@ impl<R: Read> Reader<R> {
         loop {
             let rest = read_up_to(&mut self.input, 64 << 10)?;
             if rest.is_empty() {
-                return Ok(Some(Ended::Torn));
+                return Ok(Some(FileEnd::Torn));
             }
             if rest.iter().any(|byte| *byte != 0) {
                 return Err(self.damaged("wrong length or checksum".to_owned()));

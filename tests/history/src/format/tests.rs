@@ -15,12 +15,17 @@ fn events() -> Vec<Event> {
         topic: TopicId::new(u128::MAX),
         partition: PartitionIndex::new(u32::MAX),
     };
-    let alien = |alien| Seen::Alien { offset: Offset::new(900), alien: Box::new(alien) };
+    let alien = |alien| PolledRecords::Invalid { offset: Offset::new(900), alien: Box::new(alien) };
     let seen = vec![
-        Seen::Records { offset: Offset::new(5), producer: ClientRef::new(0), seq: 300, count: 70_000 },
-        alien(Alien::Corrupt("checksum ä".to_owned())),
-        alien(Alien::Misplaced(payload)),
-        alien(Alien::Foreign(payload)),
+        PolledRecords::Records {
+            offset: Offset::new(5),
+            producer: ClientRef::new(0),
+            seq: 300,
+            count: 70_000,
+        },
+        alien(InvalidRecord::Corrupt("checksum ä".to_owned())),
+        alien(InvalidRecord::Misplaced(payload)),
+        alien(InvalidRecord::Foreign(payload)),
     ];
     let poll = Poll {
         consumer: ClientRef::new(1),
@@ -73,7 +78,7 @@ fn events() -> Vec<Event> {
             retention: Retention::Recent,
         }),
         Event::Poll(poll.clone()),
-        Event::Poll(Poll { seen: Vec::new(), reading: Reading::Along, ..poll }),
+        Event::Poll(Poll { seen: Vec::new(), reading: Reading::DuringLoad, ..poll }),
         Event::Produce(produce(Outcome::Ok(Some(Offset::new(8))))),
         Event::Produce(produce(Outcome::Ok(None))),
         Event::Produce(produce(Outcome::Failed("refused".to_owned()))),
@@ -145,7 +150,7 @@ fn written(events: &[Event]) -> Vec<u8> {
     writer.finish().unwrap()
 }
 
-fn read(bytes: &[u8]) -> (Vec<Event>, Option<Ended>, Option<ReadError>) {
+fn read(bytes: &[u8]) -> (Vec<Event>, Option<FileEnd>, Option<ReadError>) {
     let mut reader = Reader::new(bytes).unwrap();
     let mut events = Vec::new();
     let mut failed = None;
@@ -165,19 +170,22 @@ fn every_event_round_trips() {
     let (back, ended, failed) = read(&written(&events));
     assert_eq!(back, events);
     assert!(failed.is_none());
-    assert_eq!(ended, Some(Ended::Whole));
+    assert_eq!(ended, Some(FileEnd::Whole));
 }
 
 #[test]
 fn events_larger_than_a_frame_round_trip() {
     let Event::Poll(mut poll) = events().swap_remove(2) else { unreachable!("the third event is a poll") };
     poll.seen = (0..5000u64)
-        .map(|at| Seen::Alien { offset: Offset::new(at), alien: Box::new(Alien::Corrupt("x".repeat(500))) })
+        .map(|at| PolledRecords::Invalid {
+            offset: Offset::new(at),
+            alien: Box::new(InvalidRecord::Corrupt("x".repeat(500))),
+        })
         .collect();
     let events = vec![Event::Poll(poll); 3];
     let (back, ended, failed) = read(&written(&events));
     assert!(failed.is_none() && back == events);
-    assert_eq!(ended, Some(Ended::Whole));
+    assert_eq!(ended, Some(FileEnd::Whole));
 }
 
 #[test]
@@ -208,14 +216,14 @@ fn a_torn_file_loses_only_its_last_frame() {
     let whole = writer.finish().unwrap();
     for length in first + 1..whole.len() {
         let (back, ended, failed) = read(&whole[..length]);
-        assert_eq!((back.len(), ended, failed.is_none()), (1, Some(Ended::Torn), true), "cut at {length}");
+        assert_eq!((back.len(), ended, failed.is_none()), (1, Some(FileEnd::Torn), true), "cut at {length}");
     }
     let (back, ended, _) = read(&whole[..first]);
-    assert_eq!((back.len(), ended), (1, Some(Ended::Whole)));
+    assert_eq!((back.len(), ended), (1, Some(FileEnd::Whole)));
     // A power cut leaves zeros where the file had grown already.
     for zeros in [1, 8, 100, 2_000_000] {
         let (back, ended, failed) = read(&[&whole[..first], &vec![0; zeros]].concat());
-        assert_eq!((back.len(), ended, failed.is_none()), (1, Some(Ended::Torn), true), "{zeros} zeros");
+        assert_eq!((back.len(), ended, failed.is_none()), (1, Some(FileEnd::Torn), true), "{zeros} zeros");
     }
 }
 

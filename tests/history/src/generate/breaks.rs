@@ -10,10 +10,10 @@ use rand::rngs::StdRng;
 use vltava_model::{Offset, PartitionIndex, TopicId};
 
 use super::{MEMBERS, pick};
-use crate::check::Kind;
+use crate::check::ViolationKind;
 use crate::event::{
-    Acks, Alien, Assign, At, ClientRef, Commit, Event, FetchedCommit, Outcome, PartitionRef, Poll, Produce,
-    Reading, Retention, Role, RunId, Seen,
+    Acks, Assign, At, ClientRef, Commit, Event, FetchedCommit, InvalidRecord, Outcome, PartitionRef, Poll,
+    PolledRecords, Produce, Reading, Retention, Role, RunId,
 };
 use crate::payload::Payload;
 
@@ -41,21 +41,22 @@ struct Injector<'a> {
 
 /// Changes a valid history so that it has a violation of this kind and of no other, and describes where.
 /// `None` if the history is too short for it.
-pub fn break_history(events: &mut Vec<Event>, kind: Kind, seed: u64) -> Option<String> {
+pub fn break_history(events: &mut Vec<Event>, kind: ViolationKind, seed: u64) -> Option<String> {
     let mut injector = Injector::new(events, seed);
     match kind {
-        Kind::LostWrite => injector.lose(),
-        Kind::Duplicate => injector.duplicate(),
-        Kind::Reorder => injector.reorder(),
-        Kind::Phantom => injector.phantom(),
-        Kind::InconsistentOffset => injector.inconsistent(),
-        Kind::SkippedPoll => injector.skip(),
-        Kind::NonMonotonicPoll => injector.repeat_poll(),
-        Kind::UncommittedRead => injector.read_uncommitted(),
-        Kind::Corrupt => injector
-            .replace_with_invalid(|_| Alien::Corrupt("checksum 00000001, sent with 00000002".to_owned())),
-        Kind::Misplaced => injector.replace_with_invalid(|record| {
-            Alien::Misplaced(Payload {
+        ViolationKind::LostWrite => injector.lose(),
+        ViolationKind::Duplicate => injector.duplicate(),
+        ViolationKind::Reorder => injector.reorder(),
+        ViolationKind::Phantom => injector.phantom(),
+        ViolationKind::InconsistentOffset => injector.inconsistent(),
+        ViolationKind::SkippedPoll => injector.skip(),
+        ViolationKind::NonMonotonicPoll => injector.repeat_poll(),
+        ViolationKind::UncommittedRead => injector.read_uncommitted(),
+        ViolationKind::Corrupt => injector.replace_with_invalid(|_| {
+            InvalidRecord::Corrupt("checksum 00000001, sent with 00000002".to_owned())
+        }),
+        ViolationKind::Misplaced => injector.replace_with_invalid(|record| {
+            InvalidRecord::Misplaced(Payload {
                 run: RunId::new(1),
                 producer: record.producer,
                 seq: record.seq,
@@ -63,19 +64,21 @@ pub fn break_history(events: &mut Vec<Event>, kind: Kind, seed: u64) -> Option<S
                 partition: PartitionIndex::new(0),
             })
         }),
-        Kind::Hole => injector.hole(),
-        Kind::LostCommit => injector.lose_commit(),
-        Kind::CommitWentBack => injector.regress_commit(),
-        Kind::UnfencedCommit => injector.commit_unfenced(),
-        Kind::SkippedByGroup => injector.commit_unread(),
-        Kind::TornTransaction
-        | Kind::AbortedRead
-        | Kind::LostTransaction
-        | Kind::HeldUp
-        | Kind::ResultsWithoutOffsets
-        | Kind::OffsetsWithoutResults => transactions::break_transactions(injector.events, kind, seed),
-        Kind::Unavailable => injector.add_outage(),
-        Kind::Malformed => injector.duplicate_outcome(),
+        ViolationKind::Hole => injector.hole(),
+        ViolationKind::LostCommit => injector.lose_commit(),
+        ViolationKind::CommitWentBack => injector.regress_commit(),
+        ViolationKind::UnfencedCommit => injector.commit_unfenced(),
+        ViolationKind::SkippedByGroup => injector.commit_unread(),
+        ViolationKind::TornTransaction
+        | ViolationKind::AbortedRead
+        | ViolationKind::LostTransaction
+        | ViolationKind::StuckStableOffset
+        | ViolationKind::ResultsWithoutOffsets
+        | ViolationKind::OffsetsWithoutResults => {
+            transactions::break_transactions(injector.events, kind, seed)
+        }
+        ViolationKind::Unavailable => injector.add_outage(),
+        ViolationKind::Malformed => injector.duplicate_outcome(),
     }
 }
 
@@ -98,7 +101,7 @@ impl<'a> Injector<'a> {
                 Event::Poll(poll) if poll.reading == Reading::Final => {
                     ends.insert(poll.partition, poll.high_watermark.map_or(0, Offset::get));
                     for seen in &poll.seen {
-                        let Seen::Records { offset, producer, seq, count } = seen else { continue };
+                        let PolledRecords::Records { offset, producer, seq, count } = seen else { continue };
                         for at in 0..u64::from(*count) {
                             final_log.insert((poll.partition, offset.get() + at), (*producer, seq + at));
                         }
@@ -197,7 +200,7 @@ impl<'a> Injector<'a> {
     fn append(&mut self, partition: PartitionRef, producer: ClientRef, seq: u64, skip: u64) -> Option<()> {
         let offset = Offset::new(self.ends[&partition] + skip);
         let poll = self.last_poll(partition)?;
-        poll.seen.push(Seen::Records { offset, producer, seq, count: 1 });
+        poll.seen.push(PolledRecords::Records { offset, producer, seq, count: 1 });
         poll.high_watermark = Some(offset.next());
         Some(())
     }
@@ -235,7 +238,7 @@ impl<'a> Injector<'a> {
         let other = pick(&mut self.random, &others)?;
         for poll in self.polls(one.partition) {
             for seen in &mut poll.seen {
-                let Seen::Records { offset, seq, producer, .. } = seen else { continue };
+                let PolledRecords::Records { offset, seq, producer, .. } = seen else { continue };
                 if offset.get() == one.offset {
                     (*producer, *seq) = (other.producer, other.seq);
                 } else if offset.get() == other.offset {
@@ -279,9 +282,9 @@ impl<'a> Injector<'a> {
             self.acknowledge(record, record.offset + 1);
             return Some(describe(record));
         }
-        let poll = self.poll_with(record, Reading::Along)?;
+        let poll = self.poll_with(record, Reading::DuringLoad)?;
         for seen in &mut poll.seen {
-            if let Seen::Records { offset, seq, .. } = seen
+            if let PolledRecords::Records { offset, seq, .. } = seen
                 && offset.get() == record.offset
             {
                 *seq += 1 << 40;
@@ -299,7 +302,7 @@ impl<'a> Injector<'a> {
     fn skip(&mut self) -> Option<String> {
         for _ in 0..100 {
             let record = self.record()?;
-            let poll = self.poll_with(record, Reading::Along);
+            let poll = self.poll_with(record, Reading::DuringLoad);
             // If a member skips a record, its group may skip it too, which is another kind of violation.
             let Some(poll) = poll.filter(|poll| !MEMBERS.contains(&poll.consumer)) else { continue };
             let at = poll.seen.iter().position(|seen| offset_of(seen) == record.offset)?;
@@ -314,7 +317,7 @@ impl<'a> Injector<'a> {
 
     fn repeat_poll(&mut self) -> Option<String> {
         let polls = self.events.iter().enumerate().filter_map(|(at, event)| match event {
-            Event::Poll(poll) if poll.reading == Reading::Along && !poll.seen.is_empty() => Some(at),
+            Event::Poll(poll) if poll.reading == Reading::DuringLoad && !poll.seen.is_empty() => Some(at),
             _ => None,
         });
         let polls: Vec<usize> = polls.collect();
@@ -326,7 +329,7 @@ impl<'a> Injector<'a> {
     fn read_uncommitted(&mut self) -> Option<String> {
         let record = self.record()?;
         if self.variant.is_multiple_of(2) {
-            let poll = self.poll_with(record, Reading::Along)?;
+            let poll = self.poll_with(record, Reading::DuringLoad)?;
             poll.high_watermark = Some(Offset::new(record.offset));
             return Some(describe(record));
         }
@@ -334,9 +337,9 @@ impl<'a> Injector<'a> {
         let seq = self.add_unknown_record(record.partition, record.producer);
         let consumer = ClientRef::new(500);
         let partition = record.partition;
-        let seen = vec![Seen::Records { offset: end, producer: record.producer, seq, count: 1 }];
+        let seen = vec![PolledRecords::Records { offset: end, producer: record.producer, seq, count: 1 }];
         let at = self.last;
-        let reading = Reading::Along;
+        let reading = Reading::DuringLoad;
         let high_watermark = None;
         let log_start = None;
         let poll = Poll {
@@ -354,13 +357,16 @@ impl<'a> Injector<'a> {
         Some(format!("{partition}@{end}"))
     }
 
-    fn replace_with_invalid(&mut self, alien: impl Fn(Record) -> Alien) -> Option<String> {
+    fn replace_with_invalid(&mut self, alien: impl Fn(Record) -> InvalidRecord) -> Option<String> {
         let record = self.record()?;
-        let reading = if self.variant.is_multiple_of(2) { Reading::Along } else { Reading::Final };
+        let reading = if self.variant.is_multiple_of(2) { Reading::DuringLoad } else { Reading::Final };
         let poll = self.poll_with(record, reading)?;
         for seen in &mut poll.seen {
             if offset_of(seen) == record.offset {
-                *seen = Seen::Alien { offset: Offset::new(record.offset), alien: Box::new(alien(record)) };
+                *seen = PolledRecords::Invalid {
+                    offset: Offset::new(record.offset),
+                    alien: Box::new(alien(record)),
+                };
             }
         }
         Some(describe(record))
@@ -487,9 +493,9 @@ fn describe(record: Record) -> String {
     format!("partition {partition}@{offset}, producer {producer}'s record {seq}")
 }
 
-fn offset_of(seen: &Seen) -> u64 {
+fn offset_of(seen: &PolledRecords) -> u64 {
     match seen {
-        Seen::Records { offset, .. } | Seen::Alien { offset, .. } => offset.get(),
+        PolledRecords::Records { offset, .. } | PolledRecords::Invalid { offset, .. } => offset.get(),
     }
 }
 
@@ -497,13 +503,13 @@ fn offset_of(seen: &Seen) -> u64 {
 fn split_entries(poll: &mut Poll) {
     let mut single = Vec::new();
     for seen in poll.seen.drain(..) {
-        let Seen::Records { offset, producer, seq, count } = seen else {
+        let PolledRecords::Records { offset, producer, seq, count } = seen else {
             single.push(seen);
             continue;
         };
         for at in 0..u64::from(count) {
             let offset = Offset::new(offset.get() + at);
-            single.push(Seen::Records { offset, producer, seq: seq + at, count: 1 });
+            single.push(PolledRecords::Records { offset, producer, seq: seq + at, count: 1 });
         }
     }
     poll.seen = single;

@@ -18,13 +18,13 @@ use transactions::TransactionGenerator;
 
 use crate::event::{
     Acks, Action, Admin, Assign, At, Begin, Client, ClientRef, Commit, Event, FaultBegins, FaultEnds,
-    FaultRef, FetchedCommit, Member, Outcome, Partition, PartitionRef, Poll, Produce, Reading, Retention,
-    Role, RunId, Seen,
+    FaultRef, FetchedCommit, Member, Outcome, Partition, PartitionRef, Poll, PolledRecords, Produce, Reading,
+    Retention, Role, RunId,
 };
 
 /// The size of a generated history.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub struct HistoryOptions {
     /// How long the load runs.
     pub length: Duration,
     /// How often producers and consumers act.
@@ -41,7 +41,7 @@ pub struct Shape {
     pub fault_interval: Duration,
 }
 
-impl Shape {
+impl HistoryOptions {
     /// A few thousand records.
     pub const SMALL: Self = Self {
         length: Duration::from_secs(20),
@@ -77,7 +77,7 @@ struct GroupProgress {
 
 struct Generator {
     random: StdRng,
-    shape: Shape,
+    shape: HistoryOptions,
     now: At,
     /// With the time that they are sorted by.
     events: Vec<(At, Event)>,
@@ -98,7 +98,7 @@ const KINDS: [&str; 5] = ["kill", "pause", "partition", "slow disk", "power cut"
 const NODES: u32 = 5;
 
 /// Generates a history without violations.
-pub fn good_history(seed: u64, shape: Shape) -> Vec<Event> {
+pub fn good_history(seed: u64, shape: HistoryOptions) -> Vec<Event> {
     let mut generator = Generator {
         random: StdRng::seed_from_u64(seed),
         shape,
@@ -318,7 +318,7 @@ impl Generator {
             self.events.push((self.now, Event::Assign(assign)));
         }
         let to = log.high_watermark.min(*at + most);
-        let poll = fetch_response(log, consumer, Reading::Along, (self.now, completed), *at..to);
+        let poll = fetch_response(log, consumer, Reading::DuringLoad, (self.now, completed), *at..to);
         *at = (*at).max(to);
         self.push(completed, Event::Poll(poll));
     }
@@ -350,7 +350,7 @@ impl Generator {
         }
         let from = log.group.next;
         let to = log.high_watermark.min(log.group.next + most);
-        let poll = fetch_response(log, consumer, Reading::Along, (after(2), after(5)), from..to);
+        let poll = fetch_response(log, consumer, Reading::DuringLoad, (after(2), after(5)), from..to);
         events.push((after(5), Event::Poll(poll)));
         log.group.next = to.max(from);
         if commits && log.group.committed != Some(log.group.next) {
@@ -444,16 +444,21 @@ fn fetch_response(
     (invoked, completed): (At, At),
     range: std::ops::Range<usize>,
 ) -> Poll {
-    let mut seen: Vec<Seen> = Vec::new();
+    let mut seen: Vec<PolledRecords> = Vec::new();
     for at in range {
         let now = log.records[at];
-        if let Some(Seen::Records { producer, seq, count, .. }) = seen.last_mut()
+        if let Some(PolledRecords::Records { producer, seq, count, .. }) = seen.last_mut()
             && now == (*producer, *seq + u64::from(*count))
         {
             *count += 1;
             continue;
         }
-        seen.push(Seen::Records { offset: Offset::new(at as u64), producer: now.0, seq: now.1, count: 1 });
+        seen.push(PolledRecords::Records {
+            offset: Offset::new(at as u64),
+            producer: now.0,
+            seq: now.1,
+            count: 1,
+        });
     }
     Poll {
         consumer,

@@ -1,7 +1,7 @@
 //! The checker against good histories and broken ones.
 
 use super::*;
-use crate::check::{Kind, Options, Verdict, check_events};
+use crate::check::{Options, Verdict, ViolationKind, check_events};
 use crate::{Judgement, check};
 
 fn checked(events: &[Event]) -> Verdict {
@@ -12,7 +12,7 @@ fn checked(events: &[Event]) -> Verdict {
 fn good_histories_pass() {
     let mut all = check::Counts::default();
     for seed in 0..60 {
-        let verdict = checked(&good_history(seed, Shape::SMALL));
+        let verdict = checked(&good_history(seed, HistoryOptions::SMALL));
         assert_eq!(verdict.judgement(), Judgement::Pass, "seed {seed}: {:#?}", verdict.violations);
         let counts = verdict.counts;
         let accounted = counts.verified + counts.deleted + counts.trimmed;
@@ -25,13 +25,21 @@ fn good_histories_pass() {
         all.deleted += counts.deleted;
         all.trimmed += counts.trimmed;
         all.repeated += counts.repeated;
-        all.read_along += counts.read_along;
+        all.read_during_load += counts.read_during_load;
         all.commits += counts.commits;
         all.commits_fetched += counts.commits_fetched;
     }
     // Each of these must occur, or passing proves nothing.
     let check::Counts { verified, unknown_appeared, unknown_absent, failed, .. } = all;
-    let check::Counts { deleted, trimmed, repeated, read_along, commits, commits_fetched, .. } = all;
+    let check::Counts {
+        deleted,
+        trimmed,
+        repeated,
+        read_during_load: read_along,
+        commits,
+        commits_fetched,
+        ..
+    } = all;
     let seen = [verified, unknown_appeared, unknown_absent, failed, deleted, trimmed, repeated, read_along];
     let seen = [&seen[..], &[commits, commits_fetched]].concat();
     assert!(seen.iter().all(|count| *count > 50), "{seen:?}");
@@ -39,19 +47,19 @@ fn good_histories_pass() {
 
 #[test]
 fn every_kind_of_violation_is_found_and_is_of_that_kind() {
-    let good: Vec<Vec<Event>> = (0..25).map(|seed| good_history(seed, Shape::SMALL)).collect();
-    for kind in Kind::ALL {
+    let good: Vec<Vec<Event>> = (0..25).map(|seed| good_history(seed, HistoryOptions::SMALL)).collect();
+    for kind in ViolationKind::ALL {
         let mut broken = 0;
         for (seed, good) in (0..).zip(&good) {
             let mut events = good.clone();
             let Some(place) = break_history(&mut events, kind, seed) else { continue };
             broken += 1;
             let violations = checked(&events).violations;
-            let found: Vec<Kind> = violations.counts().map(|(kind, _)| kind).collect();
-            assert_eq!(found, [kind], "seed {seed}, {place}: {:#?}", violations.told());
-            let violation = &violations.told()[0];
-            let explained =
-                !violation.operations.is_empty() || matches!(kind, Kind::Hole | Kind::Unavailable);
+            let found: Vec<ViolationKind> = violations.counts().map(|(kind, _)| kind).collect();
+            assert_eq!(found, [kind], "seed {seed}, {place}: {:#?}", violations.detailed());
+            let violation = &violations.detailed()[0];
+            let explained = !violation.operations.is_empty()
+                || matches!(kind, ViolationKind::Hole | ViolationKind::Unavailable);
             assert!(explained, "seed {seed}: {violation:?}");
         }
         assert!(broken >= 18, "{kind}: only {broken} of 25 histories had a place for it");
@@ -81,7 +89,7 @@ fn lose_all(events: &mut [Event]) -> u64 {
 
 #[test]
 fn a_lost_record_is_found_even_if_its_ack_had_no_offset() {
-    let mut events = good_history(1, Shape::SMALL);
+    let mut events = good_history(1, HistoryOptions::SMALL);
     for event in &mut events {
         if let Event::Produce(Produce { acks: Acks::All, outcome: Outcome::Ok(offset), .. }) = event {
             *offset = None;
@@ -91,27 +99,27 @@ fn a_lost_record_is_found_even_if_its_ack_had_no_offset() {
     assert_eq!(verdict.judgement(), Judgement::Pass, "{:#?}", verdict.violations);
     assert!(verdict.counts.verified > 20);
     let lost = lose_all(&mut events);
-    assert_eq!(checked(&events).violations.count(Kind::LostWrite), lost);
+    assert_eq!(checked(&events).violations.count(ViolationKind::LostWrite), lost);
 }
 
 #[test]
 fn all_violations_are_counted_and_the_first_are_detailed() {
-    let mut events = good_history(1, Shape::SMALL);
+    let mut events = good_history(1, HistoryOptions::SMALL);
     let lost = lose_all(&mut events);
     let violations = checked(&events).violations;
     assert!(lost > 20);
-    assert_eq!(violations.count(Kind::LostWrite), lost);
+    assert_eq!(violations.count(ViolationKind::LostWrite), lost);
     assert_eq!(violations.total(), lost);
-    assert_eq!(violations.told().len(), 20);
+    assert_eq!(violations.detailed().len(), 20);
 }
 
 #[test]
 fn a_truncated_or_partly_read_history_is_inconclusive() {
-    let mut events = good_history(2, Shape::SMALL);
+    let mut events = good_history(2, HistoryOptions::SMALL);
     events.pop();
     assert_eq!(checked(&events).judgement(), Judgement::Inconclusive);
 
-    let mut events = good_history(2, Shape::SMALL);
+    let mut events = good_history(2, HistoryOptions::SMALL);
     let is_final = |event: &Event| matches!(event, Event::Poll(poll) if poll.reading == Reading::Final);
     let last = events.iter().rposition(is_final).unwrap();
     if let Event::Poll(poll) = &mut events[last] {
@@ -127,14 +135,14 @@ fn a_truncated_or_partly_read_history_is_inconclusive() {
 
 #[test]
 fn a_history_is_the_same_from_the_same_seed() {
-    assert_eq!(good_history(7, Shape::SMALL), good_history(7, Shape::SMALL));
-    assert_ne!(good_history(7, Shape::SMALL), good_history(8, Shape::SMALL));
+    assert_eq!(good_history(7, HistoryOptions::SMALL), good_history(7, HistoryOptions::SMALL));
+    assert_ne!(good_history(7, HistoryOptions::SMALL), good_history(8, HistoryOptions::SMALL));
 }
 
 #[test]
 fn a_file_gives_the_same_verdict_as_the_events_and_names_the_same_operations() {
-    let mut events = good_history(3, Shape::SMALL);
-    break_history(&mut events, Kind::Reorder, 3).unwrap();
+    let mut events = good_history(3, HistoryOptions::SMALL);
+    break_history(&mut events, ViolationKind::Reorder, 3).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("history");
     let mut writer = crate::format::Writer::new(std::fs::File::create(&path).unwrap()).unwrap();

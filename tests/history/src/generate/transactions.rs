@@ -8,10 +8,10 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use vltava_model::{Offset, PartitionIndex, TopicId};
 
-use super::{READER, Shape};
+use super::{HistoryOptions, READER};
 use crate::event::{
     Acks, Assign, At, Client, ClientRef, Event, FetchedCommit, Member, Outcome, Partition, PartitionRef,
-    Poll, Produce, Reading, Retention, Role, Seen, SentOffset, TransactionBegins, TransactionEnds,
+    Poll, PolledRecords, Produce, Reading, Retention, Role, SentOffset, TransactionBegins, TransactionEnds,
 };
 
 const PRODUCERS: u32 = 3;
@@ -55,7 +55,7 @@ struct GroupProgress {
 
 pub(super) struct TransactionGenerator {
     random: StdRng,
-    shape: Shape,
+    shape: HistoryOptions,
     now: At,
     pub(super) events: Vec<(At, Event)>,
     first: u32,
@@ -73,7 +73,7 @@ pub(super) struct TransactionGenerator {
 
 impl TransactionGenerator {
     /// Declares the clients, and the partitions with references from `first` on.
-    pub(super) fn new(seed: u64, shape: Shape, first: u32) -> Self {
+    pub(super) fn new(seed: u64, shape: HistoryOptions, first: u32) -> Self {
         let partitions = shape.partitions as usize;
         let mut transactional = Self {
             random: StdRng::seed_from_u64(seed ^ 0x7072_6f6d_6973_6573),
@@ -235,7 +235,7 @@ impl TransactionGenerator {
             return;
         }
         let consumer = ClientRef::new(FIRST_MEMBER + member);
-        let payments = self.poll(consumer, log, Reading::Along, next..to);
+        let payments = self.poll(consumer, log, Reading::DuringLoad, next..to);
         self.group[log].next = to;
         if payments == 0 {
             return;
@@ -308,7 +308,7 @@ impl TransactionGenerator {
     fn read_committed(&mut self, log: usize) {
         let to = self.stable_end(log).min(self.read[log] + self.random.random_range(1..40));
         if to > self.read[log] {
-            self.poll(COMMITTED_READER, log, Reading::Along, self.read[log]..to);
+            self.poll(COMMITTED_READER, log, Reading::DuringLoad, self.read[log]..to);
             self.read[log] = to;
         }
     }
@@ -328,7 +328,7 @@ impl TransactionGenerator {
         for at in range {
             let LogEntry::Record { producer, seq, transaction } = self.logs[log][at] else { continue };
             if !is_committed || self.transactions[transaction] == Some(true) {
-                seen.push(Seen::Records { offset: Offset::new(at as u64), producer, seq, count: 1 });
+                seen.push(PolledRecords::Records { offset: Offset::new(at as u64), producer, seq, count: 1 });
                 total += 1;
             }
         }

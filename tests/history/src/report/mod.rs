@@ -118,7 +118,7 @@ fn write_violations(text: &mut String, verdict: &Verdict, violations_max: usize)
     for (kind, count) in verdict.violations.counts() {
         writeln!(text, "{:>15}  {kind}", thousands(count))?;
     }
-    for violation in verdict.violations.told().iter().take(violations_max) {
+    for violation in verdict.violations.detailed().iter().take(violations_max) {
         writeln!(text, "\n{} {}: {}", violation.kind, violation.place, violation.text)?;
         for operation in &violation.operations {
             writeln!(text, "    {operation}")?;
@@ -171,7 +171,7 @@ fn count_rows(counts: &Counts) -> Vec<(&'static str, u64)> {
         damaged,
         acked_weakly,
         weakly_lost,
-        unanswered,
+        sent_without_acks: unanswered,
         unknown,
         unknown_appeared,
         unknown_absent,
@@ -179,15 +179,15 @@ fn count_rows(counts: &Counts) -> Vec<(&'static str, u64)> {
         repeated,
         reordered,
         polls,
-        read_along,
-        read_finally,
+        read_during_load: read_along,
+        read_after_load: read_finally,
         commits,
         commits_fetched,
         committed,
         aborted,
         undecided,
-        given,
-        not_given_yet,
+        delivered: given,
+        undelivered: not_given_yet,
         admin,
         faults,
         watermark_regressions,

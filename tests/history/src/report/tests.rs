@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::*;
-use crate::check::{Kind, Options, check_events};
-use crate::generate::{Shape, break_history, good_history};
+use crate::check::{Options, ViolationKind, check_events};
+use crate::generate::{HistoryOptions, break_history, good_history};
 
 #[test]
 fn every_kind_of_violation_is_shown() {
-    for kind in Kind::ALL {
-        let mut events = good_history(4, Shape::SMALL);
+    for kind in ViolationKind::ALL {
+        let mut events = good_history(4, HistoryOptions::SMALL);
         break_history(&mut events, kind, 4).unwrap();
         let options = Options { unavailable: Some(Duration::from_secs(20)), ..Options::default() };
         let summary = summary(&check_events(&events, options));
@@ -19,7 +19,7 @@ fn every_kind_of_violation_is_shown() {
 
 #[test]
 fn the_full_report_has_counts_faults_and_a_timeline() {
-    let verdict = check_events(&good_history(4, Shape::SMALL), Options::default());
+    let verdict = check_events(&good_history(4, HistoryOptions::SMALL), Options::default());
     let report = full(&verdict);
     assert!(report.starts_with("PASS") && report.contains("no violations"), "{report}");
     assert!(report.contains(&thousands(verdict.counts.acked)), "{report}");

@@ -14,7 +14,7 @@ use vltava_model::ErrorCode;
 
 use super::{Member, REBALANCE_TIMEOUT};
 use crate::cluster::REQUEST_TIMEOUT;
-use crate::{Topic, Trouble};
+use crate::{RequestError, Topic};
 
 const JOIN_GROUP: i16 = 9;
 const SYNC_GROUP: i16 = 5;
@@ -28,9 +28,9 @@ const PROTOCOL: &str = "in-turn";
 
 impl Member {
     /// Joins, and waits for the others. The group's leader assigns the partitions of `topic` round-robin.
-    pub(super) async fn join_classic(&mut self, topic: &Topic) -> Result<Vec<usize>, Trouble> {
+    pub(super) async fn join_classic(&mut self, topic: &Topic) -> Result<Vec<usize>, RequestError> {
         let joined = match self.send_join_group(topic).await {
-            Err(Trouble::Refused(ErrorCode::MemberIdRequired)) => self.send_join_group(topic).await?,
+            Err(RequestError::Refused(ErrorCode::MemberIdRequired)) => self.send_join_group(topic).await?,
             other => other?,
         };
         self.generation = joined.generation_id;
@@ -51,13 +51,13 @@ impl Member {
         if synced.assignment.is_empty() {
             return Ok(Vec::new());
         }
-        let invalid = |error: DecodeError| Trouble::InvalidResponse(format!("SyncGroup: {error}"));
+        let invalid = |error: DecodeError| RequestError::InvalidResponse(format!("SyncGroup: {error}"));
         let assigned = ConsumerProtocolAssignment::from_bytes(synced.assignment).map_err(invalid)?;
         let partitions = assigned.assigned_partitions.iter().flat_map(|entry| &entry.partitions);
         Ok(partitions.map(|index| *index as usize).collect())
     }
 
-    async fn send_join_group(&mut self, topic: &Topic) -> Result<JoinGroupResponse, Trouble> {
+    async fn send_join_group(&mut self, topic: &Topic) -> Result<JoinGroupResponse, RequestError> {
         let topics = vec![topic.name.clone()];
         let subscription = ConsumerProtocolSubscription { topics, user_data: None, ..Default::default() };
         let protocol =
@@ -81,13 +81,13 @@ impl Member {
             response.error_code
         });
         let joined = joined.await;
-        if matches!(joined, Ok(_) | Err(Trouble::Refused(ErrorCode::MemberIdRequired))) {
+        if matches!(joined, Ok(_) | Err(RequestError::Refused(ErrorCode::MemberIdRequired))) {
             self.id = member_id;
         }
         joined
     }
 
-    pub(super) async fn heartbeat_classic(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn heartbeat_classic(&mut self) -> Result<(), RequestError> {
         let request = HeartbeatRequest {
             group_id: self.group.clone(),
             generation_id: self.generation,
@@ -97,7 +97,7 @@ impl Member {
         self.call(HEARTBEAT, &request, REQUEST_TIMEOUT, |response| response.error_code).await.map(drop)
     }
 
-    pub(super) async fn leave_classic(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn leave_classic(&mut self) -> Result<(), RequestError> {
         let member = MemberIdentity {
             member_id: self.id.clone(),
             group_instance_id: self.instance_id.clone(),

@@ -8,7 +8,7 @@ use vltava_model::{ErrorCode, TopicId};
 
 use super::{Member, REBALANCE_TIMEOUT};
 use crate::cluster::REQUEST_TIMEOUT;
-use crate::{Topic, Trouble};
+use crate::{RequestError, Topic};
 
 const HEARTBEAT: i16 = 1;
 
@@ -19,7 +19,7 @@ const STATIC_LEAVE_EPOCH: i32 = -2;
 
 impl Member {
     /// Joins, or releases all partitions, with a full request.
-    pub(super) async fn join_consumer(&mut self, topic: &Topic) -> Result<Vec<usize>, Trouble> {
+    pub(super) async fn join_consumer(&mut self, topic: &Topic) -> Result<Vec<usize>, RequestError> {
         if self.id.is_empty() {
             self.id = format!("{:032x}", rand::random::<u128>());
         }
@@ -37,7 +37,7 @@ impl Member {
         Ok(self.owned.clone())
     }
 
-    pub(super) async fn heartbeat_consumer(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn heartbeat_consumer(&mut self) -> Result<(), RequestError> {
         let owned = TopicPartitions {
             topic_id: self.topic.to_bytes(),
             partitions: self.owned.iter().map(|index| *index as i32).collect(),
@@ -51,12 +51,14 @@ impl Member {
         self.is_unconfirmed = false;
         match assigned {
             // It has to release revoked partitions before others are assigned them.
-            Some(assigned) if assigned != self.owned => Err(Trouble::Refused(ErrorCode::RebalanceInProgress)),
+            Some(assigned) if assigned != self.owned => {
+                Err(RequestError::Refused(ErrorCode::RebalanceInProgress))
+            }
             _ => Ok(()),
         }
     }
 
-    pub(super) async fn leave_consumer(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn leave_consumer(&mut self) -> Result<(), RequestError> {
         let request =
             self.heartbeat_request(if self.instance_id.is_some() { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH });
         self.send_heartbeat(request).await.map(drop)
@@ -82,7 +84,7 @@ impl Member {
     async fn send_heartbeat(
         &mut self,
         request: ConsumerGroupHeartbeatRequest,
-    ) -> Result<Option<Vec<usize>>, Trouble> {
+    ) -> Result<Option<Vec<usize>>, RequestError> {
         let response =
             self.call(HEARTBEAT, &request, REQUEST_TIMEOUT, |response| response.error_code).await?;
         self.generation = response.member_epoch;
@@ -90,7 +92,7 @@ impl Member {
         let mut indexes = Vec::new();
         for topic in assignment.topic_partitions {
             if TopicId::from_slice(&topic.topic_id) != Some(self.topic) {
-                return Err(Trouble::InvalidResponse(
+                return Err(RequestError::InvalidResponse(
                     "a member is assigned a topic that it has not subscribed to".to_owned(),
                 ));
             }

@@ -8,7 +8,7 @@ use vltava_model::Offset;
 use super::Member;
 use crate::cluster::REQUEST_TIMEOUT;
 use crate::transactional::{ProducerIdentity, Version};
-use crate::{Topic, Trouble};
+use crate::{RequestError, Topic};
 
 impl Member {
     /// Sends offsets of a topic's partitions, which take effect when the transaction is committed.
@@ -17,7 +17,7 @@ impl Member {
         (id, producer, version): (&str, ProducerIdentity, Version),
         topic: &Topic,
         offsets: &[(usize, Offset)],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), RequestError> {
         let partition = |(index, offset): &(usize, Offset)| TxnOffsetCommitRequestPartition {
             partition_index: *index as i32,
             committed_offset: offset.get() as i64,
@@ -46,7 +46,7 @@ impl Member {
         let response = response.await?;
         let reported: usize = response.topics.iter().map(|topic| topic.partitions.len()).sum();
         if reported < offsets.len() {
-            return Err(Trouble::InvalidResponse("TxnOffsetCommit: a partition is missing".to_owned()));
+            return Err(RequestError::InvalidResponse("TxnOffsetCommit: a partition is missing".to_owned()));
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The replicas that partitions must have once all moves have completed. Clones share it.
 #[derive(Clone, Default)]
-pub struct Wishes(Arc<Mutex<BTreeMap<(String, u32), Expectation>>>);
+pub struct ExpectedReplicas(Arc<Mutex<BTreeMap<(String, u32), Expectation>>>);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Expectation {
@@ -32,9 +32,9 @@ pub(super) enum RequestOutcome {
     Unknown,
 }
 
-impl Wishes {
+impl ExpectedReplicas {
     /// Describes what is wrong with the replicas of a partition, after all moves have completed.
-    pub fn objection(&self, topic: &str, partition: u32, replicas: &[u32]) -> Option<String> {
+    pub fn find_mismatch(&self, topic: &str, partition: u32, replicas: &[u32]) -> Option<String> {
         let expected = self.lock();
         let expectation = expected.get(&(topic.to_owned(), partition))?;
         let is_expected = match &expectation.goal {
@@ -94,8 +94,8 @@ impl Expectation {
 mod tests {
     use super::*;
 
-    fn expected(expectation: &Expectation) -> Wishes {
-        Wishes(Arc::new(Mutex::new([(("t".to_owned(), 0), expectation.clone())].into())))
+    fn expected(expectation: &Expectation) -> ExpectedReplicas {
+        ExpectedReplicas(Arc::new(Mutex::new([(("t".to_owned(), 0), expectation.clone())].into())))
     }
 
     #[test]
@@ -103,13 +103,13 @@ mod tests {
         let mut expectation = Expectation::new(vec![1, 2, 3]);
         expectation.update(Some(vec![4, 2, 3]), RequestOutcome::Accepted);
         expectation.update(Some(vec![4, 5]), RequestOutcome::Accepted);
-        assert_eq!(expected(&expectation).objection("t", 0, &[4, 5]), None);
+        assert_eq!(expected(&expectation).find_mismatch("t", 0, &[4, 5]), None);
         assert!(
-            expected(&expectation).objection("t", 0, &[5, 4]).is_some(),
+            expected(&expectation).find_mismatch("t", 0, &[5, 4]).is_some(),
             "the first one is the preferred leader"
         );
-        assert!(expected(&expectation).objection("t", 0, &[4, 2, 3]).is_some());
-        assert_eq!(expected(&expectation).objection("t", 1, &[9]), None, "it was never moved");
+        assert!(expected(&expectation).find_mismatch("t", 0, &[4, 2, 3]).is_some());
+        assert_eq!(expected(&expectation).find_mismatch("t", 1, &[9]), None, "it was never moved");
     }
 
     #[test]
@@ -119,9 +119,9 @@ mod tests {
         expectation.update(Some(vec![5, 2, 3]), RequestOutcome::Accepted);
         expectation.update(None, RequestOutcome::Accepted);
         let expected = expected(&expectation);
-        assert_eq!(expected.objection("t", 0, &[3, 2, 1]), None);
-        assert_eq!(expected.objection("t", 0, &[4, 2, 3]), None);
-        assert!(expected.objection("t", 0, &[5, 2, 3]).is_some(), "it was cancelled");
+        assert_eq!(expected.find_mismatch("t", 0, &[3, 2, 1]), None);
+        assert_eq!(expected.find_mismatch("t", 0, &[4, 2, 3]), None);
+        assert!(expected.find_mismatch("t", 0, &[5, 2, 3]).is_some(), "it was cancelled");
     }
 
     #[test]

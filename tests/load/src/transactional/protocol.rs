@@ -2,7 +2,7 @@
 
 use vltava_model::{ErrorClass, ErrorCode};
 
-use crate::Trouble;
+use crate::RequestError;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Version {
@@ -49,17 +49,17 @@ pub struct ProducerIdentity {
     pub epoch: i16,
 }
 
-pub fn is_retriable(error: &Trouble) -> bool {
+pub fn is_retriable(error: &RequestError) -> bool {
     match error {
-        Trouble::NoResponse(_) => true,
-        Trouble::Refused(code) => code.class() != ErrorClass::GiveUp,
-        Trouble::InvalidResponse(_) => false,
+        RequestError::NoResponse(_) => true,
+        RequestError::Refused(code) => code.class() != ErrorClass::GiveUp,
+        RequestError::InvalidResponse(_) => false,
     }
 }
 
 /// Whether a coordinator that returned this error has certainly stored nothing.
-pub fn is_not_executed(error: &Trouble) -> bool {
-    let Trouble::Refused(code) = error else { return false };
+pub fn is_not_executed(error: &RequestError) -> bool {
+    let RequestError::Refused(code) = error else { return false };
     matches!(
         code,
         ErrorCode::ProducerFenced

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_history::event::{Outcome, PartitionRef, Retention};
-use vltava_history::keys::Contents;
-use vltava_history::{Judgement, Kind, Verdict};
+use vltava_history::keys::KeyValue;
+use vltava_history::{Judgement, Verdict, ViolationKind};
 use vltava_kafka::ApiKey;
 use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_load::cluster::Cluster;
@@ -19,7 +19,7 @@ use vltava_load::connection::Connection;
 use vltava_load::transactional::{PartitionRecords, TransactionalProducer, Version};
 use vltava_load::workload::BurstOptions;
 use vltava_load::workload::kafka::{PROCESSORS, process, read_to_end, read_transactions_to_end, transact};
-use vltava_load::{Endpoints, RealTimeHarness, Run, Security, Topic, TopicUse, Trouble};
+use vltava_load::{Endpoints, RealTimeHarness, RequestError, Run, Security, Topic, TopicUse};
 use vltava_model::{ErrorCode, Offset, TopicId};
 
 use broker::{Broker, Fault};
@@ -158,7 +158,7 @@ async fn histories_of_a_correct_broker_pass() {
         assert_eq!(verdict.judgement(), Judgement::Pass, "{version:?}: {:#?}", verdict.violations);
         assert_eq!(reported, [""; 0]);
         let counts = verdict.counts;
-        assert!(counts.committed > 20 && counts.aborted > 3 && counts.given > 40, "{counts:?}");
+        assert!(counts.committed > 20 && counts.aborted > 3 && counts.delivered > 40, "{counts:?}");
     }
 }
 
@@ -177,9 +177,9 @@ async fn invalid_responses_are_reported() {
 #[tokio::test]
 async fn histories_show_a_brokers_bugs() {
     let bugs = [
-        (Bug::TearsCommits, Kind::TornTransaction),
-        (Bug::HidesAborts, Kind::AbortedRead),
-        (Bug::ForgetsOffsets, Kind::ResultsWithoutOffsets),
+        (Bug::TearsCommits, ViolationKind::TornTransaction),
+        (Bug::HidesAborts, ViolationKind::AbortedRead),
+        (Bug::ForgetsOffsets, ViolationKind::ResultsWithoutOffsets),
     ];
     for (bug, kind) in bugs {
         let (verdict, _) = run(Version::V2, Some(bug), &[]).await;
@@ -201,7 +201,7 @@ async fn a_transaction_that_never_ends_is_found() {
     read_to_end(&fixture.run, &payments, Isolation::ReadCommitted, Instant::now()).await;
     let (verdict, reported) = fixture.check();
     assert_eq!(reported, [""; 0]);
-    assert_eq!(verdict.violations.count(Kind::HeldUp), 1);
+    assert_eq!(verdict.violations.count(ViolationKind::StuckStableOffset), 1);
 }
 
 /// A producer that has begun a transaction.
@@ -217,11 +217,11 @@ fn soon() -> Instant {
 }
 
 /// Writes a record to the first partition.
-async fn write(producer: &mut TransactionalProducer) -> (Result<(), Trouble>, Outcome<Option<Offset>>) {
+async fn write(producer: &mut TransactionalProducer) -> (Result<(), RequestError>, Outcome<Option<Offset>>) {
     let name = TOPICS[0].0.to_owned();
     let id = TopicId::new(TOPICS[0].1);
     let topic = Topic { name, id, partitions: vec![PartitionRef::new(0)] };
-    let records = vec![Contents { key: None, value: Some(b"x".to_vec()) }];
+    let records = vec![KeyValue { key: None, value: Some(b"x".to_vec()) }];
     let mut recorded = Outcome::Unknown("no outcome".to_owned());
     let parts = vec![PartitionRecords { topic, index: 0, records }];
     let written = producer.write(parts, soon(), |_, outcome| recorded = outcome).await;
@@ -258,7 +258,7 @@ async fn a_fatal_error_aborts_and_the_next_transaction_works() {
         write(&mut producer).await.0.expect("it is written");
         broker.fail(ApiKey::Produce, Fault::Refuse(ErrorCode::InvalidTxnState));
         let (written, recorded) = write(&mut producer).await;
-        assert_eq!(written, Err(Trouble::Refused(ErrorCode::InvalidTxnState)));
+        assert_eq!(written, Err(RequestError::Refused(ErrorCode::InvalidTxnState)));
         assert!(matches!(recorded, Outcome::Failed(_)), "{recorded:?}");
         assert_eq!((producer.end(false, soon()).await, producer.is_fenced()), (Ok(()), false));
         producer.begin(soon()).await.expect("the next transaction begins");
@@ -274,7 +274,7 @@ async fn a_fenced_producer_gives_up() {
         let mut old = producer_in_transaction(&broker, version).await;
         write(&mut old).await.0.expect("it is written");
         let mut new = producer_in_transaction(&broker, version).await;
-        assert!(matches!(old.end(true, soon()).await, Err((Trouble::Refused(_), false))));
+        assert!(matches!(old.end(true, soon()).await, Err((RequestError::Refused(_), false))));
         assert!(old.is_fenced());
         write(&mut new).await.0.expect("it is written");
         assert_eq!(new.end(true, soon()).await, Ok(()));

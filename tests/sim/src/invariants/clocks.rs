@@ -18,7 +18,7 @@ impl SteadyState {
     /// `None` while brokers are fenced, replicas are out of sync, or leaders are about to be moved.
     pub fn of(image: &Arc<Image>, term: u64) -> Option<Self> {
         let is_steady = image.brokers().count() == image.active_brokers().count()
-            && image.displaced_partitions().next().is_none()
+            && image.imbalanced_partitions().next().is_none()
             && image.leaderless_partitions().next().is_none()
             && image.under_replicated_partitions().next().is_none();
         is_steady.then(|| Self { image: image.clone(), term })

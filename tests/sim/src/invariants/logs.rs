@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use vltava_broker::shard::shared::Standing;
+use vltava_broker::shard::shared::ReplicaRole;
 use vltava_history::replicas::compare_records;
 use vltava_model::batch::{Batch, BatchHeader};
 use vltava_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
@@ -78,7 +78,7 @@ fn collect_replicas(machine: &Machine, replicas: &mut BTreeMap<TopicPartition, V
     for handle in broker.partitions().values() {
         let partition = handle.partition();
         let shared = handle.shared();
-        if matches!(*shared.standing(), Standing::Offline) {
+        if matches!(*shared.role(), ReplicaRole::Offline) {
             continue;
         }
         let mut replica = Replica {

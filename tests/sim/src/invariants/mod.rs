@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use vltava_broker::state::BrokerState;
 use vltava_controller::QuorumView;
-use vltava_load::moves::Wishes;
+use vltava_load::moves::ExpectedReplicas;
 use vltava_metadata::{Delta, Image};
 use vltava_model::{BrokerEpoch, NodeId, Offset, TopicPartition};
 
@@ -167,7 +167,7 @@ impl Invariants {
 
     /// Checks that all reassignments have completed as requested and left nothing behind. For an idle
     /// cluster.
-    pub fn check_moves_completed(&self, machines: &[Machine], expected: &Wishes) -> CheckResult {
+    pub fn check_moves_completed(&self, machines: &[Machine], expected: &ExpectedReplicas) -> CheckResult {
         moves::check_moves_completed(self.newest(), machines, expected)
     }
 

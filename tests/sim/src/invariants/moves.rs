@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use vltava_load::moves::Wishes;
+use vltava_load::moves::ExpectedReplicas;
 use vltava_metadata::Image;
 use vltava_model::NodeId;
 use vltava_storage::Storage;
@@ -14,8 +14,12 @@ use crate::machine::Machine;
 use crate::programs;
 
 /// See [`super::Invariants::check_moves_completed`].
-pub fn check_moves_completed(image: &Image, machines: &[Machine], expected: &Wishes) -> CheckResult {
-    if let Some(topic_partition) = image.reassigned_partitions().next() {
+pub fn check_moves_completed(
+    image: &Image,
+    machines: &[Machine],
+    expected: &ExpectedReplicas,
+) -> CheckResult {
+    if let Some(topic_partition) = image.reassigning_partitions().next() {
         return Err(format!(
             "end of moves: {topic_partition} is still being reassigned: {:?}",
             image.partition(topic_partition)
@@ -24,7 +28,7 @@ pub fn check_moves_completed(image: &Image, machines: &[Machine], expected: &Wis
     for topic in image.topics() {
         for (index, partition) in topic.partitions() {
             let replicas: Vec<u32> = partition.replicas.iter().map(|node| node.get()).collect();
-            if let Some(mismatch) = expected.objection(&topic.name, index.get(), &replicas) {
+            if let Some(mismatch) = expected.find_mismatch(&topic.name, index.get(), &replicas) {
                 return Err(format!("wanted replicas: {mismatch}"));
             }
         }

@@ -46,7 +46,7 @@ impl Quorum {
         if let Some(position) = view.applied {
             self.check_applied(host, position, view.last_index)?;
         }
-        if view.leads { self.check_leader(host, directory, view) } else { Ok(()) }
+        if view.is_leader { self.check_leader(host, directory, view) } else { Ok(()) }
     }
 
     fn check_applied(
@@ -98,7 +98,7 @@ mod tests {
         applied: (u64, u64),
     ) -> CheckResult {
         let applied = Some(Position { term: applied.0, index: applied.1 });
-        let view = QuorumView { term, leads, last_index: Some(last), applied };
+        let view = QuorumView { term, is_leader: leads, last_index: Some(last), applied };
         quorum.check(ProcessId { host: HostId(host), start }, DirectoryId::new(host.into()), view)
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vltava_broker::shard::handle::PartitionHandle;
-use vltava_broker::shard::shared::{PartitionShared, Standing};
+use vltava_broker::shard::shared::{PartitionShared, ReplicaRole};
 use vltava_broker::state::{BrokerState, Partitions as HostedPartitions};
 use vltava_metadata::{Change, Delta, Image, PartitionImage};
 use vltava_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
@@ -150,7 +150,7 @@ impl Replicas {
             }
             let image = newest.partition(partition).map(|image| &**image);
             let min_isr = image.map_or(0, |image| {
-                broker.topic_config(partition.topic).min_in_sync(image.settled_replicas())
+                broker.topic_config(partition.topic).min_in_sync(image.effective_replica_count())
             });
             self.check_replica(&Observation { process, disk_health, node, partition, view, image, min_isr })?;
         }
@@ -298,12 +298,12 @@ fn mark_lost(
 
 impl ReplicaState {
     fn of(shared: &PartitionShared) -> Option<Self> {
-        let role = match &*shared.standing() {
-            Standing::Leading { epoch, epoch_start, .. } => {
+        let role = match &*shared.role() {
+            ReplicaRole::Leading { epoch, epoch_start, .. } => {
                 Role::Leader { epoch: *epoch, start: *epoch_start }
             }
-            Standing::Following { .. } => Role::Follower,
-            Standing::Offline => return None,
+            ReplicaRole::Following { .. } => Role::Follower,
+            ReplicaRole::Offline => return None,
         };
         Some(Self {
             role,

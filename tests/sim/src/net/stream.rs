@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use vltava_transport::{Accept, ByteStream, Dialing, Network};
+use vltava_transport::{Accept, ByteStream, DialFuture, Network};
 
 use super::{Backlog, Conn, ConnId, Endpoint, EndpointState, Packet, Side, SimNetwork, WINDOW, net};
 use crate::host::{self, HostId};
@@ -20,7 +20,7 @@ pub fn install() {
 struct Simulated;
 
 impl Network for Simulated {
-    fn dial(&self, address: &str) -> Dialing {
+    fn dial(&self, address: &str) -> DialFuture {
         let address = address.to_owned();
         Box::pin(async move {
             let parts = address.rsplit_once(':');

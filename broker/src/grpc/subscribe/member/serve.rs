@@ -169,7 +169,7 @@ impl Member {
         let group = self.group.clone();
         let id = self.id.clone();
         Box::pin(async move {
-            let changed = groups::changed(&groups, &caller, &group, &id).await;
+            let changed = groups::wait_for_assignment_change(&groups, &caller, &group, &id).await;
             if changed.as_ref().is_err_and(|refusal| refusal.code.class() != ErrorClass::GiveUp) {
                 // The coordinator is loading, or about to move to another broker.
                 tokio::time::sleep(RETRY_BACKOFF).await;

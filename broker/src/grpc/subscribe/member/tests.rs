@@ -10,8 +10,8 @@ use vltava_storage::MemoryStorage;
 
 use super::*;
 use crate::groups::GroupCoordinators;
-use crate::groups::cluster::Seen;
-use crate::groups::job::{Job, Turn, Waiting};
+use crate::groups::cluster::ClusterView;
+use crate::groups::job::{Job, PendingGroupReplies, Turn};
 use crate::groups::topic::OFFSETS;
 use crate::state::BrokerState;
 use crate::testing;
@@ -21,7 +21,7 @@ fn image() -> (Image, TopicPartition) {
     let groups = TopicId::new(1);
     let read = TopicId::new(2);
     let first = |topic| TopicPartition::new(topic, PartitionIndex::new(0));
-    let alone = testing::alone();
+    let alone = testing::single_replica();
     let mut image = Image::empty();
     let records = [
         record::cluster(ClusterId::new(5)),
@@ -38,9 +38,9 @@ fn image() -> (Image, TopicPartition) {
 /// Runs requests, but refuses those with these numbers.
 async fn coordinate(state: Arc<BrokerState>, mut queue: mpsc::Receiver<Job>, mut refused: VecDeque<usize>) {
     let mut groups = Coordinator::new(Arc::default());
-    groups.see(Seen::new(&state.image(), &state.options.groups));
+    groups.set_cluster(ClusterView::new(&state.image(), &state.options.groups));
     let mut number = 0;
-    let mut waiting = Waiting::default();
+    let mut waiting = PendingGroupReplies::default();
     let mut told_at = Time::default();
     while let Some(job) = queue.recv().await {
         number += 1;
@@ -56,7 +56,7 @@ async fn coordinate(state: Arc<BrokerState>, mut queue: mpsc::Receiver<Job>, mut
         let told_at = &mut told_at;
         let output = &mut output;
         let markers = &mut Vec::new();
-        let settle = job.run(&mut Turn { groups, context, output, waiting, markers, told_at });
+        let settle = job.run(&mut Turn { groups, context, output, waiting, markers, reported_at: told_at });
         settle.into_iter().for_each(|settle| settle(Ok(())));
     }
 }

@@ -1,13 +1,13 @@
 //! Messages on a stream, and when they are sent.
 
-use vltava_commitlog::log::{Log, LogConfig, LogPlace, RecoveryInput, TailBudget};
+use vltava_commitlog::log::{Log, LogConfig, LogContext, RecoveryInput, TailBudget};
 use vltava_model::batch::{Batch, BatchBuilder, Compression};
 use vltava_model::{LeaderEpoch, NodeId, PartitionIndex, TopicId, TopicPartition};
 use vltava_storage::{FilePool, MemoryStorage};
 
 use super::*;
 use crate::replication::leader::{JOIN_QUEUE, OUT_QUEUE};
-use crate::shard::shared::{PartitionShared, Standing};
+use crate::shard::shared::{PartitionShared, ReplicaRole};
 
 const EPOCH: LeaderEpoch = LeaderEpoch::new(1);
 
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// A partition that is led here, with one record that is not committed yet.
 fn led() -> (Log, Arc<PartitionShared>) {
     let partition = TopicPartition::new(TopicId::new(7), PartitionIndex::new(0));
-    let place = LogPlace {
+    let place = LogContext {
         files: FilePool::new(Arc::new(MemoryStorage::new()), 100, std::thread::sleep),
         dir: "/data/t-0".into(),
         partition,
@@ -30,7 +30,7 @@ fn led() -> (Log, Arc<PartitionShared>) {
     let batch = Batch::parse(builder.build()).unwrap().with_position(Offset::ZERO, EPOCH);
     log.append(&batch, 1).unwrap();
     let shared = Arc::new(PartitionShared::new(partition, "t".into(), Box::new(|_, _, _, _| ())));
-    shared.set_standing(Standing::Leading { epoch: EPOCH, epoch_start: Offset::ZERO, reader: log.reader() });
+    shared.set_role(ReplicaRole::Leading { epoch: EPOCH, epoch_start: Offset::ZERO, reader: log.reader() });
     shared.set_offsets(Offset::ZERO, Offset::ZERO, log.log_end());
     (log, shared)
 }
@@ -104,7 +104,7 @@ async fn a_watermark_is_sent_without_more_data_and_without_a_wake() {
 #[tokio::test]
 async fn a_watermark_from_after_this_broker_led_is_not_sent() {
     let TestStream { log, shared, mut responses, joins, sending, .. } = start_stream().await;
-    shared.set_standing(Standing::Offline);
+    shared.set_role(ReplicaRole::Offline);
     shared.set_offsets(Offset::ZERO, log.log_end(), log.log_end());
     let sent = next(&mut responses).await.unwrap();
     assert!(sent.data.is_empty() && sent.watermarks.is_empty(), "{sent:?}");

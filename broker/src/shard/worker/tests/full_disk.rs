@@ -84,7 +84,7 @@ fn creating_a_replica_waits_for_space() {
     follower.assign(1);
     follower.maintain();
     follower.assert_works();
-    assert!(matches!(*follower.shared.standing(), Standing::Offline));
+    assert!(matches!(*follower.shared.role(), ReplicaRole::Offline));
     follower.storage.heal();
     follower.maintain();
     follower.agree();

@@ -6,9 +6,9 @@ use vltava_model::{ProducerEpoch, ProducerId, Sequence};
 use vltava_partition::Acks;
 
 use super::*;
-use crate::shard::command::{Produced, Unacknowledged};
+use crate::shard::command::{ProduceAck, ProduceFailure};
 
-pub(super) type ResponseReceiver = Receiver<Result<Produced, Unacknowledged>>;
+pub(super) type ResponseReceiver = Receiver<Result<ProduceAck, ProduceFailure>>;
 
 /// The only replica, which leads.
 pub(super) fn alone() -> Follower {
@@ -36,14 +36,14 @@ fn numbered(sequence: Option<u32>) -> Batch {
 impl Follower {
     /// Clients send one batch each, all within a turn.
     pub(super) fn produce(&mut self, sequences: &[Option<u32>]) -> Vec<ResponseReceiver> {
-        let origin = Origin::Client { joined_at: None };
+        let origin = AppendOrigin::Client { joined_at: None };
         self.send_together(sequences.iter().map(|sequence| (numbered(*sequence), origin)))
     }
 
     /// All are sent within a turn.
     pub(super) fn send_together(
         &mut self,
-        batches: impl IntoIterator<Item = (Batch, Origin)>,
+        batches: impl IntoIterator<Item = (Batch, AppendOrigin)>,
     ) -> Vec<ResponseReceiver> {
         let send = |(batch, origin)| {
             let (reply, response) = tokio::sync::oneshot::channel();
@@ -69,7 +69,7 @@ impl Follower {
 
 pub(super) fn base_offset(response: &mut ResponseReceiver) -> Result<u64, ErrorCode> {
     let produced = response.try_recv().expect("the response is ready");
-    produced.map(|produced| produced.base_offset.get()).map_err(Unacknowledged::code)
+    produced.map(|produced| produced.base_offset.get()).map_err(ProduceFailure::code)
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn on_a_full_disk_nothing_of_the_turn_is_written_or_acknowledged() {
     let mut alone = alone();
     let error = std::io::ErrorKind::StorageFull;
     alone.storage.inject(Fault { at: FaultPoint::Write, path: ".log".into(), after: 0, times: 1, error });
-    let refused = Unacknowledged::Refused(ErrorCode::KafkaStorageError);
+    let refused = ProduceFailure::Refused(ErrorCode::KafkaStorageError);
     for mut response in alone.produce(&[Some(0), Some(1), None]) {
         assert_eq!(response.try_recv().unwrap(), Err(refused));
     }
@@ -115,10 +115,10 @@ fn refused_appends_are_distinguished_from_those_in_doubt() {
     let mut alone = alone();
     let mut responses = alone.produce(&[Some(0), Some(7)]);
     let late = responses.pop().unwrap().try_recv().unwrap();
-    assert_eq!(late, Err(Unacknowledged::Refused(ErrorCode::OutOfOrderSequenceNumber)));
+    assert_eq!(late, Err(ProduceFailure::Refused(ErrorCode::OutOfOrderSequenceNumber)));
     alone.assign_led_by(LEADER, vec![LEADER, ME], 2);
     let written = responses.pop().unwrap().try_recv().unwrap();
-    assert_eq!(written, Err(Unacknowledged::InDoubt(ErrorCode::NotLeaderOrFollower)));
+    assert_eq!(written, Err(ProduceFailure::InDoubt(ErrorCode::NotLeaderOrFollower)));
 }
 
 #[test]

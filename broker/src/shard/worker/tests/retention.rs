@@ -18,7 +18,7 @@ fn retention_needs_the_offsets_of_all_currently_configured_groups() {
     }
     let mut start_after = |config: &[&str], asked: &[&str]| {
         let response =
-            ConsumedOffset { groups: groups(asked), lowest: Offset::new(3), asked_at: Instant::now() };
+            ConsumedOffset { groups: groups(asked), lowest: Offset::new(3), requested_at: Instant::now() };
         alone.worker.state.consumed.store(Arc::new([(partition(), response)].into()));
         alone.config.retention_until_consumed = groups(config);
         alone.assign_led_by(ME, vec![ME], alone.epoch + 1);

@@ -12,29 +12,29 @@ use crate::shard::shared::Isolation;
 const ID: ProducerId = ProducerId::new(3);
 
 /// A transactional record, and the log end when the coordinator was asked about it.
-fn part(epoch: u16, sequence: u32, joined_at: Option<u64>) -> (Batch, Origin) {
+fn part(epoch: u16, sequence: u32, joined_at: Option<u64>) -> (Batch, AppendOrigin) {
     let epoch = ProducerEpoch::new(epoch);
     let base_sequence = Sequence::new(sequence);
     let stamp = ProducerStamp { id: ID, epoch, base_sequence };
     let mut builder = BatchBuilder::new(Compression::None).transactional(stamp);
     builder.append(1_000, None, Some(b"v"), &[]).unwrap();
-    (builder.build_batch(), Origin::Client { joined_at: joined_at.map(Offset::new) })
+    (builder.build_batch(), AppendOrigin::Client { joined_at: joined_at.map(Offset::new) })
 }
 
 /// An abort marker, as in version 2 of the transaction protocol.
-fn end(epoch: u16, coordinator_epoch: u32) -> (Batch, Origin) {
+fn end(epoch: u16, coordinator_epoch: u32) -> (Batch, AppendOrigin) {
     let marker = EndMarker {
         producer: ID,
         epoch: ProducerEpoch::new(epoch),
         result: TransactionResult::Abort,
         coordinator_epoch: LeaderEpoch::new(coordinator_epoch),
     };
-    (marker.to_batch(1_000), Origin::Coordinator { marker, rule: EpochRule::Raised })
+    (marker.to_batch(1_000), AppendOrigin::Coordinator { marker, rule: EpochRule::Raised })
 }
 
 /// A non-transactional record.
-fn other() -> (Batch, Origin) {
-    (batch(), Origin::Client { joined_at: None })
+fn other() -> (Batch, AppendOrigin) {
+    (batch(), AppendOrigin::Client { joined_at: None })
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn committed_records_are_read_up_to_the_first_open_transaction() {
     alone.config.min_insync_replicas = 1;
     alone.assign_led_by(ME, vec![ME], 1);
     let shared = alone.shared.clone();
-    let readable = |isolation| shared.readable(isolation).get();
+    let readable = |isolation| shared.readable_end(isolation).get();
     let both = || (readable(Isolation::ReadCommitted), readable(Isolation::ReadUncommitted));
     alone.send_together([other(), part(0, 0, Some(1)), other()]);
     alone.wait_until_durable(3);
@@ -97,6 +97,6 @@ fn a_new_leader_shows_the_last_transaction() {
     follower.wait_until_durable(2);
     assert_eq!(follower.shared.high_watermark(), Offset::ZERO);
     follower.assign_led_by(ME, vec![ME], 2);
-    let readable = |isolation| follower.shared.readable(isolation).get();
+    let readable = |isolation| follower.shared.readable_end(isolation).get();
     assert_eq!((readable(Isolation::ReadCommitted), readable(Isolation::ReadUncommitted)), (2, 2));
 }

@@ -27,7 +27,7 @@ impl History {
         for topic in image.topics() {
             let min_isr = TopicRules::of(view, topic).min_insync_replicas;
             for (index, partition) in topic.partitions() {
-                let of = topic.name_partition(index);
+                let of = topic.topic_partition(index);
                 assert_eq!(partition.contradiction(), None, "{of}: {partition:?}");
                 for member in &partition.isr {
                     let broker = image
@@ -47,7 +47,7 @@ impl History {
                         self.check_no_loss(of, &before, partition, min_isr as usize);
                     }
                 }
-                let min_isr = (min_isr as usize).min(partition.settled_replicas());
+                let min_isr = (min_isr as usize).min(partition.effective_replica_count());
                 assert!(partition.elr.is_empty() || partition.isr.len() < min_isr, "{of}: {partition:?}");
                 if let Some(leader) = partition.leader {
                     assert!(

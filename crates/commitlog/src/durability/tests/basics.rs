@@ -92,7 +92,8 @@ fn callbacks_come_in_the_order_of_submission() {
     for i in 0..300 {
         let order = Arc::clone(&order);
         let mut entries = vec![append(i % 7, u64::from(i / 7), vec![1; 200], &file)];
-        let mut done: Done = Box::new(move |outcome| order.lock().unwrap().push((i, outcome.is_ok())));
+        let mut done: CompletionCallback =
+            Box::new(move |outcome| order.lock().unwrap().push((i, outcome.is_ok())));
         while let Err(refused) = journal.submit(entries, done) {
             assert!(matches!(refused.error, SubmitError::Full));
             (entries, done) = (refused.entries, refused.done);

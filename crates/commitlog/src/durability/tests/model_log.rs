@@ -153,7 +153,7 @@ impl ModelLog {
     }
 
     /// Writes cells to the segments, and returns the entries that make them durable.
-    pub fn append(&mut self, count: u64) -> (Vec<JournalEntry>, Done) {
+    pub fn append(&mut self, count: u64) -> (Vec<JournalEntry>, CompletionCallback) {
         let issued = self.storage.operations();
         let mut entries = Vec::new();
         let mut base = self.cells.len() as u64;
@@ -178,7 +178,7 @@ impl ModelLog {
     }
 
     /// Records a change; it counts as acknowledged when the returned callback is called.
-    fn step(&mut self, issued: usize) -> Done {
+    fn step(&mut self, issued: usize) -> CompletionCallback {
         let acked = Arc::new(AtomicUsize::new(NEVER));
         self.steps.push(Change { after: self.cells.clone(), issued, acked: Arc::clone(&acked) });
         let storage = self.storage.clone();

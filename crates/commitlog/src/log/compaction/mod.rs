@@ -47,7 +47,7 @@ use super::truncation_history::TruncationHistory;
 
 /// The part of a log that can be compacted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Dirt {
+pub struct DirtyStats {
     /// Its end offset.
     pub end: Offset,
     /// Bytes that an earlier pass has compacted.
@@ -60,7 +60,7 @@ pub struct Dirt {
     pub tombstones_due_ms: i64,
 }
 
-impl Dirt {
+impl DirtyStats {
     /// The dirty share of all bytes, in millionths, as `min.cleanable.dirty.ratio` limits it.
     pub fn dirty_ppm(&self) -> u32 {
         let all = u128::from(self.clean_bytes) + u128::from(self.dirty_bytes);
@@ -76,7 +76,7 @@ impl LogReader {
 
     /// Measures the sealed segments that end at or below `limit`, up to the first one with an append at or
     /// after `appended_before`.
-    pub fn dirt(&self, limit: Offset, appended_before: Option<i64>) -> Result<Dirt, ReadError> {
+    pub fn dirty_stats(&self, limit: Offset, appended_before: Option<i64>) -> Result<DirtyStats, ReadError> {
         let _gate = self.shared.enter();
         let view = self.shared.view.load();
         let CompactionProgress { clean_to, tombstones_due_ms, .. } =
@@ -98,12 +98,12 @@ impl LogReader {
                 oldest_ms = oldest_ms.or(Some(extent.created_ms));
             }
         }
-        Ok(Dirt { end, clean_bytes, dirty_bytes, oldest_ms, tombstones_due_ms })
+        Ok(DirtyStats { end, clean_bytes, dirty_bytes, oldest_ms, tombstones_due_ms })
     }
 }
 
 /// A result of a [`Compactor`], for [`Log::install`].
-pub struct Compacted {
+pub struct CompactionResult {
     /// The log's progress when this was made. It must still be the same at the installation.
     before: CompactionProgress,
     after: CompactionProgress,
@@ -154,12 +154,12 @@ impl Log {
 
     /// Replaces segments by the compacted one, durably. Returns false, and does nothing, if the log has
     /// changed so that the result is useless.
-    pub fn install(&mut self, compacted: Compacted) -> Result<bool, LogError> {
+    pub fn install(&mut self, compacted: CompactionResult) -> Result<bool, LogError> {
         self.change(|log| log.install_checked(compacted))
     }
 
-    fn install_checked(&mut self, compacted: Compacted) -> Result<bool, LogError> {
-        let Compacted { before, after, truncations, truncation_count, replacement } = compacted;
+    fn install_checked(&mut self, compacted: CompactionResult) -> Result<bool, LogError> {
+        let CompactionResult { before, after, truncations, truncation_count, replacement } = compacted;
         if before != self.compaction
             || truncation_count != self.truncation_count
             || truncations != self.truncations

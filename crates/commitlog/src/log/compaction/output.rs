@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use vltava_model::batch::{Batch, BatchError, MAX_BATCH_BYTES, RecordView, Thinned};
+use vltava_model::batch::{Batch, BatchError, FilterOptions, MAX_BATCH_BYTES, RecordView};
 use vltava_model::{LeaderEpoch, Offset};
 use vltava_storage::StorageFile;
 
@@ -88,13 +88,15 @@ impl SegmentWriter {
         self.close_epoch(batch)?;
         let own_base = batch.header().base_offset;
         let mut base = if keeps_producer { own_base } else { self.next };
-        let mut thin = batch.thin(Thinned { base, keeps_producer, delete_horizon_ms }, &mut keeps);
+        let mut thin =
+            batch.filter_records(FilterOptions { base, keeps_producer, delete_horizon_ms }, &mut keeps);
         let fits = |thin: &Batch| thin.bytes().len() <= MAX_BATCH_BYTES;
         if !matches!(&thin, Ok(thin) if thin.as_ref().is_none_or(fits)) {
             // Larger deltas make it too large, or a timestamp is too far from the delete horizon. With its
             // own base offset and horizon, the records stay as they are.
             base = own_base;
-            thin = batch.thin(Thinned { base, keeps_producer, delete_horizon_ms: None }, &mut keeps);
+            thin = batch
+                .filter_records(FilterOptions { base, keeps_producer, delete_horizon_ms: None }, &mut keeps);
         }
         match thin {
             Err(error) => return Ok(Err(error)),
@@ -104,7 +106,7 @@ impl SegmentWriter {
                 }
                 self.push(thin)?;
             }
-            Ok(None) if keeps_producer => self.keep(&batch.emptied())?,
+            Ok(None) if keeps_producer => self.keep(&batch.without_records())?,
             Ok(None) => {}
         }
         Ok(Ok(()))
@@ -125,7 +127,7 @@ impl SegmentWriter {
     }
 
     fn fill(&mut self, end: Offset) -> Result<(), SegmentError> {
-        self.push(Batch::covering(self.next, end, self.epoch.unwrap_or_default()))
+        self.push(Batch::gap_filler(self.next, end, self.epoch.unwrap_or_default()))
     }
 
     fn push(&mut self, batch: Batch) -> Result<(), SegmentError> {

@@ -17,7 +17,7 @@ use vltava_storage::StorageFile;
 use super::offset_map::OffsetMap;
 use super::output::SegmentWriter;
 use super::state::{CompactionProgress, NEVER_MS};
-use super::{Compacted, Replacement};
+use super::{CompactionResult, Replacement};
 use crate::log::aborted::AbortedBatches;
 use crate::log::check::ENTRY_BYTES;
 use crate::log::config::millis;
@@ -76,9 +76,9 @@ pub enum CompactError {
     /// The log was truncated or emptied meanwhile, or old segments were deleted.
     #[error("the log has changed")]
     Changed,
-    /// There is no disk space for the next segment: see [`Compactor::limit_room`].
+    /// There is no disk space for the next segment: see [`Compactor::limit_space`].
     #[error("there is no room for another segment")]
-    NoRoom,
+    NoSpace,
     /// The new segment could not be written.
     #[error("writing a compacted segment: {0}")]
     Write(io::Error),
@@ -89,7 +89,7 @@ pub enum CompactionStep {
     /// There is more to do.
     More,
     /// This has to be installed before the next step.
-    Ready(Box<Compacted>),
+    Ready(Box<CompactionResult>),
     /// The pass is over.
     Done(CompactionStats),
 }
@@ -193,7 +193,7 @@ impl Compactor {
     /// Limits the disk space for the pass: `free_space` returns how many bytes it may use at the moment. A
     /// segment is rewritten only if there is space for all of it. If the space runs out, the unfinished
     /// segment is given up.
-    pub fn limit_room(&mut self, free_space: impl Fn() -> u64 + Send + 'static) {
+    pub fn limit_space(&mut self, free_space: impl Fn() -> u64 + Send + 'static) {
         self.free_space = Box::new(free_space);
     }
 
@@ -249,7 +249,7 @@ impl Compactor {
         let free_space = (self.free_space)();
         for segment in &self.segments {
             if copy_size(&segment.extent().map_err(ReadError::from)?) > free_space {
-                return Err(CompactError::NoRoom);
+                return Err(CompactError::NoSpace);
             }
         }
         Ok(())
@@ -298,7 +298,7 @@ impl Compactor {
 
     /// Notes a batch's keys; false if the map cannot take all of them. Those that were noted stay valid.
     fn map_batch(&mut self, batch: &Batch) -> Result<bool, CompactError> {
-        if batch.header().is_control || self.aborted.has(batch.header()) {
+        if batch.header().is_control || self.aborted.contains(batch.header()) {
             return Ok(true);
         }
         let keys = &mut self.keys;
@@ -325,7 +325,7 @@ impl Compactor {
             // Segments below the log start are deleted by retention.
             let group = if extent.end > self.reader.log_start() {
                 if copy_size(&extent) > (self.free_space)() {
-                    return Err(CompactError::NoRoom);
+                    return Err(CompactError::NoSpace);
                 }
                 Some(Box::new(self.begin_group(first, &extent)))
             } else {
@@ -336,7 +336,7 @@ impl Compactor {
             return Ok((CompactionStep::More, 0));
         };
         if (self.free_space)() == 0 {
-            return Err(CompactError::NoRoom);
+            return Err(CompactError::NoSpace);
         }
         let last = &group.sources[group.sources.len() - 1];
         let source_end = last.extent().map_err(ReadError::from)?.end;
@@ -406,7 +406,7 @@ impl Compactor {
         if header.is_control {
             return self.write_control(group, batch);
         }
-        let is_aborted = self.aborted.has(header);
+        let is_aborted = self.aborted.contains(header);
         let keys = &self.keys;
         let log_start = self.reader.log_start();
         let now_ms = self.settings.now_ms;
@@ -550,7 +550,7 @@ impl Compactor {
         let before = std::mem::replace(&mut self.progress, after);
         let truncations = self.truncations.clone();
         let truncation_count = self.truncation_count;
-        CompactionStep::Ready(Box::new(Compacted {
+        CompactionStep::Ready(Box::new(CompactionResult {
             before,
             after,
             truncations,

@@ -9,7 +9,7 @@ use std::io;
 use std::path::PathBuf;
 
 use vltava_model::Offset;
-use vltava_model::fields::Fields;
+use vltava_model::fields::FieldReader;
 use vltava_storage::checkpoint::{CheckpointKind, remove_checkpoint, write_checkpoint};
 
 use crate::log::damage::{Damage, INVALID_CONTENT};
@@ -98,7 +98,7 @@ pub(crate) fn read(location: &LogLocation) -> Result<CompactionProgress, Recover
 }
 
 fn decode(payload: &[u8]) -> Option<CompactionProgress> {
-    let mut fields = Fields(payload);
+    let mut fields = FieldReader(payload);
     let generation = fields.u64()?;
     let mut offset = || Some(Offset::new(fields.u64()?)).filter(|offset| *offset <= Offset::MAX);
     let clean_to = offset()?;

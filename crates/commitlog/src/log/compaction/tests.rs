@@ -18,7 +18,7 @@ use super::*;
 use crate::durability::{RecoveredBody, RecoveredFrame};
 use crate::log::config::LogConfig;
 use crate::log::testing::{place, positioned};
-use crate::log::{Due, Producers, RecoveryInput, Scan};
+use crate::log::{Producers, RecoveryInput, RetentionScope, ScanMode};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -156,7 +156,7 @@ fn the_last_record_of_each_key_stays_where_it_was() {
             .map(|record| record.offset)
     );
     // Nothing is left to compact, also after a restart.
-    let dirt = |log: &Log| log.reader().dirt(log.log_end(), None).unwrap();
+    let dirt = |log: &Log| log.reader().dirty_stats(log.log_end(), None).unwrap();
     assert_eq!(dirt(&log).dirty_bytes, 0);
     assert_eq!(compact(&mut log, settings(0)).removed_records, 0);
     let point = log.close_clean().unwrap();
@@ -167,7 +167,7 @@ fn the_last_record_of_each_key_stays_where_it_was() {
         assert_eq!(dirt(&log).dirty_bytes, 0);
         drop(log);
     }
-    let log = open(&storage, RecoveryInput { scan: Scan::All, ..RecoveryInput::default() });
+    let log = open(&storage, RecoveryInput { scan: ScanMode::All, ..RecoveryInput::default() });
     assert_eq!((records(&log), log.epochs()), (left, &epochs));
 }
 
@@ -182,7 +182,7 @@ fn a_log_with_more_keys_than_memory_takes_several_passes() {
     // Room for 20 keys or so.
     let few = CompactionSettings { buffer_bytes: 24 * 4 * 7, ..settings(0) };
     let mut passes = 0;
-    while log.reader().dirt(log.log_end(), None).unwrap().dirty_bytes > 0 {
+    while log.reader().dirty_stats(log.log_end(), None).unwrap().dirty_bytes > 0 {
         compact(&mut log, few);
         passes += 1;
         assert_eq!(values(&records(&log)), expected);
@@ -202,7 +202,7 @@ fn tombstones_are_removed_after_the_delete_retention() {
     log.roll().unwrap();
     append(&mut log, 1, &[("other", Some("v"))]);
     let keys = |log: &Log| values(&records(log)).into_keys().collect::<Vec<_>>();
-    let due = |log: &Log| log.reader().dirt(log.log_end(), None).unwrap().tombstones_due_ms;
+    let due = |log: &Log| log.reader().dirty_stats(log.log_end(), None).unwrap().tombstones_due_ms;
     assert_eq!(due(&log), i64::MAX);
     // While the clock is not trusted, the delete horizon cannot be set.
     compact(&mut log, CompactionSettings { now_ms: None, ..settings(0) });
@@ -248,7 +248,7 @@ fn compaction_uses_no_more_space_than_is_free() {
     let enough = u64::from(largest.bytes.max(600)) + u64::from(largest.batches.max(8)) * 24;
     for room in [0, 300, enough] {
         let mut compactor = log.compactor(log.log_end(), settings(0));
-        compactor.limit_room(move || room);
+        compactor.limit_space(move || room);
         let ended = loop {
             match compactor.step() {
                 Ok((CompactionStep::More, _)) => {}
@@ -258,18 +258,18 @@ fn compaction_uses_no_more_space_than_is_free() {
             }
         };
         assert_eq!(ended.is_ok(), room == enough, "{room}: {ended:?}");
-        assert!(matches!(ended, Ok(()) | Err(CompactError::NoRoom)), "{ended:?}");
+        assert!(matches!(ended, Ok(()) | Err(CompactError::NoSpace)), "{ended:?}");
         assert_eq!(records(&log).len() < before.len(), room == enough);
     }
     // It fills up while a segment is written.
     let calls = std::sync::atomic::AtomicU32::new(0);
     (0..60).for_each(|_| drop(append(&mut log, 1, &[("k", Some("v"))])));
     let mut compactor = log.compactor(log.log_end(), settings(0));
-    compactor.limit_room(move || {
+    compactor.limit_space(move || {
         if calls.fetch_add(1, std::sync::atomic::Ordering::Relaxed) < 4 { enough } else { 0 }
     });
     let ended = (0..1_000).find_map(|_| compactor.step().err());
-    assert!(matches!(ended, Some(CompactError::NoRoom)), "{ended:?}");
+    assert!(matches!(ended, Some(CompactError::NoSpace)), "{ended:?}");
     drop(compactor);
     assert!(storage.files_in(&log.location.dir, |name| name.contains("compacted-")).unwrap().is_empty());
 }
@@ -415,7 +415,7 @@ fn a_follower_gets_what_it_lacks_wherever_its_log_ends() {
         let mut next = Offset::new(from);
         let mut copied = Vec::new();
         while next < end {
-            let read = reader.read_behind(next, next, 150, end).unwrap();
+            let read = reader.read_for_follower(next, next, 150, end).unwrap();
             for batch in Batch::split(read.bytes, usize::MAX).unwrap() {
                 assert_eq!(batch.header().base_offset, next, "from {from}");
                 next = batch.header().end_offset();
@@ -453,7 +453,7 @@ fn a_result_is_not_installed_after_the_log_changed() {
         |log| log.delete_all_and_start_at(Offset::ZERO, LeaderEpoch::new(2)).unwrap(),
         |log| {
             log.advance_log_start(log.active().base()).unwrap();
-            drop(log.retention(Due::BelowStart, log.log_end()).unwrap());
+            drop(log.retention(RetentionScope::BelowStart, log.log_end()).unwrap());
         },
     ];
     for (which, change) in changes.iter().enumerate() {
@@ -484,7 +484,7 @@ fn a_log_may_change_at_any_moment_of_a_pass() {
     let changes: [fn(&mut Log); 3] = [
         |log| {
             log.advance_log_start(Offset::new(150)).unwrap();
-            drop(log.retention(Due::BelowStart, log.log_end()).unwrap());
+            drop(log.retention(RetentionScope::BelowStart, log.log_end()).unwrap());
         },
         |log| {
             log.truncate_to(Offset::new(103), LeaderEpoch::new(2), 5).unwrap();

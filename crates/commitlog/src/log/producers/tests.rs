@@ -90,14 +90,14 @@ fn pending_batches_count_as_appended() {
         (1..4).flat_map(|id| (0..3).flat_map(move |e| (0..7).map(move |s| (id, e, s))))
     {
         let next = header(id, epoch, sequence, 2, 7);
-        if let Some(check) = producers.check_behind(&pending, &next, None) {
+        if let Some(check) = producers.check_after_pending(&pending, &next, None) {
             assert_eq!(check, after.check(&next), "producer {id}, epoch {epoch}, sequence {sequence}");
             decided += 1;
         }
     }
     assert_eq!(decided, 2 + 3 * 7, "the next ones of both, and all of a producer that has nothing pending");
     assert_eq!(
-        producers.check_behind(&pending, &header(1, 1, 3, 2, 7), None),
+        producers.check_after_pending(&pending, &header(1, 1, 3, 2, 7), None),
         None,
         "a duplicate of a pending one"
     );
@@ -185,7 +185,7 @@ fn a_transaction_begins_only_if_verified_after_the_last_marker() {
     let mut producers = Producers::new();
     let at = |offset| Some(Offset::new(offset));
     let check = |producers: &Producers, batch: &Batch, joined_at| {
-        producers.check_behind(&[], batch.header(), joined_at)
+        producers.check_after_pending(&[], batch.header(), joined_at)
     };
     let wrong = Some(ProducerCheck::WrongTransaction);
     let first = transactional_batch(0, 0, 10);
@@ -236,12 +236,12 @@ fn with_raised_epochs_a_late_batch_is_fenced_and_a_late_marker_ends_nothing() {
 fn markers_and_batches_of_one_producer_wait_for_each_other() {
     let producers = Producers::new();
     let pending = [transactional_batch(0, 0, 0)];
-    assert_eq!(producers.check_behind(&pending, transactional_batch(0, 1, 1).header(), None), APPEND);
-    assert_eq!(producers.check_behind(&pending, batch(1, 0, 1, 1, 1).header(), None), None);
+    assert_eq!(producers.check_after_pending(&pending, transactional_batch(0, 1, 1).header(), None), APPEND);
+    assert_eq!(producers.check_after_pending(&pending, batch(1, 0, 1, 1, 1).header(), None), None);
     assert_eq!(producers.check_marker(&pending, &marker(0, 3), EpochRule::Kept), None);
     let pending = [written(marker(0, 3), 0)];
     assert_eq!(
-        producers.check_behind(&pending, transactional_batch(0, 0, 1).header(), Some(Offset::ZERO)),
+        producers.check_after_pending(&pending, transactional_batch(0, 0, 1).header(), Some(Offset::ZERO)),
         None
     );
     assert_eq!(producers.check_marker(&pending, &marker(0, 3), EpochRule::Kept), None);

@@ -49,7 +49,7 @@ pub struct RecoveryInput {
     pub frames: Vec<RecoveredFrame>,
     /// The log was closed by [`super::Log::close_clean`], and nothing has been written since.
     pub clean: bool,
-    pub scan: Scan,
+    pub scan: ScanMode,
     /// In milliseconds since 1970.
     pub now_ms: i64,
 }
@@ -68,7 +68,7 @@ impl RecoveryInput {
 
 /// How much of a log is read and checked when it is opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Scan {
+pub enum ScanMode {
     /// What a crash may have torn.
     #[default]
     Needed,
@@ -87,7 +87,7 @@ pub struct RecoveryReport {
     /// segments, nor in the journal.
     pub unproven_bytes: u64,
     /// Why the log ends where it does, if other bytes followed its last batch.
-    pub cut: Option<Damage>,
+    pub torn_tail: Option<Damage>,
 }
 
 /// Why a log cannot be opened.
@@ -318,7 +318,7 @@ impl CheckpointedState {
         location: &LogLocation,
         inventory: &Inventory,
         (log_start, compacted_to): (Offset, Offset),
-        (recovery_point, scan): (Option<Offset>, Scan),
+        (recovery_point, scan): (Option<Offset>, ScanMode),
         plan: &ReplayPlan,
     ) -> Result<Self, RecoveryError> {
         let on_disk = leader_epoch_file::read(location)?;
@@ -327,7 +327,7 @@ impl CheckpointedState {
         let first_base =
             inventory.bases.iter().rfind(|base| **base <= log_start).copied().unwrap_or(log_start);
         let first_frame = plan.batches.first().map(|batch| batch.header().base_offset);
-        let limit = recovery_point.filter(|point| *point >= log_start && scan == Scan::Needed);
+        let limit = recovery_point.filter(|point| *point >= log_start && scan == ScanMode::Needed);
         let limit = limit.map(|point| first_frame.map_or(point, |first| point.min(first)));
         let newest = |limit| newest_snapshot(location, inventory, limit, (log_start, compacted_to));
         if let Some(limit) = limit

@@ -328,7 +328,7 @@ impl RecoveryScan {
         }
         if drops_bytes {
             tracing::warn!(log = %self.location.dir.display(), topic = %self.location.topic_name, %end, "cut a torn tail");
-            self.report.cut = Some(end);
+            self.report.torn_tail = Some(end);
         }
         for base in std::mem::take(&mut self.remaining).into_iter().rev() {
             self.remove(base)?;

@@ -38,8 +38,8 @@ impl SegmentFiles {
 
     /// Opens them for recovery, which can rebuild a missing `.check` file.
     pub(crate) fn open_or_create(location: &Arc<LogLocation>, base: Offset) -> io::Result<Arc<Self>> {
-        let log = location.files.create_patiently(&location.path(base, FileKind::Log))?;
-        let check = location.files.create_patiently(&location.path(base, FileKind::Check))?;
+        let log = location.files.create_blocking(&location.path(base, FileKind::Log))?;
+        let check = location.files.create_blocking(&location.path(base, FileKind::Check))?;
         Ok(Arc::new(Self { log, check, location: location.clone(), names_synced: Arc::default() }))
     }
 

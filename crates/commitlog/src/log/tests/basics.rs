@@ -252,8 +252,11 @@ fn the_log_start_moves_durably_and_segments_below_it_are_deleted() {
     assert!(matches!(log.reader().read(at(49), 1, at(120)), Err(ReadError::OutOfRange { .. })));
     assert_eq!(log.reader().read(at(50), 1, at(120)).unwrap().first, at(48));
     let before = files(&storage, ".log");
-    let deleted = log.retention(Due::SizeAndTime { now_ms: 0 }, at(120)).unwrap();
-    assert!(!deleted.is_empty() && deleted.iter().all(|d| d.expiry == Expiry::LogStart && d.end <= at(50)));
+    let deleted = log.retention(RetentionScope::SizeAndTime { now_ms: 0 }, at(120)).unwrap();
+    assert!(
+        !deleted.is_empty()
+            && deleted.iter().all(|d| d.expiry == DeletionReason::LogStart && d.end <= at(50))
+    );
     assert_eq!(files(&storage, ".log"), before - deleted.len());
     drop(log);
     let log = open(&storage);
@@ -271,7 +274,7 @@ fn files_of_deleted_segments_stay_for_a_while() {
     let seconds = |seconds| Some(Duration::from_secs(seconds));
     let delete_below = |log: &mut Log, offset| {
         log.advance_log_start(at(offset)).unwrap();
-        log.retention(Due::BelowStart, at(120)).unwrap().len()
+        log.retention(RetentionScope::BelowStart, at(120)).unwrap().len()
     };
     let first = delete_below(&mut log, 50);
     log.remove_deleted(seconds(100)).unwrap();
@@ -303,7 +306,7 @@ fn deleted_segments_are_closed_though_the_journal_is_to_sync_them() {
     let open_files = |log: &Log| log.location.files.metrics().open as usize;
     assert_eq!(open_files(&log), 2 * journal.len());
     log.advance_log_start(at(50)).unwrap();
-    let deleted = log.retention(Due::BelowStart, at(120)).unwrap().len();
+    let deleted = log.retention(RetentionScope::BelowStart, at(120)).unwrap().len();
     assert_eq!(open_files(&log), 2 * (journal.len() - deleted));
     journal.iter().for_each(|file| file.sync_data().unwrap());
 }
@@ -315,17 +318,19 @@ fn retention_by_size_and_time_stops_at_the_high_watermark() {
     let config = LogConfig { retention_bytes: Some(1000), timestamp_ahead_max: day, ..small() };
     let mut log = open_with(&storage, config.clone(), RecoveryInput::default());
     fill(&mut log, 40, 1);
-    assert!(log.retention(Due::SizeAndTime { now_ms: 0 }, at(5)).unwrap().is_empty());
-    let deleted = log.retention(Due::SizeAndTime { now_ms: 0 }, at(120)).unwrap();
-    assert!(!deleted.is_empty() && deleted.iter().all(|d| d.expiry == Expiry::Size));
+    assert!(log.retention(RetentionScope::SizeAndTime { now_ms: 0 }, at(5)).unwrap().is_empty());
+    let deleted = log.retention(RetentionScope::SizeAndTime { now_ms: 0 }, at(120)).unwrap();
+    assert!(!deleted.is_empty() && deleted.iter().all(|d| d.expiry == DeletionReason::Size));
     assert!((1000..1500).contains(&log.size_bytes().unwrap()));
     assert_eq!(log.log_start(), deleted.last().unwrap().end);
     let day_ms = 86_400_000;
     log.configure(LogConfig { retention_bytes: None, retention_ms: Some(day), ..config });
-    assert!(log.retention(Due::SizeAndTime { now_ms: day_ms }, at(120)).unwrap().is_empty());
-    let deleted = log.retention(Due::SizeAndTime { now_ms: day_ms + 2000 }, at(115)).unwrap();
-    assert!(deleted.iter().all(|d| d.expiry == Expiry::Time && d.end <= at(115)) && !deleted.is_empty());
-    log.retention(Due::SizeAndTime { now_ms: day_ms + 2000 }, at(120)).unwrap();
+    assert!(log.retention(RetentionScope::SizeAndTime { now_ms: day_ms }, at(120)).unwrap().is_empty());
+    let deleted = log.retention(RetentionScope::SizeAndTime { now_ms: day_ms + 2000 }, at(115)).unwrap();
+    assert!(
+        deleted.iter().all(|d| d.expiry == DeletionReason::Time && d.end <= at(115)) && !deleted.is_empty()
+    );
+    log.retention(RetentionScope::SizeAndTime { now_ms: day_ms + 2000 }, at(120)).unwrap();
     assert_eq!((log.log_start(), log.log_end()), (at(120), at(120)), "the active segment expires as well");
     fill(&mut log, 1, 1);
     assert_eq!(all(&log).len(), 1);
@@ -346,11 +351,11 @@ fn absurd_timestamps_neither_pin_nor_empty_a_log() {
         }
         let end = log.log_end();
         assert!(
-            log.retention(Due::SizeAndTime { now_ms: 11 * hour_ms }, end).unwrap().is_empty(),
+            log.retention(RetentionScope::SizeAndTime { now_ms: 11 * hour_ms }, end).unwrap().is_empty(),
             "old timestamps do not expire early"
         );
         assert!(log.log_start() <= base);
-        log.retention(Due::SizeAndTime { now_ms: 12 * hour_ms + 1 }, end).unwrap();
+        log.retention(RetentionScope::SizeAndTime { now_ms: 12 * hour_ms + 1 }, end).unwrap();
         assert_eq!(log.log_start(), end, "future timestamps are capped");
     }
 }
@@ -622,7 +627,7 @@ fn producers_survive_truncation_restarts_and_a_moved_start() {
     assert_eq!(log.producers().check(produce(0, 17).header()), duplicate);
     assert_eq!(log.producers().check(produce(0, 20).header()), ProducerCheck::Append);
     log.advance_log_start(at(20)).unwrap();
-    log.retention(Due::SizeAndTime { now_ms: 0 }, at(20)).unwrap();
+    log.retention(RetentionScope::SizeAndTime { now_ms: 0 }, at(20)).unwrap();
     assert_eq!(log.producers().check(produce(0, 17).header()), duplicate);
     let point = log.close_clean().unwrap();
     let input =
@@ -670,7 +675,7 @@ fn append_times_corrected_after_a_slow_clock_survive_a_restart() {
     fill(&mut log, 40, 1);
     let end = log.log_end();
     log.restamp(now_ms).unwrap();
-    let due = |now_ms| Due::SizeAndTime { now_ms };
+    let due = |now_ms| RetentionScope::SizeAndTime { now_ms };
     assert!(log.retention(due(now_ms + day_ms), end).unwrap().is_empty());
     let point = log.close_clean().unwrap();
     let input =
@@ -697,16 +702,16 @@ fn an_idle_log_ages_across_restarts() {
     };
     // A record's own timestamp may be an hour ahead.
     let hour_ms = 3_600_000;
-    let due = Due::SizeAndTime { now_ms: 1001 + hour_ms + day_ms };
+    let due = RetentionScope::SizeAndTime { now_ms: 1001 + hour_ms + day_ms };
     log = reopen(log, day_ms);
     // The leader has changed since, and nothing was written.
     log.assign_epoch(LeaderEpoch::new(2), at(3));
-    log.recall_last_append(last);
+    log.restore_last_append(last);
     assert_eq!(log.last_append(), Some(last));
     assert_eq!(log.retention(due, at(3)).unwrap().len(), 1);
     log.append(&batch_at(3, 2, 3), 5000).unwrap();
     log = reopen(log, day_ms);
-    log.recall_last_append(last);
+    log.restore_last_append(last);
     assert!(log.retention(due, at(6)).unwrap().is_empty(), "something was appended since");
 }
 
@@ -717,7 +722,7 @@ fn the_newest_segments_are_those_that_retention_by_size_leaves() {
     for keep in (0..=log.size_bytes().unwrap()).rev().step_by(70) {
         let start = log.start_of_newest(keep).unwrap();
         log.configure(LogConfig { retention_bytes: Some(keep), ..small() });
-        log.retention(Due::Size, log.log_end()).unwrap();
+        log.retention(RetentionScope::Size, log.log_end()).unwrap();
         assert_eq!(log.log_start(), start, "{keep} bytes");
     }
     assert!(log.log_start() > at(0));

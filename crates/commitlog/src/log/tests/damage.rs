@@ -338,7 +338,7 @@ fn a_full_scan_reads_the_whole_log() {
         let input = RecoveryInput {
             recovery_point: Some(point),
             clean: true,
-            scan: Scan::All,
+            scan: ScanMode::All,
             frames: Vec::new(),
             now_ms: 5,
         };

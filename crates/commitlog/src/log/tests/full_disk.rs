@@ -10,7 +10,7 @@ use vltava_model::{LeaderEpoch, Offset};
 
 use crate::log::testing::{batch_at, place};
 use crate::log::*;
-use vltava_storage::{CrashMode, Fault, FaultPoint, MemoryStorage, Storage, is_full, set_room_aside};
+use vltava_storage::{CrashMode, Fault, FaultPoint, MemoryStorage, Storage, create_reserve, is_full};
 
 const LOGS: &str = "/logs";
 
@@ -36,7 +36,7 @@ fn try_open(storage: &MemoryStorage) -> Result<Log, RecoveryError> {
 /// A disk with a reserve for logs.
 fn prepared() -> MemoryStorage {
     let storage = MemoryStorage::new();
-    set_room_aside(&storage, Path::new(LOGS)).unwrap();
+    create_reserve(&storage, Path::new(LOGS)).unwrap();
     storage.sync_dir(Path::new("/")).unwrap();
     storage
 }
@@ -73,7 +73,7 @@ fn retention_frees_space() {
     storage.record();
     let before = storage.operations();
     let used = storage.used();
-    assert!(!log.retention(Due::SizeAndTime { now_ms: 60_000 }, at(90)).unwrap().is_empty());
+    assert!(!log.retention(RetentionScope::SizeAndTime { now_ms: 60_000 }, at(90)).unwrap().is_empty());
     let start = log.log_start();
     assert!(start > at(60) && storage.used() < used);
     let starts = starts_after_crashes(&storage, before);
@@ -88,7 +88,7 @@ fn records_and_their_segments_can_be_deleted() {
     storage.record();
     log.advance_log_start(at(50)).unwrap();
     let deleted = storage.operations();
-    assert!(!log.retention(Due::SizeAndTime { now_ms: 1000 }, at(120)).unwrap().is_empty());
+    assert!(!log.retention(RetentionScope::SizeAndTime { now_ms: 1000 }, at(120)).unwrap().is_empty());
     assert!(starts_after_crashes(&storage, 0).iter().all(|found| [at(0), at(50)].contains(found)));
     assert!(starts_after_crashes(&storage, deleted).iter().all(|found| *found == at(50)));
 }
@@ -98,8 +98,11 @@ fn without_a_reserve_nothing_changes_until_there_is_space() {
     let storage = MemoryStorage::new();
     let mut log = full(&storage);
     for _ in 0..2 {
-        assert!(matches!(log.retention(Due::SizeAndTime { now_ms: 60_000 }, at(120)), Err(LogError::NoRoom)));
-        assert!(matches!(log.advance_log_start(at(50)), Err(LogError::NoRoom)));
+        assert!(matches!(
+            log.retention(RetentionScope::SizeAndTime { now_ms: 60_000 }, at(120)),
+            Err(LogError::DiskFull)
+        ));
+        assert!(matches!(log.advance_log_start(at(50)), Err(LogError::DiskFull)));
         assert_eq!((log.log_start(), log.reader().read(at(0), 1, at(120)).unwrap().first), (at(0), at(0)));
         assert!(matches!(log.append(&batch_at(120, 1, 3), 1000), Err(AppendError::DiskFull)));
     }
@@ -108,7 +111,7 @@ fn without_a_reserve_nothing_changes_until_there_is_space() {
     assert_eq!((open(&killed).log_start(), open(&killed).log_end()), (at(0), at(120)));
     storage.set_capacity(None);
     log.append(&batch_at(120, 1, 3), 60_000).unwrap();
-    assert!(!log.retention(Due::SizeAndTime { now_ms: 60_000 }, at(120)).unwrap().is_empty());
+    assert!(!log.retention(RetentionScope::SizeAndTime { now_ms: 60_000 }, at(120)).unwrap().is_empty());
 }
 
 #[test]
@@ -153,8 +156,8 @@ fn without_space_nothing_is_truncated_or_emptied() {
     let mut log = full(&storage);
     for epoch in [2, 3] {
         let epoch = LeaderEpoch::new(epoch);
-        assert!(matches!(log.truncate_to(at(50), epoch, 5), Err(LogError::NoRoom)));
-        assert!(matches!(log.delete_all_and_start_at(at(500), epoch), Err(LogError::NoRoom)));
+        assert!(matches!(log.truncate_to(at(50), epoch, 5), Err(LogError::DiskFull)));
+        assert!(matches!(log.delete_all_and_start_at(at(500), epoch), Err(LogError::DiskFull)));
         assert_eq!((log.log_start(), log.log_end(), log.recovery_point()), (at(0), at(120), at(120)));
         assert_eq!(log.epochs().latest(), Some(LeaderEpoch::new(1)));
         let killed = storage.survivor(&mut StdRng::seed_from_u64(7), CrashMode::Kill);
@@ -218,7 +221,9 @@ fn a_log_opens_on_a_disk_that_is_still_full() {
             assert_eq!(open(&without_reserve).log_end(), end);
             let read = log.reader().read(at(0), usize::MAX, end).unwrap();
             assert_eq!(read.first, at(0));
-            assert!(!log.retention(Due::SizeAndTime { now_ms: 60_000 }, at(90)).unwrap().is_empty());
+            assert!(
+                !log.retention(RetentionScope::SizeAndTime { now_ms: 60_000 }, at(90)).unwrap().is_empty()
+            );
         }
     }
     assert!(refused > 0, "the reserve was never needed");

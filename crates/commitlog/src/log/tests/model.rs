@@ -296,7 +296,7 @@ impl ModelHarness {
                 let config = LogConfig { retention_bytes: Some(*bytes), ..CONFIG() };
                 self.log().configure(config);
                 let end = Offset::new(self.now().end());
-                self.log().retention(Due::SizeAndTime { now_ms: 5 }, end).unwrap();
+                self.log().retention(RetentionScope::SizeAndTime { now_ms: 5 }, end).unwrap();
                 let start = self.log().log_start().get();
                 assert!(start >= self.log_start);
                 self.move_start(start);
@@ -348,7 +348,7 @@ impl ModelHarness {
             recovery_point: self.persisted,
             frames: self.frames.clone(),
             clean,
-            scan: Scan::Needed,
+            scan: ScanMode::Needed,
             now_ms: 5,
         };
         let log = Log::open(place_with(Arc::new(self.storage.clone()), 3), CONFIG(), input);

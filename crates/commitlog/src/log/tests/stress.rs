@@ -93,7 +93,7 @@ fn write_for_a_while(log: &mut Log, published: &PublishedOffsets, until: Instant
             }
             7 => log.release(),
             19 => {
-                log.retention(Due::SizeAndTime { now_ms: 5 }, Offset::new(watermark)).unwrap();
+                log.retention(RetentionScope::SizeAndTime { now_ms: 5 }, Offset::new(watermark)).unwrap();
                 published.log_start.store(log.log_start().get(), Ordering::Release);
             }
             _ => published.high_watermark.store(log.log_end().get(), Ordering::Release),
@@ -111,7 +111,7 @@ fn stress(storage: Arc<dyn Storage>, dir: &std::path::Path) {
         tail_bytes_max: 1000,
         ..LogConfig::default()
     };
-    let place = LogPlace { dir: dir.into(), ..place_with(storage, 3) };
+    let place = LogContext { dir: dir.into(), ..place_with(storage, 3) };
     let mut log = Log::open(place, config, RecoveryInput::default()).unwrap();
     let published = PublishedOffsets::default();
     let until = Instant::now() + Duration::from_millis(1500);

@@ -259,7 +259,7 @@ impl ModelHarness {
                 let to = at(self.rng.random_range(self.start.get()..=stable.max(self.start.get())));
                 self.log().advance_log_start(to).unwrap();
                 let end = self.log().log_end();
-                self.log().retention(Due::BelowStart, end).unwrap();
+                self.log().retention(RetentionScope::BelowStart, end).unwrap();
                 self.start = to;
             }
             93..96 => self.compact(),
@@ -330,7 +330,7 @@ impl ModelHarness {
             assert!(aborted.is_sorted_by_key(|transaction| transaction.first));
             let aborted = AbortedBatches::new(&aborted);
             for batch in Batch::split(read.bytes, usize::MAX).unwrap() {
-                if !batch.header().is_control && !aborted.has(batch.header()) {
+                if !batch.header().is_control && !aborted.contains(batch.header()) {
                     seen.extend(
                         batch.records().unwrap().map(Result::unwrap).filter(|record| record.offset >= next),
                     );

@@ -10,7 +10,7 @@ use vltava_model::{ClusterId, Level};
 use vltava_proto::v1::metadata_record::Record;
 use vltava_proto::v1::{self, LoginSecretRecord, MetadataRecord, QuotaName, QuotaRecord};
 
-use crate::access::{acl_to, credential_to};
+use crate::access::{acl_to_proto, credential_to_proto};
 use crate::error::{RecordError, ReplayError};
 use crate::image::Image;
 use crate::record;
@@ -123,8 +123,8 @@ fn quotas_are_replaced_and_removed_and_zero_has_no_sign() {
 #[test]
 fn malformed_records_are_refused() {
     let image = image();
-    let good = acl_to(&acl("*"));
-    let password = credential_to("alice", &credential(ScramMechanism::Sha256, 4096));
+    let good = acl_to_proto(&acl("*"));
+    let password = credential_to_proto("alice", &credential(ScramMechanism::Sha256, 4096));
     let name = |name: &str| Some(QuotaName { name: Some(name.into()) });
     let quota = QuotaRecord {
         user: name("alice"),

@@ -143,7 +143,7 @@ fn topic_removed(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
 fn more_partitions(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
     let topics: Vec<_> = image.topics().cloned().collect();
     let Some(topic) = random.pick(&topics) else { return Vec::new() };
-    let of = topic.name_partition(PartitionIndex::new(topic.partition_count()));
+    let of = topic.topic_partition(PartitionIndex::new(topic.partition_count()));
     vec![record::partition(of, &first_partition(random))]
 }
 

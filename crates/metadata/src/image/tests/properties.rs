@@ -120,7 +120,7 @@ fn check_index(image: &Image) {
     }
     assert_eq!(image.leaderless_partitions().collect::<BTreeSet<_>>(), filtered(&|it| it.leader.is_none()));
     let displaced = filtered(&|it| it.leader.is_some() && it.leader != it.replicas.first().copied());
-    assert_eq!(image.displaced_partitions().collect::<BTreeSet<_>>(), displaced);
+    assert_eq!(image.imbalanced_partitions().collect::<BTreeSet<_>>(), displaced);
     assert_eq!(image.partition_count(), image.partitions().count());
     for topic in image.topics() {
         assert_eq!(image.topic_named(&topic.name), Some(topic));

@@ -156,14 +156,14 @@ fn a_partition_must_not_contradict_itself() {
 #[test]
 fn a_new_replica_counts_once_it_has_been_in_sync() {
     let mut grows = partition();
-    assert_eq!((grows.settled_replicas(), grows.is_reassigning()), (3, false));
+    assert_eq!((grows.effective_replica_count(), grows.is_reassigning()), (3, false));
     (grows.adding, grows.emptied) = (nodes(&[2, 3]), nodes(&[2, 3]));
-    assert_eq!((grows.settled_replicas(), grows.is_reassigning()), (1, true));
+    assert_eq!((grows.effective_replica_count(), grows.is_reassigning()), (1, true));
     grows.emptied = nodes(&[3]);
-    assert_eq!(grows.settled_replicas(), 2);
+    assert_eq!(grows.effective_replica_count(), 2);
     let moves = PartitionImage { adding: nodes(&[3]), removing: nodes(&[1]), ..partition() };
     assert!(moves.original().eq(nodes(&[1, 2])) && moves.target().eq(nodes(&[2, 3])));
-    assert_eq!(moves.settled_replicas(), 2, "it needs no more of them in sync than before");
+    assert_eq!(moves.effective_replica_count(), 2, "it needs no more of them in sync than before");
 }
 
 #[test]
@@ -309,11 +309,11 @@ fn the_feature_level_only_rises_and_what_it_allows_comes_after_it() {
     assert!(matches!(replay_error(&image, record::feature(METADATA_VERSION, 2)), RecordError::Epoch { .. }));
 
     image.apply(image.offset(), &[record::level(Level::HIGHEST), internal, config, moves]).unwrap();
-    assert_eq!(image.reassigned_partitions().collect::<Vec<_>>(), [of(0)]);
+    assert_eq!(image.reassigning_partitions().collect::<Vec<_>>(), [of(0)]);
     assert_eq!(image.configs().value(&group, "consumer.session.timeout.ms"), Some("50000"));
     assert_eq!(image.level(), Level::HIGHEST);
     assert_eq!(image.features().level(METADATA_VERSION), Some(Level::HIGHEST.get()));
-    assert!(image.topic(TopicId::new(8)).unwrap().internal);
+    assert!(image.topic(TopicId::new(8)).unwrap().is_internal);
     for lower in
         [record::level(Level::FIRST), record::level(Level::HIGHEST), record::feature(METADATA_VERSION, 0)]
     {

@@ -97,7 +97,7 @@ fn keys_may_stand_in_the_file_and_are_shown_nowhere() {
     let keystore = config.security.listeners[&ListenerName::Controller].tls.clone().unwrap().keystore;
     assert!(matches!(keystore, Pem::Text(text) if text.contains("hush") && text.contains("chain")));
     assert!(!format!("{config:?}").contains("hush"), "{config:?}");
-    let shown = config.in_force();
+    let shown = config.effective_properties();
     let found = |name: &str| shown.iter().find(|held| held.property.name == name).unwrap().value.clone();
     assert!(shown.iter().all(|held| !held.value.as_ref().is_some_and(|value| value.contains("hush"))));
     assert_eq!(found("first.user.password"), None);

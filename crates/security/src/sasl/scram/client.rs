@@ -11,7 +11,7 @@ use super::keys::{Hash, Keys, SaltedPassword, prove, same};
 use super::messages::{ClientFinal, ClientFirst, ServerFinal, ServerFirst, signed, text};
 use super::{ITERATIONS, Nonce};
 use crate::sasl::client::ClientError;
-use crate::sasl::{Malformed, excerpt};
+use crate::sasl::{MalformedMessage, excerpt};
 
 /// The header of our messages: no channel binding, and no other user to act as.
 const HEADER: &str = "n,,";
@@ -86,7 +86,7 @@ impl AwaitingChallenge {
         let challenge = text(challenge)?;
         let ServerFirst { nonce, salt, iterations } = ServerFirst::parse(challenge)?;
         if nonce.strip_prefix(self.nonce.as_str()).is_none_or(str::is_empty) {
-            return Err(Malformed("the nonce does not continue ours").into());
+            return Err(MalformedMessage("the nonce does not continue ours").into());
         }
         if !ACCEPTED.contains(&iterations.get()) {
             return Err(ClientError::Iterations(iterations.get()));

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use crate::sasl::gs2::{Gs2, escape, unescape};
-use crate::sasl::{MAX_NAME, Malformed};
+use crate::sasl::{MAX_NAME, MalformedMessage};
 
 /// For the nonces of both sides together.
 const MAX_NONCE: usize = 512;
@@ -26,12 +26,12 @@ pub(super) struct ClientFirst<'a> {
 }
 
 impl<'a> ClientFirst<'a> {
-    pub fn parse(message: &'a str) -> Result<Self, Malformed> {
+    pub fn parse(message: &'a str) -> Result<Self, MalformedMessage> {
         let Gs2 { header, authorisation_id, rest: bare } = Gs2::parse(message)?;
         let mut attributes = bare.split(',');
         let name = unescape(attribute(&mut attributes, "n=")?)?;
         if name.len() > MAX_NAME {
-            return Err(Malformed("the name is too long"));
+            return Err(MalformedMessage("the name is too long"));
         }
         let nonce = nonce(&mut attributes)?;
         extensions(attributes)?;
@@ -55,12 +55,13 @@ pub(super) struct ServerFirst<'a> {
 }
 
 impl<'a> ServerFirst<'a> {
-    pub fn parse(message: &'a str) -> Result<Self, Malformed> {
+    pub fn parse(message: &'a str) -> Result<Self, MalformedMessage> {
         let mut attributes = message.split(',');
         let nonce = nonce(&mut attributes)?;
         let salt = decode(attribute(&mut attributes, "s=")?)?;
         let iterations = attribute(&mut attributes, "i=")?;
-        let iterations = iterations.parse().map_err(|_| Malformed("the number of iterations is invalid"))?;
+        let iterations =
+            iterations.parse().map_err(|_| MalformedMessage("the number of iterations is invalid"))?;
         extensions(attributes)?;
         Ok(Self { nonce, salt, iterations })
     }
@@ -83,8 +84,8 @@ pub(super) struct ClientFinal<'a> {
 }
 
 impl<'a> ClientFinal<'a> {
-    pub fn parse(message: &'a str) -> Result<Self, Malformed> {
-        let (without_proof, proof) = message.rsplit_once(",p=").ok_or(Malformed("it has no proof"))?;
+    pub fn parse(message: &'a str) -> Result<Self, MalformedMessage> {
+        let (without_proof, proof) = message.rsplit_once(",p=").ok_or(MalformedMessage("it has no proof"))?;
         let proof = decode(proof)?;
         let mut attributes = without_proof.split(',');
         let header = decode(attribute(&mut attributes, "c=")?)?;
@@ -113,14 +114,14 @@ pub(super) enum ServerFinal<'a> {
 }
 
 impl<'a> ServerFinal<'a> {
-    pub fn parse(message: &'a str) -> Result<Self, Malformed> {
+    pub fn parse(message: &'a str) -> Result<Self, MalformedMessage> {
         let mut attributes = message.split(',');
         let first = attributes.next().unwrap_or_default();
         extensions(attributes)?;
         match first.split_once('=') {
             Some(("v", signature)) => Ok(Self::Signature(decode(signature)?)),
             Some(("e", error)) => Ok(Self::Error(error)),
-            _ => Err(Malformed("it has neither a signature nor an error")),
+            _ => Err(MalformedMessage("it has neither a signature nor an error")),
         }
     }
 
@@ -134,34 +135,37 @@ pub(super) fn signed(client_first_bare: &str, server_first: &str, client_final: 
     [client_first_bare, server_first, client_final].join(",")
 }
 
-pub(super) fn text(message: &[u8]) -> Result<&str, Malformed> {
-    std::str::from_utf8(message).map_err(|_| Malformed("it is not UTF-8"))
+pub(super) fn text(message: &[u8]) -> Result<&str, MalformedMessage> {
+    std::str::from_utf8(message).map_err(|_| MalformedMessage("it is not UTF-8"))
 }
 
-fn attribute<'a>(attributes: &mut impl Iterator<Item = &'a str>, name: &str) -> Result<&'a str, Malformed> {
+fn attribute<'a>(
+    attributes: &mut impl Iterator<Item = &'a str>,
+    name: &str,
+) -> Result<&'a str, MalformedMessage> {
     // An extension that a server has to understand would be here as `m=`. It is refused like any other
     // attribute, as the standard requires.
     attributes
         .next()
         .and_then(|attribute| attribute.strip_prefix(name))
-        .ok_or(Malformed("an attribute is missing or in the wrong place"))
+        .ok_or(MalformedMessage("an attribute is missing or in the wrong place"))
 }
 
-fn nonce<'a>(attributes: &mut impl Iterator<Item = &'a str>) -> Result<&'a str, Malformed> {
+fn nonce<'a>(attributes: &mut impl Iterator<Item = &'a str>) -> Result<&'a str, MalformedMessage> {
     let nonce = attribute(attributes, "r=")?;
     let fits = (1..=MAX_NONCE).contains(&nonce.len()) && nonce.bytes().all(|byte| byte.is_ascii_graphic());
-    fits.then_some(nonce).ok_or(Malformed("the nonce is empty, too long or not printable"))
+    fits.then_some(nonce).ok_or(MalformedMessage("the nonce is empty, too long or not printable"))
 }
 
 /// Checks the form of further attributes, which are ignored.
-fn extensions<'a>(mut attributes: impl Iterator<Item = &'a str>) -> Result<(), Malformed> {
+fn extensions<'a>(mut attributes: impl Iterator<Item = &'a str>) -> Result<(), MalformedMessage> {
     let fits = attributes.all(|attribute| {
         let (name, value) = attribute.split_once('=').unwrap_or_default();
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphabetic()) && !value.is_empty()
     });
-    fits.then_some(()).ok_or(Malformed("an extension is not an attribute"))
+    fits.then_some(()).ok_or(MalformedMessage("an extension is not an attribute"))
 }
 
-fn decode(text: &str) -> Result<Vec<u8>, Malformed> {
-    BASE64.decode(text).map_err(|_| Malformed("a value is not in base 64"))
+fn decode(text: &str) -> Result<Vec<u8>, MalformedMessage> {
+    BASE64.decode(text).map_err(|_| MalformedMessage("a value is not in base 64"))
 }

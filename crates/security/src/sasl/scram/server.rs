@@ -5,9 +5,9 @@ use vltava_model::access::ScramMechanism;
 use super::Nonce;
 use super::keys::{Hash, is_proof};
 use super::messages::{ClientFinal, ClientFirst, ServerFinal, ServerFirst, signed, text};
-use crate::sasl::Malformed;
-use crate::sasl::exchange::{Refusal, Users, may_act_as};
-use crate::sasl::passwords::{CredentialLookup, Passwords};
+use crate::sasl::MalformedMessage;
+use crate::sasl::exchange::{LoginFailure, Users, may_act_as};
+use crate::sasl::passwords::{CredentialLookup, PasswordVerifier};
 
 /// A server that has sent its challenge.
 #[derive(Debug)]
@@ -26,8 +26,8 @@ pub(in crate::sasl) fn challenge(
     nonce: &Nonce,
     message: &[u8],
     users: &impl Users,
-    passwords: &Passwords,
-) -> Result<(AwaitingProof, Vec<u8>), Refusal> {
+    passwords: &PasswordVerifier,
+) -> Result<(AwaitingProof, Vec<u8>), LoginFailure> {
     let first = ClientFirst::parse(text(message)?)?;
     may_act_as(&first.name, first.authorisation_id.as_deref())?;
     let user = passwords.find(users, &first.name, mechanism);
@@ -47,16 +47,16 @@ pub(in crate::sasl) fn challenge(
 
 impl AwaitingProof {
     /// Processes the client's last message, and returns the user's name and the server's last message.
-    pub fn finish(self, message: &[u8]) -> Result<(String, Vec<u8>), Refusal> {
+    pub fn finish(self, message: &[u8]) -> Result<(String, Vec<u8>), LoginFailure> {
         let last = ClientFinal::parse(text(message)?)?;
         if last.header != self.header.as_bytes() {
-            return Err(Malformed("its header is not that of the first message").into());
+            return Err(MalformedMessage("its header is not that of the first message").into());
         }
         // Up to version 2.6.0, librdkafka repeats its own part of the nonce. The server's part is still
         // there, and the proof covers everything.
         let repeated = last.nonce.strip_suffix(&*self.nonce);
         if repeated.is_none_or(|part| !self.nonce.starts_with(part)) {
-            return Err(Malformed("the nonce is not this exchange's").into());
+            return Err(MalformedMessage("the nonce is not this exchange's").into());
         }
         let credential = &self.user.credential;
         let hash = Hash::of(credential.mechanism);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::super::jwks::{Jwks, JwksError};
 use super::super::testing::{same_every_run, token, tokens};
-use super::{Rules, Token, TokenError, Tokens};
+use super::{Token, TokenError, TokenRules, TokenVerifier};
 
 const NOW: u64 = 1_800_000_000;
 
@@ -20,7 +20,7 @@ fn es256() -> Value {
 }
 
 /// Checks a token with these claims, and a subject and an end if they have none.
-fn check(rules: Rules, mut claims: Value) -> Result<Token, TokenError> {
+fn check(rules: TokenRules, mut claims: Value) -> Result<Token, TokenError> {
     let all = claims.as_object_mut().unwrap();
     all.entry("sub").or_insert(json!("alice"));
     all.entry("exp").or_insert(json!(NOW + 60));
@@ -32,12 +32,12 @@ fn a_good_token_names_a_user_for_a_time() {
     let claims = json!({ "scope": "read write", "iat": NOW + 30, "nbf": NOW - 5, "exp": NOW as f64 + 60.5 });
     let expected =
         Token { subject: "alice".into(), scopes: vec!["read".into(), "write".into()], expires: at(NOW + 60) };
-    assert_eq!(check(Rules::default(), claims), Ok(expected));
+    assert_eq!(check(TokenRules::default(), claims), Ok(expected));
 }
 
 #[test]
 fn a_token_is_good_from_its_beginning_to_its_end_give_or_take_the_skew() {
-    let times = |claims| check(Rules::default(), claims).map(|_| ());
+    let times = |claims| check(TokenRules::default(), claims).map(|_| ());
     assert_eq!(times(json!({ "exp": NOW - 29 })), Ok(()));
     assert_eq!(times(json!({ "exp": NOW - 30 })), Err(TokenError::Expired(30)));
     assert_eq!(times(json!({ "nbf": NOW + 30 })), Ok(()));
@@ -48,14 +48,14 @@ fn a_token_is_good_from_its_beginning_to_its_end_give_or_take_the_skew() {
         assert!(matches!(times(json!({ "exp": wrong })), Err(TokenError::Malformed(_))), "{wrong}");
     }
     let endless = token(&es256(), &json!({ "sub": "alice" }));
-    assert!(matches!(tokens(Rules::default()).check(&endless, at(NOW)), Err(TokenError::Malformed(_))));
+    assert!(matches!(tokens(TokenRules::default()).check(&endless, at(NOW)), Err(TokenError::Malformed(_))));
 }
 
 #[test]
 fn a_token_for_somebody_else_is_refused() {
     let audience = |expected: &[&str], claims| {
         let audiences = expected.iter().map(|&name| name.to_owned()).collect();
-        check(Rules { audiences, ..Rules::default() }, claims).map(|_| ())
+        check(TokenRules { audiences, ..TokenRules::default() }, claims).map(|_| ())
     };
     assert_eq!(audience(&["vltava", "logs"], json!({ "aud": "logs" })), Ok(()));
     assert_eq!(audience(&["vltava"], json!({ "aud": ["mail", "vltava"] })), Ok(()));
@@ -71,7 +71,7 @@ fn a_token_for_somebody_else_is_refused() {
 
 #[test]
 fn the_issuer_is_the_expected_one() {
-    let rules = Rules { issuer: Some("https://issuer".into()), ..Rules::default() };
+    let rules = TokenRules { issuer: Some("https://issuer".into()), ..TokenRules::default() };
     assert!(check(rules.clone(), json!({ "iss": "https://issuer" })).is_ok());
     let other = check(rules.clone(), json!({ "iss": "https://issuer/" }));
     assert_eq!(other, Err(TokenError::Issuer(Some("https://issuer/".into()))));
@@ -80,7 +80,8 @@ fn the_issuer_is_the_expected_one() {
 
 #[test]
 fn names_of_claims_are_configurable() {
-    let rules = Rules { subject_claim: "email".into(), scope_claim: "scp".into(), ..Rules::default() };
+    let rules =
+        TokenRules { subject_claim: "email".into(), scope_claim: "scp".into(), ..TokenRules::default() };
     let good = check(rules.clone(), json!({ "email": "a@b", "scp": ["x", "y z"] })).unwrap();
     assert_eq!((good.subject.as_str(), good.scopes.len()), ("a@b", 3));
     for email in [json!(null), json!(""), json!("  "), json!(5), json!("x".repeat(256))] {
@@ -93,7 +94,7 @@ fn names_of_claims_are_configurable() {
 #[test]
 fn every_accepted_algorithm_is_checked() {
     let keys = Jwks::parse(include_str!("keys.json")).unwrap();
-    let tokens = Tokens { keys, rules: Rules::default() };
+    let tokens = TokenVerifier { keys, rules: TokenRules::default() };
     let signed = include_str!("signed.txt");
     assert_eq!(signed.lines().count(), 7);
     for line in signed.lines() {
@@ -112,7 +113,7 @@ fn the_example_of_rfc_7515_is_checked() {
     let example = "eyJhbGciOiJFUzI1NiJ9\
         .eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ\
         .DtEhU3ljbEg8L38VWAfUAqOyKAM6-Xx-F4GawxaepmXFCgfTjDxw5djxLa8ISlSApmWQxfKTUJqPP3-Kg6NU1Q";
-    let tokens = tokens(Rules { subject_claim: "iss".into(), ..Rules::default() });
+    let tokens = tokens(TokenRules { subject_claim: "iss".into(), ..TokenRules::default() });
     assert_eq!(tokens.check(example, at(1_300_819_000)).unwrap().subject, "joe");
     assert_eq!(tokens.check(example, at(1_300_819_500)), Err(TokenError::Expired(120)));
 }
@@ -120,7 +121,8 @@ fn the_example_of_rfc_7515_is_checked() {
 #[test]
 fn a_token_cannot_choose_how_it_is_checked() {
     let claims = json!({ "sub": "alice", "exp": NOW + 60 });
-    let check = |header: Value| tokens(Rules::default()).check(&token(&header, &claims), at(NOW)).map(|_| ());
+    let check =
+        |header: Value| tokens(TokenRules::default()).check(&token(&header, &claims), at(NOW)).map(|_| ());
     assert_eq!(check(json!({ "alg": "ES256" })), Ok(()), "without a key's id, each is tried");
     for algorithm in ["none", "None", "HS256", "es256", "EdDSA", ""] {
         assert_eq!(check(json!({ "alg": algorithm })), Err(TokenError::Algorithm(algorithm.into())));
@@ -144,7 +146,7 @@ fn a_key_says_what_it_is_for() {
         Jwks::parse(&json!({ "keys": [key] }).to_string())
     };
     let first = include_str!("signed.txt").lines().find_map(|line| line.strip_prefix("RS256 ")).unwrap();
-    let check = |keys| Tokens { keys, rules: Rules::default() }.check(first, at(NOW)).map(|_| ());
+    let check = |keys| TokenVerifier { keys, rules: TokenRules::default() }.check(first, at(NOW)).map(|_| ());
     assert_eq!(check(with("alg", json!("RS256")).unwrap()), Ok(()));
     assert!(matches!(check(with("alg", json!("PS256")).unwrap()), Err(TokenError::UnknownKey { .. })));
     assert_eq!(check(with("kid", json!(null)).unwrap()), Ok(()));
@@ -176,7 +178,7 @@ proptest! {
 
     #[test]
     fn any_text_is_a_token_or_an_error(text in "[a-zA-Z0-9_.-]{0,60}|\\PC{0,60}") {
-        prop_assert!(tokens(Rules::default()).check(&text, at(NOW)).is_err());
+        prop_assert!(tokens(TokenRules::default()).check(&text, at(NOW)).is_err());
     }
 
     #[test]
@@ -185,6 +187,6 @@ proptest! {
         let position = position.index(text.len());
         prop_assume!(text[position..=position] != other);
         text.replace_range(position..=position, &other);
-        prop_assert!(tokens(Rules::default()).check(&text, at(NOW)).is_err(), "{}", text);
+        prop_assert!(tokens(TokenRules::default()).check(&text, at(NOW)).is_err(), "{}", text);
     }
 }

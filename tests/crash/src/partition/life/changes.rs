@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use vltava_commitlog::durability::EntryBody;
-use vltava_commitlog::log::{CompactionSettings, CompactionStep, Due, LogConfig};
+use vltava_commitlog::log::{CompactionSettings, CompactionStep, LogConfig, RetentionScope};
 use vltava_model::batch::{Batch, BatchBuilder, Compression, EndMarker, ProducerStamp, TransactionResult};
 use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 
@@ -218,7 +218,7 @@ impl Worker<'_> {
         log.configure(LogConfig { retention_bytes: Some(bytes), ..config.clone() });
         let end = log.log_end();
         log.remove_deleted(None).expect("the disk is whole");
-        log.retention(Due::SizeAndTime { now_ms: NOW_MS }, end).expect("the disk is whole");
+        log.retention(RetentionScope::SizeAndTime { now_ms: NOW_MS }, end).expect("the disk is whole");
         log.configure(config);
         self.moved_start(of, issued);
     }

@@ -2,7 +2,7 @@
 
 use vltava_model::{Offset, PartitionIndex, TopicId};
 
-use crate::check::{Judgement, Kind, Options, Verdict, check_events};
+use crate::check::{Judgement, Options, Verdict, ViolationKind, check_events};
 use crate::event::*;
 
 const PRODUCER: ClientRef = ClientRef::new(0);
@@ -101,7 +101,7 @@ impl HistoryBuilder {
     }
 
     fn read(&mut self, consumer: ClientRef, partition: u32, records: &[Record], end: u64) -> &mut Self {
-        let record = |(offset, seq): &Record| Seen::Records {
+        let record = |(offset, seq): &Record| PolledRecords::Records {
             offset: Offset::new(*offset),
             producer: PRODUCER,
             seq: *seq,
@@ -154,9 +154,9 @@ impl HistoryBuilder {
     }
 
     /// The kinds of violations, and the description of the first.
-    fn violations(&mut self) -> (Vec<Kind>, String) {
+    fn violations(&mut self) -> (Vec<ViolationKind>, String) {
         let violations = self.verdict().violations;
-        let text = violations.told().first().map(|told| format!("{}: {}", told.place, told.text));
+        let text = violations.detailed().first().map(|told| format!("{}: {}", told.place, told.text));
         (violations.counts().map(|(kind, _)| kind).collect(), text.unwrap_or_default())
     }
 }
@@ -183,7 +183,7 @@ fn a_transaction_is_delivered_entirely_or_not_at_all() {
         let mut history = ended(commits, outcome);
         let verdict = history.delivered(0, delivered, 2).delivered(1, delivered, 2).verdict();
         assert_eq!(verdict.judgement(), Judgement::Pass, "{:?}", verdict.violations);
-        assert_eq!(verdict.counts.given, 2 * delivered.len() as u64);
+        assert_eq!(verdict.counts.delivered, 2 * delivered.len() as u64);
     }
     let mut history = ended(true, Outcome::Ok(()));
     assert_eq!(
@@ -197,7 +197,7 @@ fn a_transaction_is_delivered_entirely_or_not_at_all() {
 fn a_torn_transaction_is_found() {
     for outcome in [Outcome::Ok(()), unknown()] {
         let (kinds, text) = ended(true, outcome).delivered(0, &[(0, 0)], 2).delivered(1, &[], 2).violations();
-        assert_eq!(kinds, [Kind::TornTransaction]);
+        assert_eq!(kinds, [ViolationKind::TornTransaction]);
         assert!(text.starts_with("t-0@0: "), "{text}");
         assert!(text.ends_with("received its record 0 here, but not its record 0 at t-1@0"), "{text}");
     }
@@ -209,19 +209,19 @@ fn an_aborted_record_that_was_read_is_found() {
     for (commits, outcome) in [(false, Outcome::Ok(())), (false, unknown()), (true, refused)] {
         let (kinds, text) =
             ended(commits, outcome).delivered(0, &[(0, 0)], 2).delivered(1, &[], 2).violations();
-        assert_eq!(kinds, [Kind::AbortedRead]);
+        assert_eq!(kinds, [ViolationKind::AbortedRead]);
         assert!(text.contains("producer 0's record 0, whose transaction was aborted"), "{text}");
     }
     // The producer has crashed.
     let mut history = HistoryBuilder::new();
     history.begin().send(0, (0, 0)).stored(0, &[(0, 0)], 2).delivered(0, &[(0, 0)], 2);
-    assert_eq!(history.violations().0, [Kind::AbortedRead]);
+    assert_eq!(history.violations().0, [ViolationKind::AbortedRead]);
 }
 
 #[test]
 fn lost_duplicated_and_reordered_records_are_found() {
     let (kinds, text) = ended(true, Outcome::Ok(())).delivered(0, &[], 2).delivered(1, &[], 2).violations();
-    assert_eq!(kinds, [Kind::LostTransaction]);
+    assert_eq!(kinds, [ViolationKind::LostTransaction]);
     assert!(text.contains("none of its 2 records"), "{text}");
 
     let mut committed = HistoryBuilder::new();
@@ -232,13 +232,16 @@ fn lost_duplicated_and_reordered_records_are_found() {
         history.stored(0, records, 4).delivered(0, records, 4).violations().0
     };
     assert_eq!(of(&[(0, 0), (1, 1)]), []);
-    assert_eq!(of(&[(0, 0)]), [Kind::LostWrite]);
-    assert_eq!(of(&[(0, 0), (1, 1), (2, 1)]), [Kind::Duplicate]);
+    assert_eq!(of(&[(0, 0)]), [ViolationKind::LostWrite]);
+    assert_eq!(of(&[(0, 0), (1, 1), (2, 1)]), [ViolationKind::Duplicate]);
 
     let mut moved = HistoryBuilder::new();
     moved.begin().send(0, (1, 0)).send(0, (0, 1)).commit();
     let records = [(0, 1), (1, 0)];
-    assert_eq!(moved.stored(0, &records, 3).delivered(0, &records, 3).violations().0, [Kind::Reorder]);
+    assert_eq!(
+        moved.stored(0, &records, 3).delivered(0, &records, 3).violations().0,
+        [ViolationKind::Reorder]
+    );
 }
 
 #[test]
@@ -247,12 +250,12 @@ fn a_stuck_last_stable_offset_is_found() {
     history.begin().send(0, (0, 0)).commit().begin().send(0, (2, 1)).end(false, Outcome::Ok(()));
     history.stored(0, &[(0, 0), (2, 1)], 4).delivered(0, &[(0, 0)], 2);
     let (kinds, text) = history.violations();
-    assert_eq!(kinds, [Kind::HeldUp]);
+    assert_eq!(kinds, [ViolationKind::StuckStableOffset]);
     assert!(text.starts_with("t-0@2: ") && text.ends_with("producer 0's 1 at 2"), "{text}");
 }
 
 /// Five payments in partition 0; their results go to partition 1, in two transactions with these offsets.
-fn processed(first: (u64, u64), second: (u64, u64), fetched: Option<u64>) -> (Vec<Kind>, String) {
+fn processed(first: (u64, u64), second: (u64, u64), fetched: Option<u64>) -> (Vec<ViolationKind>, String) {
     let mut history = HistoryBuilder::new();
     let payments = [0, 1, 2, 3, 4].map(|at| (at, at));
     history.begin();
@@ -269,19 +272,19 @@ fn processed(first: (u64, u64), second: (u64, u64), fetched: Option<u64>) -> (Ve
 fn each_record_has_its_result_in_one_transaction_with_the_offset() {
     assert_eq!(processed((0, 2), (2, 5), Some(5)).0, []);
     let (kinds, text) = processed((0, 3), (2, 5), Some(5));
-    assert_eq!(kinds, [Kind::ResultsWithoutOffsets]);
+    assert_eq!(kinds, [ViolationKind::ResultsWithoutOffsets]);
     assert!(
         text.contains("the records from 0 to 2, but producer 0's transaction has those from 2 on"),
         "{text}"
     );
     let (kinds, text) = processed((0, 2), (3, 5), Some(5));
-    assert_eq!(kinds, [Kind::OffsetsWithoutResults]);
+    assert_eq!(kinds, [ViolationKind::OffsetsWithoutResults]);
     assert!(text.contains("the results of the records from 2 to 2"), "{text}");
     for fetched in [None, Some(2)] {
-        assert_eq!(processed((0, 2), (2, 5), fetched).0, [Kind::ResultsWithoutOffsets]);
+        assert_eq!(processed((0, 2), (2, 5), fetched).0, [ViolationKind::ResultsWithoutOffsets]);
     }
     let (kinds, text) = processed((0, 2), (2, 4), Some(5));
-    assert_eq!(kinds, [Kind::OffsetsWithoutResults]);
+    assert_eq!(kinds, [ViolationKind::OffsetsWithoutResults]);
     assert!(text.starts_with("group g, t-0: ") && text.ends_with("fetched the committed offset 5"), "{text}");
 }
 
@@ -294,14 +297,14 @@ fn offsets_of_aborted_transactions_do_not_count() {
     let events = history.events.clone();
     assert_eq!(history.fetch_offset(None).violations().0, []);
     let mut history = HistoryBuilder { events, millis: 100 };
-    assert_eq!(history.fetch_offset(Some(1)).violations().0, [Kind::OffsetsWithoutResults]);
+    assert_eq!(history.fetch_offset(Some(1)).violations().0, [ViolationKind::OffsetsWithoutResults]);
 }
 
 #[test]
 fn events_outside_a_transaction_are_malformed() {
     assert_eq!(
         HistoryBuilder::new().send(0, (0, 0)).stored(0, &[(0, 0)], 1).violations().0,
-        [Kind::Malformed]
+        [ViolationKind::Malformed]
     );
-    assert_eq!(HistoryBuilder::new().commit().violations().0, [Kind::Malformed]);
+    assert_eq!(HistoryBuilder::new().commit().violations().0, [ViolationKind::Malformed]);
 }

@@ -7,8 +7,8 @@ use rand::rngs::StdRng;
 use vltava_model::Offset;
 
 use super::offset_of;
-use crate::check::Kind;
-use crate::event::{ClientRef, Event, Outcome, PartitionRef, Poll, Produce, Reading, Role, Seen};
+use crate::check::ViolationKind;
+use crate::event::{ClientRef, Event, Outcome, PartitionRef, Poll, PolledRecords, Produce, Reading, Role};
 use crate::generate::pick;
 
 /// A transaction whose end was acknowledged.
@@ -24,7 +24,7 @@ struct Transaction {
 }
 
 /// Like [`super::break_history`].
-pub(super) fn break_transactions(events: &mut [Event], kind: Kind, seed: u64) -> Option<String> {
+pub(super) fn break_transactions(events: &mut [Event], kind: ViolationKind, seed: u64) -> Option<String> {
     let mut random = StdRng::seed_from_u64(seed);
     let committed = |event: &Event| match event {
         Event::Client(client) if client.role == Role::CommittedConsumer => Some(client.client),
@@ -33,12 +33,14 @@ pub(super) fn break_transactions(events: &mut [Event], kind: Kind, seed: u64) ->
     let readers: HashSet<ClientRef> = events.iter().filter_map(committed).collect();
     let mut all = transactions(events);
     match kind {
-        Kind::TornTransaction | Kind::LostTransaction | Kind::OffsetsWithoutResults => {
-            let wants_offsets = kind == Kind::OffsetsWithoutResults;
+        ViolationKind::TornTransaction
+        | ViolationKind::LostTransaction
+        | ViolationKind::OffsetsWithoutResults => {
+            let wants_offsets = kind == ViolationKind::OffsetsWithoutResults;
             all.retain(|it| it.commits && it.records.len() > 1 && it.has_offsets == wants_offsets);
             let chosen = pick(&mut random, &(0..all.len()).collect::<Vec<_>>())?;
             let Transaction { ends, records, producer, .. } = all.swap_remove(chosen);
-            let kept = usize::from(kind == Kind::TornTransaction);
+            let kept = usize::from(kind == ViolationKind::TornTransaction);
             let gone: HashSet<_> = records[kept..].iter().map(|(of, offset, _)| (*of, *offset)).collect();
             for poll in polls(events, &readers) {
                 let partition = poll.partition;
@@ -49,7 +51,7 @@ pub(super) fn break_transactions(events: &mut [Event], kind: Kind, seed: u64) ->
             }
             Some(format!("producer {producer}'s transaction that ends with event {ends}"))
         }
-        Kind::AbortedRead => {
+        ViolationKind::AbortedRead => {
             all.retain(|it| !it.commits && !it.records.is_empty());
             let chosen = pick(&mut random, &(0..all.len()).collect::<Vec<_>>())?;
             let Transaction { records, producer, .. } = all.swap_remove(chosen);
@@ -62,15 +64,16 @@ pub(super) fn break_transactions(events: &mut [Event], kind: Kind, seed: u64) ->
             let members: HashSet<ClientRef> = events.iter().filter_map(member).collect();
             let passes = |poll: &&mut Poll| {
                 let is_behind = poll.seen.last().is_some_and(|last| offset_of(last) > offset);
-                let is_along = poll.reading == Reading::Along && !members.contains(&poll.consumer);
+                let is_along = poll.reading == Reading::DuringLoad && !members.contains(&poll.consumer);
                 poll.partition == partition && is_along && is_behind
             };
             let poll = polls(events, &readers).find(passes)?;
             let at = poll.seen.partition_point(|seen| offset_of(seen) < offset);
-            poll.seen.insert(at, Seen::Records { offset: Offset::new(offset), producer, seq, count: 1 });
+            poll.seen
+                .insert(at, PolledRecords::Records { offset: Offset::new(offset), producer, seq, count: 1 });
             Some(format!("partition {partition}@{offset}"))
         }
-        Kind::HeldUp => {
+        ViolationKind::StuckStableOffset => {
             let held: Vec<_> = all.iter().filter_map(|it| it.records.last().copied()).collect();
             let (partition, offset, _) = pick(&mut random, &held)?;
             let is_last = |poll: &&mut Poll| (poll.partition, poll.reading) == (partition, Reading::Final);

@@ -96,7 +96,7 @@ impl Administrator {
         let request =
             CreatePartitionsRequest { topic: topic.name.clone(), total_count, ..Default::default() };
         self.run.record_admin(self.id, action, self.admin.create_partitions(request)).await?;
-        let retention = self.run.recorder().place(topic.partitions[0]).retention;
+        let retention = self.run.recorder().partition_identity(topic.partitions[0]).retention;
         self.run.add_topic(&topic.name, topic.id, total_count, retention, TopicUse::Shared);
         Ok(())
     }

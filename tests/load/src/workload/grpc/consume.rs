@@ -29,7 +29,7 @@ pub enum PollErrors {
 /// Reads all partitions of a topic from their start until the run is stopped.
 pub async fn tail(run: Run, name: String, topic: Topic, errors: PollErrors) {
     let partitions = topic.partitions.len() as u32;
-    let mut consumer = RecordingConsumer::new(&run, &name, topic, Reading::Along, LOOKUP_TIMEOUT);
+    let mut consumer = RecordingConsumer::new(&run, &name, topic, Reading::DuringLoad, LOOKUP_TIMEOUT);
     let mut positions = BTreeMap::new();
     run.until_stopped(async {
         loop {
@@ -118,7 +118,7 @@ fn consumer_of_random_partition<'a>(
 ) -> Option<(RecordingConsumer<'a>, u32)> {
     let topic = run.pick_topic(random)?;
     let index = random.random_range(0..topic.partitions.len()) as u32;
-    Some((RecordingConsumer::new(run, name, topic, Reading::Along, LOOKUP_TIMEOUT), index))
+    Some((RecordingConsumer::new(run, name, topic, Reading::DuringLoad, LOOKUP_TIMEOUT), index))
 }
 
 /// The final read, after all producers have ended: every partition from its log start to its end. One that

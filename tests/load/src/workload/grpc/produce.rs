@@ -12,7 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use vltava_client::producer::Acks;
 use vltava_client::{Certainty, ClientError, Producer, ProducerOptions, Record, Written};
 use vltava_history::event::{self, ClientRef, Outcome, PartitionRef, Produce, Role};
-use vltava_history::keys::Contents;
+use vltava_history::keys::KeyValue;
 
 use crate::workload::{BurstOptions, pause};
 use crate::{Run, Topic};
@@ -141,7 +141,8 @@ impl RecordingProducer {
         let partition = topic.partitions[index];
         let next_seq = self.next_seq.entry(partition).or_default();
         let seq = std::mem::replace(next_seq, *next_seq + 1);
-        let Contents { key, value } = self.run.recorder().place(partition).contents(self.client, seq, size);
+        let KeyValue { key, value } =
+            self.run.recorder().partition_identity(partition).contents(self.client, seq, size);
         let mut record = Record::new(&topic.name).partition(index as u32);
         if let Some(id) = topic.known_id() {
             record = record.topic_id(id);

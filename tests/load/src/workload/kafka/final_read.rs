@@ -9,7 +9,7 @@ use super::{FETCH_WAIT, PROCESSORS, TRANSACTION_TOPICS, fetch_committed};
 use crate::committed::Isolation;
 use crate::consumer::{Consumer, Start};
 use crate::member::Member;
-use crate::{Run, Topic, Trouble};
+use crate::{RequestError, Run, Topic};
 
 /// The least time for reading a partition, even if waiting for its transactions took until the deadline.
 const READ_TIME_MIN: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ pub async fn read_to_end(run: &Run, topic: &Topic, isolation: Isolation, deadlin
         let mut consumers = [isolation, Isolation::ReadUncommitted]
             .map(|isolation| Consumer::with_isolation(run.kafka_cluster(&name), isolation));
         while let Err(error) = read(run, &name, role, topic, index, &mut consumers, deadline).await {
-            if Instant::now() >= deadline || matches!(error, Trouble::InvalidResponse(_)) {
+            if Instant::now() >= deadline || matches!(error, RequestError::InvalidResponse(_)) {
                 run.report(format!("{}-{index} can't be read to its end: {error}", topic.name));
                 break;
             }
@@ -54,7 +54,7 @@ async fn read(
     index: usize,
     [consumer, uncommitted]: &mut [Consumer; 2],
     deadline: Instant,
-) -> Result<(), Trouble> {
+) -> Result<(), RequestError> {
     let mut end = consumer.assign(topic, index, Start::Latest).await?;
     let high_watermark = uncommitted.assign(topic, index, Start::Latest).await?;
     while end < high_watermark && Instant::now() < deadline {
@@ -65,9 +65,9 @@ async fn read(
     let start = consumer.assign(topic, index, Start::Earliest).await?;
     let client = run.recorder().client(name, role);
     run.record_assign(client, topic.partitions[index], start);
-    while consumer.places().any(|(_, _, next)| next < end) {
+    while consumer.positions().any(|(_, _, next)| next < end) {
         if Instant::now() >= deadline {
-            return Err(Trouble::NoResponse("the deadline has passed"));
+            return Err(RequestError::NoResponse("the deadline has passed"));
         }
         let invoked = run.now();
         for fetched in consumer.poll(FETCH_WAIT).await? {

@@ -9,7 +9,7 @@ use vltava_model::ErrorCode;
 use super::{FETCH_WAIT, assign};
 use crate::consumer::{Consumer, Start};
 use crate::workload::pause;
-use crate::{Run, Topic, Trouble};
+use crate::{RequestError, Run, Topic};
 
 /// Reads one topic after the other until the run is stopped.
 pub async fn follow(run: Run, name: String) {
@@ -25,7 +25,7 @@ pub async fn follow(run: Run, name: String) {
             let _ = assign(&run, client, &mut consumer, &topic, index, start).await;
         }
         for _ in 0..random.random_range(20..200) {
-            if run.is_stopped() || consumer.places().next().is_none() {
+            if run.is_stopped() || consumer.positions().next().is_none() {
                 break;
             }
             if poll(&run, client, &mut consumer, &topic).await.is_err() {
@@ -36,16 +36,21 @@ pub async fn follow(run: Run, name: String) {
 }
 
 /// Polls once and records the response. Fails with the error of any partition.
-async fn poll(run: &Run, client: ClientRef, consumer: &mut Consumer, topic: &Topic) -> Result<(), Trouble> {
+async fn poll(
+    run: &Run,
+    client: ClientRef,
+    consumer: &mut Consumer,
+    topic: &Topic,
+) -> Result<(), RequestError> {
     let invoked = run.now();
     let mut result = Ok(());
     for fetched in consumer.poll(FETCH_WAIT).await? {
-        fetched.record(run, client, Reading::Along, invoked);
+        fetched.record(run, client, Reading::DuringLoad, invoked);
         let Err(error) = fetched.records else { continue };
-        if let Trouble::InvalidResponse(reason) = &error {
+        if let RequestError::InvalidResponse(reason) = &error {
             run.report(format!("partition {}: {reason}", fetched.partition));
         }
-        if error == Trouble::Refused(ErrorCode::OffsetOutOfRange) {
+        if error == RequestError::Refused(ErrorCode::OffsetOutOfRange) {
             // The next records were deleted.
             let index = topic.partitions.iter().position(|known| *known == fetched.partition);
             let index = index.expect("only partitions of this topic are assigned");

@@ -12,7 +12,7 @@ use super::{FETCH_WAIT, Group, HEARTBEAT_INTERVAL, REJOIN_BACKOFF_MAX, join_and_
 use crate::consumer::Consumer;
 use crate::member::Member;
 use crate::workload::pause;
-use crate::{Run, Topic, Trouble};
+use crate::{RequestError, Run, Topic};
 
 /// The longest pause between two incarnations.
 const DOWNTIME_MAX: Duration = Duration::from_secs(5);
@@ -68,14 +68,14 @@ impl GroupConsumer<'_> {
         self.run.is_stopped() || Instant::now() >= self.ends_at
     }
 
-    fn report_invalid(&self, error: &Trouble) {
-        if let Trouble::InvalidResponse(reason) = error {
+    fn report_invalid(&self, error: &RequestError) {
+        if let RequestError::InvalidResponse(reason) = error {
             self.run.report(format!("a group member: {reason}"));
         }
     }
 
     /// Joins, and reads the assigned partitions until the next rebalance.
-    async fn join_and_consume(&mut self, random: &mut StdRng) -> Result<(), Trouble> {
+    async fn join_and_consume(&mut self, random: &mut StdRng) -> Result<(), RequestError> {
         self.committed.clear();
         let Self { run, client, member, consumer, topic, committed, .. } = self;
         join_and_assign(run, *client, member, consumer, topic, committed).await?;
@@ -90,7 +90,7 @@ impl GroupConsumer<'_> {
             }
             if now >= heartbeat_at {
                 if let Err(error) = self.member.heartbeat().await {
-                    if error == Trouble::Refused(ErrorCode::RebalanceInProgress) {
+                    if error == RequestError::Refused(ErrorCode::RebalanceInProgress) {
                         // So that the next owner need not read the same records again.
                         self.commit().await?;
                     }
@@ -113,10 +113,10 @@ impl GroupConsumer<'_> {
             }
         };
         for fetched in &partitions {
-            fetched.record(self.run, self.client, Reading::Along, invoked);
+            fetched.record(self.run, self.client, Reading::DuringLoad, invoked);
             if let Err(error) = &fetched.records {
                 self.report_invalid(error);
-                if *error == Trouble::Refused(ErrorCode::OffsetOutOfRange) {
+                if *error == RequestError::Refused(ErrorCode::OffsetOutOfRange) {
                     let partition = fetched.partition;
                     self.run.report(format!("a group's offset of partition {partition} is out of range"));
                 }
@@ -129,8 +129,8 @@ impl GroupConsumer<'_> {
     }
 
     /// Commits the positions that have changed since the last commit.
-    async fn commit(&mut self) -> Result<(), Trouble> {
-        let positions = self.consumer.places().map(|(_, index, next)| (index, next));
+    async fn commit(&mut self) -> Result<(), RequestError> {
+        let positions = self.consumer.positions().map(|(_, index, next)| (index, next));
         let offsets: Vec<_> = positions.filter(|position| !self.committed.contains(position)).collect();
         if offsets.is_empty() || !self.member.is_member() {
             return Ok(());
@@ -156,11 +156,11 @@ impl GroupConsumer<'_> {
     }
 }
 
-fn commit_outcome(result: &Result<(), Trouble>) -> Outcome<()> {
+fn commit_outcome(result: &Result<(), RequestError>) -> Outcome<()> {
     match result {
         Ok(()) => Outcome::Ok(()),
         // The coordinator has fenced this member, and stored nothing.
-        Err(Trouble::Refused(
+        Err(RequestError::Refused(
             code @ (ErrorCode::IllegalGeneration
             | ErrorCode::UnknownMemberId
             | ErrorCode::FencedInstanceId

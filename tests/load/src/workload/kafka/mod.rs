@@ -23,7 +23,7 @@ use vltava_model::Offset;
 
 use crate::consumer::{Consumer, Start};
 use crate::member::{Member, Protocol};
-use crate::{Run, Topic, Trouble};
+use crate::{RequestError, Run, Topic};
 
 pub use final_read::{read_to_end, read_transactions_to_end};
 pub use follow::follow;
@@ -72,7 +72,7 @@ async fn join_and_assign(
     consumer: &mut Consumer,
     topic: &Topic,
     positions: &mut impl Extend<(usize, Offset)>,
-) -> Result<(), Trouble> {
+) -> Result<(), RequestError> {
     consumer.clear();
     let mut indexes = member.join(topic).await?;
     // Other members may know of more partitions.
@@ -93,7 +93,7 @@ async fn fetch_committed(
     member: &mut Member,
     topic: &Topic,
     indexes: &[usize],
-) -> Result<Vec<Option<Offset>>, Trouble> {
+) -> Result<Vec<Option<Offset>>, RequestError> {
     let invoked = run.now();
     let offsets = member.committed(topic, indexes).await?;
     let completed = run.now();
@@ -113,7 +113,7 @@ async fn assign(
     topic: &Topic,
     index: usize,
     start: Start,
-) -> Result<Offset, Trouble> {
+) -> Result<Offset, RequestError> {
     let position = consumer.assign(topic, index, start).await?;
     run.record_assign(client, topic.partitions[index], position);
     Ok(position)

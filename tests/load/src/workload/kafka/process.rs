@@ -19,7 +19,7 @@ use crate::consumer::Consumer;
 use crate::member::Member;
 use crate::transactional::Version;
 use crate::workload::pause;
-use crate::{Run, Topic, Trouble};
+use crate::{RequestError, Run, Topic};
 
 /// The longest pause between two incarnations.
 const DOWNTIME_MAX: Duration = Duration::from_secs(3);
@@ -78,7 +78,7 @@ impl Processor<'_> {
     }
 
     /// Joins, and processes the assigned partitions until the next rebalance or error.
-    async fn join_and_process(&mut self, random: &mut StdRng) -> Result<(), Trouble> {
+    async fn join_and_process(&mut self, random: &mut StdRng) -> Result<(), RequestError> {
         self.committed.clear();
         let Self { run, client, member, consumer, payments, committed, .. } = self;
         join_and_assign(run, *client, member, consumer, payments, committed).await?;
@@ -97,11 +97,11 @@ impl Processor<'_> {
     }
 
     /// Returns the number of records read.
-    async fn poll(&mut self) -> Result<u64, Trouble> {
+    async fn poll(&mut self) -> Result<u64, RequestError> {
         let invoked = self.run.now();
         let partitions = match self.consumer.poll(FETCH_WAIT).await {
             Ok(partitions) => partitions,
-            Err(error @ Trouble::InvalidResponse(_)) => return Err(error),
+            Err(error @ RequestError::InvalidResponse(_)) => return Err(error),
             // A partition without a leader is no reason to leave the group.
             Err(_) => {
                 tokio::time::sleep(FETCH_WAIT).await;
@@ -110,11 +110,11 @@ impl Processor<'_> {
         };
         let mut total = 0;
         for fetched in &partitions {
-            fetched.record(self.run, self.client, Reading::Along, invoked);
+            fetched.record(self.run, self.client, Reading::DuringLoad, invoked);
             match &fetched.records {
                 Ok(records) => total += records.len() as u64,
-                Err(error @ Trouble::InvalidResponse(_)) => return Err(error.clone()),
-                Err(error @ Trouble::Refused(ErrorCode::OffsetOutOfRange)) => {
+                Err(error @ RequestError::InvalidResponse(_)) => return Err(error.clone()),
+                Err(error @ RequestError::Refused(ErrorCode::OffsetOutOfRange)) => {
                     let partition = fetched.partition;
                     self.run.report(format!("a group's offset of partition {partition} is out of range"));
                     return Err(error.clone());
@@ -126,7 +126,7 @@ impl Processor<'_> {
     }
 
     /// Writes `count` receipts and the offsets in one transaction.
-    async fn write_receipts(&mut self, count: u64, random: &mut StdRng) -> Result<(), Trouble> {
+    async fn write_receipts(&mut self, count: u64, random: &mut StdRng) -> Result<(), RequestError> {
         self.writer.begin().await?;
         let index = random.random_range(0..self.receipts.partitions.len());
         let written = match self.writer.write(&self.receipts, vec![(index, count)]).await {
@@ -138,15 +138,15 @@ impl Processor<'_> {
         written?;
         if !(has_ended && is_commit) {
             // Makes it rejoin and resume at the group's offsets, whichever those are.
-            return Err(Trouble::Refused(ErrorCode::TransactionAbortable));
+            return Err(RequestError::Refused(ErrorCode::TransactionAbortable));
         }
-        self.committed.extend(self.consumer.places().map(|(_, index, next)| (index, next)));
+        self.committed.extend(self.consumer.positions().map(|(_, index, next)| (index, next)));
         self.run.note_commit(self.member.group());
         Ok(())
     }
 
-    async fn send_offsets(&mut self) -> Result<(), Trouble> {
-        let positions = self.consumer.places().map(|(_, index, next)| (index, next));
+    async fn send_offsets(&mut self) -> Result<(), RequestError> {
+        let positions = self.consumer.positions().map(|(_, index, next)| (index, next));
         let offsets: Vec<_> =
             positions.filter(|(index, next)| self.committed.get(index) != Some(next)).collect();
         let invoked = self.run.now();

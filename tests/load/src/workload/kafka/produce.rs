@@ -24,7 +24,7 @@ pub async fn produce(run: Run, name: String, bursts: BurstOptions) {
         let Some(topic) = run.pick_topic(&mut random) else { continue };
         let index = random.random_range(0..topic.partitions.len());
         let partition = topic.partitions[index];
-        let place = run.recorder().place(partition);
+        let place = run.recorder().partition_identity(partition);
         let next_seq = next_seq.entry(partition).or_default();
         let mut ranges = Vec::new();
         let mut batches = Vec::new();

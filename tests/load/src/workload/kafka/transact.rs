@@ -14,7 +14,7 @@ use vltava_history::event::{
 use super::PAYMENTS;
 use crate::transactional::{PartitionRecords, TransactionalProducer, Version};
 use crate::workload::{BurstOptions, pause};
-use crate::{Run, Topic, Trouble};
+use crate::{RequestError, Run, Topic};
 
 /// Writes payments until the run is stopped. `name` is the transactional id.
 pub async fn transact(run: Run, name: String, version: Version, bursts: BurstOptions) {
@@ -109,13 +109,13 @@ impl<'a> RecordingProducer<'a> {
         Instant::now() + self.delivery_timeout
     }
 
-    pub fn report_invalid(&self, error: &Trouble) {
-        if let Trouble::InvalidResponse(reason) = error {
+    pub fn report_invalid(&self, error: &RequestError) {
+        if let RequestError::InvalidResponse(reason) = error {
             self.run.report(format!("a transactional producer: {reason}"));
         }
     }
 
-    pub async fn begin(&mut self) -> Result<(), Trouble> {
+    pub async fn begin(&mut self) -> Result<(), RequestError> {
         self.producer.begin(self.deadline()).await.inspect_err(|error| self.report_invalid(error))?;
         let begins = TransactionBegins { producer: self.client, at: self.run.now() };
         self.run.recorder().record(Event::TransactionBegins(begins));
@@ -123,7 +123,7 @@ impl<'a> RecordingProducer<'a> {
     }
 
     /// `counts` has the index of each partition to write to, and its number of records.
-    pub async fn write(&mut self, topic: &Topic, counts: Vec<(usize, u64)>) -> Result<(), Trouble> {
+    pub async fn write(&mut self, topic: &Topic, counts: Vec<(usize, u64)>) -> Result<(), RequestError> {
         let Self { run, client, .. } = *self;
         let invoked = run.now();
         let mut ranges: Vec<(PartitionRef, u64, u32)> = Vec::new();
@@ -131,7 +131,7 @@ impl<'a> RecordingProducer<'a> {
         for (index, count) in counts {
             let partition = topic.partitions[index];
             let next_seq = self.next_seq.entry(partition).or_default();
-            let place = run.recorder().place(partition);
+            let place = run.recorder().partition_identity(partition);
             let records = (*next_seq..*next_seq + count).map(|seq| place.contents(client, seq, 80)).collect();
             ranges.push((partition, *next_seq, count as u32));
             *next_seq += count;

@@ -1,6 +1,6 @@
 //! The effective properties of a node, with the source of each value. Secrets are left out.
 
-use super::property::{Fallback, Kind, Property, Value};
+use super::property::{Fallback, Property, PropertyKind, Value};
 use super::{Config, names, table};
 
 /// Where a value comes from.
@@ -14,7 +14,7 @@ pub enum Origin {
 
 /// An effective property of a node.
 #[derive(Clone, Debug)]
-pub struct InForce {
+pub struct EffectiveProperty {
     pub property: &'static Property,
     /// Numbers without a unit, lists with commas, empty if there is no value. `None` for a secret.
     pub value: Option<String>,
@@ -30,7 +30,7 @@ pub(super) struct Given {
 
 impl Given {
     /// A value from the file has a line. Others are from the environment or from the command line.
-    pub(super) fn new(kind: Kind, value: &Value, line: Option<usize>, is_variable: bool) -> Self {
+    pub(super) fn new(kind: PropertyKind, value: &Value, line: Option<usize>, is_variable: bool) -> Self {
         let origin = match line {
             Some(_) => Origin::File,
             None if is_variable => Origin::Environment,
@@ -42,7 +42,7 @@ impl Given {
 
 impl Config {
     /// All properties, in the order of the reference, then those set for single listeners.
-    pub fn in_force(&self) -> Vec<InForce> {
+    pub fn effective_properties(&self) -> Vec<EffectiveProperty> {
         let held = |property: &'static Property| {
             let given = self.given.get(property.name);
             let value = match (self.worked_out(property.name), given, property.default) {
@@ -51,7 +51,7 @@ impl Config {
                 (None, None, Fallback::Value(text)) => Some(as_shown(property.kind, text)),
                 (None, None, Fallback::Required | Fallback::Words(_)) => Some(String::new()),
             };
-            InForce { property, value, origin: given.map_or(Origin::Default, |given| given.origin) }
+            EffectiveProperty { property, value, origin: given.map_or(Origin::Default, |given| given.origin) }
         };
         let of_listeners = self.given.keys().filter_map(|name| names::find(name));
         table::properties().iter().chain(of_listeners).map(held).collect()
@@ -84,7 +84,7 @@ impl Config {
 }
 
 /// Formats a default like a value from the file.
-fn as_shown(kind: Kind, text: &str) -> String {
+fn as_shown(kind: PropertyKind, text: &str) -> String {
     kind.check(&super::Setting::from_text(text)).map_or_else(|_| text.to_owned(), |value| value.to_text())
 }
 
@@ -93,7 +93,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::config::{Setting, Surroundings};
+    use crate::config::{Environment, Setting};
 
     #[test]
     fn what_holds_is_told_with_where_it_comes_from() {
@@ -103,7 +103,8 @@ mod tests {
                     log.retention.ms = \"1d\"\nqueued.max.requests = 9\n";
         std::fs::write(&path, file).unwrap();
         let overrides = vec![("queued.max.requests".to_owned(), Setting::from(7))];
-        let all = Config::load_with(&path, overrides, &Surroundings::default()).unwrap().in_force();
+        let all =
+            Config::load_with(&path, overrides, &Environment::default()).unwrap().effective_properties();
         assert_eq!(all.len(), table::properties().len());
         let found = |name: &str| {
             let found = all.iter().find(|held| held.property.name == name).unwrap();
@@ -123,10 +124,10 @@ mod tests {
 
     #[test]
     fn secrets_are_told_to_nobody() {
-        let value = Kind::Secret.check(&Setting::from("hush")).unwrap();
-        let given = Given::new(Kind::Secret, &value, Some(3), false);
+        let value = PropertyKind::Secret.check(&Setting::from("hush")).unwrap();
+        let given = Given::new(PropertyKind::Secret, &value, Some(3), false);
         assert_eq!((given.text, given.origin), (None, Origin::File));
-        let wrong = Kind::Secret.check(&Setting::from(1234)).unwrap_err();
+        let wrong = PropertyKind::Secret.check(&Setting::from(1234)).unwrap_err();
         assert!(!wrong.problem.contains("1234"), "{wrong:?}");
         assert!(Config::parse("f", Path::new("/"), "").is_err());
     }

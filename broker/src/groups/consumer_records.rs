@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use vltava_coordinator::{
-    AssignmentRecord, ClassicMember, ConsumerGroupRecord, ConsumerMember, Fact, GroupId, Holding,
-    PatternRecord, Progress, Protocol,
+    AssignmentRecord, ClassicMember, ConsumerGroupFact, ConsumerGroupRecord, ConsumerMember,
+    CurrentAssignment, GroupId, PatternRecord, Protocol, ReconciliationState,
 };
 use vltava_kafka::messages::consumer_group_current_member_assignment_key::ConsumerGroupCurrentMemberAssignmentKey;
 use vltava_kafka::messages::consumer_group_current_member_assignment_value::{
@@ -34,33 +34,33 @@ use vltava_model::{PartitionIndex, TopicId, TopicPartition};
 const VALUE_VERSION: i16 = 0;
 
 /// Kafka's numbers for a member's reconciliation state.
-const PROGRESS: [(i8, Progress); 3] =
-    [(0, Progress::Stable), (1, Progress::Revoking), (2, Progress::Waiting)];
+const PROGRESS: [(i8, ReconciliationState); 3] =
+    [(0, ReconciliationState::Stable), (1, ReconciliationState::Revoking), (2, ReconciliationState::Waiting)];
 
 /// A record's key and value; a missing value is a tombstone.
-pub fn encode(group: &GroupId, fact: Fact) -> (Bytes, Option<Bytes>) {
+pub fn encode(group: &GroupId, fact: ConsumerGroupFact) -> (Bytes, Option<Bytes>) {
     let group_id = group.to_string();
     match fact {
-        Fact::Group(value) => {
+        ConsumerGroupFact::Group(value) => {
             let value = value.map(|value| ConsumerGroupMetadataValue {
                 epoch: value.epoch,
                 metadata_hash: value.topics_hash.cast_signed(),
             });
             encode_pair(&ConsumerGroupMetadataKey { group_id }, value)
         }
-        Fact::Member(member, value) => {
+        ConsumerGroupFact::Member(member, value) => {
             let member_id = member.to_string();
             let value = value.map(|value| member_value(&value));
             encode_pair(&ConsumerGroupMemberMetadataKey { group_id, member_id }, value)
         }
-        Fact::Assignment(value) => {
+        ConsumerGroupFact::Assignment(value) => {
             let value = value.map(|value| ConsumerGroupTargetAssignmentMetadataValue {
                 assignment_epoch: value.epoch,
                 assignment_timestamp: value.at_ms,
             });
             encode_pair(&ConsumerGroupTargetAssignmentMetadataKey { group_id }, value)
         }
-        Fact::Target(member, value) => {
+        ConsumerGroupFact::Target(member, value) => {
             let member_id = member.to_string();
             let topic = |(topic_id, partitions)| target::TopicPartition { topic_id, partitions };
             let value = value.map(|value| ConsumerGroupTargetAssignmentMemberValue {
@@ -68,7 +68,7 @@ pub fn encode(group: &GroupId, fact: Fact) -> (Bytes, Option<Bytes>) {
             });
             encode_pair(&ConsumerGroupTargetAssignmentMemberKey { group_id, member_id }, value)
         }
-        Fact::Current(member, value) => {
+        ConsumerGroupFact::Current(member, value) => {
             let member_id = member.to_string();
             let value = value.map(|value| ConsumerGroupCurrentMemberAssignmentValue {
                 member_epoch: value.epoch,
@@ -79,7 +79,7 @@ pub fn encode(group: &GroupId, fact: Fact) -> (Bytes, Option<Bytes>) {
             });
             encode_pair(&ConsumerGroupCurrentMemberAssignmentKey { group_id, member_id }, value)
         }
-        Fact::Pattern(text, value) => {
+        ConsumerGroupFact::Pattern(text, value) => {
             let value = value.map(|value| ConsumerGroupRegularExpressionValue {
                 topics: value.topics.iter().map(ToString::to_string).collect(),
                 version: value.version.cast_signed(),
@@ -120,7 +120,7 @@ fn protocol_value(protocol: &Protocol) -> ClassicProtocol {
     ClassicProtocol { name: protocol.name.to_string(), metadata: protocol.metadata.clone() }
 }
 
-fn state_number(progress: Option<Progress>) -> i8 {
+fn state_number(progress: Option<ReconciliationState>) -> i8 {
     let known = PROGRESS.iter().find(|(_, known)| Some(*known) == progress);
     known.map_or(i8::MAX, |(number, _)| *number)
 }
@@ -151,7 +151,10 @@ fn with_epochs(owned: &[(TopicPartition, i32)]) -> Vec<TopicPartitions> {
 }
 
 /// Decodes a record; `None` if it does not belong to a consumer group.
-pub fn decode(key: GroupRecordKey, value: Option<Bytes>) -> Result<Option<(GroupId, Fact)>, DecodeError> {
+pub fn decode(
+    key: GroupRecordKey,
+    value: Option<Bytes>,
+) -> Result<Option<(GroupId, ConsumerGroupFact)>, DecodeError> {
     let (group, fact) = match key {
         GroupRecordKey::ConsumerGroupMetadata(key) => {
             let value = value.map(ConsumerGroupMetadataValue::from_bytes).transpose()?;
@@ -159,11 +162,14 @@ pub fn decode(key: GroupRecordKey, value: Option<Bytes>) -> Result<Option<(Group
                 epoch: value.epoch,
                 topics_hash: value.metadata_hash.cast_unsigned(),
             });
-            (key.group_id, Fact::Group(value))
+            (key.group_id, ConsumerGroupFact::Group(value))
         }
         GroupRecordKey::ConsumerGroupMemberMetadata(key) => {
             let value = value.map(ConsumerGroupMemberMetadataValue::from_bytes).transpose()?;
-            (key.group_id, Fact::Member(key.member_id.into(), value.map(read_member).map(Arc::new)))
+            (
+                key.group_id,
+                ConsumerGroupFact::Member(key.member_id.into(), value.map(read_member).map(Arc::new)),
+            )
         }
         GroupRecordKey::ConsumerGroupTargetAssignmentMetadata(key) => {
             let value = value.map(ConsumerGroupTargetAssignmentMetadataValue::from_bytes).transpose()?;
@@ -171,17 +177,20 @@ pub fn decode(key: GroupRecordKey, value: Option<Bytes>) -> Result<Option<(Group
                 epoch: value.assignment_epoch,
                 at_ms: value.assignment_timestamp,
             });
-            (key.group_id, Fact::Assignment(value))
+            (key.group_id, ConsumerGroupFact::Assignment(value))
         }
         GroupRecordKey::ConsumerGroupTargetAssignmentMember(key) => {
             let value = value.map(ConsumerGroupTargetAssignmentMemberValue::from_bytes).transpose()?;
             let topic = |topic: target::TopicPartition| partitions(topic.topic_id, topic.partitions);
             let value = value.map(|value| value.topic_partitions.into_iter().flat_map(topic).collect());
-            (key.group_id, Fact::Target(key.member_id.into(), value))
+            (key.group_id, ConsumerGroupFact::Target(key.member_id.into(), value))
         }
         GroupRecordKey::ConsumerGroupCurrentMemberAssignment(key) => {
             let value = value.map(ConsumerGroupCurrentMemberAssignmentValue::from_bytes).transpose()?;
-            (key.group_id, Fact::Current(key.member_id.into(), value.map(read_current_assignment)))
+            (
+                key.group_id,
+                ConsumerGroupFact::Current(key.member_id.into(), value.map(read_current_assignment)),
+            )
         }
         GroupRecordKey::ConsumerGroupRegularExpression(key) => {
             let value = value.map(ConsumerGroupRegularExpressionValue::from_bytes).transpose()?;
@@ -190,7 +199,7 @@ pub fn decode(key: GroupRecordKey, value: Option<Bytes>) -> Result<Option<(Group
                 version: value.version.cast_unsigned(),
                 at_ms: value.timestamp,
             });
-            (key.group_id, Fact::Pattern(key.regular_expression.into(), value))
+            (key.group_id, ConsumerGroupFact::Pattern(key.regular_expression.into(), value))
         }
         _ => return Ok(None),
     };
@@ -218,7 +227,7 @@ fn read_protocol(protocol: ClassicProtocol) -> Protocol {
     Protocol { name: protocol.name.into(), metadata: protocol.metadata }
 }
 
-fn read_current_assignment(value: ConsumerGroupCurrentMemberAssignmentValue) -> Holding {
+fn read_current_assignment(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment {
     let epoch = value.member_epoch;
     let with_epochs = |topics: Vec<TopicPartitions>| {
         let topic = |topic: TopicPartitions| {
@@ -229,7 +238,7 @@ fn read_current_assignment(value: ConsumerGroupCurrentMemberAssignmentValue) -> 
         };
         topics.into_iter().flat_map(topic).collect()
     };
-    Holding {
+    CurrentAssignment {
         epoch,
         previous_epoch: value.previous_member_epoch,
         progress: PROGRESS.iter().find(|(number, _)| *number == value.state).map(|(_, progress)| *progress),
@@ -280,26 +289,32 @@ mod tests {
             assignor: Some("range".into()),
             classic: Some(classic),
         };
-        let assignment = Holding {
+        let assignment = CurrentAssignment {
             epoch: 7,
             previous_epoch: 6,
-            progress: Some(Progress::Revoking),
+            progress: Some(ReconciliationState::Revoking),
             assigned: vec![(partition(1, 0), 3), (partition(1, 2), 7), (partition(2, 0), 5)],
             revoking: vec![(partition(1, 1), 3)],
         };
         let id = || "m".into();
         let pattern = PatternRecord { topics: vec!["v1".into()], version: 9, at_ms: 5 };
         let facts = [
-            (3, Fact::Group(Some(ConsumerGroupRecord { epoch: 7, topics_hash: u64::MAX }))),
-            (3, Fact::Group(None)),
-            (5, Fact::Member(id(), Some(Arc::new(member)))),
-            (5, Fact::Member(id(), None)),
-            (6, Fact::Assignment(Some(AssignmentRecord { epoch: 7, at_ms: 5 }))),
-            (7, Fact::Target(id(), Some(vec![partition(1, 0), partition(1, 2), partition(2, 0)]))),
-            (7, Fact::Target(id(), None)),
-            (8, Fact::Current(id(), Some(assignment))),
-            (8, Fact::Current(id(), None)),
-            (16, Fact::Pattern("v.*".into(), Some(pattern))),
+            (3, ConsumerGroupFact::Group(Some(ConsumerGroupRecord { epoch: 7, topics_hash: u64::MAX }))),
+            (3, ConsumerGroupFact::Group(None)),
+            (5, ConsumerGroupFact::Member(id(), Some(Arc::new(member)))),
+            (5, ConsumerGroupFact::Member(id(), None)),
+            (6, ConsumerGroupFact::Assignment(Some(AssignmentRecord { epoch: 7, at_ms: 5 }))),
+            (
+                7,
+                ConsumerGroupFact::Target(
+                    id(),
+                    Some(vec![partition(1, 0), partition(1, 2), partition(2, 0)]),
+                ),
+            ),
+            (7, ConsumerGroupFact::Target(id(), None)),
+            (8, ConsumerGroupFact::Current(id(), Some(assignment))),
+            (8, ConsumerGroupFact::Current(id(), None)),
+            (16, ConsumerGroupFact::Pattern("v.*".into(), Some(pattern))),
         ];
         for (number, fact) in facts {
             let (key, value) = encode(&"g".into(), fact.clone());

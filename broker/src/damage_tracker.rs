@@ -150,7 +150,7 @@ impl DamageTracker {
     }
 
     /// A description of the damage that keeps a replica offline.
-    pub fn what(&self, partition: TopicPartition) -> Option<Arc<str>> {
+    pub fn description(&self, partition: TopicPartition) -> Option<Arc<str>> {
         let records = lock(&self.records);
         let record = records.get(&partition)?;
         matches!(record.stage, RepairStage::Detected { .. }).then(|| record.what.clone())

@@ -12,7 +12,7 @@ pub const TEMPORARY: &str = ".tmp";
 
 /// Replaces the file at `path` by these parts, one after the other, durably: writes them under a name that
 /// ends in [`TEMPORARY`], syncs, renames, and syncs the directory. On a full disk it uses the reserved space
-/// ([`crate::set_room_aside`]).
+/// ([`crate::create_reserve`]).
 ///
 /// # Errors
 /// After an error the old content is still there, or the new one, but perhaps not durably.

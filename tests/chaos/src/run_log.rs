@@ -11,7 +11,7 @@ use vltava_history::recorder::Recorder;
 
 use crate::Fallible;
 
-pub struct Scribe {
+pub struct RunLog {
     pub recorder: Recorder,
     start: Instant,
     log: Mutex<File>,
@@ -19,7 +19,7 @@ pub struct Scribe {
     violations: Mutex<Vec<String>>,
 }
 
-impl Scribe {
+impl RunLog {
     /// Creates both files. With `is_verbose`, log lines also go to standard error.
     pub fn new(
         history: &Path,
@@ -53,7 +53,7 @@ impl Scribe {
     }
 
     /// Logs a line with the time.
-    pub fn say(&self, message: &str) {
+    pub fn log(&self, message: &str) {
         let line = format!("{:>8.2}s {message}\n", self.start.elapsed().as_secs_f64());
         let written = self.log.lock().unwrap_or_else(PoisonError::into_inner).write_all(line.as_bytes());
         if self.is_verbose || written.is_err() {
@@ -63,7 +63,7 @@ impl Scribe {
 
     /// Logs a violation, which fails the run.
     pub fn violation(&self, message: &str) {
-        self.say(&format!("VIOLATION: {message}"));
+        self.log(&format!("VIOLATION: {message}"));
         self.violations.lock().unwrap_or_else(PoisonError::into_inner).push(message.to_owned());
     }
 

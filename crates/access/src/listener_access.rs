@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
 use vltava_security::principal::{MappingRules, Principal, UnmappedName};
-use vltava_security::sasl::{Mechanism, Refusal};
+use vltava_security::sasl::{LoginFailure, Mechanism};
 
 use crate::Access;
 
 /// The security of one listener.
 #[derive(Clone, Debug)]
-pub struct Door {
+pub struct ListenerAccess {
     pub listener: Arc<str>,
     /// The mechanisms by which clients can log in. If there is any, they have to.
     pub mechanisms: Vec<Mechanism>,
@@ -20,7 +20,7 @@ pub struct Door {
     pub access: Arc<Access>,
 }
 
-impl Door {
+impl ListenerAccess {
     /// A listener without any security.
     pub fn open(listener: &str) -> Self {
         let (mechanisms, names) = (Vec::new(), MappingRules::default());
@@ -42,7 +42,7 @@ impl Door {
 
     /// Writes the result of a login into the audit log. To be called at the end of a login with
     /// [`Access::step`].
-    pub fn audit_login(&self, host: IpAddr, mechanism: Mechanism, login: Result<&str, &Refusal>) {
+    pub fn audit_login(&self, host: IpAddr, mechanism: Mechanism, login: Result<&str, &LoginFailure>) {
         self.access.audit.login(&self.listener, host, mechanism, login);
     }
 }
@@ -59,12 +59,14 @@ mod tests {
 
     #[test]
     fn a_certificate_names_its_owner_by_the_rules_of_the_listener() {
-        let mut door = Door::open("KAFKA");
-        let principal = |door: &Door, subject| door.principal_of(subject).map(|it| it.to_string());
-        assert_eq!(principal(&door, None), Ok("User:ANONYMOUS".into()));
-        assert_eq!(principal(&door, Some("CN=alice,OU=x")), Ok("User:CN=alice,OU=x".into()));
-        door.names = "RULE:^CN=(.*?),OU=x$/$1/".parse().unwrap();
-        assert_eq!(principal(&door, Some("CN=alice,OU=x")), Ok("User:alice".into()));
-        assert_eq!(principal(&door, Some("CN=alice,OU=y")), Err(UnmappedName::NoRule));
+        let mut listener_access = ListenerAccess::open("KAFKA");
+        let principal = |listener_access: &ListenerAccess, subject| {
+            listener_access.principal_of(subject).map(|it| it.to_string())
+        };
+        assert_eq!(principal(&listener_access, None), Ok("User:ANONYMOUS".into()));
+        assert_eq!(principal(&listener_access, Some("CN=alice,OU=x")), Ok("User:CN=alice,OU=x".into()));
+        listener_access.names = "RULE:^CN=(.*?),OU=x$/$1/".parse().unwrap();
+        assert_eq!(principal(&listener_access, Some("CN=alice,OU=x")), Ok("User:alice".into()));
+        assert_eq!(principal(&listener_access, Some("CN=alice,OU=y")), Err(UnmappedName::NoRule));
     }
 }

@@ -11,7 +11,7 @@ use crate::client_log;
 
 /// How many connections may be open at once, for all listeners that share these limits.
 #[derive(Clone, Debug)]
-pub struct Places {
+pub struct ConnectionLimits {
     all: Limit,
     /// A lower limit for some of the listeners.
     some: Option<Limit>,
@@ -45,7 +45,7 @@ struct Counts {
 
 /// The connections of one listener.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Usage {
+pub struct ListenerUsage {
     pub listener: String,
     pub open: usize,
     /// The maximum number.
@@ -71,7 +71,7 @@ struct Addresses {
 /// Counts as one connection of its address until it is dropped; `None` if addresses have no limit.
 pub(crate) struct Counted(Option<(Arc<Addresses>, IpAddr)>);
 
-impl Places {
+impl ConnectionLimits {
     pub fn new(connections_max: usize) -> Self {
         let all = Limit::new(connections_max);
         Self { all, some: None, addresses: None, counts: Arc::default(), listener: None }
@@ -104,9 +104,9 @@ impl Places {
     }
 
     /// The counters of all listeners that share these limits.
-    pub fn usage(&self) -> Vec<Usage> {
+    pub fn usage(&self) -> Vec<ListenerUsage> {
         let all = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let usage = |(listener, counts): (&String, &Arc<Counts>)| Usage {
+        let usage = |(listener, counts): (&String, &Arc<Counts>)| ListenerUsage {
             listener: listener.clone(),
             open: counts.open.load(Ordering::Relaxed),
             most: counts.most,

@@ -58,7 +58,7 @@ fn nothing_is_deleted_before_a_newer_epoch_names_it_and_another_leads() {
         !damages.record_damage(of(), Some(LeaderEpoch::new(5)), Cause::Damage, "another bit"),
         "already known"
     );
-    assert_eq!(damages.what(of()).as_deref(), Some("a bit"));
+    assert_eq!(damages.description(of()).as_deref(), Some("a bit"));
     let cases = [
         (partition(Some(2), 5, 9, false), RepairAction::Unrecorded),
         // Earlier damage, recorded in the epoch in which this log was followed.
@@ -72,7 +72,7 @@ fn nothing_is_deleted_before_a_newer_epoch_names_it_and_another_leads() {
     }
     damages.recreated(of(), PartitionEpoch::new(10));
     assert_eq!(damages.action(of(), ME, &partition(Some(2), 6, 10, true)), RepairAction::Open);
-    assert_eq!((damages.what(of()), damages.count()), (None, 0));
+    assert_eq!((damages.description(of()), damages.count()), (None, 0));
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn a_replica_of_a_later_release_is_reported_and_not_modified() {
     assert_eq!(conditions(&damages, &image(&states[..1])), [ReplicaCondition::Damaged]);
     assert!(conditions(&damages, &image(&states)).is_empty());
     assert_eq!(damages.action(of(), ME, &recorded), RepairAction::NewerFormat);
-    assert_eq!(damages.what(of()).as_deref(), Some("version 2"));
+    assert_eq!(damages.description(of()).as_deref(), Some("version 2"));
 }
 
 #[test]

@@ -9,20 +9,20 @@ use tonic::server::NamedService;
 /// A service that is created on its first call. It has to be ready for calls at any time, as tonic's servers
 /// are.
 #[derive(Clone, Debug)]
-pub struct Late<S>(Arc<LazyLock<S>>);
+pub struct LazyService<S>(Arc<LazyLock<S>>);
 
-impl<S> Late<S> {
+impl<S> LazyService<S> {
     /// `make` is called once at most.
     pub fn new(make: fn() -> S) -> Self {
         Self(Arc::new(LazyLock::new(make)))
     }
 }
 
-impl<S: NamedService> NamedService for Late<S> {
+impl<S: NamedService> NamedService for LazyService<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S, B> Service<http::Request<B>> for Late<S>
+impl<S, B> Service<http::Request<B>> for LazyService<S>
 where
     S: Service<http::Request<B>> + Clone,
 {

@@ -9,7 +9,7 @@ use super::{ClientTls, ServerTls};
 
 /// Why a client and a server refuse each other.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Mismatch {
+pub enum HandshakeMismatch {
     #[error("whoever connects refuses the certificate that is shown here: {0}")]
     RefusedByClient(String),
     #[error("it refuses the certificate of those who connect: {0}")]
@@ -17,16 +17,22 @@ pub enum Mismatch {
 }
 
 /// Runs the handshake between a client and a server with the address `HOST:PORT`.
-pub fn rehearse(client: &ClientTls, server: &ServerTls, address: &str) -> Result<(), Mismatch> {
-    let by_client = |error: &dyn std::fmt::Display| Mismatch::RefusedByClient(error.to_string());
+pub fn test_handshake(
+    client: &ClientTls,
+    server: &ServerTls,
+    address: &str,
+) -> Result<(), HandshakeMismatch> {
+    let by_client = |error: &dyn std::fmt::Display| HandshakeMismatch::RefusedByClient(error.to_string());
     let name = server_name(address).map_err(|error| by_client(&error))?;
     let calling = ClientConnection::new(client.config(), name).map_err(|error| by_client(&error))?;
     let called = ServerConnection::new(server.any_config())
-        .map_err(|error| Mismatch::RefusedByServer(error.to_string()))?;
+        .map_err(|error| HandshakeMismatch::RefusedByServer(error.to_string()))?;
     let (mut calling, mut called) = (Connection::from(calling), Connection::from(called));
     while calling.wants_write() || called.wants_write() {
-        pass(&mut calling, &mut called).map_err(|error| Mismatch::RefusedByServer(cause_of(&error)))?;
-        pass(&mut called, &mut calling).map_err(|error| Mismatch::RefusedByClient(cause_of(&error)))?;
+        pass(&mut calling, &mut called)
+            .map_err(|error| HandshakeMismatch::RefusedByServer(cause_of(&error)))?;
+        pass(&mut called, &mut calling)
+            .map_err(|error| HandshakeMismatch::RefusedByClient(cause_of(&error)))?;
     }
     Ok(())
 }
@@ -56,9 +62,9 @@ mod tests {
     use super::*;
 
     /// A node that calls itself, with this keystore.
-    fn call(authority: &Authority, keystore: String, address: &str) -> Result<(), Mismatch> {
+    fn call(authority: &Authority, keystore: String, address: &str) -> Result<(), HandshakeMismatch> {
         let server = authority.server(keystore.clone(), ClientAuth::Required);
-        rehearse(&authority.client(Some(keystore)), &server, address)
+        test_handshake(&authority.client(Some(keystore)), &server, address)
     }
 
     #[test]
@@ -116,6 +122,6 @@ mod tests {
             check_name: false,
         };
         let server = authority.server(keystore, ClientAuth::Required);
-        assert_eq!(rehearse(&ClientTls::new(options).unwrap(), &server, "elsewhere:7092"), Ok(()));
+        assert_eq!(test_handshake(&ClientTls::new(options).unwrap(), &server, "elsewhere:7092"), Ok(()));
     }
 }

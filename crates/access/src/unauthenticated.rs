@@ -20,7 +20,7 @@ pub(crate) struct Strangers(Mutex<BTreeMap<IpAddr, usize>>);
 
 /// Counts as an unauthenticated connection. To be dropped when the client has logged in or disconnected.
 #[derive(Debug)]
-pub struct Stranger {
+pub struct UnauthenticatedPermit {
     access: Arc<Access>,
     address: IpAddr,
 }
@@ -28,7 +28,7 @@ pub struct Stranger {
 impl Access {
     /// Counts a new connection whose client has to log in. `None` if there are too many: then it has to be
     /// closed.
-    pub fn stranger(self: &Arc<Self>, address: IpAddr) -> Option<Stranger> {
+    pub fn admit_unauthenticated(self: &Arc<Self>, address: IpAddr) -> Option<UnauthenticatedPermit> {
         let address = owner(address);
         let mut strangers = self.strangers.lock();
         let (all, of_address) = (strangers.values().sum::<usize>(), strangers.get(&address).copied());
@@ -36,11 +36,11 @@ impl Access {
             return None;
         }
         *strangers.entry(address).or_default() += 1;
-        Some(Stranger { access: self.clone(), address })
+        Some(UnauthenticatedPermit { access: self.clone(), address })
     }
 }
 
-impl Drop for Stranger {
+impl Drop for UnauthenticatedPermit {
     fn drop(&mut self) {
         let mut strangers = self.access.strangers.lock();
         if let Some(count) = strangers.get_mut(&self.address) {
@@ -74,14 +74,15 @@ mod tests {
     #[test]
     fn an_address_has_its_share_of_connections_that_have_not_logged_in() {
         let access = Access::open();
-        let come = |address: &str| access.stranger(address.parse().unwrap());
-        let mut first: Vec<Stranger> = (0..OF_ADDRESS_MAX).map(|_| come("10.0.0.1").unwrap()).collect();
+        let come = |address: &str| access.admit_unauthenticated(address.parse().unwrap());
+        let mut first: Vec<UnauthenticatedPermit> =
+            (0..OF_ADDRESS_MAX).map(|_| come("10.0.0.1").unwrap()).collect();
         assert!(come("10.0.0.1").is_none() && come("::ffff:10.0.0.1").is_none());
         assert!(come("10.0.0.2").is_some());
         first.pop();
         assert!(come("10.0.0.1").is_some(), "who has logged in makes room");
 
-        let network: Vec<Stranger> =
+        let network: Vec<UnauthenticatedPermit> =
             (0..OF_ADDRESS_MAX).map(|number| come(&format!("2001:db8::{number:x}")).unwrap()).collect();
         assert!(come("2001:db8::ffff:1").is_none() && come("2001:db8:0:1::1").is_some());
         drop((first, network));
@@ -91,8 +92,9 @@ mod tests {
     #[test]
     fn all_addresses_together_have_a_bound() {
         let access = Access::open();
-        let come = |number: usize| access.stranger(std::net::Ipv4Addr::from_bits(number as u32).into());
-        let all: Vec<Stranger> = (0..ALL_MAX).map(|number| come(number).unwrap()).collect();
+        let come =
+            |number: usize| access.admit_unauthenticated(std::net::Ipv4Addr::from_bits(number as u32).into());
+        let all: Vec<UnauthenticatedPermit> = (0..ALL_MAX).map(|number| come(number).unwrap()).collect();
         assert!(come(ALL_MAX).is_none());
         drop(all);
         assert!(come(ALL_MAX).is_some());

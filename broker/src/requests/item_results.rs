@@ -3,7 +3,7 @@
 
 /// Removes the items for which `refuse` returns a result. Returns that result for each item, in order; `None`
 /// for those that remain.
-pub fn set_aside<T, R>(items: &mut Vec<T>, refuse: impl Fn(&T) -> Option<R>) -> Vec<Option<R>> {
+pub fn remove_refused<T, R>(items: &mut Vec<T>, refuse: impl Fn(&T) -> Option<R>) -> Vec<Option<R>> {
     let mut refused = Vec::with_capacity(items.len());
     items.retain(|item| {
         refused.push(refuse(item));
@@ -12,8 +12,8 @@ pub fn set_aside<T, R>(items: &mut Vec<T>, refuse: impl Fn(&T) -> Option<R>) -> 
     refused
 }
 
-/// Merges the results of [`set_aside`] with those of the remaining items, in request order.
-pub fn in_order<R>(refused: Vec<Option<R>>, rest: Vec<R>) -> Vec<R> {
+/// Merges the results of [`remove_refused`] with those of the remaining items, in request order.
+pub fn merge_in_order<R>(refused: Vec<Option<R>>, rest: Vec<R>) -> Vec<R> {
     let mut rest = rest.into_iter();
     refused.into_iter().filter_map(|refused| refused.or_else(|| rest.next())).collect()
 }
@@ -25,9 +25,9 @@ mod tests {
     #[test]
     fn each_item_gets_its_own_result() {
         let mut items = vec![1, -2, 3, -4, -5];
-        let refused = set_aside(&mut items, |item| (*item < 0).then(|| format!("no {item}")));
+        let refused = remove_refused(&mut items, |item| (*item < 0).then(|| format!("no {item}")));
         assert_eq!(items, [1, 3]);
         let done = items.iter().map(|item| format!("did {item}")).collect();
-        assert_eq!(in_order(refused, done), ["did 1", "no -2", "did 3", "no -4", "no -5"]);
+        assert_eq!(merge_in_order(refused, done), ["did 1", "no -2", "did 3", "no -4", "no -5"]);
     }
 }

@@ -2,32 +2,32 @@
 //! have to lead: the session with the controller ends until the shard continues.
 //!
 //! A sync that hangs stops only the journal, and its leaders step down by themselves; this is for calls that
-//! a shard waits for. [`calls`](vltava_storage::calls) defines when a call hangs. Knows neither partitions
+//! a shard waits for. [`hang_detection`](vltava_storage::hang_detection) defines when a call hangs. Knows neither partitions
 //! nor controllers.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use vltava_storage::calls::Watch;
+use vltava_storage::hang_detection::CallTimer;
 use vltava_threads::lock;
 
 /// The disk calls in progress on the shards' threads.
 #[derive(Debug, Default)]
 pub struct ShardCalls {
-    watches: Mutex<Vec<Arc<Watch>>>,
+    watches: Mutex<Vec<Arc<CallTimer>>>,
 }
 
 impl ShardCalls {
     /// Registers the calling thread as a shard's.
     pub fn attend(&self) {
-        let watch = Arc::new(Watch::default());
-        watch.attend();
+        let watch = Arc::new(CallTimer::default());
+        watch.track_current_thread();
         lock(&self.watches).push(watch);
     }
 
     /// The duration of the oldest call in progress.
     pub fn longest(&self) -> Option<Duration> {
-        lock(&self.watches).iter().filter_map(|watch| watch.waits()).max()
+        lock(&self.watches).iter().filter_map(|watch| watch.current_call_duration()).max()
     }
 }
 
@@ -44,7 +44,7 @@ mod tests {
         let of_thread = calls.clone();
         let shard = std::thread::spawn(move || {
             of_thread.attend();
-            vltava_storage::calls::noted(|| {
+            vltava_storage::hang_detection::tracked(|| {
                 entered.send(()).unwrap();
                 let _ = hangs.recv();
             });

@@ -17,9 +17,9 @@ type Held = Box<dyn Send>;
 
 /// The guards of a response's messages that are not encoded yet. Belongs into the extensions of the response.
 #[derive(Clone, Default)]
-pub struct Holds(Arc<Mutex<Vec<Held>>>);
+pub struct ResponseGuards(Arc<Mutex<Vec<Held>>>);
 
-impl Holds {
+impl ResponseGuards {
     /// Attaches a guard to the next message that is encoded. It is dropped when the bytes were sent, or never
     /// will be.
     pub fn hold(&self, what: impl Send + 'static) {
@@ -44,12 +44,12 @@ impl AsRef<[u8]> for Holding {
 }
 
 /// The body of a response whose messages may have guards.
-pub struct HoldingBody<B> {
+pub struct GuardedBody<B> {
     body: B,
-    holds: Option<Holds>,
+    holds: Option<ResponseGuards>,
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for HoldingBody<B> {
+impl<B: Body<Data = Bytes> + Unpin> Body for GuardedBody<B> {
     type Data = Bytes;
     type Error = B::Error;
 
@@ -76,20 +76,20 @@ impl<B: Body<Data = Bytes> + Unpin> Body for HoldingBody<B> {
     }
 }
 
-/// A service whose responses may have [`Holds`] in their extensions.
+/// A service whose responses may have [`ResponseGuards`] in their extensions.
 #[derive(Clone, Debug)]
-pub struct WithHolds<S>(pub S);
+pub struct WithResponseGuards<S>(pub S);
 
-impl<S: NamedService> NamedService for WithHolds<S> {
+impl<S: NamedService> NamedService for WithResponseGuards<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S, A, B> Service<http::Request<A>> for WithHolds<S>
+impl<S, A, B> Service<http::Request<A>> for WithResponseGuards<S>
 where
     S: Service<http::Request<A>, Response = http::Response<B>>,
     S::Future: Send + 'static,
 {
-    type Response = http::Response<HoldingBody<B>>;
+    type Response = http::Response<GuardedBody<B>>;
     type Error = S::Error;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, S::Error>> + Send>>;
 
@@ -101,8 +101,8 @@ where
         let response = self.0.call(request);
         Box::pin(async move {
             let mut response = response.await?;
-            let holds = response.extensions_mut().remove::<Holds>();
-            Ok(response.map(|body| HoldingBody { body, holds }))
+            let holds = response.extensions_mut().remove::<ResponseGuards>();
+            Ok(response.map(|body| GuardedBody { body, holds }))
         })
     }
 }
@@ -131,9 +131,9 @@ mod tests {
 
     #[test]
     fn what_a_message_holds_is_free_when_its_last_byte_is_gone() {
-        let (room, holds) = (Arc::new(()), Holds::default());
+        let (room, holds) = (Arc::new(()), ResponseGuards::default());
         let mut body =
-            HoldingBody { body: Encoder([&b"first"[..], b"second"].into()), holds: Some(holds.clone()) };
+            GuardedBody { body: Encoder([&b"first"[..], b"second"].into()), holds: Some(holds.clone()) };
         let mut next = || {
             let mut context = Context::from_waker(std::task::Waker::noop());
             let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut body).poll_frame(&mut context) else {
