@@ -89,7 +89,7 @@ impl Cluster {
     }
 
     pub fn spawn(&mut self, id: u32) -> Fallible<()> {
-        Ok(self.processes.spawn(id, Command::new(&self.binary)).map(drop)?)
+        Ok(self.processes.spawn(id, Command::new(&self.binary), Command::spawn).map(drop)?)
     }
 
     pub fn wait_ready(&mut self, id: u32) -> Fallible<()> {

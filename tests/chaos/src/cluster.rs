@@ -39,10 +39,7 @@ pub struct Cluster {
     pub net: Net,
     /// The library that shifts nodes' wall clocks, if it was built.
     clock_library: Option<PathBuf>,
-    binary: PathBuf,
-    retention: Duration,
-    overrides: Vec<String>,
-    is_secured: bool,
+    options: ClusterOptions,
     /// For requests to the nodes' HTTP listeners.
     http_security: vltava_load::Security,
     dir: PathBuf,
@@ -91,27 +88,23 @@ impl Cluster {
         let mut cluster = Self {
             net: Net::new(backend),
             clock_library: clock_library(),
-            binary: options.binary.clone(),
-            retention: options.retention,
-            overrides: options.overrides.clone(),
-            is_secured: options.is_secured,
+            options: options.clone(),
             http_security: vltava_load::Security::default(),
             dir: dir.to_owned(),
             nodes,
             processes: Processes::new(dir, Duration::from_millis(10)),
         };
-        if cluster.is_secured {
+        if options.is_secured {
             let hosts: BTreeSet<String> = cluster.nodes.iter().map(|node| cluster.host(node.id)).collect();
-            security::create_certificates(&cluster.binary, dir, &hosts, cluster.clock_library.as_deref())?;
+            security::create_certificates(&options.binary, dir, &hosts, cluster.clock_library.as_deref())?;
             cluster.http_security = security::tls(dir)?;
         }
         for node in &cluster.nodes {
-            let lines = if cluster.is_secured {
-                security::config_lines(dir, &cluster.host(node.id))?
-            } else {
-                String::new()
-            };
-            fs::write(cluster.processes.config_file(node.id), lines + &cluster.config(node))?;
+            let mut config = cluster.config(node);
+            if options.is_secured {
+                config.insert_str(0, &security::config_lines(dir, &cluster.host(node.id))?);
+            }
+            fs::write(cluster.processes.config_file(node.id), config)?;
             cluster.shift_clock(node.id, 0)?;
         }
         cluster.net.restore_all()?;
@@ -135,7 +128,7 @@ impl Cluster {
             voters: controllers.map(|id| (id, self.net.addresses(id).controller.1)).collect(),
             listeners,
         };
-        format!("{config}log.retention.ms = {}\n{SETTINGS}", self.retention.as_millis())
+        format!("{config}log.retention.ms = {}\n{SETTINGS}", self.options.retention.as_millis())
     }
 
     /// A node's address without a port.
@@ -145,22 +138,18 @@ impl Cluster {
     }
 
     pub fn is_secured(&self) -> bool {
-        self.is_secured
+        self.options.is_secured
     }
 
     /// The administrator's credentials, which this program uses to query and change the cluster.
     pub fn administrator(&self) -> Fallible<vltava_client::Security> {
-        if self.is_secured {
-            security::administrator(&self.dir)
-        } else {
-            Ok(vltava_client::Security::default())
-        }
+        if self.is_secured() { security::administrator(&self.dir) } else { Ok(Default::default()) }
     }
 
     /// Creates the user for the load and returns its credentials. The cluster must be ready.
     pub fn create_client_user(&self) -> Fallible<Security> {
-        match self.is_secured {
-            true => security::create_user(&self.binary, &self.dir, &self.servers().grpc),
+        match self.is_secured() {
+            true => security::create_user(&self.options.binary, &self.dir, &self.servers().grpc),
             false => Ok(Security::default()),
         }
     }
@@ -195,13 +184,13 @@ impl Cluster {
         if self.is_running(id) {
             return Ok(());
         }
-        let mut command = self.net.backend().command(id, &self.binary);
+        let mut command = self.net.backend().command(id, &self.options.binary);
         command.env("VLTAVA_LOG", std::env::var("VLTAVA_LOG").unwrap_or_else(|_| "info".to_owned()));
         if let Some(library) = &self.clock_library {
             self.processes.preload_clock(id, &mut command, library);
         }
-        let overrides = self.overrides.iter().flat_map(|setting| ["--override", setting]);
-        let pid = self.processes.spawn_with(id, command, |command| command.args(overrides).spawn())?;
+        let overrides = self.options.overrides.iter().flat_map(|setting| ["--override", setting]);
+        let pid = self.processes.spawn(id, command, |command| command.args(overrides).spawn())?;
         self.net.backend().started(id, pid);
         self.node_mut(id).is_paused = false;
         Ok(())
@@ -294,12 +283,9 @@ impl Cluster {
         if !self.is_running(id) {
             return Err(format!("node {id} is not running"));
         }
-        match vltava_load::page(&self.net.addresses(id).http, READY_PATH, &self.http_security) {
-            Ok(response) => {
-                check_ready(&response).map_err(|reason| format!("node {id} is not ready: {reason}"))
-            }
-            Err(error) => Err(format!("node {id} is unreachable: {error}")),
-        }
+        let response = vltava_load::page(&self.net.addresses(id).http, READY_PATH, &self.http_security);
+        let response = response.map_err(|error| format!("node {id} is unreachable: {error}"))?;
+        check_ready(&response).map_err(|reason| format!("node {id} is not ready: {reason}"))
     }
 
     pub fn kill_all(&mut self) {

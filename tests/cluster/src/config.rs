@@ -1,6 +1,6 @@
 //! The properties that every node's config file needs.
 
-use std::fmt;
+use std::fmt::{self, Display};
 use std::path::PathBuf;
 
 /// A node's `process.roles`.
@@ -22,12 +22,9 @@ pub struct Listener {
 impl Listener {
     /// A listener on the loopback interface.
     pub fn local(name: &'static str, port: u16, advertised_port: Option<u16>) -> Self {
-        Self { name, address: local_address(port), advertised: advertised_port.map(local_address) }
+        let advertised = advertised_port.map(|port| format!("127.0.0.1:{port}"));
+        Self { name, address: format!("127.0.0.1:{port}"), advertised }
     }
-}
-
-fn local_address(port: u16) -> String {
-    format!("127.0.0.1:{port}")
 }
 
 /// Displays as lines of TOML, to which the caller may add more.
@@ -41,7 +38,7 @@ pub struct NodeConfig {
     pub listeners: Vec<Listener>,
 }
 
-impl fmt::Display for NodeConfig {
+impl Display for NodeConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let roles: &[&str] = match self.role {
             Role::Controller => &["controller"],
@@ -64,11 +61,7 @@ impl fmt::Display for NodeConfig {
 }
 
 /// Writes nothing for an empty list, which leaves the property at its default.
-fn write_list(
-    f: &mut fmt::Formatter<'_>,
-    name: &str,
-    values: impl Iterator<Item: fmt::Display>,
-) -> fmt::Result {
+fn write_list(f: &mut fmt::Formatter<'_>, name: &str, values: impl Iterator<Item: Display>) -> fmt::Result {
     let values: Vec<String> = values.map(|value| format!("\"{value}\"")).collect();
     if values.is_empty() { Ok(()) } else { writeln!(f, "{name} = [{}]", values.join(", ")) }
 }

@@ -48,14 +48,9 @@ impl Processes {
         file.write_all_at(&nanos.to_ne_bytes(), 0)
     }
 
-    /// Starts a node and returns its process id. `command` runs the binary and gets the server's arguments
-    /// here.
-    pub fn spawn(&mut self, id: u32, command: Command) -> io::Result<u32> {
-        self.spawn_with(id, command, Command::spawn)
-    }
-
-    /// Like [`Self::spawn`], but `spawn` may add arguments, or hold a lock until the process id is known.
-    pub fn spawn_with(
+    /// Starts a node and returns its process id. `command` runs the binary, and gets the server's arguments
+    /// here. `spawn` is [`Command::spawn`], unless the caller adds arguments or holds a lock around it.
+    pub fn spawn(
         &mut self,
         id: u32,
         mut command: Command,

@@ -48,7 +48,7 @@ impl Cluster {
         if self.options.clocks == Clocks::Shifted {
             self.processes.preload_clock(id, &mut command, cli::clock_library());
         }
-        let result = self.processes.spawn_with(id, command, |command| match &self.wires {
+        let result = self.processes.spawn(id, command, |command| match &self.wires {
             Some(wires) => Ok(wires.start(id, || command.spawn().expect("the binary runs"))),
             None => command.spawn(),
         });
