@@ -15,7 +15,7 @@ const XERIAL_MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
 /// The largest expansion of a snappy block: three bytes encode at most 64.
 const SNAPPY_MAX_RATIO: usize = 22;
-/// Kafka's default level.
+/// Kafka's default level. The compressors of levels above 4 are not compiled: see `.cargo/config.toml`.
 const ZSTD_LEVEL: i32 = 3;
 /// The largest window of any level up to 22, as a power of 2. The decoder touches it only as it fills.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
