@@ -1,14 +1,12 @@
 //! A cluster of `vltava server` processes with the default config, in one temporary directory.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tempfile::TempDir;
-use vltava_cluster::{Listener, NodeConfig, Processes, Role, Signal, http_get};
+use vltava_cluster::{Listener, NodeConfig, Processes, Role, Signal, free_port, http_get};
 
 use crate::Fallible;
 use crate::usage::{self, Usage};
@@ -56,7 +54,7 @@ impl Cluster {
     pub fn prepare(site: &Site, count: u32) -> Fallible<Self> {
         let mut nodes = Vec::new();
         for id in 1..=count {
-            nodes.push(Node { id, grpc: free_port()?, controller: free_port()?, http: free_port()? });
+            nodes.push(Node { id, grpc: free_port(), controller: free_port(), http: free_port() });
         }
         let dir = tempfile::Builder::new().prefix("vltava-bench-").tempdir_in(&site.dir)?;
         let processes = Processes::new(dir.path(), POLL_INTERVAL);
@@ -120,18 +118,4 @@ impl Cluster {
     pub fn cpu_seconds(&self) -> Fallible<f64> {
         Ok(self.usage()?.iter().map(|usage| usage.cpu_seconds).sum())
     }
-}
-
-/// Below the ephemeral ports, so that no outgoing connection takes a stopped node's port.
-fn free_port() -> Fallible<u16> {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    for _ in 0..18_000 {
-        // Concurrent processes start at different ports.
-        let step = NEXT.fetch_add(1, Ordering::Relaxed).wrapping_add(std::process::id().wrapping_mul(211));
-        let port = u16::try_from(12_000 + step % 18_000)?;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return Ok(port);
-        }
-    }
-    Err("no port is free".into())
 }

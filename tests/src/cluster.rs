@@ -1,13 +1,11 @@
 //! A cluster of `vltava server` processes for scenarios, with its ports, directories and proxies.
 
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use vltava_cluster::Processes;
+use vltava_cluster::{Processes, free_port};
 
-use crate::turn::{self, Turn};
 use crate::wires::Wires;
 
 mod config;
@@ -44,16 +42,16 @@ pub struct Node {
 
 impl Node {
     fn new(id: u32, role: Role, network: Network, kafka: &[&str]) -> Self {
-        let grpc = turn::port();
-        let controller = turn::port();
+        let grpc = free_port();
+        let controller = free_port();
         let bind_port = |advertised| match network {
             Network::Direct => advertised,
-            Network::Wires => turn::port(),
+            Network::Wires => free_port(),
         };
         let grpc_listens = bind_port(grpc);
         let controller_bind_port = bind_port(controller);
-        let http = turn::port();
-        let kafka = kafka.iter().map(|_| turn::port()).collect();
+        let http = free_port();
+        let kafka = kafka.iter().map(|_| free_port()).collect();
         Self {
             id,
             role,
@@ -71,7 +69,7 @@ impl Node {
 
 /// All files are in one temporary directory. The nodes are killed when it is dropped.
 pub struct Cluster {
-    /// Declared first, so that the nodes are killed before their files are removed and the turn is released.
+    /// Declared first, so that the nodes are killed before their files are removed.
     processes: Processes,
     dir: TempDir,
     options: ClusterOptions,
@@ -80,7 +78,6 @@ pub struct Cluster {
     wires: Option<Wires>,
     /// The file for `--command-config`; `None` to connect without TLS or login.
     command_config: Option<PathBuf>,
-    _turn: Rc<Turn>,
 }
 
 impl Cluster {
@@ -101,7 +98,6 @@ impl Cluster {
 
     /// Writes the config files of a cluster, and starts nothing.
     pub fn prepare(options: ClusterOptions) -> Self {
-        let turn = turn::take();
         let nodes: Vec<Node> = (1..)
             .zip(&options.nodes)
             .map(|(id, role)| Node::new(id, *role, options.network, options.kafka))
@@ -113,7 +109,7 @@ impl Cluster {
         }
         let dir = TempDir::with_prefix("vltava-test-").expect("a temporary directory can be made");
         let processes = Processes::new(dir.path(), POLL_INTERVAL);
-        let mut cluster = Self { processes, dir, options, nodes, wires, command_config: None, _turn: turn };
+        let mut cluster = Self { processes, dir, options, nodes, wires, command_config: None };
         for id in cluster.ids() {
             cluster.write_config(id, &[]);
             cluster.shift_clock(id, 0);

@@ -12,7 +12,6 @@ mod maker;
 pub mod messages;
 pub mod proxy;
 pub mod replicas;
-pub mod turn;
 pub mod wait;
 pub mod wires;
 

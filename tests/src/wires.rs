@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn a_cut_holds_bytes_back_until_it_is_over() {
         let (server, wires) = (StdListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(), Wires::new());
-        let found = crate::turn::port();
+        let found = vltava_cluster::free_port();
         wires.stand_before(1, found, server.local_addr().unwrap().port());
         // This process stands in for node 2.
         wires.processes.lock().unwrap().insert(2, std::process::id());

@@ -4,6 +4,7 @@
 //! caller chooses addresses, disks and the command that runs the binary.
 
 mod config;
+mod port;
 mod processes;
 
 use std::io::{self, Read, Write};
@@ -11,6 +12,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 pub use config::{Listener, NodeConfig, Role};
+pub use port::free_port;
 pub use processes::Processes;
 pub use rustix::process::Signal;
 

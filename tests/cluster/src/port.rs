@@ -1,54 +1,50 @@
-//! One scenario at a time, and ports that nobody else takes.
-//!
-//! Scenarios measure time-outs of clusters of processes: several at once on a small machine would only measure each other.
+//! Local ports for nodes, which stay theirs while they are stopped.
 
-use std::cell::RefCell;
-use std::net::TcpListener;
-use std::rc::{Rc, Weak};
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
-static TURN: Mutex<()> = Mutex::new(());
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
-thread_local! {
-    static MINE: RefCell<Weak<Turn>> = const { RefCell::new(Weak::new()) };
-}
-
-/// This thread's turn: no other thread has one as long as it lives.
-pub struct Turn {
-    _guard: MutexGuard<'static, ()>,
-}
-
-/// Waits for the turn of this thread; shared by all that the thread does.
-pub fn take() -> Rc<Turn> {
-    MINE.with(|mine| {
-        if let Some(turn) = mine.borrow().upgrade() {
-            return turn;
-        }
-        // A scenario that failed leaves nothing behind that the next one could trip over.
-        let turn = Rc::new(Turn { _guard: TURN.lock().unwrap_or_else(PoisonError::into_inner) });
-        *mine.borrow_mut() = Rc::downgrade(&turn);
-        turn
-    })
-}
-
-/// Below the ports that the system gives to outgoing connections, so that none of them takes a stopped node's port.
+/// Below the ephemeral ports, so that no outgoing connection takes a stopped node's port.
 const FIRST_PORT: u32 = 12_000;
 const PORTS: u32 = 18_000;
 
-/// A port that is free now and that this process gives to nobody else.
+/// A port that is free now, and that this process does not hand out again.
 ///
 /// # Panics
 /// When none is free.
-pub fn port() -> u16 {
+pub fn free_port() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     for _ in 0..PORTS {
-        // Processes that run at once begin apart.
+        // Concurrent processes start at different ports.
         let step = NEXT.fetch_add(1, Ordering::Relaxed).wrapping_add(std::process::id().wrapping_mul(211));
         let port = u16::try_from(FIRST_PORT + step % PORTS).expect("the range lies below 65,536");
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        if try_bind(port).is_ok() {
             return port;
         }
     }
     panic!("no port is free");
+}
+
+/// Does not listen: a process that another thread is starting has a copy of the socket until its `exec`, and a
+/// listening copy would keep the node from binding.
+fn try_bind(port: u16) -> rustix::io::Result<()> {
+    let socket = net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    net::sockopt::set_socket_reuseaddr(&socket, true)?;
+    net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, port))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_port_is_handed_out_once_and_not_while_somebody_listens() {
+        let port = free_port();
+        let _listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
+        assert!(try_bind(port).is_err());
+        assert_ne!(free_port(), port);
+    }
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 
-use vltava_tests::{Cluster, ClusterOptions, Role, cli, turn};
+use vltava_tests::{Cluster, ClusterOptions, Role, cli};
 
 #[test]
 fn a_cluster_on_ipv6_addresses_replicates_and_serves() {
@@ -40,7 +40,7 @@ fn a_cluster_on_ipv6_addresses_replicates_and_serves() {
 fn an_advertised_address_that_cannot_be_reached_is_named_with_what_to_do() {
     let options = ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() };
     let mut cluster = Cluster::prepare(options);
-    let (grpc, closed) = (cluster.node(1).grpc, turn::port());
+    let (grpc, closed) = (cluster.node(1).grpc, vltava_cluster::free_port());
     let config = fs::read_to_string(cluster.config(1)).expect("it was written");
     let changed = |line: &str| match line.starts_with("advertised.listeners") {
         true => line.replace(&format!("GRPC://127.0.0.1:{grpc}"), &format!("GRPC://127.0.0.1:{closed}")),

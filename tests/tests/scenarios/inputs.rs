@@ -121,7 +121,7 @@ pub fn refuses_to_start(cluster: &Cluster, id: u32, overrides: &[String], words:
 fn a_server_that_can_not_start_says_why() {
     let mut cluster = three("");
     create(&cluster, TOPIC, 1, 3, &[]);
-    let spare = vltava_tests::turn::port;
+    let spare = vltava_cluster::free_port;
     let voter =
         |id: u32| format!("advertised.listeners=CONTROLLER://127.0.0.1:{}", cluster.node(id).controller);
     let (first, third) = (voter(1), voter(3));

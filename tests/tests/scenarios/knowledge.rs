@@ -6,7 +6,7 @@ use vltava_client::ClientError;
 use vltava_model::ErrorCode;
 use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{FetchRequest, ListOffsetsRequest, MetadataRequest, MetadataResponse, OffsetQuery};
-use vltava_tests::{Cluster, ClusterOptions, Role, cli, turn, wait};
+use vltava_tests::{Cluster, ClusterOptions, Role, cli, wait};
 
 use crate::api::{Api, append};
 use crate::serving::assert_closed;
@@ -50,7 +50,7 @@ fn a_broker_without_metadata_denies_nothing_and_clients_ask_the_next_server() {
     let config = fs::read_to_string(cluster.config(blind)).expect("it was written");
     let controller = format!("1@127.0.0.1:{}", cluster.node(1).controller);
     assert!(config.contains(&controller), "{config}");
-    let config = config.replace(&controller, &format!("1@127.0.0.1:{}", turn::port()));
+    let config = config.replace(&controller, &format!("1@127.0.0.1:{}", vltava_cluster::free_port()));
     fs::write(cluster.config(blind), config).expect("it can be written");
     cluster.spawn(blind);
     let api = Api::new(cluster.node(blind).grpc);

@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use vltava_cluster::free_port;
 use vltava_tests::proxy::{self, End, Processes, Rules};
-use vltava_tests::turn;
 
 use super::{Addresses, Endpoint, NetworkBackend, Throttle};
 use crate::Fallible;
@@ -67,14 +67,14 @@ impl Proxies {
                 let listener = StdListener::bind((Ipv4Addr::LOCALHOST, 0))?;
                 listener.set_nonblocking(true)?;
                 let advertised = listener.local_addr()?.port();
-                let bound = turn::port();
+                let bound = free_port();
                 let _guard = runtime.enter();
                 let listener = TcpListener::from_std(listener)?;
                 runtime.spawn(proxy::stand(listener, (node, bound), processes.clone(), rules.subscribe()));
                 Ok((local(bound), local(advertised)))
             };
             let addresses_of =
-                Addresses { grpc: pair()?, kafka: pair()?, controller: pair()?, http: local(turn::port()) };
+                Addresses { grpc: pair()?, kafka: pair()?, controller: pair()?, http: local(free_port()) };
             addresses.insert(node, addresses_of);
         }
         Ok(Self { addresses, rules, processes })
