@@ -129,7 +129,7 @@ impl Cleaner {
             // The receiver is gone when the broker stops.
             let _ = sender.send(log.compactor(dirt.end, settings));
         });
-        handle.send_waiting(Command::Inspect { partition: handle.partition(), look }).await;
+        handle.send_waiting(Command::Inspect { partition: handle.partition(), callback: look }).await;
         let Ok(mut compactor) = made.await else { return };
         let directories = self.state.directories.clone();
         let directory = self.directory;

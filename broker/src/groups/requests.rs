@@ -2,9 +2,9 @@
 //!
 //! # A member that runs in a stream of this broker
 //! It uses the consumer protocol (KIP-848), and shares its group with Kafka's clients of both protocols:
-//! 1. It chooses a random id, and joins by [`consumer_heartbeat`] with [`Standing::Joining`]. The response
+//! 1. It chooses a random id, and joins by [`consumer_heartbeat`] with [`MemberStatus::Joining`]. The response
 //!    has its epoch and its partitions.
-//! 2. Then it sends [`Standing::Member`] with that epoch after the interval in each response, and *at once*
+//! 2. Then it sends [`MemberStatus::Member`] with that epoch after the interval in each response, and *at once*
 //!    when [`wait_for_assignment_change`] returns. So a rebalance takes only as long as the members need to revoke partitions,
 //!    not a heartbeat interval. Each heartbeat lists its partitions in `owned`.
 //! 3. A response with an assignment lists all partitions that it may own. It stops reading the others,
@@ -14,7 +14,7 @@
 //! 5. `UNKNOWN_MEMBER_ID` and `FENCED_MEMBER_EPOCH` mean that other members own its partitions by now: it
 //!    drops them without a commit and rejoins. `NOT_COORDINATOR` means that another broker has the group: it
 //!    continues there with the same id and epoch, and loses nothing.
-//! 6. It leaves with [`Standing::Leaving`], after its last commit.
+//! 6. It leaves with [`MemberStatus::Leaving`], after its last commit.
 
 use tokio::sync::oneshot;
 #[cfg(doc)]

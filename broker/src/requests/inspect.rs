@@ -23,7 +23,7 @@ pub async fn log<T: Send + 'static>(
     let (reply, receiver) = oneshot::channel();
     // The requester may have gone away.
     let look = Box::new(move |log: &Log| _ = reply.send(look(log)));
-    let command = Command::Inspect { partition: handle.partition(), look };
+    let command = Command::Inspect { partition: handle.partition(), callback: look };
     handle.send(command).map_err(|_| explain(ErrorCode::ThrottlingQuotaExceeded))?;
     receiver.await.map_err(|_| explain(ErrorCode::NotLeaderOrFollower))
 }

@@ -437,7 +437,7 @@ impl Host {
         if self.suspended_since.replace(turn.now).is_none() {
             let what = if self.is_leader() { "leading" } else { "following" };
             tracing::warn!(partition = self.shared.name(), why, "{what} is suspended");
-            self.step(turn, Event::AppendStatusChanged(Ability::Blocked), Payload::default());
+            self.step(turn, Event::AppendStatusChanged(AppendStatus::Blocked), Payload::default());
         }
     }
 
@@ -446,7 +446,7 @@ impl Host {
         if is_over && turn.state.directories.has_room(self.directory) {
             self.suspended_since = None;
             tracing::info!(partition = self.shared.name(), "appends resume");
-            self.step(turn, Event::AppendStatusChanged(Ability::Writable), Payload::default());
+            self.step(turn, Event::AppendStatusChanged(AppendStatus::Writable), Payload::default());
         }
         self.step(turn, Event::Tick, Payload::default());
     }

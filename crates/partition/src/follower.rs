@@ -75,8 +75,8 @@ impl Follower {
             return follower;
         }
         match ctx.append_status {
-            Ability::Writable => follower.subscribe(ctx),
-            Ability::Blocked => follower.suspend(ctx, SuspendReason::CannotAppend, SUSPEND_BACKOFF_MIN),
+            AppendStatus::Writable => follower.subscribe(ctx),
+            AppendStatus::Blocked => follower.suspend(ctx, SuspendReason::CannotAppend, SUSPEND_BACKOFF_MIN),
         }
         follower
     }
@@ -94,10 +94,11 @@ impl Follower {
     /// Suspends while appends are impossible, and subscribes once they are possible again.
     pub(crate) fn on_append_status_changed(&mut self, ctx: &mut Context) {
         match (ctx.append_status, self.phase) {
-            (Ability::Writable, SubscriptionState::Suspended { reason: SuspendReason::CannotAppend, .. }) => {
-                self.subscribe(ctx)
-            }
-            (Ability::Blocked, SubscriptionState::Subscribing { .. } | SubscriptionState::Following) => {
+            (
+                AppendStatus::Writable,
+                SubscriptionState::Suspended { reason: SuspendReason::CannotAppend, .. },
+            ) => self.subscribe(ctx),
+            (AppendStatus::Blocked, SubscriptionState::Subscribing { .. } | SubscriptionState::Following) => {
                 self.suspend(ctx, SuspendReason::CannotAppend, SUSPEND_BACKOFF_MIN);
             }
             _ => {}

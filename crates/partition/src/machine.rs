@@ -44,7 +44,7 @@ impl Partition {
             settings,
             log,
             assignment: None,
-            append_status: Ability::Writable,
+            append_status: AppendStatus::Writable,
             proposals: 0,
             role: Role::Idle,
         }

@@ -76,7 +76,7 @@ impl Leader {
                 && !remote.stall.has_stalled(ctx.now)
                 && remote.is_caught_up(ctx.durability(), end, ctx.now, lag)
         };
-        let cannot_lead = ctx.append_status == Ability::Blocked || self.stall.has_stalled(ctx.now);
+        let cannot_lead = ctx.append_status == AppendStatus::Blocked || self.stall.has_stalled(ctx.now);
         let all_keep_up =
             committed.iter().all(|node| *node == local || self.remotes.get(node).is_some_and(keeps_up));
         if all_keep_up && !cannot_lead {

@@ -63,7 +63,7 @@ impl RemoteReplica {
             subscriber: None,
             caught_up_at,
             stall: StallDetector::new(now),
-            append_status: Ability::Writable,
+            append_status: AppendStatus::Writable,
         }
     }
 
@@ -99,7 +99,7 @@ impl RemoteReplica {
         leader_end: Offset,
         now: Time,
     ) {
-        self.append_status = Ability::Writable;
+        self.append_status = AppendStatus::Writable;
         if let Some(subscriber) = &mut self.subscriber
             && subscriber.identity == identity
         {
@@ -122,12 +122,12 @@ impl RemoteReplica {
     /// Records a suspension notice. It holds until the next subscription; a notice from a broken stream may
     /// arrive after a subscription on the next one.
     pub(crate) fn suspend(&mut self) {
-        self.append_status = Ability::Blocked;
+        self.append_status = AppendStatus::Blocked;
     }
 
     /// Whether it sent a suspension notice and has no subscription.
     pub(crate) fn is_suspended(&self) -> bool {
-        self.append_status == Ability::Blocked && self.subscription().is_none()
+        self.append_status == AppendStatus::Blocked && self.subscription().is_none()
     }
 
     /// Records a progress report; returns `false` if it is from an identity that did not subscribe. Within

@@ -57,7 +57,7 @@ impl Listener {
     }
 
     /// The connections as they come in. If there are as many as `places` allows, further ones wait until one
-    /// is closed, or are closed at once if the limits are [`for_listener`](Places::for_listener). Sockets
+    /// is closed, or are closed at once if the limits are [`for_listener`](ConnectionLimits::for_listener). Sockets
     /// send without delay (`TCP_NODELAY`), because tonic does not set that on connections that it is given,
     /// and responses would wait 40 ms for an acknowledgement.
     pub fn incoming(self, places: ConnectionLimits) -> Incoming {

@@ -140,7 +140,7 @@ impl TopicsImage {
         }
         let name: Arc<str> = record.name.as_str().into();
         let partitions = self.unfinished.remove(&id).unwrap_or_default().partitions;
-        let topic = TopicImage { id, name: name.clone(), internal: record.is_internal, partitions };
+        let topic = TopicImage { id, name: name.clone(), is_internal: record.internal, partitions };
         for (partition, image) in topic.partitions() {
             self.index.update(topic.topic_partition(partition), None, Some(image));
         }

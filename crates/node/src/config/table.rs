@@ -62,7 +62,7 @@ const fn bytes(min: i64, max: i64) -> PropertyKind {
 }
 
 use Fallback::{Required, Value, Words};
-use Group::{
+use PropertyGroup::{
     Brokers, Controllers, Groups, Limits, Network, Node, Replication, Security, Storage, Transactions,
 };
 

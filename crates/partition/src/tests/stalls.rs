@@ -173,11 +173,11 @@ fn a_leader_does_not_step_down_for_too_few_successors() {
 #[test]
 fn a_leader_that_cannot_append_steps_down_if_others_can() {
     let mut harness = leader(2, &[1, 2, 3], &[2, 3]);
-    let effects = harness.step(Event::AppendStatusChanged(Ability::Blocked));
+    let effects = harness.step(Event::AppendStatusChanged(AppendStatus::Blocked));
     assert_eq!(proposed(&effects).map(|(_, isr)| isr), Some(vec![2, 3]));
     let mut harness = leader(2, &[1, 2], &[2]);
     assert_eq!(
-        proposed(&harness.step(Event::AppendStatusChanged(Ability::Blocked))),
+        proposed(&harness.step(Event::AppendStatusChanged(AppendStatus::Blocked))),
         None,
         "one alone can't commit"
     );
@@ -206,8 +206,8 @@ fn a_follower_that_cannot_append_notifies_each_leader_until_it_can() {
     let mut harness = Harness::new(10, &[(3, 0)], 2);
     harness.step(assigned(state(Some(2), 5, 1, &[1, 2, 3])));
     let suspend = |leader, in_epoch| Effect::Suspend { leader: node(leader), leader_epoch: epoch(in_epoch) };
-    assert_eq!(harness.step(Event::AppendStatusChanged(Ability::Blocked)), [suspend(2, 5)]);
-    assert_eq!(harness.step(Event::AppendStatusChanged(Ability::Blocked)), []);
+    assert_eq!(harness.step(Event::AppendStatusChanged(AppendStatus::Blocked)), [suspend(2, 5)]);
+    assert_eq!(harness.step(Event::AppendStatusChanged(AppendStatus::Blocked)), []);
     // Late messages are ignored.
     let watermark =
         Event::LeaderWatermark { leader_epoch: epoch(5), high_watermark: at(10), log_start: at(0) };
@@ -226,7 +226,7 @@ fn a_follower_that_cannot_append_notifies_each_leader_until_it_can() {
     assert_eq!(harness.wait(Duration::from_millis(1)), [suspend(2, 5)]);
     let effects = harness.step(assigned(state(Some(3), 6, 2, &[1, 2, 3])));
     assert!(effects.contains(&suspend(3, 6)) && !effects.contains(&Effect::Unsubscribe { leader: node(2) }));
-    let effects = harness.step(Event::AppendStatusChanged(Ability::Writable));
+    let effects = harness.step(Event::AppendStatusChanged(AppendStatus::Writable));
     assert!(matches!(effects[..], [Effect::Subscribe { leader, .. }] if leader == node(3)), "{effects:?}");
-    assert_eq!(harness.step(Event::AppendStatusChanged(Ability::Writable)), []);
+    assert_eq!(harness.step(Event::AppendStatusChanged(AppendStatus::Writable)), []);
 }

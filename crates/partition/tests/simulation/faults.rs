@@ -130,9 +130,9 @@ impl World {
     /// Fills a disk for a while.
     fn fill_disk(&mut self, node: NodeId) {
         let Some(process) = self.nodes[&node].process() else { return };
-        self.later(1, SimEvent::DiskSpace { process, append_status: Ability::Blocked });
+        self.later(1, SimEvent::DiskSpace { process, append_status: AppendStatus::Blocked });
         let full = *[20 * MS, 300 * MS, 1_000 * MS].choose(&mut self.rng).expect("the list is not empty");
-        self.at(self.now + full, SimEvent::DiskSpace { process, append_status: Ability::Writable });
+        self.at(self.now + full, SimEvent::DiskSpace { process, append_status: AppendStatus::Writable });
     }
 
     /// Ends a process that cannot go on, and schedules its restart.
@@ -256,7 +256,7 @@ impl World {
         acks: Acks,
     ) -> Result<Option<RequestToken>, String> {
         let records = values.len() as u32;
-        if self.nodes[&node].append_status == Ability::Blocked {
+        if self.nodes[&node].append_status == AppendStatus::Blocked {
             // Rejected before it reaches the state machine.
             return Ok(None);
         }
@@ -300,7 +300,7 @@ impl World {
         }
         for process in self.nodes.values().filter_map(|node| node.process()).collect::<Vec<_>>() {
             self.later(300 * MS, SimEvent::Unfence(process));
-            self.later(100 * MS, SimEvent::DiskSpace { process, append_status: Ability::Writable });
+            self.later(100 * MS, SimEvent::DiskSpace { process, append_status: AppendStatus::Writable });
         }
     }
 }

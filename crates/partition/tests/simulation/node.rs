@@ -72,7 +72,7 @@ impl Node {
             subscribers: BTreeMap::new(),
             requests: BTreeMap::new(),
             disk_failed: false,
-            append_status: Ability::Writable,
+            append_status: AppendStatus::Writable,
         }
     }
 
@@ -90,7 +90,7 @@ impl Node {
         self.subscribers.clear();
         self.requests.clear();
         self.disk_failed = false;
-        self.append_status = Ability::Writable;
+        self.append_status = AppendStatus::Writable;
     }
 }
 
@@ -348,7 +348,7 @@ impl World {
     }
 
     fn append(&mut self, id: NodeId, base: Offset, records: Vec<Record>) -> CheckResult {
-        if self.nodes[&id].append_status == Ability::Blocked {
+        if self.nodes[&id].append_status == AppendStatus::Blocked {
             return Err(format!("{id} appends at {base} though its disk is full"));
         }
         if self.nodes[&id].disk_failed {
