@@ -47,7 +47,7 @@ pub async fn describe(
         tasks.spawn(async move { (indexes, describe_remote(&state, node, remote_targets).await) });
     }
     while let Some(joined) = tasks.join_next().await {
-        let Ok((indexes, result)) = joined else { continue };
+        let (indexes, result) = joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         for (at, index) in indexes.into_iter().enumerate() {
             targets[index] = match &result {
                 Ok(descriptions) => descriptions[at].clone(),
