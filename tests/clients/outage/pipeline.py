@@ -11,6 +11,7 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 
 BETWEEN = 10  # transactions, then one that is aborted
+OFFSETS_TIMEOUT = 10  # seconds
 
 
 def say(*what: Any) -> None:
@@ -41,9 +42,23 @@ def until_done(call: Callable[..., None], *arguments: Any) -> None:
             say("again:", problem)
 
 
+def send_offsets(producer: Producer, consumer: Consumer) -> bool:
+    """False if the producer is of no more use: it may wait for ever for a group coordinator that it has dropped while all brokers
+    were down (confluentinc/librdkafka#5511)."""
+    try:
+        producer.send_offsets_to_transaction(consumer.position(consumer.assignment()), consumer.consumer_group_metadata(), OFFSETS_TIMEOUT)
+    except KafkaException as problem:
+        if not problem.args[0].retriable():
+            raise
+        say("another producer:", problem)
+        return False
+    return True
+
+
 class Pipeline:
     def __init__(self, bootstrap: str, protocol: str) -> None:
         self.bootstrap, self.protocol = bootstrap, protocol
+        self.producers: list[Producer] = []
 
     def member(self, group: str, topic: str) -> Consumer:
         consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": group, "group.protocol": self.protocol,
@@ -51,9 +66,14 @@ class Pipeline:
         consumer.subscribe([topic])
         return consumer
 
-    def process(self, group: str, source: str, target: str) -> None:
-        consumer, producer, done = self.member(group, source), Producer({"bootstrap.servers": self.bootstrap, "transactional.id": group}), 0
+    def producer(self, transactional_id: str) -> Producer:
+        producer = Producer({"bootstrap.servers": self.bootstrap, "transactional.id": transactional_id})
+        self.producers.append(producer)  # closing one that hangs would hang, too
         until_done(producer.init_transactions)
+        return producer
+
+    def process(self, group: str, source: str, target: str) -> None:
+        consumer, producer, done = self.member(group, source), self.producer(group), 0
         while True:
             orders = received(consumer)
             if not orders:
@@ -62,7 +82,10 @@ class Pipeline:
             try:
                 for order in orders:
                     producer.produce(target, order.value().upper())
-                until_done(producer.send_offsets_to_transaction, consumer.position(consumer.assignment()), consumer.consumer_group_metadata())
+                if not send_offsets(producer, consumer):
+                    producer = self.producer(group)  # which aborts the transaction of the one before
+                    self.go_back(consumer)
+                    continue
                 until_done(producer.commit_transaction)
             except KafkaException as problem:
                 if not problem.args[0].txn_requires_abort():
