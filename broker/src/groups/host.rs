@@ -5,6 +5,7 @@
 //! applied once the log has it.
 
 use std::collections::VecDeque;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -19,6 +20,7 @@ use vltava_metadata::Image;
 use vltava_model::batch::{self, Batch, ProducerStamp, TransactionResult};
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, Refusal, Time};
+use vltava_transport::client_log;
 
 use super::cluster::ClusterView;
 use super::consumed;
@@ -302,7 +304,9 @@ impl GroupHost {
             }
         }
         for group in &output.oversized_groups {
-            tracing::warn!(%group, "the group has too few members: some partitions are assigned to none, since the record of a member can't name more");
+            // Members cause it at each rebalance, and none of them alone.
+            let Some(left_out) = client_log::admit(Ipv4Addr::UNSPECIFIED.into()) else { continue };
+            tracing::warn!(%group, "the group has too few members: some partitions are assigned to none, since the record of a member can't name more{left_out}");
         }
         TurnResult { output, executed: all_executed, markers }
     }

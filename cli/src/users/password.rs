@@ -5,6 +5,7 @@ use std::path::Path;
 
 use console::Term;
 use rand::distr::{Alphanumeric, SampleString};
+use vltava_model::text;
 use vltava_security::sasl::MAX_PASSWORD;
 use zeroize::Zeroizing;
 
@@ -31,10 +32,7 @@ pub fn from_file(path: &Path) -> CliResult<Zeroizing<String>> {
 pub fn ask(user: &str) -> CliResult<Zeroizing<String>> {
     let failed = |error| CliError::failed(format!("the password cannot be read: {error}"));
     if !io::stdin().is_terminal() {
-        let mut line = Zeroizing::new(String::new());
-        // Slightly more than the maximum with its line end: a password that is too long is refused later.
-        io::stdin().lock().take(MAX_PASSWORD as u64 + 3).read_line(&mut line).map_err(failed)?;
-        return Ok(Zeroizing::new(first_line(&line).to_owned()));
+        return read_line(io::stdin().lock()).map_err(failed);
     }
     let terminal = Term::stderr();
     if !terminal.is_term() {
@@ -50,14 +48,36 @@ pub fn ask(user: &str) -> CliResult<Zeroizing<String>> {
     if password == again { Ok(password) } else { Err(CliError::usage("these are two passwords")) }
 }
 
+/// Reads no further than the first line, unless it is UTF-16, in which any character may contain the byte of a
+/// line end.
+fn read_line(input: impl BufRead) -> io::Result<Zeroizing<String>> {
+    // Slightly more than the maximum in UTF-16: a password that is too long is refused later.
+    let mut input = input.take(2 * MAX_PASSWORD as u64 + 8);
+    let mut bytes = Zeroizing::new(Vec::new());
+    input.read_until(b'\n', &mut bytes)?;
+    if matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        input.read_to_end(&mut bytes)?;
+    }
+    let text = Zeroizing::new(text::decode(&bytes).map_err(io::Error::other)?.into_owned());
+    Ok(Zeroizing::new(first_line(&text).to_owned()))
+}
+
 fn first_line(text: &str) -> &str {
-    // PowerShell may add a byte-order mark to the input of a program.
-    text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default()
+    text.lines().next().unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pipe_has_the_password_in_its_first_line_in_any_encoding() {
+        let utf16: Vec<u8> = "\u{feff}Ċeslo\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for input in ["Ċeslo".as_bytes(), "\u{feff}Ċeslo\r\nmore".as_bytes(), &utf16] {
+            assert_eq!(*read_line(input).unwrap(), "Ċeslo");
+        }
+        assert!(read_line(&b"\xff\n"[..]).is_err());
+    }
 
     #[test]
     fn a_file_has_the_password_in_its_only_line() {
