@@ -9,6 +9,7 @@
 
 pub mod free_space;
 pub mod load;
+pub mod producers;
 pub mod topics;
 pub mod traffic;
 

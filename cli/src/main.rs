@@ -24,6 +24,7 @@ mod moves;
 mod output;
 mod perf;
 mod produce;
+mod producers;
 mod quorum;
 mod quotas;
 mod rebalance;

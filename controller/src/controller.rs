@@ -24,7 +24,9 @@ use crate::handle::ControllerHandle;
 use crate::identity::Identity;
 use crate::listener::{self, Services};
 use crate::metadata_directory::{self, MetadataDirectory, StartError};
-use crate::options::{ConfiguredVoter, ControllerOptions, ControllerSettings, FatalHook, Listen};
+use crate::options::{
+    ConditionHook, ConfiguredVoter, ControllerOptions, ControllerSettings, FatalHook, Listen,
+};
 use crate::queue::{Job, Queue};
 use crate::raft::addresses::Addresses;
 use crate::raft::elections::{self, LeaderLink};
@@ -87,7 +89,7 @@ impl Controller {
     async fn start_unboxed(options: ControllerOptions) -> Result<ControllerHandle, StartError> {
         let ControllerOptions { node_id, storage, directory, log_engine, cluster_id, .. } = options;
         let ControllerOptions { voters, listen, advertised, settings, fatal, .. } = options;
-        let ControllerOptions { listener_access, dialer, first_user, .. } = options;
+        let ControllerOptions { listener_access, dialer, first_user, condition, .. } = options;
         if let Some(user) = &first_user {
             user.check().map_err(|refusal| {
                 StartError::Settings(format!("the first user {}: {}", user.name, refusal.message))
@@ -121,7 +123,7 @@ impl Controller {
         let access_updates =
             listener::update_access(listener_access.access.clone(), components.local.published.clone());
         let (disconnect, disconnect_receiver) = watch::channel(false);
-        let listener = components.serve(socket, listener_access, stopping, disconnect_receiver);
+        let listener = components.serve(socket, listener_access, condition, stopping, disconnect_receiver);
         let mut tasks = components.spawn(ends, voters, first_user);
         tasks.push(spawn_critical(components.fatal.clone(), access_updates));
         tracing::info!(voter = %components.local.voter, %address, "the controller runs");
@@ -185,6 +187,7 @@ impl Components {
         &self,
         socket: Listener,
         listener_access: ListenerAccess,
+        condition: Option<ConditionHook>,
         mut stop: watch::Receiver<bool>,
         disconnect: watch::Receiver<bool>,
     ) -> JoinHandle<()> {
@@ -193,7 +196,8 @@ impl Components {
             // A dropped sender also means stop.
             let _ = stop.wait_for(|stop| *stop).await;
         };
-        let serving = listener::serve(self.services(health), socket, listener_access, stop, disconnect);
+        let serving =
+            listener::serve(self.services(health, condition), socket, listener_access, stop, disconnect);
         let fatal = self.fatal.clone();
         tokio::spawn(async move {
             if let Err(error) = serving.await {
@@ -202,7 +206,11 @@ impl Components {
         })
     }
 
-    fn services<H: Health>(&self, health: HealthServer<H>) -> Services<HealthServer<H>> {
+    fn services<H: Health>(
+        &self,
+        health: HealthServer<H>,
+        condition: Option<ConditionHook>,
+    ) -> Services<HealthServer<H>> {
         let sessions = Sessions {
             local: self.local.clone(),
             published: self.local.published.clone(),
@@ -229,6 +237,7 @@ impl Components {
                 queue: self.queue.clone(),
                 published: self.local.published.clone(),
                 members: self.members.clone(),
+                condition,
             },
             access: AccessService { queue: self.queue.clone(), published: self.local.published.clone() },
             health,

@@ -277,6 +277,7 @@ mod tests {
             listener_access: ListenerAccess::open("CONTROLLER"),
             dialer: Dialer::default(),
             first_user: None,
+            condition: None,
             fatal: Arc::new(move |why| sink.lock().unwrap().push(why)),
         };
         let handle = Controller::start(options).await.unwrap();

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use vltava_access::ListenerAccess;
 use vltava_model::{ClusterId, LevelRange, NodeId};
+use vltava_proto::v1::ControllerCondition;
 use vltava_raft_store::LogEngine;
 use vltava_storage::Storage;
 use vltava_transport::Dialer;
@@ -16,6 +17,9 @@ use crate::decide::{self, FirstUser};
 
 /// Ends the process with a reason; injected, so that tests can observe it.
 pub type FatalHook = Arc<dyn Fn(String) + Send + Sync>;
+
+/// Describes the machine for early warnings, without blocking.
+pub type ConditionHook = Arc<dyn Fn() -> ControllerCondition + Send + Sync>;
 
 /// A controller of `controller.quorum.voters`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -63,6 +67,7 @@ pub struct ControllerOptions {
     pub dialer: Dialer,
     /// A user that the cluster begins with, if this controller forms it.
     pub first_user: Option<FirstUser>,
+    pub condition: Option<ConditionHook>,
     /// Called on an error after which the process must not continue.
     pub fatal: FatalHook,
 }

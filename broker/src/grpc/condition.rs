@@ -11,16 +11,21 @@ use vltava_proto::v1;
 use vltava_proto::v1::condition_client::ConditionClient;
 use vltava_proto::v1::condition_server::Condition;
 use vltava_proto::v1::{
-    BrokerCondition, CertificateExpiry, DescribeBrokersRequest, DescribeBrokersResponse, FillingDirectory,
+    BrokerCondition, CertificateExpiry, DescribeBrokersRequest, DescribeBrokersResponse,
+    DescribeClientsRequest, DescribeClientsResponse, FillingDirectory,
 };
 
+use super::clients;
 use crate::channel::MAX_MESSAGE_BYTES;
 use crate::requests::{Caller, Operation, Resource, authorise, disks, may};
 use crate::services::Services;
 use crate::state::BrokerState;
 
 /// How long to wait for one broker; the response is sent without its part.
-const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A fenced broker is mostly gone. It is asked since the error may give the cause: an expired certificate.
+const FENCED_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub struct ConditionService {
@@ -40,6 +45,13 @@ impl Condition for ConditionService {
         request: Request<DescribeBrokersRequest>,
     ) -> Result<Response<DescribeBrokersResponse>, Status> {
         unary!(&self.services, request, describe)
+    }
+
+    async fn describe_clients(
+        &self,
+        request: Request<DescribeClientsRequest>,
+    ) -> Result<Response<DescribeClientsResponse>, Status> {
+        unary!(&self.services.state, request, clients::describe)
     }
 }
 
@@ -69,17 +81,11 @@ async fn describe_all(services: &Services) -> Vec<BrokerCondition> {
     for broker in services.state.image().brokers() {
         let services = services.clone();
         let node = broker.node_id;
-        let registration = broker.state;
+        let timeout = if broker.state == RegistrationState::Fenced { FENCED_TIMEOUT } else { PEER_TIMEOUT };
         tasks.spawn(async move {
             let found = match node == services.state.node_id {
                 true => Ok(describe_local(&services)),
-                false if registration != RegistrationState::Fenced => {
-                    describe_remote(&services.state, node).await
-                }
-                // Asking a fenced broker would only time out.
-                false => {
-                    Err(Refusal::new(ErrorCode::BrokerNotAvailable, format!("broker {node} is not running")))
-                }
+                false => describe_remote(&services.state, node, timeout).await,
             };
             found.unwrap_or_else(|refusal| BrokerCondition {
                 broker_id: node.get(),
@@ -93,12 +99,16 @@ async fn describe_all(services: &Services) -> Vec<BrokerCondition> {
     brokers
 }
 
-async fn describe_remote(state: &BrokerState, node: NodeId) -> Result<BrokerCondition, Refusal> {
+async fn describe_remote(
+    state: &BrokerState,
+    node: NodeId,
+    timeout: Duration,
+) -> Result<BrokerCondition, Refusal> {
     let call = async |channel| {
         let mut broker = ConditionClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         broker.describe_brokers(DescribeBrokersRequest { here: true }).await
     };
-    let response = state.peers.request(node, PEER_TIMEOUT, call).await?;
+    let response = state.peers.request(node, timeout, call).await?;
     let found = response.brokers.into_iter().find(|found| found.broker_id == node.get());
     found.ok_or_else(|| {
         let message = format!("another broker responds at the address of broker {node}");

@@ -15,6 +15,7 @@ macro_rules! unary {
 pub mod access;
 pub mod admin;
 pub mod admission;
+pub mod clients;
 pub mod committed;
 pub mod condition;
 pub mod configs;

@@ -193,6 +193,11 @@ impl TopicMetrics {
         traffic
     }
 
+    /// `None` if this broker has no replica of the topic.
+    pub fn get(&self, name: &str) -> Option<TopicTraffic> {
+        self.lock().topics.get(name).map(|topic| topic.traffic.clone())
+    }
+
     /// Drops deleted topics, for brokers whose metrics are never scraped.
     pub fn forget(&self, exists: impl Fn(&str) -> bool) {
         self.lock().forget(exists);

@@ -10,6 +10,7 @@ use vltava_model::Time;
 
 use super::Counter;
 use super::load::Load;
+use super::producers::RecentProducers;
 
 /// The number of variants of [`Figure`].
 pub const FIGURES: usize = 6;
@@ -36,15 +37,24 @@ pub struct TopicTraffic(Arc<TopicCounters>);
 struct TopicCounters {
     topic: Arc<str>,
     figures: [Counter; FIGURES],
+    producers: RecentProducers,
 }
 
 impl TopicTraffic {
     pub(super) fn new(topic: Arc<str>) -> Self {
-        Self(Arc::new(TopicCounters { topic, figures: array::from_fn(|_| Counter::default()) }))
+        Self(Arc::new(TopicCounters {
+            topic,
+            figures: array::from_fn(|_| Counter::default()),
+            producers: RecentProducers::default(),
+        }))
     }
 
     pub fn topic(&self) -> &Arc<str> {
         &self.0.topic
+    }
+
+    pub fn producers(&self) -> &RecentProducers {
+        &self.0.producers
     }
 
     pub fn read(&self) -> Figures {

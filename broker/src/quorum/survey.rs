@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::status;
 use vltava_proto::v1::admin_client::AdminClient;
-use vltava_proto::v1::{DescribeQuorumRequest, DescribeQuorumResponse};
+use vltava_proto::v1::{ControllerCondition, DescribeQuorumRequest, DescribeQuorumResponse};
 
 use crate::channel;
 use crate::state::BrokerState;
@@ -33,6 +33,7 @@ pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Ref
     }
     let mut queried = BTreeMap::new();
     let mut directories = BTreeMap::new();
+    let mut conditions = BTreeMap::new();
     let mut to_query: BTreeSet<String> = state.options.controllers.iter().cloned().collect();
     while !to_query.is_empty() {
         let mut requests = JoinSet::new();
@@ -52,6 +53,10 @@ pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Ref
                 response.as_ref().err().filter(|status| status.details().is_empty()).map(status::cause_of);
             if let Ok(response) = &response {
                 directories.insert(address.clone(), response.describer_directory_id.clone());
+                if let Some(condition) = response.describer_condition.clone() {
+                    let clock_error_ms = condition.clock_ms.saturating_sub(state.clock.now_ms());
+                    conditions.insert(address.clone(), ControllerCondition { clock_error_ms, ..condition });
+                }
             }
             queried.insert(address, silence);
             responses.extend(response);
@@ -72,6 +77,7 @@ pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Ref
     };
     for replica in quorum.voters.iter_mut().chain(&mut quorum.observers) {
         replica.silence = queried.get(&replica.address).cloned().flatten();
+        replica.condition = conditions.get(&replica.address).cloned();
         // A controller of release 0.2.0 does not send its directory id.
         let is_other = |id: &&bytes::Bytes| !id.is_empty() && **id != replica.directory_id;
         replica.answering_directory_id =

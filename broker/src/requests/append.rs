@@ -190,6 +190,7 @@ fn prepare(
     }
     let validation::ValidatedBatch { batch, append_time_ms } =
         validation::validate(batch, &config, wall_ms, max)?;
+    handle.shared().traffic().topic().producers().record(caller, wall_ms);
     let timeout = if append.timeout.is_zero() { DEFAULT_TIMEOUT } else { append.timeout.min(MAX_TIMEOUT) };
     let (expected_epoch, origin) = match append.transaction {
         Some(Membership::Confirmed(end)) => {

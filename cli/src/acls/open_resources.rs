@@ -10,6 +10,7 @@ use vltava_model::access::{Acl, AclOperation, PatternType, ResourceType};
 use vltava_proto::v1::{AclFilter, CheckAccessRequest, DescribeGroupResponse};
 use vltava_security::acls::DecisionReason;
 
+use crate::producers;
 use crate::text::{one_line, shell_word};
 
 /// A principal that only entries for everybody match.
@@ -71,7 +72,7 @@ async fn is_open(admin: &Admin, resource: ResourceType, name: &str) -> Result<bo
     Ok(answer.allowed && answer.reason == DecisionReason::NoAcl.to_string())
 }
 
-/// The present users of the resources, as far as consumer groups show them.
+/// The present users of the resources, as far as brokers and consumer groups show them.
 async fn users(admin: &Admin, resource: ResourceType, names: &BTreeSet<String>) -> BTreeSet<String> {
     let groups: Vec<String> = match resource {
         ResourceType::Group => names.iter().take(GROUPS_MAX).cloned().collect(),
@@ -82,7 +83,10 @@ async fn users(admin: &Admin, resource: ResourceType, names: &BTreeSet<String>) 
         ),
         _ => Vec::new(),
     };
-    let mut users = BTreeSet::new();
+    let mut users = match resource {
+        ResourceType::Topic => producers::names(admin, names).await.unwrap_or_default(),
+        _ => BTreeSet::new(),
+    };
     for group in groups {
         if let Ok(described) = admin.describe_group(&group).await {
             users.extend(members(&group, &described, |topic| {

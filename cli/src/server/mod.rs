@@ -1,6 +1,7 @@
 //! `vltava server`: reads the config file, and runs one node until a signal.
 
 mod certificates;
+mod condition;
 mod console_access;
 mod disk_metrics;
 mod file_access;

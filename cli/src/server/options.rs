@@ -21,6 +21,7 @@ use vltava_node::fatal::{Fatal, FatalHandler};
 use vltava_raft_store::LogEngine;
 use vltava_storage::{FilePool, Storage};
 
+use super::condition;
 use super::security::Security;
 
 /// `access` checks the permissions of the controller's clients.
@@ -60,6 +61,7 @@ pub fn controller(
         listener_access: security.listener_access(&ListenerName::Controller, access),
         dialer: security.certificates.dialer(),
         first_user: security.first_user(),
+        condition: Some(condition::hook(security.certificates.clone(), config.storage.metadata_dir.clone())),
         fatal: Arc::new(move |why| fatal.die(Fatal::Controller, why)),
     })
 }
@@ -73,7 +75,7 @@ fn settings(config: &Config) -> ControllerSettings {
         feed_bytes,
     } = config.controller;
     ControllerSettings {
-        heartbeat_interval: heartbeat_interval,
+        heartbeat_interval,
         election_timeout,
         request_timeout,
         records_between_snapshots: changes_between_snapshots,

@@ -82,7 +82,7 @@ async fn confirm(names: &[String], context: &Context) -> CliResult {
     let groups = Groups::ask(&admin).await;
     let mut question = String::new();
     for topic in topics.iter().take(TOPICS_MAX) {
-        question += &Usage::ask(&client, topic, &groups).await.text(&groups);
+        question += &Usage::ask(&client, &admin, topic, &groups).await.text(&groups);
     }
     let these = match others.len() {
         0 => format!("topic {} with all its records", first.name),

@@ -1,6 +1,7 @@
-//! Estimates who writes and reads a topic now: by the timestamps of its records, and by consumer groups.
+//! Estimates who writes and reads a topic now: by the timestamps of its records, its producers and
+//! consumer groups.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::task::JoinSet;
@@ -10,6 +11,7 @@ use vltava_model::ErrorCode;
 use vltava_proto::v1::{DescribeGroupResponse, TopicDescription};
 
 use crate::output::grouped;
+use crate::producers;
 use crate::text::one_line;
 
 /// Records and commits of this time count as use.
@@ -21,7 +23,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Requests for groups at the same time.
 const CONCURRENCY: usize = 16;
 
-/// Groups that the text names.
+/// Groups, and producers, that the text names.
 const NAMES_MAX: usize = 10;
 
 #[derive(Debug)]
@@ -32,6 +34,8 @@ pub struct Usage {
     records: Option<u64>,
     /// Records with a timestamp within [`RECENT`]; else the reason why that is unknown.
     recent_records: Result<u64, String>,
+    /// Empty if the brokers do not say: the count of recent records still shows that somebody writes.
+    producers: BTreeSet<String>,
     /// Groups that read the topic now, with the number of members that have partitions of it.
     readers: Vec<(String, usize)>,
 }
@@ -96,7 +100,7 @@ impl Groups {
 }
 
 impl Usage {
-    pub async fn ask(client: &Client, topic: &TopicDescription, groups: &Groups) -> Self {
+    pub async fn ask(client: &Client, admin: &Admin, topic: &TopicDescription, groups: &Groups) -> Self {
         let since_ms = milliseconds(SystemTime::now()).saturating_sub_unsigned(RECENT.as_millis() as u64);
         let size = |it: &vltava_proto::v1::PartitionDescription| {
             Some(it.high_watermark?.saturating_sub(it.log_start_offset?))
@@ -105,7 +109,9 @@ impl Usage {
             Ok(recent) => recent.map_err(|error| error.message().to_owned()),
             Err(_) => Err("the leaders did not tell in time".to_owned()),
         };
+        let producers = timeout(REQUEST_TIMEOUT, producers::names(admin, [&topic.name])).await;
         Self {
+            producers: producers.ok().and_then(Result::ok).unwrap_or_default(),
             topic: topic.name.clone(),
             partitions: topic.partitions.len(),
             records: topic.partitions.iter().map(size).sum(),
@@ -121,11 +127,16 @@ impl Usage {
         };
         let records =
             self.records.map_or_else(|| "unknown size".to_owned(), |records| count(records, "record"));
-        let written = match &self.recent_records {
+        let mut written = match &self.recent_records {
             Ok(0) => format!("nothing in the last {minutes} minutes"),
             Ok(recent) => format!("{} in the last {minutes} minutes", count(*recent, "record")),
             Err(why) => format!("not known: {}", one_line(why)),
         };
+        if !self.producers.is_empty() {
+            let names: Vec<&str> = self.producers.iter().take(NAMES_MAX).map(String::as_str).collect();
+            let more = if self.producers.len() > NAMES_MAX { " and others" } else { "" };
+            written += &format!(", by {}{more}", names.join(", "));
+        }
         let reader = |(name, members): &(String, usize)| match members {
             0 => one_line(name),
             members => format!("{} ({})", one_line(name), count(*members as u64, "member")),
@@ -200,12 +211,13 @@ mod tests {
             partitions: 12,
             records: Some(48_112),
             recent_records: Ok(1),
+            producers: ["client shop at 10.0.0.7".to_owned()].into(),
             readers,
         };
         assert_eq!(
             usage.text(&groups),
-            "orders: 12 partitions, 48,112 records\n  written now: 1 record in the last 10 minutes\n  read now by: billing (2 members), \
-             by-hand\n"
+            "orders: 12 partitions, 48,112 records\n  written now: 1 record in the last 10 minutes, by client shop at \
+             10.0.0.7\n  read now by: billing (2 members), by-hand\n"
         );
         usage =
             Usage { records: None, recent_records: Err("no leader".to_owned()), readers: vec![], ..usage };

@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, RangedI64ValueParser, TypedValueParser};
 use serde::Serialize;
+use vltava_client::Admin;
 use vltava_metadata::access::credential_to_proto;
 use vltava_model::access::ScramMechanism;
-use vltava_proto::v1::{AlterUsersRequest, ScramRecord, ScramRemovedRecord, User};
+use vltava_proto::v1::{AlterUsersRequest, DescribeClientsRequest, ScramRecord, ScramRemovedRecord, User};
 use vltava_security::sasl::scram;
 use zeroize::Zeroizing;
 
@@ -81,6 +82,10 @@ struct CreateReport {
     iterations: u32,
     /// Whether the user existed already.
     replaced: bool,
+    /// Connections and streams that logged in with an earlier password, and stay open. Absent if not all
+    /// brokers said.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    open_connections: Option<u64>,
     /// Only a generated one.
     #[serde(skip_serializing_if = "Option::is_none")]
     password: Option<String>,
@@ -131,6 +136,8 @@ pub async fn run(args: CreateArgs, context: &Context) -> CliResult {
             format!("there is a user {}: --replace gives it another password", one_line(&args.name));
         return Err(CliError::new(Failure::Exists, message));
     }
+    // Counted before the change, when none can have the new password.
+    let open_connections = if known.is_empty() { None } else { count_logins(&admin, &args.name).await };
     let mut errors = FirstError::default();
     for result in admin.alter_users(args.request(&known)).await? {
         result.error.iter().for_each(|error| errors.add(client::resource_error(error)));
@@ -140,19 +147,37 @@ pub async fn run(args: CreateArgs, context: &Context) -> CliResult {
         mechanisms: args.mechanisms().iter().map(|mechanism| mechanism.name()).collect(),
         iterations: args.iterations,
         replaced: !known.is_empty(),
+        open_connections,
         password: args.generated.map(|password| password.to_string()),
         user: args.name,
     };
     output::print(context.format, &view, table)
 }
 
+/// `None` if it is not known, which is no reason to keep an old password.
+async fn count_logins(admin: &Admin, user: &str) -> Option<u64> {
+    let request = DescribeClientsRequest { user: user.to_owned(), ..Default::default() };
+    let clients = admin.describe_clients(request).await.ok()?;
+    clients.missing_brokers.is_empty().then_some(clients.logins)
+}
+
 fn table(view: &CreateReport) -> String {
     let user = one_line(&view.user);
     let done = match view.replaced {
-        true => format!(
-            "User {user} has another password. Connections that are open go on until they log in anew (connections.max.reauth.ms). \
-             To end them at once, delete the user, and then create it again."
-        ),
+        true if view.open_connections == Some(0) => {
+            format!("User {user} has another password. No connection uses the old one.")
+        }
+        true => {
+            let open = match view.open_connections {
+                Some(1) => "1 connection still uses the old one".to_owned(),
+                Some(count) => format!("{count} connections still use the old one"),
+                None => "Connections may still use the old one".to_owned(),
+            };
+            format!(
+                "User {user} has another password. {open}: they go on until they log in again (connections.max.reauth.ms). \
+                 To end them at once, delete the user, and then create it again."
+            )
+        }
         false => format!("Created user {user}."),
     };
     match &view.password {

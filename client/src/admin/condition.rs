@@ -1,4 +1,4 @@
-//! Admin call for the health conditions of brokers.
+//! Admin calls for the health conditions of brokers, and for their clients.
 
 use vltava_proto::v1::condition_client::ConditionClient;
 use vltava_proto::v1::*;
@@ -16,5 +16,16 @@ impl Admin {
     pub async fn describe_conditions(&self) -> Result<Vec<BrokerCondition>, ClientError> {
         let request = DescribeBrokersRequest::default();
         Ok(call!(self, ConditionClient, describe_brokers, request, CallKind::ReadOnly)?.brokers)
+    }
+
+    /// Asks all brokers who writes to topics, and how many logins of a user are open.
+    ///
+    /// # Errors
+    /// When no server responds; `UNSUPPORTED_VERSION` from a server of release 0.2.0 or earlier.
+    pub async fn describe_clients(
+        &self,
+        request: DescribeClientsRequest,
+    ) -> Result<DescribeClientsResponse, ClientError> {
+        call!(self, ConditionClient, describe_clients, request, CallKind::ReadOnly)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vltava_proto::v1::{BrokerLogDirs, BrokerState, DescribeClusterResponse};
+use vltava_proto::v1::{BrokerCondition, BrokerLogDirs, BrokerState, DescribeClusterResponse};
 
 use super::{Count, Problem, quorum};
 
@@ -37,6 +37,13 @@ pub(super) fn check(
         problems.push(Problem::new("broker", format!("broker {id} {what}"), remedy));
     }
     Count { all: cluster.brokers.len(), healthy }
+}
+
+/// The brokers that can't be reached because a certificate has expired.
+pub(super) fn with_expired_certificate(conditions: &[BrokerCondition]) -> impl Iterator<Item = u32> {
+    let is_expired =
+        |it: &&BrokerCondition| it.error.as_ref().is_some_and(|error| quorum::is_expiry(&error.message));
+    conditions.iter().filter(is_expired).map(|broker| broker.broker_id)
 }
 
 /// What to do about an unavailable broker. `has_spare` says whether the others are enough to take its

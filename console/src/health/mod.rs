@@ -153,7 +153,8 @@ impl Health {
         let active_controller = quorum.as_ref().and_then(|quorum| quorum.leader);
         let mut others = Vec::new();
         let unavailable = snapshot.unavailable();
-        let expired = quorum.as_ref().map(quorum::Quorum::with_expired_certificate).unwrap_or_default();
+        let mut expired = quorum.as_ref().map(quorum::Quorum::with_expired_certificate).unwrap_or_default();
+        expired.extend(brokers::with_expired_certificate(&snapshot.conditions));
         let brokers = value_or_problem(&snapshot.cluster, "brokers", &mut others)
             .map(|cluster| brokers::check(cluster, &expired, snapshot.replicas_max(), &mut others));
         let directories = value_or_problem(&snapshot.disks, "log directories", &mut others)

@@ -152,6 +152,6 @@ pub(super) const RENEW_CERTIFICATES: &str = "make new certificates with `vltava 
                                   hold within seconds, without a restart";
 
 /// Whether the TLS error of a connection means that a certificate has expired.
-fn is_expiry(why: &str) -> bool {
+pub(super) fn is_expiry(why: &str) -> bool {
     why.to_ascii_lowercase().contains("expired")
 }

@@ -3,9 +3,10 @@
 use vltava_proto::status;
 use vltava_proto::v1::{
     AbandonedGroup, AwaitedReplica, BrokerCondition, BrokerLogDirs, BrokerMetadata, BrokerState,
-    CertificateExpiry, DamagedReplica, DescribeClusterResponse, DescribeQuorumResponse, FillingDirectory,
-    LevelRange, LogDir, NamedPartition, OverdueTransaction, PartitionDescription, PartitionMetadata,
-    QuorumReplica, Reassignment, ReplicaObstacle, ThrottledClient, TopicDescription,
+    CertificateExpiry, ControllerCondition, DamagedReplica, DescribeClusterResponse, DescribeQuorumResponse,
+    ErrorDetail, FillingDirectory, LevelRange, LogDir, NamedPartition, OverdueTransaction,
+    PartitionDescription, PartitionMetadata, QuorumReplica, Reassignment, ReplicaObstacle, ThrottledClient,
+    TopicDescription,
 };
 
 use super::snapshot::ConfigValues;
@@ -366,6 +367,31 @@ fn an_expired_certificate_is_to_be_renewed_and_no_vote_taken() {
     for problem in &health.problems[..2] {
         assert!(problem.remedy.contains("`vltava security renew`"), "{problem:?}");
     }
+}
+
+#[test]
+fn a_broker_with_an_expired_certificate_is_not_to_be_replaced() {
+    let health = Health::of(&snapshot_with(|snapshot| {
+        snapshot.cluster.as_mut().unwrap().brokers[2].state = BrokerState::Fenced.into();
+        let message = "broker 3 does not answer: invalid peer certificate: certificate expired".into();
+        snapshot.conditions[2].error = Some(ErrorDetail { message, ..ErrorDetail::default() });
+    }));
+    assert!(health.problems[0].remedy.contains("`vltava security renew`"), "{health:?}");
+}
+
+#[test]
+fn a_node_that_is_only_a_controller_is_warned_of_too() {
+    let mut snapshot = well();
+    snapshot.quorum.as_mut().unwrap().voters[2].condition = Some(ControllerCondition {
+        certificates: vec![CertificateExpiry { listener: "CONTROLLER".into(), expires_ms: 1_002 * DAY_MS }],
+        clock_error_ms: -60_000,
+        total_bytes: 100 << 20,
+        free_bytes: 1 << 20,
+        ..ControllerCondition::default()
+    });
+    assert_eq!(kinds(&Health::of(&snapshot).warnings), "", "its broker reports for it");
+    snapshot.conditions.pop();
+    assert_eq!(kinds(&Health::of(&snapshot).warnings), "filling-disk certificate clock");
 }
 
 #[test]

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_model::Level;
 use vltava_proto::levels;
 use vltava_proto::v1::{
-    BrokerCondition, BrokerLogDirs, DescribeClusterResponse, PartitionDescription, TopicDescription,
+    BrokerCondition, BrokerLogDirs, CertificateExpiry, DescribeClusterResponse, PartitionDescription,
+    TopicDescription,
 };
 
 use super::{ClusterSnapshot, Problem, brokers, named_nodes, quorum, some_of};
@@ -33,8 +34,12 @@ const LOW_SPACE_BYTES: u64 = 10 << 30;
 
 pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     let mut warnings = filling_disks(snapshot.disks.iter().flatten(), &snapshot.conditions);
-    warnings.extend(expiring_certificates(&snapshot.conditions, snapshot.now_ms));
-    warnings.extend(wrong_clocks(&snapshot.conditions));
+    let brokers = snapshot.conditions.iter();
+    warnings.extend(
+        brokers.filter_map(|it| expiring_certificate(it.broker_id, &it.certificates, snapshot.now_ms)),
+    );
+    warnings.extend(snapshot.conditions.iter().filter_map(broker_clock));
+    warnings.extend(controller_machines(snapshot));
     warnings.extend(controllers_without_vote(snapshot));
     if let Ok(cluster) = &snapshot.cluster {
         warnings.extend(drained_brokers(cluster));
@@ -86,7 +91,7 @@ fn filling_disks<'a>(
                     duration_text(*seconds)
                 )
             }
-            None if room < LOW_SPACE_BYTES.min(directory.total_bytes / LOW_SPACE_FRACTION) => {
+            None if is_low(room, directory.total_bytes) => {
                 format!("log directory {path} of broker {id} has room for {} more", brokers::size(room))
             }
             None => continue,
@@ -98,41 +103,64 @@ fn filling_disks<'a>(
     warnings
 }
 
-fn expiring_certificates(conditions: &[BrokerCondition], now_ms: i64) -> Vec<Problem> {
+fn expiring_certificate(node: u32, certificates: &[CertificateExpiry], now_ms: i64) -> Option<Problem> {
+    let is_expiring = |it: &&CertificateExpiry| it.expires_ms - now_ms < CERTIFICATE_DAYS * DAY_MS;
+    let expiring: Vec<_> = certificates.iter().filter(is_expiring).collect();
+    let first = expiring.iter().map(|it| it.expires_ms).min()?;
+    let listeners: Vec<String> = expiring.iter().map(|it| it.listener.clone()).collect();
+    let when = match u64::try_from(first - now_ms) {
+        Ok(left) => format!("expires in {}", duration_text(left / 1000)),
+        Err(_) => "has expired".to_owned(),
+    };
+    let what = format!("the certificate of node {node} {when}: {}", some_of(&listeners));
+    Some(Problem::new("certificate", what, quorum::RENEW_CERTIFICATES))
+}
+
+fn wrong_clock(role: &str, node: u32, error_ms: i64) -> Option<Problem> {
+    (error_ms.unsigned_abs() > CLOCK_ERROR_MAX_MS).then(|| {
+        let side = if error_ms > 0 { "ahead of" } else { "behind" };
+        let off = duration_text(error_ms.unsigned_abs() / 1000);
+        let what = format!("the clock of {role} {node}'s machine is {off} {side} the others'");
+        Problem::new("clock", what, "have the machine follow a time server: `timedatectl set-ntp true`")
+    })
+}
+
+fn broker_clock(broker: &BrokerCondition) -> Option<Problem> {
+    let id = broker.broker_id;
+    wrong_clock("broker", id, broker.clock_error_ms).or_else(|| {
+        let what = format!("broker {id} deletes no record for its age: {}", broker.retention_hold.as_ref()?);
+        let remedy =
+            "compare the machines' clocks, and have them follow a time server: `timedatectl set-ntp true`";
+        Some(Problem::new("clock", what, remedy))
+    })
+}
+
+/// Disks, certificates and clocks of nodes that are only controllers. The others report theirs as brokers.
+fn controller_machines(snapshot: &ClusterSnapshot) -> Vec<Problem> {
+    let is_broker = |id| snapshot.conditions.iter().any(|broker| broker.broker_id == id);
+    let controllers = snapshot.quorum.iter().flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers));
     let mut warnings = Vec::new();
-    for broker in conditions {
-        let ending =
-            broker.certificates.iter().filter(|it| it.expires_ms - now_ms < CERTIFICATE_DAYS * DAY_MS);
-        let ending: Vec<_> = ending.collect();
-        let Some(first) = ending.iter().map(|it| it.expires_ms).min() else { continue };
-        let listeners: Vec<String> = ending.iter().map(|it| it.listener.clone()).collect();
-        let when = match u64::try_from(first - now_ms) {
-            Ok(left) => format!("expires in {}", duration_text(left / 1000)),
-            Err(_) => "has expired".to_owned(),
-        };
-        let what = format!("the certificate of node {} {when}: {}", broker.broker_id, some_of(&listeners));
-        warnings.push(Problem::new("certificate", what, quorum::RENEW_CERTIFICATES));
+    for controller in controllers.filter(|controller| !is_broker(controller.id)) {
+        let Some(machine) = &controller.condition else { continue };
+        let id = controller.id;
+        if is_low(machine.free_bytes, machine.total_bytes) {
+            let room = brokers::size(machine.free_bytes);
+            let what = format!(
+                "metadata directory {} of controller {id} has room for {room} more",
+                machine.metadata_dir
+            );
+            let remedy =
+                "delete other files on that disk, or make it larger: without space the controller can't vote";
+            warnings.push(Problem::new("filling-disk", what, remedy));
+        }
+        warnings.extend(expiring_certificate(id, &machine.certificates, snapshot.now_ms));
+        warnings.extend(wrong_clock("controller", id, machine.clock_error_ms));
     }
     warnings
 }
 
-fn wrong_clocks(conditions: &[BrokerCondition]) -> Vec<Problem> {
-    let mut warnings = Vec::new();
-    for broker in conditions {
-        let id = broker.broker_id;
-        if broker.clock_error_ms.unsigned_abs() > CLOCK_ERROR_MAX_MS {
-            let side = if broker.clock_error_ms > 0 { "ahead of" } else { "behind" };
-            let off = duration_text(broker.clock_error_ms.unsigned_abs() / 1000);
-            let what = format!("the clock of broker {id}'s machine is {off} {side} the others'");
-            let remedy = "have the machine follow a time server: `timedatectl set-ntp true`";
-            warnings.push(Problem::new("clock", what, remedy));
-        } else if let Some(why) = &broker.retention_hold {
-            let what = format!("broker {id} deletes no record for its age: {why}");
-            let remedy = "compare the machines' clocks, and have them follow a time server: `timedatectl set-ntp true`";
-            warnings.push(Problem::new("clock", what, remedy));
-        }
-    }
-    warnings
+fn is_low(free_bytes: u64, total_bytes: u64) -> bool {
+    free_bytes < LOW_SPACE_BYTES.min(total_bytes / LOW_SPACE_FRACTION)
 }
 
 /// Observers that `controller.quorum.voters` names as voters.

@@ -386,6 +386,7 @@ impl Members {
             observers: membership.learner_ids().map(replica).collect(),
             describer_id: Some(self.local.voter.node),
             describer_directory_id: self.local.directory().to_bytes().to_vec().into(),
+            describer_condition: None,
         }
     }
 }

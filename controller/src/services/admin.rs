@@ -13,6 +13,7 @@ use super::authorisation::{Operation, admit, log_changes};
 use super::changes::Change;
 use super::{describe, refused, status_of};
 use crate::decide;
+use crate::options::ConditionHook;
 use crate::queue::{Queue, QueueError};
 use crate::raft::membership::Members;
 use crate::state_machine::PublishedMetadata;
@@ -24,6 +25,7 @@ pub(crate) struct AdminService {
     pub queue: Queue,
     pub published: PublishedMetadata,
     pub members: Members,
+    pub condition: Option<ConditionHook>,
 }
 
 impl AdminService {
@@ -122,7 +124,8 @@ impl Admin for AdminService {
             Err(QueueError::NotActive { leader }) => leader,
             Err(_) => None,
         };
-        Ok(Response::new(self.members.describe(leader)))
+        let describer_condition = self.condition.as_ref().map(|describe| describe());
+        Ok(Response::new(DescribeQuorumResponse { describer_condition, ..self.members.describe(leader) }))
     }
 
     async fn add_voter(

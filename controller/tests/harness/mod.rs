@@ -261,6 +261,7 @@ impl Cluster {
             listener_access,
             dialer,
             first_user,
+            condition: None,
             fatal,
         };
         node.handle = Some(Controller::start(options).await?);

@@ -13,17 +13,25 @@ use crate::{Access, Caller};
 /// The users who have logged in with a password since the start, by name. Only users in the metadata are
 /// added, which limits their number.
 #[derive(Default)]
-pub(crate) struct Sessions(Mutex<HashMap<Box<str>, watch::Sender<()>>>);
+pub(crate) struct Sessions(Mutex<HashMap<Box<str>, UserSessions>>);
+
+#[derive(Default)]
+struct UserSessions {
+    /// Closed when the user is deleted.
+    exists: watch::Sender<()>,
+    /// Each session holds a clone, so the count of references tells how many are open.
+    open: Arc<()>,
+}
 
 /// A login with a password. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Session(Arc<watch::Receiver<()>>);
+pub struct Session(Arc<(watch::Receiver<()>, Arc<()>)>);
 
 impl Session {
     /// Whether the user was deleted since the login.
     fn is_over(&self) -> bool {
         // The sender only closes the channel, and never sends anything.
-        self.0.has_changed().is_err()
+        self.0.0.has_changed().is_err()
     }
 }
 
@@ -36,13 +44,13 @@ impl Access {
         let mut users = self.sessions.lock();
         // Checked under the lock: the deletion of a user takes it after the new rules apply.
         if self.rules().image.credentials(user).is_empty() {
-            return Some(Session(Arc::new(watch::channel(()).1)));
+            return Some(Session(Arc::new((watch::channel(()).1, Arc::default()))));
         }
         let user = match users.get(user) {
             Some(user) => user,
             None => users.entry(user.into()).or_default(),
         };
-        Some(Session(Arc::new(user.subscribe())))
+        Some(Session(Arc::new((user.exists.subscribe(), user.open.clone()))))
     }
 }
 
@@ -52,12 +60,20 @@ impl Sessions {
         self.lock().retain(|user, _| !image.credentials(user).is_empty());
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Box<str>, watch::Sender<()>>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Box<str>, UserSessions>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Caller {
+    /// How many sessions of `user` are open on this node, besides the caller's own.
+    pub fn other_logins(&self, user: &str) -> usize {
+        let users = self.access.sessions.lock();
+        let Some(UserSessions { open, .. }) = users.get(user) else { return 0 };
+        let is_own = self.session.as_ref().is_some_and(|session| Arc::ptr_eq(&session.0.1, open));
+        Arc::strong_count(open) - 1 - usize::from(is_own)
+    }
+
     /// Whether the user with whose password the caller has logged in was deleted.
     pub fn is_user_deleted(&self) -> bool {
         self.session.as_ref().is_some_and(Session::is_over)
@@ -69,7 +85,7 @@ impl Caller {
         let session = self.session.clone();
         async move {
             match session {
-                Some(Session(user)) => while (*user).clone().changed().await.is_ok() {},
+                Some(Session(user)) => while user.0.clone().changed().await.is_ok() {},
                 None => std::future::pending().await,
             }
         }
@@ -105,6 +121,17 @@ mod tests {
         access.apply_metadata(&image(&[], &[("alice", "a"), ("bob", "b")], &[]));
         assert!(alice.is_user_deleted(), "the next user of that name is another one");
         assert!(!log_in(&access, "alice", SCRAM).is_user_deleted());
+    }
+
+    #[test]
+    fn open_logins_are_counted_without_the_callers_own() {
+        let access = access_with(AccessSettings::default());
+        access.apply_metadata(&image(&[], &[("alice", "a"), ("bob", "b")], &[]));
+        let [alice, again, bob] = ["alice", "alice", "bob"].map(|user| log_in(&access, user, SCRAM));
+        let request_of_alice = alice.clone();
+        assert_eq!((bob.other_logins("alice"), request_of_alice.other_logins("alice")), (2, 1));
+        drop(again);
+        assert_eq!((bob.other_logins("alice"), bob.other_logins("nobody")), (1, 0));
     }
 
     #[test]

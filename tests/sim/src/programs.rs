@@ -135,6 +135,7 @@ fn controller(
             listener_access: ListenerAccess::open(CONTROLLER),
             dialer: Dialer::default(),
             first_user: None,
+            condition: None,
             fatal: Arc::new(move |message| fatal(host, message)),
         };
         match Controller::start(options).await {

@@ -43,6 +43,8 @@
 //! | `fronts` | records that are written by one front and read by the other |
 //! | `security` | encryption, logins, rights and quotas, and a running cluster that is given them |
 //! | `console` | the console for browsers, of a cluster with users |
+//! | `affected_clients` | commands that name the clients whom they affect; the audit log |
+//! | `machine_warnings` | wrong clocks and expiring certificates in `cluster health` |
 //! | `null_lists` | requests of Kafka's protocol with null where a list may be, and with an empty one |
 //! | `noise` | random bytes and bent messages on every listener |
 //! | `pipes` | records in pipes and files of all kinds, commands that signals end, partitions that can't be read |
@@ -52,6 +54,7 @@
 //! scenario that failed.
 
 mod addresses;
+mod affected_clients;
 mod api;
 mod clocks;
 mod commands;
@@ -75,6 +78,7 @@ mod kills;
 mod knowledge;
 mod lag;
 mod limits;
+mod machine_warnings;
 mod members;
 mod move_commands;
 mod moves;

@@ -121,6 +121,7 @@ fn cluster_rows() -> Vec<Row> {
     let broker = || target(ConfigResource::Broker, "1");
     let log_dirs = DescribeLogDirsRequest { broker_ids: vec![1], ..Default::default() };
     vec![
+        row("Condition/DescribeClients", [cluster(Describe)], DescribeClientsRequest::default()),
         row("Condition/DescribeBrokers", [cluster(Describe)], DescribeBrokersRequest::default()),
         row("Admin/ElectLeaders", [cluster(Alter)], ElectLeadersRequest::default()),
         row("Admin/ReassignPartitions", [cluster(Alter)], ReassignPartitionsRequest::default()),
