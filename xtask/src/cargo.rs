@@ -1,10 +1,10 @@
-//! Cargo, as it runs from a shell. The scenarios and chaos runs call it by this file, too.
+//! Runs Cargo as a shell would. The scenarios and chaos runs include this file too.
 
 use std::path::Path;
 use std::process::Command;
 
-/// Cargo in a folder, without the variables by which `cargo run` and `cargo test` tell a program of its package: build scripts that read
-/// variables of these names would run again each time, and whatever depends on them would be compiled anew.
+/// A Cargo command in a folder, without the package variables that `cargo run` and `cargo test` set. Build
+/// scripts that read those would rerun each time, and all their dependents would be rebuilt.
 pub fn command(folder: &Path) -> Command {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.current_dir(folder);

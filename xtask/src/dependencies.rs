@@ -1,4 +1,5 @@
-//! Checks the dependencies in the lock file: their sources and licences. Knows no network, hence no advisories.
+//! Checks the sources and licences of the lock file's dependencies. Works offline, so it checks no
+//! advisories.
 
 use std::path::Path;
 
@@ -18,20 +19,20 @@ const ALLOWED: &[&str] = &[
     "Zlib",
     "Unicode-3.0",
     "Unlicense",
-    // Holds for the files of the library alone.
+    // Its copyleft covers only the library's own files.
     "MPL-2.0",
     "MPL-2.0+",
 ];
 
-/// Looks at every package of the lock file.
+/// Checks every package of the lock file and returns the problems.
 pub fn check(root: &Path) -> Vec<String> {
-    let printed = cargo::command(root).args(["metadata", "--format-version", "1", "--locked"]).output();
-    let printed = match printed {
-        Ok(printed) if printed.status.success() => printed.stdout,
-        Ok(printed) => return vec![String::from_utf8_lossy(&printed.stderr).into_owned()],
+    let output = cargo::command(root).args(["metadata", "--format-version", "1", "--locked"]).output();
+    let output = match output {
+        Ok(output) if output.status.success() => output.stdout,
+        Ok(output) => return vec![String::from_utf8_lossy(&output.stderr).into_owned()],
         Err(error) => return vec![format!("cargo metadata: {error}")],
     };
-    match serde_json::from_slice::<Value>(&printed) {
+    match serde_json::from_slice::<Value>(&output) {
         Ok(metadata) => problems(&metadata),
         Err(error) => vec![format!("cargo metadata: {error}")],
     }
@@ -40,8 +41,8 @@ pub fn check(root: &Path) -> Vec<String> {
 fn problems(metadata: &Value) -> Vec<String> {
     let packages = metadata["packages"].as_array().into_iter().flatten();
     let found: Vec<String> = packages.flat_map(problems_of).collect();
-    let none = metadata["packages"].as_array().is_none_or(Vec::is_empty);
-    if none { vec!["cargo metadata names no package".to_owned()] } else { found }
+    let is_empty = metadata["packages"].as_array().is_none_or(Vec::is_empty);
+    if is_empty { vec!["cargo metadata names no package".to_owned()] } else { found }
 }
 
 fn problems_of(package: &Value) -> Vec<String> {
@@ -56,7 +57,7 @@ fn problems_of(package: &Value) -> Vec<String> {
         ));
     }
     let licence = text("license");
-    if !Licence::of(licence).allowed() {
+    if !LicenceParser::new(licence).evaluate() {
         problems.push(format!(
             "{named} is under {licence:?}, which is not on the list in xtask/src/dependencies.rs"
         ));
@@ -64,14 +65,14 @@ fn problems_of(package: &Value) -> Vec<String> {
     problems
 }
 
-/// Reads an SPDX expression; `/` is how older packages write OR.
-struct Licence {
+/// A parser for SPDX expressions; older packages write `/` for OR.
+struct LicenceParser {
     tokens: Vec<String>,
     next: usize,
 }
 
-impl Licence {
-    fn of(expression: &str) -> Self {
+impl LicenceParser {
+    fn new(expression: &str) -> Self {
         let spaced = expression.replace('/', " OR ").replace('(', " ( ").replace(')', " ) ");
         let mut tokens: Vec<String> = Vec::new();
         let mut words = spaced.split_whitespace();
@@ -84,40 +85,40 @@ impl Licence {
         Self { tokens, next: 0 }
     }
 
-    fn allowed(mut self) -> bool {
-        let allowed = self.any();
+    fn evaluate(mut self) -> bool {
+        let allowed = self.parse_or();
         allowed && self.next == self.tokens.len()
     }
 
     fn take(&mut self, token: &str) -> bool {
-        let is = self.tokens.get(self.next).is_some_and(|next| next == token);
-        self.next += usize::from(is);
-        is
+        let is_next = self.tokens.get(self.next).is_some_and(|next| next == token);
+        self.next += usize::from(is_next);
+        is_next
     }
 
-    fn any(&mut self) -> bool {
-        let mut allowed = self.all();
+    fn parse_or(&mut self) -> bool {
+        let mut allowed = self.parse_and();
         while self.take("OR") {
-            allowed |= self.all();
+            allowed |= self.parse_and();
         }
         allowed
     }
 
-    fn all(&mut self) -> bool {
-        let mut allowed = self.one();
+    fn parse_and(&mut self) -> bool {
+        let mut allowed = self.parse_term();
         while self.take("AND") {
-            allowed &= self.one();
+            allowed &= self.parse_term();
         }
         allowed
     }
 
-    fn one(&mut self) -> bool {
+    fn parse_term(&mut self) -> bool {
         if self.take("(") {
-            let allowed = self.any();
+            let allowed = self.parse_or();
             return self.take(")") && allowed;
         }
         let Some(name) = self.tokens.get(self.next) else {
-            // Ends too early: never equal to the length, so nothing is allowed.
+            // The expression ends early: a position that never equals the length rejects it.
             self.next = usize::MAX;
             return false;
         };
@@ -133,8 +134,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn licences_are_read_as_they_are_meant() {
-        let allowed = |text: &str| Licence::of(text).allowed();
+    fn spdx_expressions_are_evaluated() {
+        let allowed = |text: &str| LicenceParser::new(text).evaluate();
         for fine in [
             "MIT",
             "MIT/Apache-2.0",
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_come_from_the_registry_is_found() {
+    fn foreign_sources_and_licences_are_reported() {
         let package = |source: Value, licence: &str| json!({"name": "p", "version": "1.0.0", "source": source, "license": licence});
         let found = |packages: Vec<Value>| problems(&json!({ "packages": packages })).len();
         assert_eq!(found(vec![package(json!("registry+x"), "MIT"), package(Value::Null, "")]), 0);

@@ -1,7 +1,7 @@
-//! Runs the fuzz targets under libFuzzer, one after the other, and tells what came of it.
+//! Runs the fuzz targets under libFuzzer, one after the other, and reports the results.
 //!
-//! The compiler's own passes instrument the code, so a stable toolchain will do; a C++ compiler builds libFuzzer.
-//! Knows nothing of the targets but that each has a folder in `tests/fuzz/corpus/`.
+//! The compiler's own passes instrument the code, so a stable toolchain is enough; a C++ compiler builds
+//! libFuzzer. Targets are found by their folders in `tests/fuzz/corpus/`.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -12,20 +12,18 @@ use std::time::Duration;
 
 use crate::cargo;
 
-/// What to run.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Options {
-    /// Minutes of a processor for each target, at least one: on a busy machine they take longer than the clock's.
+    /// CPU minutes per target, at least one. On a busy machine they take longer in wall time.
     pub minutes: u64,
-    /// Only this one.
     pub target: Option<String>,
-    /// Without the targets that take the code of brokers and controllers to build.
+    /// Skip the targets that need the broker and controller crates.
     pub disks_only: bool,
-    /// Afterwards, keep what adds coverage in the committed corpora, and no more.
+    /// Afterwards, add the inputs that increase coverage to the committed corpora.
     pub merge: bool,
 }
 
-/// How the compiler is to instrument everything, dependencies included.
+/// Compiler flags that instrument everything, dependencies included.
 const INSTRUMENT: &str = "-Cpasses=sancov-module \
     -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
@@ -34,29 +32,26 @@ const INSTRUMENT: &str = "-Cpasses=sancov-module \
     -Ccodegen-units=1 --cfg fuzzing";
 /// Inputs are not made longer than this.
 const INPUT_MAX: u32 = 8192;
-/// What a target may take: none needs a tenth of it.
+/// The memory limit; no target needs a tenth of it.
 const MEMORY_MIB: u32 = 2048;
-/// Seconds for one input.
-const TIMEOUT: u32 = 20;
+/// The time limit for one input, in seconds.
+const TIMEOUT_SECONDS: u32 = 20;
 
 /// Targets that the build without brokers and controllers lacks.
-const CLUSTER: &[&str] = &["config", "groups", "messages", "metadata", "raft", "transactions", "wal"];
+const CLUSTER_TARGETS: &[&str] = &["config", "groups", "messages", "metadata", "raft", "transactions", "wal"];
 
 /// One target's outcome.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-struct Row {
+struct TargetResult {
     executions: u64,
     coverage: u64,
     features: u64,
     crashes: Vec<String>,
-    /// What it took of processors.
-    took: Duration,
+    /// The CPU time used.
+    cpu_time: Duration,
 }
 
-/// Reads the words behind `cargo xtask fuzz`.
-///
-/// # Errors
-/// When they make no sense.
+/// Parses the arguments after `cargo xtask fuzz`.
 pub fn options(words: &[String]) -> Result<Options, String> {
     let mut options = Options { minutes: 1, ..Options::default() };
     let mut words = words.iter();
@@ -77,7 +72,7 @@ pub fn options(words: &[String]) -> Result<Options, String> {
     Ok(options)
 }
 
-/// Builds, runs, and prints a table; returns what is wrong.
+/// Builds, runs, and prints a table; returns the problems.
 pub fn run(root: &Path, options: &Options) -> Vec<String> {
     match try_run(root, options) {
         Ok(problems) => problems,
@@ -94,14 +89,14 @@ fn try_run(root: &Path, options: &Options) -> Result<Vec<String>, String> {
         "target", "minutes", "executions", "coverage", "features", "crashes"
     );
     for target in targets {
-        let row = fuzz(root, &program, &target, options)?;
-        let Row { executions, coverage, features, crashes, took } = &row;
-        let minutes = took.as_secs_f64() / 60.0;
+        let result = fuzz(root, &program, &target, options)?;
+        let TargetResult { executions, coverage, features, crashes, cpu_time } = &result;
+        let minutes = cpu_time.as_secs_f64() / 60.0;
         let found = crashes.len();
         println!("{target:<12}{minutes:>10.1}{executions:>14}{coverage:>10}{features:>10}{found:>10}");
         problems.extend(crashes.iter().map(|crash| {
             format!(
-                "{target} fails with {crash}: mend its cause, and keep the input in tests/fuzz/corpus/{target}/"
+                "{target} fails with {crash}: fix its cause, and keep the input in tests/fuzz/corpus/{target}/"
             )
         }));
         if options.merge && crashes.is_empty() {
@@ -117,21 +112,21 @@ fn targets(root: &Path, options: &Options) -> Result<Vec<String>, String> {
     let mut all: Vec<String> =
         entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     all.sort();
-    all.retain(|name| !options.disks_only || !CLUSTER.contains(&name.as_str()));
+    all.retain(|name| !options.disks_only || !CLUSTER_TARGETS.contains(&name.as_str()));
     match &options.target {
         None => Ok(all),
         Some(name) if all.contains(name) => Ok(vec![name.clone()]),
-        Some(name) => Err(format!("there is no target {name}, but {}", all.join(", "))),
+        Some(name) => Err(format!("there is no target {name}; the targets are {}", all.join(", "))),
     }
 }
 
-/// The program with all targets.
+/// Builds the program that contains all targets.
 fn build(root: &Path, options: &Options) -> Result<PathBuf, String> {
     let host = host()?;
     let out = root.join("target/fuzz");
     let mut cargo = cargo::command(&root.join("tests/fuzz/libfuzzer"));
     cargo.env("RUSTFLAGS", INSTRUMENT);
-    // A target that is named keeps build scripts and macros free of the instrumentation.
+    // An explicit `--target` keeps the instrumentation out of build scripts and macros.
     cargo.args(["build", "--release", "--quiet", "--target", &host, "--target-dir"]).arg(&out);
     if options.disks_only {
         cargo.arg("--no-default-features");
@@ -144,37 +139,38 @@ fn build(root: &Path, options: &Options) -> Result<PathBuf, String> {
 }
 
 fn host() -> Result<String, String> {
-    let told = Command::new("rustc").arg("-vV").output().map_err(|error| format!("rustc: {error}"))?;
-    let told = String::from_utf8_lossy(&told.stdout).into_owned();
-    let host = told.lines().find_map(|line| line.strip_prefix("host: "));
-    host.map(str::to_owned).ok_or("rustc does not tell its host".to_owned())
+    let version = Command::new("rustc").arg("-vV").output().map_err(|error| format!("rustc: {error}"))?;
+    let version = String::from_utf8_lossy(&version.stdout).into_owned();
+    let host = version.lines().find_map(|line| line.strip_prefix("host: "));
+    host.map(str::to_owned).ok_or("rustc -vV prints no host".to_owned())
 }
 
-/// Where what is found is collected, beside the committed corpus.
-fn found(root: &Path, target: &str) -> PathBuf {
+/// Where new inputs are collected, apart from the committed corpus.
+fn working_corpus(root: &Path, target: &str) -> PathBuf {
     root.join("target/fuzz/corpus").join(target)
 }
 
-/// Runs a target, anew where the clock was quicker than the processor, until it has had its time.
-fn fuzz(root: &Path, program: &Path, target: &str, options: &Options) -> Result<Row, String> {
+/// Runs a target repeatedly until it has used its CPU time: libFuzzer's own limit is in wall time.
+fn fuzz(root: &Path, program: &Path, target: &str, options: &Options) -> Result<TargetResult, String> {
     let all = Duration::from_secs(options.minutes * 60);
-    let mut row = Row::default();
-    while row.took < all && row.crashes.is_empty() {
-        let left = (all - row.took).as_secs().max(1);
-        let more = turn(root, program, target, left)?;
-        if more.took.is_zero() {
-            return Err(format!("{target}: ended without having worked"));
+    let mut result = TargetResult::default();
+    while result.cpu_time < all && result.crashes.is_empty() {
+        let left = (all - result.cpu_time).as_secs().max(1);
+        let more = run_once(root, program, target, left)?;
+        if more.cpu_time.is_zero() {
+            return Err(format!("{target}: exited without using any CPU time"));
         }
-        row.add(more);
+        result.add(more);
     }
-    Ok(row)
+    Ok(result)
 }
 
-/// Runs a target for so many seconds by the clock.
-fn turn(root: &Path, program: &Path, target: &str, seconds: u64) -> Result<Row, String> {
+/// Runs a target for `seconds` of wall time.
+fn run_once(root: &Path, program: &Path, target: &str, seconds: u64) -> Result<TargetResult, String> {
     let failed = |error: std::io::Error| format!("{target}: {error}");
     let crashes = root.join("target/fuzz/crashes");
-    let (found, seeds) = (found(root, target), root.join("target/fuzz/seeds").join(target));
+    let found = working_corpus(root, target);
+    let seeds = root.join("target/fuzz/seeds").join(target);
     for dir in [&crashes, &found, &seeds] {
         fs::create_dir_all(dir).map_err(failed)?;
     }
@@ -184,7 +180,7 @@ fn turn(root: &Path, program: &Path, target: &str, seconds: u64) -> Result<Row, 
         .arg(format!("-max_total_time={seconds}"))
         .arg(format!("-max_len={INPUT_MAX}"))
         .arg(format!("-rss_limit_mb={MEMORY_MIB}"))
-        .arg(format!("-timeout={TIMEOUT}"))
+        .arg(format!("-timeout={TIMEOUT_SECONDS}"))
         .arg(format!("-artifact_prefix={}/{target}-", crashes.display()))
         .arg("-print_final_stats=1")
         .args([&found, &seeds, &root.join("tests/fuzz/corpus").join(target)])
@@ -192,53 +188,54 @@ fn turn(root: &Path, program: &Path, target: &str, seconds: u64) -> Result<Row, 
         .stderr(Stdio::piped())
         .spawn()
         .map_err(failed)?;
-    let said = child.stderr.take().expect("it was asked for");
-    let mut row = Row::default();
+    let stderr = child.stderr.take().expect("stderr is piped");
+    let mut result = TargetResult::default();
     let mut last = Vec::new();
-    for line in BufReader::new(said).lines() {
+    for line in BufReader::new(stderr).lines() {
         let line = line.map_err(failed)?;
-        row.read(&line);
+        result.read(&line);
         last.push(line);
         if last.len() > 60 {
             last.remove(0);
         }
     }
-    row.took = processor_time(&child).map_err(failed)?;
-    let ended = child.wait().map_err(failed)?;
-    if !ended.success() {
+    result.cpu_time = processor_time(&child).map_err(failed)?;
+    let status = child.wait().map_err(failed)?;
+    if !status.success() {
         eprintln!("{}", last.join("\n"));
-        if row.crashes.is_empty() {
-            return Err(format!("{target}: ended with {ended}"));
+        if result.crashes.is_empty() {
+            return Err(format!("{target}: ended with {status}"));
         }
     }
-    Ok(row)
+    Ok(result)
 }
 
-/// What a process that has not been waited for took of processors: its time as a user, which the kernel counts in hundredths.
+/// The user CPU time of a child that has not been reaped. The kernel counts it in hundredths of a second.
 fn processor_time(child: &Child) -> std::io::Result<Duration> {
-    let said = fs::read_to_string(format!("/proc/{}/stat", child.id()))?;
-    ticks_of(&said).map(|ticks| Duration::from_millis(ticks * 10)).ok_or_else(|| {
-        std::io::Error::new(std::io::ErrorKind::InvalidData, format!("/proc/*/stat says {said:?}"))
+    let stat = fs::read_to_string(format!("/proc/{}/stat", child.id()))?;
+    ticks_of(&stat).map(|ticks| Duration::from_millis(ticks * 10)).ok_or_else(|| {
+        std::io::Error::new(std::io::ErrorKind::InvalidData, format!("/proc/*/stat says {stat:?}"))
     })
 }
 
-/// The 14th word of `/proc/PID/stat` (proc(5)). The second is a name in brackets that may hold anything.
+/// The 14th field of `/proc/PID/stat` (proc(5)). The second is a name in parentheses that may contain
+/// anything.
 fn ticks_of(stat: &str) -> Option<u64> {
-    let (_, behind_the_name) = stat.rsplit_once(')')?;
-    behind_the_name.split_whitespace().nth(11)?.parse().ok()
+    let (_, after_name) = stat.rsplit_once(')')?;
+    after_name.split_whitespace().nth(11)?.parse().ok()
 }
 
-impl Row {
-    /// What another turn of the same target came to.
+impl TargetResult {
+    /// Adds the results of another run of the same target.
     fn add(&mut self, more: Self) {
         self.executions += more.executions;
         self.coverage = self.coverage.max(more.coverage);
         self.features = self.features.max(more.features);
         self.crashes.extend(more.crashes);
-        self.took += more.took;
+        self.cpu_time += more.cpu_time;
     }
 
-    /// Picks the figures out of what libFuzzer says.
+    /// Extracts figures from a line of libFuzzer's output.
     fn read(&mut self, line: &str) {
         let mut words = line.split_whitespace().peekable();
         while let Some(word) = words.next() {
@@ -256,12 +253,12 @@ impl Row {
     }
 }
 
-/// Adds to the committed corpus what covers more, as small as there is.
+/// Adds minimized inputs that increase coverage to the committed corpus.
 fn merge(root: &Path, program: &Path, target: &str) -> Result<(), String> {
     let status = Command::new(program)
         .env("VLTAVA_FUZZ_TARGET", target)
         .args(["-merge=1", "-reduce_inputs=1"])
-        .args([root.join("tests/fuzz/corpus").join(target), found(root, target)])
+        .args([root.join("tests/fuzz/corpus").join(target), working_corpus(root, target)])
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .status();
@@ -281,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_read_and_nonsense_is_refused() {
+    fn options_are_parsed_and_invalid_ones_rejected() {
         let read = options(&words("--minutes 5 --target log --merge")).unwrap();
         assert_eq!(
             read,
@@ -294,23 +291,34 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_found_in_what_libfuzzer_says() {
-        let mut row = Row::default();
-        row.read("#524288 pulse  cov: 1437 ft: 5310 corp: 402/12Kb lim: 4096 exec/s: 21845 rss: 91Mb");
-        row.read("stat::number_of_executed_units: 611234");
-        row.read("artifact_prefix='x/'; Test unit written to x/log-crash-0abc");
+    fn figures_are_parsed_from_libfuzzer_output() {
+        let mut result = TargetResult::default();
+        result.read("#524288 pulse  cov: 1437 ft: 5310 corp: 402/12Kb lim: 4096 exec/s: 21845 rss: 91Mb");
+        result.read("stat::number_of_executed_units: 611234");
+        result.read("artifact_prefix='x/'; Test unit written to x/log-crash-0abc");
         let crashes = vec!["x/log-crash-0abc".to_owned()];
-        let read = Row { executions: 611_234, coverage: 1437, features: 5310, crashes, took: Duration::ZERO };
-        assert_eq!(row, read);
-        row.add(Row { executions: 1, coverage: 1500, took: Duration::from_secs(3), ..Row::default() });
+        let read = TargetResult {
+            executions: 611_234,
+            coverage: 1437,
+            features: 5310,
+            crashes,
+            cpu_time: Duration::ZERO,
+        };
+        assert_eq!(result, read);
+        result.add(TargetResult {
+            executions: 1,
+            coverage: 1500,
+            cpu_time: Duration::from_secs(3),
+            ..TargetResult::default()
+        });
         assert_eq!(
-            (row.executions, row.coverage, row.features, row.took.as_secs()),
+            (result.executions, result.coverage, result.features, result.cpu_time.as_secs()),
             (611_235, 1500, 5310, 3)
         );
     }
 
     #[test]
-    fn processor_time_is_found_behind_any_name() {
+    fn cpu_time_is_parsed_whatever_the_process_name() {
         let stat = "7 (a) b (c) S 1 2 3 4 5 6 7 8 9 10 4242 77 0";
         assert_eq!(ticks_of(stat), Some(4242));
         assert_eq!(ticks_of("7 (a"), None);
@@ -326,6 +334,6 @@ mod tests {
         let names: Vec<&str> =
             listed.split("name: \"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
         assert_eq!(all, names);
-        assert!(CLUSTER.iter().all(|name| names.contains(name)));
+        assert!(CLUSTER_TARGETS.iter().all(|name| names.contains(name)));
     }
 }

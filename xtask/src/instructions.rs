@@ -1,8 +1,9 @@
-//! Counts the instructions of the hot paths under valgrind, and holds them against what was recorded.
+//! Counts the instructions of the hot paths under valgrind, and compares them with the recorded counts.
 //!
-//! Wall time and CPU time swing by half on a shared machine; instructions do not. Each path is run twice, with few and with
-//! many repetitions, and the difference divided: what starting costs falls out. Code that looks at the processor (copying,
-//! checksums) makes counts differ a little between machines, which the tolerance allows for.
+//! Wall time and CPU time vary by half on a shared machine; instructions do not. Each path is run with few
+//! and with many repetitions, and the difference is divided, which cancels the startup cost. Code that
+//! depends on CPU features (copying, checksums) makes counts differ a little between machines, which the
+//! tolerance allows for.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -15,13 +16,13 @@ const PATHS: &[&str] = &["produce", "append", "replicate", "fetch"];
 const FEW: u32 = 200;
 const MANY: u32 = 1_200;
 
-/// By how much a count may lie above the recorded one, in percent.
+/// How far a count may exceed the recorded one, in percent.
 const TOLERANCE: u64 = 8;
 
-/// Where the counts stand: a path and its instructions for one repetition on each line.
+/// The recorded counts: a path and its instructions per repetition on each line.
 const RECORDED: &str = "bench/instructions.txt";
 
-/// Runs the check; with `--record`, writes what it finds instead.
+/// Runs the check; with `--record`, writes the counts instead.
 pub fn run(root: &Path, words: &[String]) -> Vec<String> {
     let record = match words {
         [] => false,
@@ -53,27 +54,28 @@ pub fn run(root: &Path, words: &[String]) -> Vec<String> {
 
 /// Instructions of one repetition.
 fn count(binary: &Path, path: &str) -> Result<u64, String> {
-    let (few, many) = (collected(binary, path, FEW)?, collected(binary, path, MANY)?);
+    let few = run_callgrind(binary, path, FEW)?;
+    let many = run_callgrind(binary, path, MANY)?;
     match many.checked_sub(few) {
         Some(more @ 1..) => Ok(more / u64::from(MANY - FEW)),
         _ => Err(format!("{path}: {many} instructions for {MANY} repetitions, {few} for {FEW}")),
     }
 }
 
-fn collected(binary: &Path, path: &str, times: u32) -> Result<u64, String> {
+fn run_callgrind(binary: &Path, path: &str, times: u32) -> Result<u64, String> {
     let run = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null", "--toggle-collect=*measured*"])
         .arg(binary)
         .args([path, &times.to_string()])
         .output()
         .map_err(|error| format!("valgrind: {error}"))?;
-    let told = String::from_utf8_lossy(&run.stderr);
+    let report = String::from_utf8_lossy(&run.stderr);
     if !run.status.success() {
-        return Err(format!("{path}: {}\n{told}", run.status));
+        return Err(format!("{path}: {}\n{report}", run.status));
     }
     // As in `==123== Collected : 456`.
-    let found = told.lines().find_map(|line| line.split_once("Collected :")?.1.trim().parse().ok());
-    found.ok_or_else(|| format!("{path}: valgrind did not say how many instructions it saw\n{told}"))
+    let found = report.lines().find_map(|line| line.split_once("Collected :")?.1.trim().parse().ok());
+    found.ok_or_else(|| format!("{path}: valgrind did not say how many instructions it saw\n{report}"))
 }
 
 fn text(counts: &[(&str, u64)]) -> String {
@@ -86,7 +88,7 @@ fn text(counts: &[(&str, u64)]) -> String {
     text
 }
 
-/// Shows each path beside what was recorded; what became dearer, or is not recorded, is a problem.
+/// Prints each count next to the recorded one. A regression or a missing record is a problem.
 fn compare(recorded: &str, counts: &[(&str, u64)]) -> Vec<String> {
     let mut problems = Vec::new();
     for (path, count) in counts {
@@ -114,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_became_dearer_is_a_problem_and_what_did_not_is_none() {
+    fn only_a_count_above_the_tolerance_is_a_problem() {
         let recorded = text(&[("append", 1_000), ("fetch", 1_000)]);
         assert!(compare(&recorded, &[("append", 1_079), ("fetch", 100)]).is_empty());
         let problems = compare(&recorded, &[("append", 1_081), ("fetch", 1_000)]);

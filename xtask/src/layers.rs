@@ -1,4 +1,5 @@
-//! Which crate may know which: arrows point down only. A new edge is a decision, so it is made here, in sight.
+//! The allowed dependencies between crates, which point only to lower layers. A new edge is a design decision
+//! and has to be added here.
 
 use std::fs;
 use std::path::Path;
@@ -149,7 +150,7 @@ fn check_crate(root: &Path, folder: &str, allowed: &[&str]) -> Vec<String> {
     let name = folder.rsplit('/').next().unwrap_or(folder);
     match fs::read_to_string(&path) {
         Ok(manifest) => edges(&manifest)
-            // A crate's tests may want a feature of itself.
+            // A crate's tests may depend on the crate itself to enable a feature.
             .filter(|edge| edge != name && !allowed.contains(&edge.as_str()))
             .map(|edge| format!("{}: vltava-{name} may not depend on vltava-{edge}", path.display()))
             .collect(),

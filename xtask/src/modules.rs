@@ -1,17 +1,17 @@
-//! The order of the broker's modules: which may import which, and that no files import each other in a circle.
+//! Checks the order of the broker's modules: which may import which, and that there are no import cycles.
 //!
-//! Paths are found in the text: those that begin with `crate`, `super` or `self`, or with a module that the file declares. What
-//! macros make is not seen. Tests may import everything.
+//! Paths are found in the source text: those that begin with `crate`, `super` or `self`, or with a module
+//! that the file declares. Macro expansions are not seen. Tests may import everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// Where the modules lie.
 const SOURCES: &str = "broker/src";
 
-/// The layers, lowest first. A module imports modules of its own layer and of lower ones. A submodule that stands by itself lies lower than
-/// the rest of its folder: others need it to speak with that.
+/// The layers, lowest first. A module imports modules of its own layer and of lower ones. A submodule that is
+/// listed separately is lower than the rest of its folder: it is the interface that others use to talk to the
+/// rest.
 const LAYERS: &[&[&str]] = &[
     &[
         "admission",
@@ -53,8 +53,8 @@ pub fn check(root: &Path) -> Vec<String> {
         return vec![format!("{SOURCES}: {error}")];
     }
     let imports = imports(&files);
-    let mut problems = against_layers(&imports, LAYERS);
-    problems.extend(circles(&imports));
+    let mut problems = layer_violations(&imports, LAYERS);
+    problems.extend(cycles(&imports));
     problems
 }
 
@@ -64,7 +64,7 @@ type Module = Vec<String>;
 /// For each file the files that it imports, and the names that it takes from them.
 type Imports = BTreeMap<Module, BTreeMap<Module, BTreeSet<String>>>;
 
-/// Reads all modules below a folder that are no tests.
+/// Reads all modules below a folder, except tests.
 fn read(folder: &Path, parent: &[String], files: &mut BTreeMap<Module, String>) -> std::io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
@@ -88,7 +88,7 @@ fn imports(files: &BTreeMap<Module, String>) -> Imports {
     for (module, text) in files {
         let imported = imports.entry(module.clone()).or_default();
         for path in paths(&tokens(text), module) {
-            // The file that defines the path's end, or hands it on.
+            // The file that defines or re-exports the path's last item.
             let file =
                 (1..=path.len()).rev().map(|length| &path[..length]).find(|file| files.contains_key(*file));
             if let Some(file) = file.filter(|file| !is_within(file, module) && !is_within(module, file)) {
@@ -100,12 +100,12 @@ fn imports(files: &BTreeMap<Module, String>) -> Imports {
     imports
 }
 
-/// Whether a module is another one or lies below it. A folder and what it consists of may know each other.
+/// Whether a module is `other` or a descendant of it. A folder and its submodules may import each other.
 fn is_within(module: &[String], other: &[String]) -> bool {
     module.starts_with(other)
 }
 
-/// The words and signs of a source file, without comments, texts, and the tests at its end.
+/// The tokens of a source file, without comments, strings, and the test module at its end.
 fn tokens(text: &str) -> Vec<&str> {
     let code = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let mut tokens = Vec::new();
@@ -116,7 +116,7 @@ fn tokens(text: &str) -> Vec<&str> {
             let length = match first {
                 _ if rest.starts_with("//") => break,
                 _ if rest.starts_with("::") => 2,
-                // A text that goes on in the next line is read as code, which names no modules.
+                // The continuation lines of a string are read as code; they name no modules.
                 '"' => rest[1..].find('"').map_or(rest.len(), |end| end + 2),
                 _ if is_word(first) => rest.find(|c| !is_word(c)).unwrap_or(rest.len()),
                 _ => first.len_utf8(),
@@ -156,7 +156,7 @@ fn paths(tokens: &[&str], module: &[String]) -> Vec<Module> {
     found
 }
 
-/// Follows one path, and each of its branches in braces; returns how many tokens it has.
+/// Follows one path and each of its branches in braces; returns the number of tokens consumed.
 fn branches(tokens: &[&str], mut base: Module, found: &mut Vec<Module>) -> usize {
     let mut read = 0;
     loop {
@@ -181,13 +181,13 @@ fn branches(tokens: &[&str], mut base: Module, found: &mut Vec<Module>) -> usize
         read += 1;
     }
     found.push(base);
-    // An import under another name: `as`, and that name.
+    // Skip `as` and the alias.
     if tokens.get(read) == Some(&"as") { read + 2 } else { read }
 }
 
-fn against_layers(imports: &Imports, layers: &[&[&str]]) -> Vec<String> {
+fn layer_violations(imports: &Imports, layers: &[&[&str]]) -> Vec<String> {
     let position = |path: &str| layers.iter().position(|layer| layer.contains(&path));
-    // The longest name that has a layer.
+    // The layer of the longest listed prefix.
     let layer =
         |module: &Module| (1..=module.len()).rev().find_map(|length| position(&module[..length].join("/")));
     let mut problems = Vec::new();
@@ -210,14 +210,14 @@ fn against_layers(imports: &Imports, layers: &[&[&str]]) -> Vec<String> {
     problems
 }
 
-/// The imports that are a part of a circle.
-fn circles(imports: &Imports) -> Vec<String> {
+/// The imports that are part of a cycle.
+fn cycles(imports: &Imports) -> Vec<String> {
     let reached: BTreeMap<&Module, BTreeSet<&Module>> =
         imports.keys().map(|module| (module, reachable(imports, module))).collect();
     let mut problems = Vec::new();
     for (module, imported) in imports {
         for (other, names) in imported.iter().filter(|(other, _)| reached[other].contains(module)) {
-            problems.push(format!("{}: a circle with {}: {}", file(module), file(other), list(names)));
+            problems.push(format!("{}: a cycle with {}: {}", file(module), file(other), list(names)));
         }
     }
     problems
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn imports_upwards_and_circles_are_named() {
+    fn upward_imports_and_cycles_are_reported() {
         let all = files(&[
             ("low", "use crate::high::High;"),
             ("high", "use crate::middle::Middle;"),
@@ -286,9 +286,9 @@ mod tests {
             ("alone", "use crate::low::Low;"),
         ]);
         let imports = imports(&all);
-        let upwards = against_layers(&imports, &[&["low", "alone"], &["middle", "high"]]);
+        let upwards = layer_violations(&imports, &[&["low", "alone"], &["middle", "high"]]);
         assert_eq!(upwards, ["broker/src/low: may not import from broker/src/high: High"]);
-        assert_eq!(circles(&imports).len(), 3);
-        assert_eq!(against_layers(&imports, &[&["low", "high", "middle"]]).len(), 1, "one has no layer");
+        assert_eq!(cycles(&imports).len(), 3);
+        assert_eq!(layer_violations(&imports, &[&["low", "high", "middle"]]).len(), 1, "one has no layer");
     }
 }

@@ -1,7 +1,7 @@
-//! Puts known bugs back in, one after the other, and looks whether the tests find them.
+//! Enables known bugs one after the other and checks that the tests find them.
 //!
-//! One build holds them all (the feature `seeded-bugs` of the model); a variable plants one when a harness starts. A harness
-//! finds a bug when it fails with it; that it passes without is seen first.
+//! One build contains them all (the model's feature `seeded-bugs`); an environment variable enables one when
+//! a harness starts. A harness finds a bug if it fails with it, after it has been seen to pass without.
 
 #[path = "../../crates/model/src/seeded/bugs.rs"]
 mod bugs;
@@ -26,9 +26,9 @@ cargo xtask mutants [--bug NAME]... [--slice] [--list]
 
   --bug NAME   only this bug
   --slice      only a handful that is found within seconds
-  --list       say which bugs there are and who is to find them";
+  --list       list the bugs and the harnesses that should find them";
 
-/// Does what the arguments say; returns what is wrong.
+/// Runs the command and returns the problems.
 pub fn run(root: &Path, arguments: impl Iterator<Item = String>) -> Vec<String> {
     let chosen = match choose(arguments) {
         Ok(Choice::Run(chosen)) => chosen,
@@ -61,7 +61,7 @@ fn choose(mut arguments: impl Iterator<Item = String>) -> Result<Choice, String>
                 let bug = SeededBug::ALL.iter().find(|bug| bug.name() == name);
                 chosen.push(*bug.ok_or_else(|| format!("no bug is called {name:?}; --list names them"))?);
             }
-            _ => return Err(format!("what is {argument:?}?")),
+            _ => return Err(format!("unknown argument {argument:?}")),
         }
     }
     Ok(Choice::Run(if chosen.is_empty() { SeededBug::ALL.to_vec() } else { chosen }))
@@ -105,7 +105,7 @@ impl Builds {
             programs.extend(build(root, &target, "--lib", ("-p", &packages))?);
         }
         if !targets.is_empty() {
-            // With the features that the workspace's tests have, or nearly everything would be compiled once more.
+            // With the workspace's unified features; otherwise nearly everything would be rebuilt.
             programs.extend(build(root, &target, "--workspace", ("--test", &targets))?);
         }
         let runs = target.join("mutants");
@@ -121,51 +121,51 @@ impl Builds {
         let bug_name = bug.map_or("none", SeededBug::name);
         let log = self.runs.join(format!("{}-{}-{bug_name}.log", recipe.folder, recipe.target));
         let begun = Instant::now();
-        let ended = start(program, &recipe, bug, seeds, &log)
+        let status = run_program(program, &recipe, bug, seeds, &log)
             .map_err(|error| format!("{}: {error}", program.executable.display()))?;
         let took = begun.elapsed();
-        let said = fs::read(&log).map_err(|error| format!("{}: {error}", log.display()))?;
-        let said = String::from_utf8_lossy(&said);
-        if !said.contains(&format!("running {} test", recipe.tests.len())) {
+        let printed = fs::read(&log).map_err(|error| format!("{}: {error}", log.display()))?;
+        let printed = String::from_utf8_lossy(&printed);
+        if !printed.contains(&format!("running {} test", recipe.tests.len())) {
             return Err(format!("{} does not have all tests it should: see {}", recipe.name, log.display()));
         }
-        Ok(Outcome { ended, took, seed: failing_seed(&said) })
+        Ok(Outcome { status, took, seed: failing_seed(&printed) })
     }
 }
 
-/// What a run of a harness came to.
+/// The result of one run of a harness.
 struct Outcome {
-    ended: Ended,
+    status: RunStatus,
     took: Duration,
     /// The seed that failed.
     seed: Option<u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Ended {
+enum RunStatus {
     Passed,
     Failed,
-    GivenUp,
+    TimedOut,
 }
 
-/// Builds tests with all bugs in: `each` with its option, of what `of` says.
+/// Builds tests with all seeded bugs: those in `scope` that `option` selects for each of `names`.
 fn build(
     root: &Path,
     target: &Path,
-    of: &str,
-    (option, each): (&str, &[String]),
+    scope: &str,
+    (option, names): (&str, &[String]),
 ) -> Result<Programs, String> {
     let features = "vltava-model/seeded-bugs";
     let output = cargo::command(root)
-        .args(["test", "--no-run", of, "--features", features])
-        .args(each.iter().flat_map(|name| [option, name]))
+        .args(["test", "--no-run", scope, "--features", features])
+        .args(names.iter().flat_map(|name| [option, name]))
         .args(["--message-format", "json-render-diagnostics", "--target-dir"])
         .arg(target)
         .stderr(Stdio::inherit())
         .output()
         .map_err(|error| format!("cargo: {error}"))?;
     if !output.status.success() {
-        return Err(format!("{} does not build with {features}", each.join(", ")));
+        return Err(format!("{} does not build with {features}", names.join(", ")));
     }
     let lines = String::from_utf8_lossy(&output.stdout).into_owned();
     let artifacts = lines.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
@@ -181,18 +181,18 @@ fn program_of(artifact: &serde_json::Value) -> Option<((String, String), TestPro
     Some(((folder, name.to_owned()), TestProgram { executable, working_dir }))
 }
 
-fn start(
+fn run_program(
     program: &TestProgram,
     recipe: &Recipe,
     bug: Option<SeededBug>,
     seeds: Option<u32>,
     log: &Path,
-) -> io::Result<Ended> {
-    let said = File::create(log)?;
+) -> io::Result<RunStatus> {
+    let log_file = File::create(log)?;
     let mut command = Command::new(&program.executable);
     command.current_dir(&program.working_dir).args(["--test-threads=1", "--exact"]).args(recipe.tests);
-    command.stdin(Stdio::null()).stdout(said.try_clone()?).stderr(said);
-    // Random cases repeat, and a failing one need not be made small.
+    command.stdin(Stdio::null()).stdout(log_file.try_clone()?).stderr(log_file);
+    // Make random cases reproducible, and skip shrinking.
     command.env("PROPTEST_RNG_SEED", "1").env("PROPTEST_MAX_SHRINK_ITERS", "0");
     command.env_remove(VARIABLE);
     if let Some(bug) = bug {
@@ -202,23 +202,23 @@ fn start(
         command.env(name, seeds.map_or(most, |seeds| seeds.min(most)).to_string());
     }
     let mut child = command.spawn()?;
-    let until = Instant::now() + recipe.patience;
+    let until = Instant::now() + recipe.timeout;
     loop {
         if let Some(status) = child.try_wait()? {
-            return Ok(if status.success() { Ended::Passed } else { Ended::Failed });
+            return Ok(if status.success() { RunStatus::Passed } else { RunStatus::Failed });
         }
         if Instant::now() >= until {
             child.kill()?;
             child.wait()?;
-            return Ok(Ended::GivenUp);
+            return Ok(RunStatus::TimedOut);
         }
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
-/// The seed that a harness says it failed with, or how many random cases it had passed.
-fn failing_seed(said: &str) -> Option<u32> {
-    said.lines().find_map(|line| {
+/// The seed that a harness reports as failing, or the number of random cases that it passed first.
+fn failing_seed(printed: &str) -> Option<u32> {
+    printed.lines().find_map(|line| {
         let line = line.trim();
         let rest = line.strip_prefix("seed ").or_else(|| line.strip_prefix("successes: "))?;
         let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
@@ -226,27 +226,27 @@ fn failing_seed(said: &str) -> Option<u32> {
     })
 }
 
-/// What became of a bug.
+/// The result for one bug.
 struct Finding {
     bug: SeededBug,
-    /// Who found it, after how long and with which seed.
+    /// The harness that found it, with the time and the seed.
     found: Option<(Harness, Outcome)>,
 }
 
 fn find(builds: &Builds, chosen: &[SeededBug]) -> Result<Vec<Finding>, String> {
-    let mut sound: Vec<Harness> = Vec::new();
+    let mut verified: Vec<Harness> = Vec::new();
     let mut findings = Vec::new();
     print_row(&["bug", "area", "loses data", "found by", "seeds", "seconds"]);
     print_row(&["---"; 6]);
     for bug in chosen {
         let mut finding = Finding { bug: *bug, found: None };
         for harness in harnesses(*bug) {
-            if !sound.contains(harness) {
+            if !verified.contains(harness) {
                 must_pass(builds, *harness)?;
-                sound.push(*harness);
+                verified.push(*harness);
             }
             let outcome = builds.run(*harness, Some(*bug), None)?;
-            if outcome.ended == Ended::Failed {
+            if outcome.status == RunStatus::Failed {
                 finding.found = Some((*harness, outcome));
                 break;
             }
@@ -257,12 +257,12 @@ fn find(builds: &Builds, chosen: &[SeededBug]) -> Result<Vec<Finding>, String> {
     Ok(findings)
 }
 
-/// A harness that fails anyway finds nothing.
+/// A harness that fails without a bug proves nothing.
 fn must_pass(builds: &Builds, harness: Harness) -> Result<(), String> {
     let outcome = builds.run(harness, None, Some(20))?;
-    match outcome.ended {
-        Ended::Passed => Ok(()),
-        Ended::Failed | Ended::GivenUp => {
+    match outcome.status {
+        RunStatus::Passed => Ok(()),
+        RunStatus::Failed | RunStatus::TimedOut => {
             let name = harness.recipe().name;
             Err(format!("{name} does not pass without a bug: see {}", builds.runs.display()))
         }
@@ -287,13 +287,13 @@ fn print_row(cells: &[&str]) {
     println!("| {} |", cells.join(" | "));
 }
 
-/// All bugs that lose data must be found, and 95 of 100 of all.
+/// All bugs that lose data must be found, and 95 % of all.
 fn judge(findings: &[Finding]) -> Vec<String> {
     let missed: Vec<_> = findings.iter().filter(|finding| finding.found.is_none()).collect();
     println!("\n{} of {} found", findings.len() - missed.len(), findings.len());
     let losing = missed.iter().filter(|finding| finding.bug.harm() == Harm::LosesData);
     let mut problems: Vec<_> =
-        losing.map(|finding| format!("{} loses data, and nobody noticed", finding.bug.name())).collect();
+        losing.map(|finding| format!("{} loses data, and no harness found it", finding.bug.name())).collect();
     if missed.len() * 100 > findings.len() * 5 {
         problems.push(format!("{} of {} were not found", missed.len(), findings.len()));
     }
@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     fn finding(bug: SeededBug, is_found: bool) -> Finding {
-        let outcome = Outcome { ended: Ended::Failed, took: Duration::ZERO, seed: Some(3) };
+        let outcome = Outcome { status: RunStatus::Failed, took: Duration::ZERO, seed: Some(3) };
         Finding { bug, found: is_found.then_some((Harness::Partition, outcome)) }
     }
 

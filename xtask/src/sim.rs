@@ -1,8 +1,9 @@
-//! Which build of the simulator a run is worth. What the simulator's other arguments mean is not known here.
+//! Chooses the build profile of the simulator from the number of seeds.
 
 use crate::tools;
 
-/// A search of so many seeds saves the processor time that its quicker build costs more: see docs/reliability.md.
+/// From this many seeds on, the faster binary saves more CPU time than its longer build costs: see
+/// docs/reliability.md.
 const MANY_SEEDS: u64 = 1000;
 
 /// The profile for a simulator with these arguments.

@@ -1,9 +1,10 @@
-//! The house rules that a machine can hold: headers, sizes, and words that have no place in the project.
+//! The house rules that can be checked mechanically: file headers, file sizes, and markers of unfinished
+//! work.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Lines without tests that a file may have.
+/// The most lines that a file may have before its tests.
 const LINES_MAX: usize = 800;
 
 /// Folders that are not ours to check.
@@ -35,25 +36,25 @@ fn collect(dir: &Path, files: &mut Vec<PathBuf>) {
 fn check_file(path: &Path) -> Vec<String> {
     match fs::read_to_string(path) {
         Ok(text) => {
-            judge(&text).into_iter().map(|problem| format!("{}: {problem}", path.display())).collect()
+            check_text(&text).into_iter().map(|problem| format!("{}: {problem}", path.display())).collect()
         }
         Err(error) => vec![format!("{}: {error}", path.display())],
     }
 }
 
-fn judge(text: &str) -> Vec<String> {
+fn check_text(text: &str) -> Vec<String> {
     let mut problems = Vec::new();
     if !text.starts_with("//!") {
         problems.push("opens without a `//!` header that says why it exists".to_owned());
     }
     let lines = text.lines().take_while(|line| !line.starts_with("#[cfg(test)]")).count();
     if lines > LINES_MAX {
-        problems.push(format!("has {lines} lines without tests, {LINES_MAX} is the wall"));
+        problems.push(format!("has {lines} lines without tests, the limit is {LINES_MAX}"));
     }
     for (number, line) in text.lines().enumerate() {
-        let unfinished = ["TODO", "FIXME", "XXX"].iter().any(|word| line.contains(&format!("// {word}")));
-        if unfinished {
-            problems.push(format!("line {}: unfinished business belongs in an issue", number + 1));
+        let is_unfinished = ["TODO", "FIXME", "XXX"].iter().any(|word| line.contains(&format!("// {word}")));
+        if is_unfinished {
+            problems.push(format!("line {}: unfinished work belongs in an issue", number + 1));
         }
     }
     problems
@@ -70,9 +71,9 @@ mod tests {
 
     #[test]
     fn untidiness_is_found() {
-        assert_eq!(judge("//! Fine.\nfn f() {}\n"), Vec::<String>::new());
-        assert_eq!(judge("fn f() {}\n").len(), 1);
-        assert_eq!(judge(&format!("//! Long.\n{}", "x\n".repeat(900))).len(), 1);
-        assert_eq!(judge(&format!("//! Left.\n// {}: later\n", "TODO")).len(), 1);
+        assert_eq!(check_text("//! Fine.\nfn f() {}\n"), Vec::<String>::new());
+        assert_eq!(check_text("fn f() {}\n").len(), 1);
+        assert_eq!(check_text(&format!("//! Long.\n{}", "x\n".repeat(900))).len(), 1);
+        assert_eq!(check_text(&format!("//! Left.\n// {}: later\n", "TODO")).len(), 1);
     }
 }

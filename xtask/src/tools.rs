@@ -1,46 +1,36 @@
-//! Builds the workspace's other tools. What they do is not known here.
+//! Builds the workspace's other tools.
 //!
-//! Each is built with the features that the whole workspace asks of other crates, since a tool that is built by itself asks for
-//! fewer: then nearly all of them would be compiled once more for it.
+//! Each is built with the whole workspace's unified features. Built alone it would ask for fewer, and nearly
+//! all dependencies would be compiled again.
 
 use std::path::{Path, PathBuf};
 
 use crate::cargo;
 
-/// The profile for tools that pay for a quick build, unless [`PROFILE_VARIABLE`] names another.
+/// The optimized profile for tools, unless [`PROFILE_VARIABLE`] names another.
 const PROFILE: &str = "tools";
 
-/// The variable of the environment by which whoever has compiled nearly everything in another profile already, as CI has in
-/// `dev`, gets the tools slower and sooner.
+/// Selects a profile in which nearly everything is already compiled, such as `dev` in CI: the tools are
+/// slower, but ready sooner.
 const PROFILE_VARIABLE: &str = "VLTAVA_TOOLS_PROFILE";
 
-/// In which profile tools are built.
 pub fn profile() -> String {
     std::env::var(PROFILE_VARIABLE).unwrap_or_else(|_| PROFILE.to_owned())
 }
 
-/// A tool's binary, built in that profile.
-///
-/// # Errors
-/// When it does not build; the compiler has said why.
+/// Builds a tool and returns the path of its binary.
 pub fn binary(root: &Path, profile: &str, name: &str) -> Result<PathBuf, String> {
     build(root, profile, &["--workspace", "--bin", name])?;
     Ok(target(root).join(folder(profile)).join(name))
 }
 
-/// A tool that runs the server's code as it is released, built with the features that the server's binary has.
-///
-/// # Errors
-/// When it does not build; the compiler has said why.
+/// Builds a tool that runs the server's code, with the profile and features of the released server.
 pub fn released(root: &Path, package: &str, name: &str) -> Result<PathBuf, String> {
     build(root, "release", &["--package", "vltava-cli", "--package", package, "--bin", name])?;
     Ok(target(root).join("release").join(name))
 }
 
-/// A package that nothing depends on, built beside the tools that look for it.
-///
-/// # Errors
-/// When it does not build; the compiler has said why.
+/// Builds a package that nothing depends on, next to the tools that load it.
 pub fn library(root: &Path, package: &str) -> Result<(), String> {
     build(root, &profile(), &["--package", package])
 }
@@ -54,12 +44,12 @@ fn build(root: &Path, profile: &str, what: &[&str]) -> Result<(), String> {
     }
 }
 
-/// Where cargo puts what it builds in a profile.
+/// Cargo's output folder for a profile.
 fn folder(profile: &str) -> &str {
     if profile == "dev" { "debug" } else { profile }
 }
 
-/// Where cargo puts what it builds.
+/// Cargo's target directory.
 pub fn target(root: &Path) -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from)
 }

@@ -1,19 +1,20 @@
-//! Crashes and damages the logs that lie on disks, and counts what is lost: `cargo xtask crash`, and a slice with the tests.
+//! Crashes and corrupts the on-disk logs and counts what is lost. `cargo xtask crash` runs all trials,
+//! `cargo test` a slice.
 //!
-//! A run is drawn from a seed and recorded by a disk in memory: behind every single change of the disk it can be crashed,
-//! in every way. What is found after a restart is held against what was acknowledged by then.
+//! A run is generated from a seed and recorded by an in-memory disk, which can be crashed after every
+//! operation in every crash mode. The state after a restart is compared with what was acknowledged by then.
 //!
-//! | module | what lives there |
+//! | module | contents |
 //! |---|---|
-//! | [`raft`] | the logs that a controller's Raft log can lie on |
+//! | [`raft`] | the backends of a controller's Raft log |
 //! | [`partition`] | a broker's log directory: partition logs, journal, checkpoints |
-//! | [`count`], [`dice`], [`harm`], [`threads`] | counts, chance, damage and threads, for all of them |
+//! | [`count`], [`random`], [`corrupt`], [`threads`] | outcomes, random numbers, corruption, scheduling |
 //!
-//! Knows nothing of networks and clusters: the simulation and the chaos runs do.
+//! Networks and clusters are covered by the simulation and the chaos runs.
 
+pub mod corrupt;
 pub mod count;
-pub mod dice;
-pub mod harm;
 pub mod partition;
 pub mod raft;
+pub mod random;
 pub mod threads;

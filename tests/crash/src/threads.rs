@@ -1,8 +1,9 @@
-//! The threads of a process on trial: real ones, of which exactly one runs at a time, so that a run follows from its seed.
+//! A deterministic scheduler: real threads, of which exactly one runs at a time, so that a run follows from
+//! its seed.
 //!
-//! A thread that waits in `vltava_threads` hands over to another that may have something to do, by chance. When all wait,
-//! time passes for one that waits for a limited time; when there is none, they wait for ever, which ends the trial. Each
-//! thread that nobody here has started has a world of its own, so that trials may run side by side.
+//! A thread that blocks in `vltava_threads` hands over to a random runnable thread. When all are blocked, one
+//! with a timeout times out; if there is none, the trial ends as a deadlock. Each thread not spawned through
+//! the scheduler has a world of its own, so that trials can run in parallel.
 
 use std::cell::RefCell;
 use std::io;
@@ -13,77 +14,78 @@ use std::time::Duration;
 
 use vltava_threads::{Simulator, WakeReason};
 
-use crate::dice::Dice;
+use crate::random::Random;
 
-/// So often time passes in a row, without anything else happening, before nothing is expected any more.
-const PATIENCE: u32 = 10_000;
+/// This many timeouts in a row without progress count as a deadlock.
+const IDLE_TIMEOUTS_MAX: u32 = 10_000;
 
-/// The thread that a world began with.
+/// The thread that created the world.
 const MAIN: u64 = 0;
 
 struct World {
-    /// Who runs.
+    /// The number of the running thread.
     turn: AtomicU64,
-    table: Mutex<Table>,
+    table: Mutex<ThreadTable>,
 }
 
-struct Table {
-    dice: Dice,
+struct ThreadTable {
+    random: Random,
     last: u64,
-    threads: Vec<Record>,
-    /// How often time has passed since something happened.
-    passed: u32,
-    is_stuck: bool,
+    threads: Vec<ThreadEntry>,
+    /// Timeouts since the last progress.
+    timeouts: u32,
+    is_deadlocked: bool,
 }
 
-struct Record {
+struct ThreadEntry {
     number: u64,
     thread: Thread,
-    state: State,
+    state: ThreadState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
-    /// It may have something to do.
-    May,
-    /// It had nothing to do when it was asked last, and nobody has done anything since.
-    Idle { limited: bool },
-    /// Its limit has passed.
+enum ThreadState {
+    /// Its condition may have become true.
+    Runnable,
+    /// Its condition was false at the last check, and no thread has made progress since.
+    Idle {
+        has_timeout: bool,
+    },
     TimedOut,
 }
 
 thread_local! {
-    static ME: RefCell<Option<(Arc<World>, u64)>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Option<(Arc<World>, u64)>> = const { RefCell::new(None) };
 }
 
-/// From now on, chance among the caller's threads follows `seed`.
+/// Seeds the scheduling of the caller's threads.
 pub fn enter(seed: u64) {
     static ONCE: Once = Once::new();
-    ONCE.call_once(|| vltava_threads::install(Box::new(Baton)));
+    ONCE.call_once(|| vltava_threads::install(Box::new(Scheduler)));
     let (world, number) = me();
-    assert_eq!(number, MAIN, "a trial is begun by a thread that nobody here has started");
+    assert_eq!(number, MAIN, "a trial must start on a thread that the scheduler did not spawn");
     let is_fresh = {
         let mut table = world.table();
-        table.dice = Dice(seed);
-        !table.is_stuck && table.threads.len() == 1
+        table.random = Random(seed);
+        !table.is_deadlocked && table.threads.len() == 1
     };
     if !is_fresh {
-        // Threads of a trial that went wrong wait in their world for ever.
-        ME.with_borrow_mut(|me| *me = None);
+        // The threads of a failed trial stay blocked in the old world for ever.
+        CURRENT.with_borrow_mut(|me| *me = None);
         enter(seed);
     }
 }
 
-/// Lets other threads of the caller's world go first, one time out of so many.
-pub fn interrupt(one_of: u64) {
+/// Yields to other threads of the caller's world with a probability of 1 in `one_of`.
+pub fn preempt(one_of: u64) {
     let (world, number) = me();
-    let is_due = world.table().dice.roll(one_of) == 0;
+    let is_due = world.table().random.below(one_of) == 0;
     if is_due {
         yield_to_others(&world, number);
     }
 }
 
-/// Lets other threads of the caller's world go first, for one of which it waits: no time passes by itself.
+/// Replaces a sleep: yields to the other threads, because no time passes by itself.
 pub fn pause(_: Duration) {
     let (world, number) = me();
     yield_to_others(&world, number);
@@ -91,17 +93,23 @@ pub fn pause(_: Duration) {
 
 /// The caller's world and its number in it.
 fn me() -> (Arc<World>, u64) {
-    ME.with_borrow_mut(|me| me.get_or_insert_with(|| (World::new(), MAIN)).clone())
+    CURRENT.with_borrow_mut(|me| me.get_or_insert_with(|| (World::new(), MAIN)).clone())
 }
 
 impl World {
     fn new() -> Arc<Self> {
-        let main = Record { number: MAIN, thread: std::thread::current(), state: State::May };
-        let table = Table { dice: Dice(0), last: MAIN, threads: vec![main], passed: 0, is_stuck: false };
+        let main = ThreadEntry { number: MAIN, thread: std::thread::current(), state: ThreadState::Runnable };
+        let table = ThreadTable {
+            random: Random(0),
+            last: MAIN,
+            threads: vec![main],
+            timeouts: 0,
+            is_deadlocked: false,
+        };
         Arc::new(Self { turn: AtomicU64::new(MAIN), table: Mutex::new(table) })
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, ThreadTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -117,51 +125,54 @@ impl World {
     }
 }
 
-impl Table {
-    /// Something has happened: everybody may have something to do.
-    fn stir(&mut self) {
-        self.passed = 0;
-        self.threads.iter_mut().for_each(|record| record.state = State::May);
+impl ThreadTable {
+    /// Records progress: every thread becomes runnable.
+    fn wake_all(&mut self) {
+        self.timeouts = 0;
+        self.threads.iter_mut().for_each(|entry| entry.state = ThreadState::Runnable);
     }
 
-    fn set(&mut self, number: u64, state: State) {
-        let record = self.threads.iter_mut().find(|record| record.number == number);
-        record.expect("a thread is in the table until it ends").state = state;
+    fn set(&mut self, number: u64, state: ThreadState) {
+        let entry = self.threads.iter_mut().find(|entry| entry.number == number);
+        entry.expect("a thread is in the table until it ends").state = state;
     }
 
-    fn state(&self, number: u64) -> State {
-        self.threads.iter().find(|record| record.number == number).map_or(State::May, |record| record.state)
+    fn state(&self, number: u64) -> ThreadState {
+        self.threads
+            .iter()
+            .find(|entry| entry.number == number)
+            .map_or(ThreadState::Runnable, |entry| entry.state)
     }
 
-    /// Who goes on.
+    /// Picks the next thread to run.
     fn next(&mut self) -> (u64, Thread) {
-        let with = |wanted: fn(State) -> bool| -> Vec<usize> {
-            let found = self.threads.iter().enumerate().filter(|(_, record)| wanted(record.state));
+        let with = |wanted: fn(ThreadState) -> bool| -> Vec<usize> {
+            let found = self.threads.iter().enumerate().filter(|(_, entry)| wanted(entry.state));
             found.map(|(at, _)| at).collect()
         };
-        let mut found = with(|state| !matches!(state, State::Idle { .. }));
-        if found.is_empty() && self.passed < PATIENCE {
-            self.passed += 1;
-            found = with(|state| state == State::Idle { limited: true });
+        let mut found = with(|state| !matches!(state, ThreadState::Idle { .. }));
+        if found.is_empty() && self.timeouts < IDLE_TIMEOUTS_MAX {
+            self.timeouts += 1;
+            found = with(|state| state == ThreadState::Idle { has_timeout: true });
         }
         let at = match found.len() as u64 {
             0 => {
-                self.is_stuck = true;
+                self.is_deadlocked = true;
                 0
             }
-            many => found[self.dice.roll(many) as usize],
+            many => found[self.random.below(many) as usize],
         };
         let chosen = &mut self.threads[at];
-        if matches!(chosen.state, State::Idle { limited: true }) {
-            chosen.state = State::TimedOut;
+        if matches!(chosen.state, ThreadState::Idle { has_timeout: true }) {
+            chosen.state = ThreadState::TimedOut;
         }
         (chosen.number, chosen.thread.clone())
     }
 }
 
-struct Baton;
+struct Scheduler;
 
-impl Simulator for Baton {
+impl Simulator for Scheduler {
     fn spawn(&self, name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<std::thread::JoinHandle<()>> {
         let (world, _) = me();
         let number = {
@@ -171,23 +182,23 @@ impl Simulator for Baton {
         };
         let own = world.clone();
         let handle = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-            ME.with_borrow_mut(|me| *me = Some((own.clone(), number)));
+            CURRENT.with_borrow_mut(|me| *me = Some((own.clone(), number)));
             own.wait_for_turn(number);
-            // What it does before it waits for the first time is something that happens, too: others may have been asked since
-            // it was made.
-            own.table().stir();
-            // A panic was reported by the hook; whoever waits for the thread finds that nothing comes.
+            // Its work before the first wait is progress too: others may have checked their conditions since
+            // the spawn.
+            own.table().wake_all();
+            // The hook has reported a panic; threads that wait for this one end in a deadlock.
             let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(body));
             let next = {
                 let mut table = own.table();
-                table.threads.retain(|record| record.number != number);
-                table.stir();
+                table.threads.retain(|entry| entry.number != number);
+                table.wake_all();
                 table.next()
             };
             own.hand_to(next.0, &next.1);
         })?;
-        let record = Record { number, thread: handle.thread().clone(), state: State::May };
-        world.table().threads.push(record);
+        let entry = ThreadEntry { number, thread: handle.thread().clone(), state: ThreadState::Runnable };
+        world.table().threads.push(entry);
         Ok(handle)
     }
 
@@ -195,7 +206,7 @@ impl Simulator for Baton {
         let (world, me) = me();
         loop {
             if ready() {
-                world.table().stir();
+                world.table().wake_all();
                 return WakeReason::Ready;
             }
             if limit == Some(Duration::ZERO) {
@@ -204,11 +215,11 @@ impl Simulator for Baton {
             }
             let next = {
                 let mut table = world.table();
-                if table.is_stuck {
+                if table.is_deadlocked {
                     drop(table);
-                    return stuck();
+                    return deadlock();
                 }
-                table.set(me, State::Idle { limited: limit.is_some() });
+                table.set(me, ThreadState::Idle { has_timeout: limit.is_some() });
                 table.next()
             };
             if next.0 != me {
@@ -216,36 +227,36 @@ impl Simulator for Baton {
                 world.wait_for_turn(me);
             }
             let mut table = world.table();
-            if table.state(me) == State::TimedOut {
-                let passed = table.passed;
-                table.stir();
-                table.passed = passed;
+            if table.state(me) == ThreadState::TimedOut {
+                let timeouts = table.timeouts;
+                table.wake_all();
+                table.timeouts = timeouts;
                 return WakeReason::TimedOut;
             }
         }
     }
 }
 
-/// Lets others go first, perhaps; the caller has something to do all the time.
+/// Lets a random thread run, possibly the caller, which stays runnable.
 fn yield_to_others(world: &World, me: u64) {
     let next = {
         let mut table = world.table();
-        table.stir();
+        table.wake_all();
         table.next()
     };
     if next.0 != me {
         world.hand_to(next.0, &next.1);
         world.wait_for_turn(me);
-        world.table().stir();
+        world.table().wake_all();
     }
 }
 
-/// Ends the trial; a thread that is on its way out already goes on doing so.
-fn stuck() -> WakeReason {
+/// Ends the trial with a panic, unless the thread is already unwinding.
+fn deadlock() -> WakeReason {
     if std::thread::panicking() {
         return WakeReason::Dead;
     }
-    panic!("every thread waits for something that does not come");
+    panic!("deadlock: every thread is blocked");
 }
 
 #[cfg(test)]
@@ -253,29 +264,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn threads_take_turns_as_the_seed_wants_and_waiting_for_nothing_is_noticed() {
+    fn the_seed_decides_the_schedule_and_a_deadlock_is_detected() {
         let order = |seed| {
             enter(seed);
-            let said = Arc::new(Mutex::new(Vec::new()));
+            let trace = Arc::new(Mutex::new(Vec::new()));
             let threads: Vec<_> = (0..4)
                 .map(|number| {
-                    let said = said.clone();
+                    let trace = trace.clone();
                     let spawned = vltava_threads::spawn("test", move || {
                         for _ in 0..3 {
-                            said.lock().unwrap().push(number);
-                            // Somebody else may go first.
-                            Baton.park(&|| false, Some(Duration::ZERO));
+                            trace.lock().unwrap().push(number);
+                            // Another thread may run here.
+                            Scheduler.park(&|| false, Some(Duration::ZERO));
                         }
                     });
                     spawned.unwrap()
                 })
                 .collect();
             threads.into_iter().for_each(|thread| thread.join().unwrap());
-            Arc::into_inner(said).unwrap().into_inner().unwrap()
+            Arc::into_inner(trace).unwrap().into_inner().unwrap()
         };
         assert_eq!(order(1), order(1));
         assert!((2..9).any(|seed| order(seed) != order(1)));
-        assert_eq!(Baton.park(&|| false, Some(Duration::from_secs(9))), WakeReason::TimedOut);
-        assert!(std::panic::catch_unwind(|| Baton.park(&|| false, None)).is_err());
+        assert_eq!(Scheduler.park(&|| false, Some(Duration::from_secs(9))), WakeReason::TimedOut);
+        assert!(std::panic::catch_unwind(|| Scheduler.park(&|| false, None)).is_err());
     }
 }

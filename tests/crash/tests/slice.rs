@@ -1,107 +1,107 @@
-//! A slice of what `cargo xtask crash` tries: logs survive crashes, and damage to them never loses anything silently.
+//! A slice of `cargo xtask crash`: logs survive crashes, and corruption never loses data silently.
 
 use vltava_crash::count::Counts;
 use vltava_crash::partition;
 use vltava_crash::raft::{sled, wal};
 use vltava_model::seeded;
 
-/// Run the program with `--seed` and this number to see what failed.
+/// Pass this to `cargo xtask crash --seed` to reproduce a failure.
 const SEED: u64 = 20_261_121;
 
-/// The variable that says how many runs are tried, for `cargo xtask mutants`.
+/// The environment variable with the number of runs, set by `cargo xtask mutants`.
 const RUNS: &str = "VLTAVA_CRASH_RUNS";
 
-/// How many runs are tried.
 fn runs() -> u64 {
     std::env::var(RUNS).ok().and_then(|runs| runs.parse().ok()).unwrap_or(2)
 }
 
-/// Puts a known bug in, if one is named.
+/// Enables the seeded bug named in the environment, if any.
 fn plant() {
     let name = std::env::var(seeded::VARIABLE).ok();
-    seeded::plant(name.as_deref()).expect("the bug that is named is one");
+    seeded::plant(name.as_deref()).expect("the variable names a seeded bug");
 }
 
-fn nothing_is_lost(counts: &Counts) {
+fn assert_no_loss(counts: &Counts) {
     assert_eq!(counts.lost, 0, "seed {SEED}, of {}: {:#?}", counts.tried, counts.samples);
-    assert!(counts.exact > 0, "the trials try nothing: {counts:?}");
+    assert!(counts.exact > 0, "no trial recovered exactly: {counts:?}");
 }
 
-/// Nothing stands in the way of a log that was only crashed.
-fn all_starts(run: u64, counts: &Counts) {
+/// A log that was only crashed must always open.
+fn assert_no_loss_or_refusal(run: u64, counts: &Counts) {
     let bad = counts.lost + counts.refused;
     assert_eq!(bad, 0, "\nseed {run}: of {} with seed {SEED}: {:#?}", counts.tried, counts.samples);
 }
 
 #[test]
-fn a_crash_anywhere_leaves_a_log_directory_with_all_that_was_acknowledged() {
+fn a_log_directory_keeps_all_acknowledged_data_after_any_crash() {
     plant();
     let mut all = 0;
     for run in 0..runs() {
         let trials = [
             partition::crashes(SEED, 700, Some(run)),
             partition::crashes_at_start(SEED, 150, Some(run)),
-            partition::storm(SEED, 25, Some(run)),
+            partition::repeated_crashes(SEED, 25, Some(run)),
         ];
         for counts in trials {
-            all_starts(run, &counts);
+            assert_no_loss_or_refusal(run, &counts);
             all += counts.ahead;
         }
     }
-    assert!(all > 0, "nothing was ever under way");
+    assert!(all > 0, "nothing was ever in flight");
 }
 
 #[test]
-fn damage_to_a_log_directory_is_noticed_or_means_nothing() {
+fn damage_to_a_log_directory_is_detected_or_harmless() {
     plant();
     for run in 0..runs() {
         let seed = SEED + run;
         let trials = [
             partition::every_bit(seed, 2_003, None),
-            partition::damage(seed, 150, (partition::Harms::One, partition::Left::Orderly), None),
-            partition::damage(seed, 150, (partition::Harms::One, partition::Left::Killed), None),
+            partition::damage(seed, 150, (partition::Corruption::One, partition::LastShutdown::Clean), None),
+            partition::damage(seed, 150, (partition::Corruption::One, partition::LastShutdown::Killed), None),
         ];
         for counts in trials {
             assert_eq!(counts.lost, 0, "\nseed {run}: of {}: {:#?}", counts.tried, counts.samples);
-            assert!(counts.refused > 0 && counts.exact > 0, "the trials do no harm: {counts:?}");
+            assert!(counts.refused > 0 && counts.exact > 0, "no corruption was detected: {counts:?}");
         }
     }
 }
 
 #[test]
-fn a_crash_anywhere_leaves_a_write_ahead_log_that_starts_with_all_that_was_acknowledged() {
+fn a_write_ahead_log_keeps_all_acknowledged_data_after_any_crash() {
     plant();
-    let mut under_way = [0; 3];
+    let mut in_flight = [0; 3];
     for run in 0..runs().min(20) {
         let seed = SEED + run;
-        let trials = [wal::crashes(seed, 1_500), wal::crashes_at_start(seed, 400), wal::storm(seed, 1_000)];
-        for (counts, under_way) in trials.iter().zip(&mut under_way) {
-            all_starts(run, counts);
-            *under_way += counts.ahead;
+        let trials =
+            [wal::crashes(seed, 1_500), wal::crashes_at_start(seed, 400), wal::repeated_crashes(seed, 1_000)];
+        for (counts, in_flight) in trials.iter().zip(&mut in_flight) {
+            assert_no_loss_or_refusal(run, counts);
+            *in_flight += counts.ahead;
         }
     }
     // A single run at start may have none.
-    assert!(!under_way.contains(&0), "nothing was under way: {under_way:?}");
+    assert!(!in_flight.contains(&0), "nothing was in flight: {in_flight:?}");
 }
 
 #[test]
-fn damage_to_a_write_ahead_log_is_mended_or_refused() {
+fn damage_to_a_write_ahead_log_is_repaired_or_refused() {
     plant();
     let trials = [
         wal::every_bit(SEED, 211),
-        wal::damage(SEED, 400, wal::Harms::One),
-        wal::damage(SEED, 400, wal::Harms::ManyBits),
+        wal::damage(SEED, 400, wal::Corruption::One),
+        wal::damage(SEED, 400, wal::Corruption::ManyBits),
     ];
     for counts in trials {
-        nothing_is_lost(&counts);
-        assert!(counts.refused > 0, "the trials do no harm: {counts:?}");
+        assert_no_loss(&counts);
+        assert!(counts.refused > 0, "no corruption was detected: {counts:?}");
     }
 }
 
 #[test]
 fn the_log_on_sled_loses_nothing_silently_either() {
     let counts = sled::power_cuts(SEED, 120);
-    nothing_is_lost(&counts);
-    assert!(counts.ahead > 0, "nothing was under way: {counts:?}");
-    nothing_is_lost(&sled::damage(SEED, 60));
+    assert_no_loss(&counts);
+    assert!(counts.ahead > 0, "nothing was in flight: {counts:?}");
+    assert_no_loss(&sled::damage(SEED, 60));
 }

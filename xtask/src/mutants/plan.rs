@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::bugs::SeededBug;
 
-/// A test of the workspace that draws what happens from seeds, or goes through all that can.
+/// A test of the workspace that generates its cases from seeds or enumerates them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Harness {
     /// Replicas of one partition, network, disks, clients and a model of the controller.
@@ -21,28 +21,28 @@ pub(super) enum Harness {
     RaftLogCrashes,
     /// Members and coordinators of a consumer group.
     Groups,
-    /// Exact answers of a coordinator to what members ask in turn.
+    /// A group coordinator's exact responses to sequences of requests.
     GroupTranscripts,
     /// Transactional producers, partitions and coordinators.
     Transactions,
-    /// Exact answers of a coordinator of transactions.
+    /// A transaction coordinator's exact responses.
     TransactionRules,
 }
 
 /// How a harness is run.
 pub(super) struct Recipe {
-    /// As the table names it.
+    /// Its name in the table.
     pub(super) name: &'static str,
     /// The crate's folder; the package is called `vltava-<folder>`.
     pub(super) folder: &'static str,
     /// The target of `cargo test` in the package: a file or folder of `tests/`, or the library.
     pub(super) target: &'static str,
-    /// The tests that make up the harness, by their whole names.
+    /// The tests that make up the harness, by their full names.
     pub(super) tests: &'static [&'static str],
-    /// What bounds the run, and the variable that says so to the harness; `None` where it goes through all there is.
+    /// The environment variable that limits the number of seeds, and that limit; `None` for an exhaustive
+    /// harness.
     pub(super) seeds: Option<(&'static str, u32)>,
-    /// When it is given up.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
 }
 
 impl Recipe {
@@ -61,7 +61,7 @@ impl Harness {
                 target: "simulation",
                 tests: &["invariants_hold_and_all_recovers"],
                 seeds: Some(("VLTAVA_SIM_SEEDS", 1_000)),
-                patience: Duration::from_secs(600),
+                timeout: Duration::from_secs(600),
             },
             Self::Decisions => Recipe {
                 name: "decision simulation",
@@ -72,7 +72,7 @@ impl Harness {
                     "decide::tests::simulation::disks_that_fail_break_no_rule",
                 ],
                 seeds: Some(("VLTAVA_SEEDS", 1_000)),
-                patience: Duration::from_secs(600),
+                timeout: Duration::from_secs(600),
             },
             Self::Cluster => Recipe {
                 name: "cluster simulation",
@@ -80,18 +80,17 @@ impl Harness {
                 target: "search",
                 tests: &["seeds_pass"],
                 seeds: Some(("VLTAVA_SIM_SEEDS", 100)),
-                patience: Duration::from_secs(900),
+                timeout: Duration::from_secs(900),
             },
-            Self::DirectoryCrashes => crash_trial(
-                "crashes",
-                &["a_crash_anywhere_leaves_a_log_directory_with_all_that_was_acknowledged"],
-            ),
+            Self::DirectoryCrashes => {
+                crash_trial("crashes", &["a_log_directory_keeps_all_acknowledged_data_after_any_crash"])
+            }
             Self::DirectoryDamage => {
-                crash_trial("damage", &["damage_to_a_log_directory_is_noticed_or_means_nothing"])
+                crash_trial("damage", &["damage_to_a_log_directory_is_detected_or_harmless"])
             }
             Self::RaftLogCrashes => crash_trial(
                 "Raft log crashes",
-                &["a_crash_anywhere_leaves_a_write_ahead_log_that_starts_with_all_that_was_acknowledged"],
+                &["a_write_ahead_log_keeps_all_acknowledged_data_after_any_crash"],
             ),
             Self::Groups => Recipe {
                 name: "group simulation",
@@ -99,7 +98,7 @@ impl Harness {
                 target: "simulation",
                 tests: &["groups_survive_member_and_coordinator_faults"],
                 seeds: Some(("VLTAVA_SEEDS", 1_000)),
-                patience: Duration::from_secs(600),
+                timeout: Duration::from_secs(600),
             },
             Self::GroupTranscripts => Recipe {
                 name: "transcripts of groups",
@@ -107,7 +106,7 @@ impl Harness {
                 target: "transcripts",
                 tests: &["transcripts_match"],
                 seeds: None,
-                patience: Duration::from_secs(60),
+                timeout: Duration::from_secs(60),
             },
             Self::Transactions => Recipe {
                 name: "transaction simulation",
@@ -115,7 +114,7 @@ impl Harness {
                 target: "transactions",
                 tests: &["simulation::transactions_survive_producer_and_coordinator_faults"],
                 seeds: Some(("VLTAVA_SEEDS", 1_000)),
-                patience: Duration::from_secs(600),
+                timeout: Duration::from_secs(600),
             },
             Self::TransactionRules => Recipe {
                 name: "rules of transactions",
@@ -128,7 +127,7 @@ impl Harness {
                     "rules::requests_wait_for_the_last_transaction_to_end",
                 ],
                 seeds: None,
-                patience: Duration::from_secs(60),
+                timeout: Duration::from_secs(60),
             },
         }
     }
@@ -137,10 +136,10 @@ impl Harness {
 /// Tests of the crate `crash`.
 fn crash_trial(name: &'static str, tests: &'static [&'static str]) -> Recipe {
     let seeds = Some(("VLTAVA_CRASH_RUNS", 12));
-    Recipe { name, folder: "crash", target: "slice", tests, seeds, patience: Duration::from_secs(600) }
+    Recipe { name, folder: "crash", target: "slice", tests, seeds, timeout: Duration::from_secs(600) }
 }
 
-/// The harnesses that are to find a bug, the cheapest first.
+/// The harnesses that should find a bug, the cheapest first.
 pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
     match bug {
         SeededBug::TruncatesToWatermark
@@ -211,7 +210,7 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
     }
 }
 
-/// A handful that is found within seconds: what each change is held against.
+/// A few bugs that are found within seconds, checked for every change.
 pub(super) const SLICE: &[SeededBug] = &[
     SeededBug::TruncatesToWatermark,
     SeededBug::ComparesEndsOnly,

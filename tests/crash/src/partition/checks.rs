@@ -1,20 +1,20 @@
-//! What must agree with the batches of a log: epochs, producers, and what indexes find.
+//! Checks a log's derived state against its batches: leader epochs, producers, transactions and indexes.
 
 use vltava_commitlog::log::{AbortedTransaction, Log, ProducedBatch, Producers};
 use vltava_model::Offset;
 use vltava_model::batch::Batch;
 
 use super::history::Content;
-use super::process::{NOW_MS, Unread, scanned_epochs};
+use super::process::{AuditError, NOW_MS, scanned_epochs};
 
-fn wrong<T>(what: String) -> Result<T, Unread> {
-    Err(Unread::Wrong(what))
+fn inconsistent<T>(what: String) -> Result<T, AuditError> {
+    Err(AuditError::Inconsistent(what))
 }
 
-/// The epochs are those that a scan of the batches gives, but for one at the log's end in which nothing was written yet.
-pub fn epochs(log: &Log, content: &Content) -> Result<(), Unread> {
+/// The leader epochs match a scan of the batches, except for an empty epoch at the log end.
+pub fn epochs(log: &Log, content: &Content) -> Result<(), AuditError> {
     let Some(scanned) = scanned_epochs(content) else {
-        return wrong("the epochs of its batches go back".to_owned());
+        return inconsistent("the epochs of its batches go back".to_owned());
     };
     let known = log.epochs();
     let mut written = known.clone();
@@ -22,24 +22,24 @@ pub fn epochs(log: &Log, content: &Content) -> Result<(), Unread> {
     let begins_below =
         content.batches.is_empty() && known.entries().first().is_some_and(|(_, at)| at.get() < content.start);
     if (!content.batches.is_empty() && written != scanned) || begins_below {
-        return wrong(format!("its epochs are {known:?}, its batches say {scanned:?}"));
+        return inconsistent(format!("its epochs are {known:?}, its batches say {scanned:?}"));
     }
     Ok(())
 }
 
-/// Of every producer at least what a scan of the batches gives is known, and no batch that is not there.
-pub fn producers(log: &Log, content: &Content) -> Result<(), Unread> {
+/// The producer state has at least what a scan of the batches finds, and no batch past the log end.
+pub fn producers(log: &Log, content: &Content) -> Result<(), AuditError> {
     let mut scanned = Producers::new();
     content.batches.iter().for_each(|batch| scanned.update(batch, NOW_MS));
     let end = log.log_end();
     for (id, known) in log.producers().iter() {
         if known.batches.iter().any(|batch| batch.last_offset >= end) {
-            return wrong(format!("producer {id:?} has batches behind the end {end}: {known:?}"));
+            return inconsistent(format!("producer {id:?} has batches past the log end {end}: {known:?}"));
         }
     }
     for (id, state) in scanned.iter() {
         let known = log.producers().iter().find(|(known, _)| *known == id).map(|(_, known)| known);
-        // Compaction removes some of them, and the newest records of others.
+        // Compaction removes some batches, and the newest records of others.
         let place = |batch: &ProducedBatch| ProducedBatch { timestamp_ms: 0, ..*batch };
         let agrees = known.is_some_and(|known| {
             let oldest = known.batches.front().map(|batch| batch.base_offset);
@@ -52,21 +52,24 @@ pub fn producers(log: &Log, content: &Content) -> Result<(), Unread> {
                 })
         });
         if !agrees {
-            return wrong(format!("of producer {id:?} it knows {known:?}, its batches say {state:?}"));
+            return inconsistent(format!(
+                "the state of producer {id:?} is {known:?}, its batches say {state:?}"
+            ));
         }
     }
     Ok(())
 }
 
-/// Every transaction that the batches show as aborted is known as such, with no later first offset; and none is whose marker is not there,
-/// or that is still open.
-pub fn transactions(log: &Log, content: &Content) -> Result<(), Unread> {
+/// Every transaction that the batches show as aborted is indexed, with the same or an earlier first offset.
+/// None is indexed without its marker, and open transactions match the batches.
+pub fn transactions(log: &Log, content: &Content) -> Result<(), AuditError> {
     let reader = log.reader();
     let known = reader.aborted(reader.removals(), log.log_start(), log.log_end()).unwrap_or_default();
-    for wanted in content.aborted() {
-        let same = |it: &&AbortedTransaction| (it.producer, it.marker) == (wanted.producer, wanted.marker);
-        if known.iter().find(same).is_none_or(|it| it.first > wanted.first) {
-            return wrong(format!("{wanted:?} is not among the aborted transactions {known:?}"));
+    for expected in content.aborted() {
+        let same =
+            |it: &&AbortedTransaction| (it.producer, it.marker) == (expected.producer, expected.marker);
+        if known.iter().find(same).is_none_or(|it| it.first > expected.first) {
+            return inconsistent(format!("{expected:?} is not among the aborted transactions {known:?}"));
         }
     }
     let is_marker = |offset| {
@@ -76,7 +79,7 @@ pub fn transactions(log: &Log, content: &Content) -> Result<(), Unread> {
             .any(|batch| batch.header().is_control && batch.header().last_offset() == offset)
     };
     if let Some(other) = known.iter().find(|it| !is_marker(it.marker)) {
-        return wrong(format!("{other:?} has no marker"));
+        return inconsistent(format!("{other:?} has no marker"));
     }
     let mut scanned = Producers::new();
     content.batches.iter().for_each(|batch| scanned.update(batch, NOW_MS));
@@ -90,7 +93,7 @@ pub fn transactions(log: &Log, content: &Content) -> Result<(), Unread> {
             (None, Some(_)) => false,
         };
         if !agrees {
-            return wrong(format!(
+            return inconsistent(format!(
                 "the transaction of {id:?} is open from {:?}, not {found:?}",
                 state.open_from
             ));
@@ -99,16 +102,17 @@ pub fn transactions(log: &Log, content: &Content) -> Result<(), Unread> {
     Ok(())
 }
 
-/// Every offset and every timestamp finds what a look at all batches finds.
-pub fn lookups(log: &Log, content: &Content) -> Result<(), Unread> {
-    let (reader, end) = (log.reader(), log.log_end());
+/// Lookups by offset and by timestamp agree with a linear scan.
+pub fn lookups(log: &Log, content: &Content) -> Result<(), AuditError> {
+    let reader = log.reader();
+    let end = log.log_end();
     for batch in &content.batches {
         let header = batch.header();
         for offset in [header.base_offset.get().max(content.start), header.last_offset().get()] {
             let read = reader.read(Offset::new(offset), 1, end);
-            let read = read.map_err(|error| Unread::Damaged(error.to_string()))?;
+            let read = read.map_err(|error| AuditError::Damaged(error.to_string()))?;
             if read.bytes != *batch.bytes() || read.first != header.base_offset {
-                return wrong(format!("offset {offset} finds what begins at {}", read.first));
+                return inconsistent(format!("offset {offset} returns the batch at {}", read.first));
             }
         }
     }
@@ -117,12 +121,12 @@ pub fn lookups(log: &Log, content: &Content) -> Result<(), Unread> {
         records.map(|record| (record.offset.get(), record.timestamp_ms)).collect()
     };
     let all: Vec<(u64, i64)> = content.batches.iter().flat_map(stamps).collect();
-    for wanted in (0..100).step_by(9) {
-        let naive = all.iter().find(|(offset, stamp)| *offset >= content.start && *stamp >= wanted);
-        let hit = reader.offset_for_timestamp(wanted, end);
-        let hit = hit.map_err(|error| Unread::Damaged(error.to_string()))?;
+    for expected in (0..100).step_by(9) {
+        let naive = all.iter().find(|(offset, stamp)| *offset >= content.start && *stamp >= expected);
+        let hit = reader.offset_for_timestamp(expected, end);
+        let hit = hit.map_err(|error| AuditError::Damaged(error.to_string()))?;
         if hit.map(|hit| hit.offset.get()) != naive.map(|(offset, _)| *offset) {
-            return wrong(format!("timestamp {wanted} is found at {hit:?} instead of {naive:?}"));
+            return inconsistent(format!("timestamp {expected} is found at {hit:?} instead of {naive:?}"));
         }
     }
     Ok(())

@@ -1,6 +1,4 @@
-//! A disk in memory whose users are interrupted: before any change another thread of the process may go first.
-//!
-//! Knows nothing of what is stored.
+//! An in-memory disk that may switch to another thread of the process before any mutating operation.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -10,30 +8,29 @@ use vltava_storage::{MemoryStorage, Storage, StorageFile, StorageLock};
 
 use crate::threads;
 
-/// One call out of so many is interrupted.
-const INTERRUPTED: u64 = 6;
+/// One operation in this many is preempted.
+const PREEMPT_ONE_IN: u64 = 6;
 
-/// See the module.
-pub struct BusyDisk(pub MemoryStorage);
+pub struct PreemptingDisk(pub MemoryStorage);
 
-struct BusyFile(Arc<dyn StorageFile>);
+struct PreemptingFile(Arc<dyn StorageFile>);
 
-fn interrupt() {
-    threads::interrupt(INTERRUPTED);
+fn preempt() {
+    threads::preempt(PREEMPT_ONE_IN);
 }
 
-fn busy(file: Arc<dyn StorageFile>) -> Arc<dyn StorageFile> {
-    Arc::new(BusyFile(file))
+fn preempting(file: Arc<dyn StorageFile>) -> Arc<dyn StorageFile> {
+    Arc::new(PreemptingFile(file))
 }
 
-impl Storage for BusyDisk {
+impl Storage for PreemptingDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn StorageFile>> {
-        interrupt();
-        self.0.create(path).map(busy)
+        preempt();
+        self.0.create(path).map(preempting)
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn StorageFile>> {
-        self.0.open(path).map(busy)
+        self.0.open(path).map(preempting)
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -45,27 +42,27 @@ impl Storage for BusyDisk {
     }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        interrupt();
+        preempt();
         self.0.create_dir_all(dir)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        interrupt();
+        preempt();
         self.0.rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        interrupt();
+        preempt();
         self.0.remove(path)
     }
 
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
-        interrupt();
+        preempt();
         self.0.remove_dir_all(dir)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        interrupt();
+        preempt();
         self.0.sync_dir(dir)
     }
 
@@ -74,13 +71,13 @@ impl Storage for BusyDisk {
     }
 }
 
-impl StorageFile for BusyFile {
+impl StorageFile for PreemptingFile {
     fn read_at(&self, pos: u64, buf: &mut [u8]) -> io::Result<usize> {
         self.0.read_at(pos, buf)
     }
 
     fn write_all_at(&self, pos: u64, slices: &[IoSlice<'_>]) -> io::Result<()> {
-        interrupt();
+        preempt();
         self.0.write_all_at(pos, slices)
     }
 
@@ -89,22 +86,22 @@ impl StorageFile for BusyFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        interrupt();
+        preempt();
         self.0.set_len(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        interrupt();
+        preempt();
         self.0.sync_data()
     }
 
     fn allocate_zeroed(&self, len: u64) -> io::Result<()> {
-        interrupt();
+        preempt();
         self.0.allocate_zeroed(len)
     }
 
     fn reserve(&self, len: u64) -> io::Result<()> {
-        interrupt();
+        preempt();
         self.0.reserve(len)
     }
 }

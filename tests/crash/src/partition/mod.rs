@@ -1,16 +1,21 @@
-//! A broker's log directory on a disk in memory: partition logs, their journal, and every checkpoint beside them.
+//! A broker's log directory on an in-memory disk: partition logs, their journal and all checkpoints.
 //!
-//! - `process`: a broker as far as its disk sees it.  - `life`: random calls of one.  - `history`: what may be found after it.
-//! - `checks`: what must agree with a log's batches.  - `disk`: lets threads interrupt each other.
-//! - `trials`: crashes.  - `damage`: harm to the files.
+//! | module | contents |
+//! |---|---|
+//! | `process` | the storage side of a broker |
+//! | `workload` | random calls on a process |
+//! | `history` | the legal states after a crash |
+//! | `checks` | a log's derived state against its batches |
+//! | `disk` | preemption at disk operations |
+//! | `trials`, `damage` | crash trials and corruption trials |
 
 mod checks;
 mod damage;
 mod disk;
 mod history;
-mod life;
 mod process;
 mod trials;
+mod workload;
 
-pub use damage::{Harms, Left, damage, every_bit};
-pub use trials::{crashes, crashes_at_start, explain, storm};
+pub use damage::{Corruption, LastShutdown, damage, every_bit};
+pub use trials::{crashes, crashes_at_start, explain, repeated_crashes};

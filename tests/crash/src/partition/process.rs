@@ -1,7 +1,7 @@
-//! A broker's process as far as its disk sees it: starts on a log directory, opens its logs, ends.
+//! The storage side of a broker's process: opens a log directory and its logs, and shuts down.
 //!
-//! Directories and recovery points are the broker's own; what its shards do with logs, this does in the same order. Knows
-//! nothing of what should be found.
+//! Directories and recovery points are the broker's own code. The calls that shards make on logs are repeated
+//! here in the same order.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,47 +17,44 @@ use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, NodeId, Offset, TopicPartition};
 use vltava_storage::{FilePool, MemoryStorage, Storage};
 
-use super::disk::BusyDisk;
+use super::disk::PreemptingDisk;
 use super::history::Content;
-use crate::dice::Dice;
+use crate::random::Random;
 use crate::threads;
 
-/// Where the log directory is.
 pub const DIR: &str = "/data";
 
-/// The time, in milliseconds since 1970: records say when they were made, and here nothing else does.
+/// The fixed wall clock, in milliseconds since 1970.
 pub const NOW_MS: i64 = 5;
 
-/// More files than any process here has: which of them are open is not what is tried.
+/// More than any process here opens: the file pool is not under test.
 const FILES_MAX: usize = 100_000;
 
 const CLUSTER: ClusterId = ClusterId::new(5);
 
-/// How a broker is configured.
+/// The broker's configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
-    /// The size of a journal file, in bytes.
     pub journal_file_bytes: u64,
     /// `segment.bytes`.
     pub segment_bytes: u32,
 }
 
 impl Setup {
-    /// One in which a few dozen calls see every corner.
-    pub fn of(dice: &mut Dice) -> Self {
+    /// Random sizes, small enough that a few dozen calls reach every edge case.
+    pub fn random(random: &mut Random) -> Self {
         Self {
-            journal_file_bytes: 8192 + 4096 * dice.roll(3),
-            segment_bytes: [500, 900, 4000][dice.roll(3) as usize],
+            journal_file_bytes: 8192 + 4096 * random.below(3),
+            segment_bytes: [500, 900, 4000][random.below(3) as usize],
         }
     }
 
-    /// The settings of every log.
     pub fn log_config(&self) -> LogConfig {
         LogConfig {
             segment_bytes: self.segment_bytes,
             index_interval_bytes: 150,
             retention_ms: None,
-            // Some logs leave what was deleted to the next time, or to the next start.
+            // Some logs leave deleted files to the next retention pass or the next start.
             file_delete_delay: Duration::from_secs(if self.segment_bytes == 900 { 60 } else { 0 }),
             tail_bytes_max: 600,
             ..LogConfig::default()
@@ -65,62 +62,58 @@ impl Setup {
     }
 }
 
-/// A disk with nothing on it.
 pub fn empty_disk() -> MemoryStorage {
     MemoryStorage::new()
 }
 
-/// What metadata say of partitions.
+/// The partitions that the cluster metadata assigns to the broker.
 #[derive(Clone, Debug, Default)]
-pub struct Assigned {
-    /// Those to be served.
+pub struct Assignment {
     pub served: BTreeSet<TopicPartition>,
-    /// Damaged ones that count for nothing any more: another has what they had.
-    pub begun_anew: BTreeSet<TopicPartition>,
-    /// The newest leader epoch in which a record was written that was deleted since, or may have been. It was committed, so
-    /// that no leader has records of an older one behind it: nor does a log that begins behind it know it any more.
-    pub deleted_in: BTreeMap<TopicPartition, u32>,
+    /// Damaged replicas that may be recreated, because another replica has their data.
+    pub recreated: BTreeSet<TopicPartition>,
+    /// The newest leader epoch of a record that was, or may have been, deleted. That record was committed, so
+    /// no leader has records of an older epoch after it; a log that starts after it no longer knows the
+    /// epoch.
+    pub deleted_epoch: BTreeMap<TopicPartition, u32>,
 }
 
 /// A started broker.
 pub struct Process {
-    /// The disk.
     pub storage: MemoryStorage,
-    /// Its directories, of which there is one.
+    /// Holds exactly one directory.
     pub directories: Arc<Directories>,
-    /// The directory.
     pub directory: DirectoryId,
-    /// The proof that the one before ended well.
-    pub left_cleanly: Option<BrokerEpoch>,
-    /// The logs.
+    /// The epoch in the previous process's clean shutdown marker.
+    pub clean_shutdown_epoch: Option<BrokerEpoch>,
     pub logs: BTreeMap<TopicPartition, Log>,
-    /// Those that are not served, and why.
+    /// Logs that failed to open, with the reason.
     pub refused: BTreeMap<TopicPartition, String>,
-    /// What was there when it started.
+    /// The partitions on disk at startup.
     pub found: Vec<TopicPartition>,
-    /// Recovery points that moved.
+    /// Recovery points that are not saved yet.
     pub points: Vec<(DirectoryId, TopicPartition, Offset)>,
     setup: Setup,
 }
 
 thread_local! {
-    static HUSHED: Cell<bool> = const { Cell::new(false) };
+    static IS_SILENCED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `run`; a panic is a loss, whatever it was about, and is told as such.
-pub fn unharmed<R>(run: impl FnOnce() -> R) -> Result<R, String> {
+/// Runs `run` and returns a panic as an error, without printing it. Callers count every panic as a loss.
+pub fn catch_panic<R>(run: impl FnOnce() -> R) -> Result<R, String> {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        let loud = std::panic::take_hook();
+        let default_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
-            if !HUSHED.get() {
-                loud(info);
+            if !IS_SILENCED.get() {
+                default_hook(info);
             }
         }));
     });
-    HUSHED.set(true);
+    IS_SILENCED.set(true);
     let outcome = catch_unwind(AssertUnwindSafe(run));
-    HUSHED.set(false);
+    IS_SILENCED.set(false);
     outcome.map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
@@ -129,50 +122,45 @@ pub fn unharmed<R>(run: impl FnOnce() -> R) -> Result<R, String> {
 }
 
 impl Process {
-    /// Starts on what is on the disk, as far as to where clients are served. Chance among its threads goes on as it is.
-    ///
-    /// # Errors
-    /// In words, when the whole directory cannot be used.
-    pub fn start(storage: &MemoryStorage, setup: Setup, assigned: &Assigned) -> Result<Self, String> {
-        let mut process = Self::begin(storage, setup)?;
-        for partition in &assigned.served {
-            process.serve(*partition, assigned.begun_anew.contains(partition));
+    /// Starts on the disk, up to the point where clients are served. Does not reseed the thread scheduler.
+    /// Fails if the whole directory is unusable.
+    pub fn start(storage: &MemoryStorage, setup: Setup, assignment: &Assignment) -> Result<Self, String> {
+        let mut process = Self::open_directory(storage, setup)?;
+        for partition in &assignment.served {
+            process.serve(*partition, assignment.recreated.contains(partition));
         }
         process.save_points();
-        let is_stray = |found: &TopicPartition| !assigned.served.contains(found);
+        let is_stray = |found: &TopicPartition| !assignment.served.contains(found);
         let strays: Vec<_> = process.found.iter().copied().filter(is_stray).collect();
         process.delete(&strays);
         process.directories.replay_done();
         Ok(process)
     }
 
-    /// Starts, and is told to end in order when some logs are open, not all of them. Says whether there was any: without one, it leaves
-    /// the proof of its end.
-    ///
-    /// # Errors
-    /// In words, when the whole directory cannot be used.
+    /// Starts, opens some logs but not all, and shuts down cleanly. Returns whether the disk had any log:
+    /// without one, the shutdown writes its marker. Fails if the whole directory is unusable.
     pub fn start_and_end(
         storage: &MemoryStorage,
         setup: Setup,
         epoch: BrokerEpoch,
-        dice: &mut Dice,
+        random: &mut Random,
     ) -> Result<bool, String> {
-        let mut process = Self::begin(storage, setup)?;
+        let mut process = Self::open_directory(storage, setup)?;
         let found = process.found.clone();
         let has_logs = !found.is_empty();
-        let left_out = dice.roll(found.len().max(1) as u64) as usize;
+        let left_out = random.below(found.len().max(1) as u64) as usize;
         for (place, partition) in found.into_iter().enumerate() {
-            if place != left_out && dice.percent(50) {
+            if place != left_out && random.percent(50) {
                 process.serve(partition, false);
             }
         }
         process.close(epoch).map(|()| has_logs)
     }
 
-    /// Opens the directory, and no log.
-    fn begin(storage: &MemoryStorage, setup: Setup) -> Result<Self, String> {
+    /// Opens the directory, but no log.
+    fn open_directory(storage: &MemoryStorage, setup: Setup) -> Result<Self, String> {
         let input = OpenInput {
-            files: FilePool::new(Arc::new(BusyDisk(storage.clone())), FILES_MAX, threads::pause),
+            files: FilePool::new(Arc::new(PreemptingDisk(storage.clone())), FILES_MAX, threads::pause),
             paths: &[PathBuf::from(DIR)],
             node: NodeId::new(1),
             cluster: None,
@@ -185,7 +173,7 @@ impl Process {
         let directory = directories.working()[0];
         Ok(Self {
             storage: storage.clone(),
-            left_cleanly: directories.clean_shutdown_epoch(),
+            clean_shutdown_epoch: directories.clean_shutdown_epoch(),
             directories: Arc::new(directories),
             directory,
             logs: BTreeMap::new(),
@@ -196,12 +184,12 @@ impl Process {
         })
     }
 
-    /// Serves a partition, which is created if it is not there.
-    pub fn serve(&mut self, partition: TopicPartition, may_begin_anew: bool) {
+    /// Opens a partition's log, creating it if needed.
+    pub fn serve(&mut self, partition: TopicPartition, may_recreate: bool) {
         let placed = self.directories.place(partition, Some(self.directory));
         assert_eq!(placed, Some(self.directory), "there is one directory, and it works");
         let opened = match self.open(partition) {
-            Err(OpenLogError::Damaged(_)) if may_begin_anew => {
+            Err(OpenLogError::Damaged(_)) if may_recreate => {
                 let deleted = self.directories.recreate_replica(self.directory, partition);
                 deleted.map_err(|error| error.to_string()).and_then(|()| {
                     self.points.retain(|(_, of, _)| *of != partition);
@@ -220,7 +208,7 @@ impl Process {
         }
     }
 
-    /// Opens a log and sees to it that all of it is on stable storage, as a shard does.
+    /// Opens a log and makes all of it durable, as a shard does.
     fn open(&mut self, partition: TopicPartition) -> Result<Log, OpenLogError> {
         let config = (self.setup.log_config(), ScanMode::Needed);
         let mut log = self.directories.open_log(self.directory, partition, "topic", config, NOW_MS)?;
@@ -239,12 +227,12 @@ impl Process {
         }
         for (partition, point) in self.directories.save_recovery_points(&std::mem::take(&mut self.points)) {
             if let Some(log) = self.logs.get_mut(&partition) {
-                log.recovery_point_saved(point).expect("the disk is whole");
+                log.recovery_point_saved(point).expect("the disk has no faults");
             }
         }
     }
 
-    /// Deletes partitions, of which nothing is under way.
+    /// Deletes partitions, which must have no writes in flight.
     pub fn delete(&mut self, partitions: &[TopicPartition]) {
         self.points.retain(|(_, of, _)| !partitions.contains(of));
         for partition in partitions {
@@ -253,10 +241,7 @@ impl Process {
         self.directories.free(self.directories.delete(partitions));
     }
 
-    /// Closes everything and leaves the proof of it.
-    ///
-    /// # Errors
-    /// In words.
+    /// Closes all logs and writes the clean shutdown marker.
     pub fn close(mut self, epoch: BrokerEpoch) -> Result<(), String> {
         self.save_points();
         for (partition, log) in std::mem::take(&mut self.logs) {
@@ -280,28 +265,29 @@ fn partitions_on(storage: &MemoryStorage) -> Vec<TopicPartition> {
     parsed.collect()
 }
 
-/// Why a log's content is not to be had.
+/// Why [`audit`] failed.
 #[derive(Clone, Debug)]
-pub enum Unread {
-    /// It says that it is damaged.
+pub enum AuditError {
+    /// The log reports damage.
     Damaged(String),
-    /// What it gives contradicts itself.
-    Wrong(String),
+    /// The log's responses contradict each other.
+    Inconsistent(String),
 }
 
-/// Reads all of a log, every way there is, and holds the answers against each other: batches, epochs, producers, offsets,
-/// timestamps.
-pub fn audit(log: &Log) -> Result<Content, Unread> {
+/// Reads a whole log and cross-checks its batches, epochs, producers, offsets and timestamps.
+pub fn audit(log: &Log) -> Result<Content, AuditError> {
     let reader = log.reader();
-    let (start, end) = (log.log_start(), log.log_end());
-    let (mut next, mut batches) = (start, Vec::new());
+    let start = log.log_start();
+    let end = log.log_end();
+    let mut next = start;
+    let mut batches = Vec::new();
     while next < end {
-        let read = reader.read(next, 300, end).map_err(|error| Unread::Damaged(error.to_string()))?;
+        let read = reader.read(next, 300, end).map_err(|error| AuditError::Damaged(error.to_string()))?;
         if read.bytes.is_empty() || read.end <= next {
-            return Err(Unread::Wrong(format!("nothing is read at {next} of {start}..{end}")));
+            return Err(AuditError::Inconsistent(format!("nothing is read at {next} of {start}..{end}")));
         }
         let split = Batch::split(read.bytes, usize::MAX);
-        batches.extend(split.map_err(|error| Unread::Wrong(format!("at {next}: {error}")))?);
+        batches.extend(split.map_err(|error| AuditError::Inconsistent(format!("at {next}: {error}")))?);
         next = read.end;
     }
     let floor = batches.first().map_or(start, |first| first.header().base_offset).get();
@@ -313,7 +299,7 @@ pub fn audit(log: &Log) -> Result<Content, Unread> {
     Ok(content)
 }
 
-/// What a scan of all batches says of epochs.
+/// The leader epochs according to a scan of all batches.
 pub fn scanned_epochs(content: &Content) -> Option<LeaderEpochs> {
     let mut scanned = LeaderEpochs::new();
     for header in content.batches.iter().map(Batch::header) {

@@ -1,4 +1,5 @@
-//! The logs that a controller's Raft log can lie on: the write-ahead log on a disk in memory, sled on copies of directories.
+//! The backends of a controller's Raft log: the write-ahead log on an in-memory disk, sled on copies of
+//! directories.
 
 mod script;
 pub mod sled;

@@ -1,19 +1,19 @@
-//! Random calls of a log, and what a log says of itself after them. Knows no log.
+//! Random calls on any [`MetaLog`], and its observable state after them.
 
 use vltava_raft_store::{LogBounds, LogEntry, LogError, MetaLog, Position, VoteRecord, VoterId};
 
-use crate::dice::Dice;
+use crate::random::Random;
 
-/// Everything that a log says of itself.
+/// Everything that can be read from a log.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Account {
+pub struct LogState {
     bounds: LogBounds,
     vote: Option<VoteRecord>,
     committed: Option<Position>,
     entries: Vec<LogEntry>,
 }
 
-impl Account {
+impl LogState {
     pub fn of(log: &impl MetaLog) -> Result<Self, LogError> {
         Ok(Self {
             bounds: log.bounds(),
@@ -23,8 +23,7 @@ impl Account {
         })
     }
 
-    /// In a few words.
-    pub fn brief(&self) -> String {
+    pub fn summary(&self) -> String {
         let Self { bounds, vote, committed, entries } = self;
         let vote = vote.map(|vote| vote.term);
         format!("{bounds:?}, vote {vote:?}, committed {committed:?}, {} entries", entries.len())
@@ -36,7 +35,7 @@ pub fn entry(term: u64, index: u64, length: u64) -> LogEntry {
     LogEntry { position: Position { term, index }, bytes: bytes.into() }
 }
 
-/// How large entries are, in bytes.
+/// Entry sizes, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
     /// Nearly all are smaller than this.
@@ -46,37 +45,41 @@ pub struct Sizes {
 }
 
 /// Makes one random call.
-pub fn step(log: &mut impl MetaLog, dice: &mut Dice, sizes: Sizes) -> Result<(), LogError> {
+pub fn step(log: &mut impl MetaLog, random: &mut Random, sizes: Sizes) -> Result<(), LogError> {
     let LogBounds { purged, last } = log.bounds();
     let next = last.map_or(0, |l| l.index + 1);
     let first = purged.map_or(0, |p| p.index + 1);
-    let term = last.map_or(1, |l| l.term) + dice.roll(8) / 7;
+    let term = last.map_or(1, |l| l.term) + random.below(8) / 7;
     let committed = log.read_committed().map_or(0, |c| c.index + 1);
-    match dice.roll(16) {
+    match random.below(16) {
         0 | 1 => {
-            let voted_for = (dice.roll(4) > 0).then(|| VoterId::new(dice.roll(3) as u32, 7));
-            log.save_vote(VoteRecord { term: term + dice.roll(3), voted_for, committed: dice.roll(2) == 0 })
+            let voted_for = (random.below(4) > 0).then(|| VoterId::new(random.below(3) as u32, 7));
+            log.save_vote(VoteRecord {
+                term: term + random.below(3),
+                voted_for,
+                committed: random.below(2) == 0,
+            })
         }
         2 if next > committed.max(first) => {
             let from = committed.max(first);
-            log.truncate_from(from + dice.roll(next - from))
+            log.truncate_from(from + random.below(next - from))
         }
         3 | 4 if next > first => {
-            let upto = Position { term, index: first + dice.roll((next - first) * 2 / 3 + 1) };
+            let upto = Position { term, index: first + random.below((next - first) * 2 / 3 + 1) };
             log.purge_up_to(upto)
         }
         5 if next > committed => {
-            log.note_committed(Some(Position { term, index: committed + dice.roll(next - committed) }));
+            log.note_committed(Some(Position { term, index: committed + random.below(next - committed) }));
             log.save_committed()
         }
         _ => {
-            let count = 1 + dice.roll(4);
+            let count = 1 + random.below(4);
             let entries: Vec<_> = (next..next + count)
                 .map(|index| {
-                    let length = match dice.roll(12) {
-                        0 => sizes.large / 4 + dice.roll(sizes.large),
+                    let length = match random.below(12) {
+                        0 => sizes.large / 4 + random.below(sizes.large),
                         1 => 0,
-                        _ => dice.roll(sizes.usual),
+                        _ => random.below(sizes.usual),
                     };
                     entry(term, index, length)
                 })

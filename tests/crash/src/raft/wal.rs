@@ -1,4 +1,5 @@
-//! The write-ahead log on a disk in memory: every write, sync and name of a run, and what a crash there leaves; and damage.
+//! The write-ahead log on an in-memory disk: crashes after every write, sync and directory change, and
+//! corruption.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,10 +9,10 @@ use rand::rngs::StdRng;
 use vltava_raft_store::{MetaLog, OpenError, WalLog, WalOptions};
 use vltava_storage::{CrashMode, MemoryStorage, Storage};
 
-use super::script::{Account, Sizes, entry, step};
+use super::script::{LogState, Sizes, entry, step};
+use crate::corrupt;
 use crate::count::{Counts, Outcome};
-use crate::dice::Dice;
-use crate::harm;
+use crate::random::Random;
 
 const DIR: &str = "/raft";
 /// Some groups fit into a slot, some do not, and a few need a file of their own.
@@ -19,8 +20,8 @@ const SIZES: Sizes = Sizes { usual: 400, large: 3_000 };
 
 fn empty() -> MemoryStorage {
     let storage = MemoryStorage::new();
-    storage.create_dir_all(Path::new(DIR)).expect("memory takes every name");
-    storage.sync_dir(Path::new("/")).expect("memory takes every sync");
+    storage.create_dir_all(Path::new(DIR)).expect("in-memory directories can be created");
+    storage.sync_dir(Path::new("/")).expect("in-memory syncs succeed");
     storage
 }
 
@@ -28,53 +29,54 @@ fn open(storage: &MemoryStorage, options: WalOptions) -> Result<WalLog, OpenErro
     WalLog::open(Arc::new(storage.clone()), Path::new(DIR), options)
 }
 
-/// A layout of which runs of a few dozen calls see every corner.
-fn options(dice: &mut Dice) -> WalOptions {
+/// Random sizes, small enough that a few dozen calls reach every edge case.
+fn options(random: &mut Random) -> WalOptions {
     WalOptions {
-        file_bytes: 12_288 + 4096 * dice.roll(4),
-        slot_bytes: [512, 1024, 4096][dice.roll(3) as usize],
-        log_id: dice.roll(u64::MAX),
+        file_bytes: 12_288 + 4096 * random.below(4),
+        slot_bytes: [512, 1024, 4096][random.below(3) as usize],
+        log_id: random.below(u64::MAX),
     }
 }
 
-/// A run of one process: what it had acknowledged after how many operations of the disk.
-struct Life {
+/// One run of a process, with the states that it acknowledged.
+struct Workload {
     storage: MemoryStorage,
     options: WalOptions,
-    /// After so many operations this is acknowledged; the first one is what the process began with.
-    acknowledged: Vec<(usize, Account)>,
+    /// Each state with the number of disk operations after which it was acknowledged. The first is the
+    /// initial state.
+    acknowledged: Vec<(usize, LogState)>,
 }
 
-fn live(seed: u64, calls: usize) -> Life {
-    let mut dice = Dice(seed);
-    let options = options(&mut dice);
-    live_on(empty(), options, &mut dice, calls).expect("an empty disk takes a log")
+fn generate(seed: u64, calls: usize) -> Workload {
+    let mut random = Random(seed);
+    let options = options(&mut random);
+    generate_on(empty(), options, &mut random, calls).expect("a log opens on an empty disk")
 }
 
-/// A run on a disk that may hold a log; an error is a refusal to start.
-fn live_on(
+/// Runs on a disk that may already hold a log. Fails if the log refuses to open.
+fn generate_on(
     storage: MemoryStorage,
     options: WalOptions,
-    dice: &mut Dice,
+    random: &mut Random,
     calls: usize,
-) -> Result<Life, String> {
+) -> Result<Workload, String> {
     storage.record();
     let mut log = open(&storage, options).map_err(|e| e.to_string())?;
-    let mut acknowledged = vec![(0, account(&log)), (storage.operations(), account(&log))];
+    let mut acknowledged = vec![(0, read_state(&log)), (storage.operations(), read_state(&log))];
     for _ in 0..calls {
-        step(&mut log, dice, SIZES).expect("a disk without faults takes every call");
-        acknowledged.push((storage.operations(), account(&log)));
+        step(&mut log, random, SIZES).expect("calls succeed on a disk without faults");
+        acknowledged.push((storage.operations(), read_state(&log)));
     }
-    Ok(Life { storage, options, acknowledged })
+    Ok(Workload { storage, options, acknowledged })
 }
 
-fn account(log: &WalLog) -> Account {
-    Account::of(log).expect("a disk without faults reads")
+fn read_state(log: &WalLog) -> LogState {
+    LogState::of(log).expect("a disk without faults reads")
 }
 
-impl Life {
-    /// What `found` is after a crash behind so many operations.
-    fn judge(&self, operations: usize, found: Result<Account, String>) -> Outcome {
+impl Workload {
+    /// Classifies the state found after a crash at time `operations`.
+    fn judge(&self, operations: usize, found: Result<LogState, String>) -> Outcome {
         let found = match found {
             Ok(found) => found,
             Err(why) => return Outcome::Refused(why),
@@ -85,43 +87,50 @@ impl Life {
         }
         match self.acknowledged.get(at + 1) {
             Some((_, next)) if found == *next => Outcome::Ahead,
-            _ => Outcome::Lost(format!("{} instead of {}", found.brief(), self.acknowledged[at].1.brief())),
+            _ => {
+                Outcome::Lost(format!("{} instead of {}", found.summary(), self.acknowledged[at].1.summary()))
+            }
         }
     }
 }
 
-/// Goes on with a log after a crash, and crashes once more: what is acknowledged then must be there as well.
-fn go_on(survivor: &MemoryStorage, options: WalOptions, rng: &mut StdRng) -> Result<Account, String> {
+/// Reopens a crashed log, appends, and crashes again: the append must survive. Returns the state at the first
+/// reopening.
+fn append_and_crash_again(
+    survivor: &MemoryStorage,
+    options: WalOptions,
+    rng: &mut StdRng,
+) -> Result<LogState, String> {
     let mut log = open(survivor, options).map_err(|e| e.to_string())?;
-    let found = Account::of(&log).map_err(|e| format!("it does not read: {e}"))?;
+    let found = LogState::of(&log).map_err(|e| format!("it does not read: {e}"))?;
     let next = log.bounds().last.map_or(0, |last| last.index + 1);
-    log.append(&[entry(1 << 40, next, 100)]).map_err(|e| format!("it does not go on: {e}"))?;
-    let expected = account(&log);
+    log.append(&[entry(1 << 40, next, 100)]).map_err(|e| format!("the next append fails: {e}"))?;
+    let expected = read_state(&log);
     let again = survivor.survivor(rng, CrashMode::Tear);
     drop(log);
     let log = open(&again, options).map_err(|e| format!("after a second crash: {e}"))?;
-    if Account::of(&log).is_ok_and(|found| found == expected) {
+    if LogState::of(&log).is_ok_and(|found| found == expected) {
         Ok(found)
     } else {
         Err("LOST: after a second crash".into())
     }
 }
 
-/// Says it is lost where a second crash lost it.
-fn strict(outcome: Outcome) -> Outcome {
+/// Reclassifies a refusal as a loss if the second crash lost data.
+fn reclassify_loss(outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Refused(why) if why.starts_with("LOST") => Outcome::Lost(why),
         other => other,
     }
 }
 
-/// Crashes behind every operation of runs, in every mode, until there were `states` of them.
+/// Crashes runs after every operation, in every mode, until `states` states are checked.
 pub fn crashes(seed: u64, states: u64) -> Counts {
     let mut counts = Counts::default();
     for run in 0.. {
-        let life = live(seed.wrapping_mul(1_000_003).wrapping_add(run), 40);
-        for operations in 0..=life.storage.operations() {
-            let past = life.storage.at(operations);
+        let workload = generate(seed.wrapping_mul(1_000_003).wrapping_add(run), 40);
+        for operations in 0..=workload.storage.operations() {
+            let past = workload.storage.at(operations);
             for (mode, times) in [
                 (CrashMode::Kill, 1),
                 (CrashMode::LoseUnsynced, 1),
@@ -134,8 +143,8 @@ pub fn crashes(seed: u64, states: u64) -> Counts {
                     }
                     let mut rng = StdRng::seed_from_u64(seed ^ (operations as u64) << 8 ^ time);
                     let survivor = past.survivor(&mut rng, mode);
-                    let found = go_on(&survivor, life.options, &mut rng);
-                    let outcome = strict(life.judge(operations, found));
+                    let found = append_and_crash_again(&survivor, workload.options, &mut rng);
+                    let outcome = reclassify_loss(workload.judge(operations, found));
                     counts
                         .add(outcome, true, || format!("run {run}, operation {operations}, {mode:?} {time}"));
                 }
@@ -145,25 +154,28 @@ pub fn crashes(seed: u64, states: u64) -> Counts {
     counts
 }
 
-/// Crashes, and crashes again while the log starts.
+/// Crashes a run, and crashes again while the log opens.
 pub fn crashes_at_start(seed: u64, states: u64) -> Counts {
     let mut counts = Counts::default();
-    let mut dice = Dice(seed);
+    let mut random = Random(seed);
     for run in 0.. {
-        let life = live(seed.wrapping_mul(1_000_003).wrapping_add(run), 40);
+        let workload = generate(seed.wrapping_mul(1_000_003).wrapping_add(run), 40);
         for _ in 0..40 {
-            let operations = dice.roll(life.storage.operations() as u64 + 1) as usize;
-            let mut rng = StdRng::seed_from_u64(dice.roll(u64::MAX));
-            let survivor = life.storage.at(operations).survivor(&mut rng, CrashMode::Tear);
+            let operations = random.below(workload.storage.operations() as u64 + 1) as usize;
+            let mut rng = StdRng::seed_from_u64(random.below(u64::MAX));
+            let survivor = workload.storage.at(operations).survivor(&mut rng, CrashMode::Tear);
             survivor.record();
-            drop(open(&survivor, life.options));
+            drop(open(&survivor, workload.options));
             for start in 0..=survivor.operations() {
                 for mode in [CrashMode::LoseUnsynced, CrashMode::Reorder, CrashMode::Tear] {
                     if counts.tried >= states {
                         return counts;
                     }
                     let again = survivor.at(start).survivor(&mut rng, mode);
-                    let outcome = strict(life.judge(operations, go_on(&again, life.options, &mut rng)));
+                    let outcome = reclassify_loss(
+                        workload
+                            .judge(operations, append_and_crash_again(&again, workload.options, &mut rng)),
+                    );
                     counts.add(outcome, true, || {
                         format!("run {run}, operations {operations} and {start}, {mode:?}")
                     });
@@ -174,84 +186,87 @@ pub fn crashes_at_start(seed: u64, states: u64) -> Counts {
     counts
 }
 
-/// One process after the other on one disk, each ended by a crash in the midst of its calls.
-pub fn storm(seed: u64, states: u64) -> Counts {
+/// Runs successive processes on one disk, each ended by a crash.
+pub fn repeated_crashes(seed: u64, states: u64) -> Counts {
     let mut counts = Counts::default();
     for run in 0.. {
-        let mut dice = Dice(seed.wrapping_mul(1_000_003).wrapping_add(run));
-        let options = options(&mut dice);
+        let mut random = Random(seed.wrapping_mul(1_000_003).wrapping_add(run));
+        let options = options(&mut random);
         let mut storage = empty();
         for number in 0..25 {
             if counts.tried >= states {
                 return counts;
             }
-            let life = match live_on(storage, options, &mut dice, 1 + number % 8) {
-                Ok(life) => life,
+            let workload = match generate_on(storage, options, &mut random, 1 + number % 8) {
+                Ok(workload) => workload,
                 Err(why) => {
-                    counts.add(Outcome::Refused(why), true, || format!("run {run}, life {number}"));
+                    counts.add(Outcome::Refused(why), true, || format!("run {run}, process {number}"));
                     break;
                 }
             };
-            // Where it had not begun to serve, the process before it decides what is legal: `crashes_at_start` does that.
-            let (from, to) = (life.acknowledged[1].0, life.storage.operations());
-            let operations = from + dice.roll((to - from) as u64 + 1) as usize;
-            let mut rng = StdRng::seed_from_u64(dice.roll(u64::MAX));
-            let mode = if dice.roll(4) == 0 { CrashMode::Reorder } else { CrashMode::Tear };
-            let survivor = life.storage.at(operations).survivor(&mut rng, mode);
-            let found =
-                open(&harm::copy(&survivor), options).map_err(|e| e.to_string()).map(|log| account(&log));
-            let outcome = life.judge(operations, found);
-            counts
-                .add(outcome, true, || format!("run {run}, life {number}, operation {operations}, {mode:?}"));
+            // Crashes during startup are judged by the previous process's history: `crashes_at_start` covers
+            // them.
+            let from = workload.acknowledged[1].0;
+            let to = workload.storage.operations();
+            let operations = from + random.below((to - from) as u64 + 1) as usize;
+            let mut rng = StdRng::seed_from_u64(random.below(u64::MAX));
+            let mode = if random.below(4) == 0 { CrashMode::Reorder } else { CrashMode::Tear };
+            let survivor = workload.storage.at(operations).survivor(&mut rng, mode);
+            let found = open(&corrupt::copy(&survivor), options)
+                .map_err(|e| e.to_string())
+                .map(|log| read_state(&log));
+            let outcome = workload.judge(operations, found);
+            counts.add(outcome, true, || {
+                format!("run {run}, process {number}, operation {operations}, {mode:?}")
+            });
             storage = survivor;
         }
     }
     counts
 }
 
-/// A log that was closed in good order, and what it had acknowledged.
-fn closed(seed: u64, calls: usize, options: WalOptions) -> (MemoryStorage, Account) {
+/// A cleanly closed log and its acknowledged state.
+fn closed_log(seed: u64, calls: usize, options: WalOptions) -> (MemoryStorage, LogState) {
     let storage = empty();
-    let mut log = open(&storage, options).expect("an empty disk takes a log");
-    let mut dice = Dice(seed);
+    let mut log = open(&storage, options).expect("a log opens on an empty disk");
+    let mut random = Random(seed);
     for _ in 0..calls {
-        step(&mut log, &mut dice, SIZES).expect("a disk without faults takes every call");
+        step(&mut log, &mut random, SIZES).expect("calls succeed on a disk without faults");
     }
-    let account = account(&log);
-    (storage, account)
+    let state = read_state(&log);
+    (storage, state)
 }
 
-/// The files that the log keeps.
 fn files(storage: &MemoryStorage) -> Vec<PathBuf> {
     let wal = Path::new(DIR).join("wal");
     let names = storage.list(&wal).expect("the log is there");
     names.into_iter().map(|name| wal.join(name)).chain([Path::new(DIR).join("wal.origin")]).collect()
 }
 
-/// What a damaged log makes of itself. It must be all that was acknowledged, or a refusal.
-fn judge_damaged(storage: &MemoryStorage, options: WalOptions, acknowledged: &Account) -> Outcome {
+/// Opens a damaged log, which must either hold all that was acknowledged or refuse.
+fn judge_damaged(storage: &MemoryStorage, options: WalOptions, acknowledged: &LogState) -> Outcome {
     match open(storage, options) {
         Err(OpenError::Damaged { what, .. }) => Outcome::Refused(what),
-        Err(other) => Outcome::Lost(format!("it is called {other}")),
-        Ok(log) => match Account::of(&log) {
+        Err(other) => Outcome::Lost(format!("not reported as damage: {other}")),
+        Ok(log) => match LogState::of(&log) {
             Ok(found) if found == *acknowledged => Outcome::Exact,
-            Ok(found) => Outcome::Lost(format!("{} instead of {}", found.brief(), acknowledged.brief())),
-            Err(error) => Outcome::Lost(format!("it opens and does not read: {error}")),
+            Ok(found) => Outcome::Lost(format!("{} instead of {}", found.summary(), acknowledged.summary())),
+            Err(error) => Outcome::Lost(format!("it opens, but reads fail: {error}")),
         },
     }
 }
 
-/// Flips each bit, or each `stride`th, of every file of a few small logs, one at a time.
+/// Flips every `stride`th bit of every file of a few small logs, one at a time.
 pub fn every_bit(seed: u64, stride: usize) -> Counts {
     let mut counts = Counts::default();
     for (calls, options) in [
         (6, WalOptions { file_bytes: 12_288, slot_bytes: 512, log_id: 3 }),
         (40, WalOptions { file_bytes: 16_384, slot_bytes: 1024, log_id: 4 }),
     ] {
-        let (storage, acknowledged) = closed(seed, calls, options);
+        let (storage, acknowledged) = closed_log(seed, calls, options);
         for path in files(&storage) {
-            for bit in (0..harm::length(&storage, &path) * 8).step_by(stride) {
-                let damaged = harm::copy(&storage);
+            for bit in (0..corrupt::length(&storage, &path) * 8).step_by(stride) {
+                let damaged = corrupt::copy(&storage);
                 damaged.flip_bit(&path, bit / 8, (bit % 8) as u8);
                 let outcome = judge_damaged(&damaged, options, &acknowledged);
                 counts.add(outcome, false, || format!("{calls} calls, {} bit {bit}", path.display()));
@@ -261,34 +276,34 @@ pub fn every_bit(seed: u64, stride: usize) -> Counts {
     counts
 }
 
-/// What is done to a log.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Harms {
-    /// One harm of any kind.
+pub enum Corruption {
+    /// One corruption of any kind.
     One,
     /// 2 to 17 bits are flipped, anywhere.
     ManyBits,
 }
 
-/// Random harm to larger logs.
-pub fn damage(seed: u64, trials: u64, harms: Harms) -> Counts {
+/// Applies random corruption to larger logs.
+pub fn damage(seed: u64, trials: u64, corruption: Corruption) -> Counts {
     let mut counts = Counts::default();
-    let mut dice = Dice(seed);
+    let mut random = Random(seed);
     let mut template = None;
     for trial in 0..trials {
         if trial % 100 == 0 {
-            let options = WalOptions { file_bytes: 65_536, ..options(&mut dice) };
-            let (storage, acknowledged) = closed(dice.roll(u64::MAX), 100 + dice.roll(300) as usize, options);
+            let options = WalOptions { file_bytes: 65_536, ..options(&mut random) };
+            let (storage, acknowledged) =
+                closed_log(random.below(u64::MAX), 100 + random.below(300) as usize, options);
             template = Some((storage, acknowledged, options));
         }
         let (storage, acknowledged, options) =
             template.as_ref().expect("there is one from the first trial on");
-        let damaged = harm::copy(storage);
-        let done = match harms {
-            Harms::One => harm::one(&damaged, &files(&damaged), &mut dice),
-            Harms::ManyBits => {
-                (0..2 + dice.roll(16)).map(|_| harm::flip(&damaged, &files(&damaged), &mut dice)).collect()
-            }
+        let damaged = corrupt::copy(storage);
+        let done = match corruption {
+            Corruption::One => corrupt::any(&damaged, &files(&damaged), &mut random),
+            Corruption::ManyBits => (0..2 + random.below(16))
+                .map(|_| corrupt::flip(&damaged, &files(&damaged), &mut random))
+                .collect(),
         };
         let outcome = judge_damaged(&damaged, *options, acknowledged);
         counts.add(outcome, false, || format!("trial {trial}: {done}"));

@@ -1,4 +1,4 @@
-//! The judge itself: it must let through what is legal and nothing else.
+//! Tests that the model accepts exactly the legal contents.
 
 use vltava_model::batch::{BatchBuilder, Compression};
 use vltava_model::{LeaderEpoch, Offset, PartitionIndex, TopicId};
@@ -17,18 +17,18 @@ fn content(epochs: &[u32]) -> Content {
     Content { batches, start: 0, floor: 0 }
 }
 
-/// Grows to two batches, of which the first is acknowledged, is cut to one, and grows in another epoch.
+/// Appends two batches, acknowledges the first, truncates to one, and appends in a new epoch.
 fn history() -> History {
     let partition = TopicPartition::new(TopicId::new(1), PartitionIndex::new(0));
     let mut history = History::new(partition, content(&[]), 0);
-    history.begin(content(&[1]), Change::Grew, 10);
+    history.begin(content(&[1]), Change::DurableOnAck, 10);
     history.done(12);
-    history.ack().give(15);
-    history.begin(content(&[1, 1]), Change::Grew, 20);
+    history.ack().record(15);
+    history.begin(content(&[1, 1]), Change::DurableOnAck, 20);
     history.done(22);
-    history.begin(content(&[1]), Change::Shrank, 30);
+    history.begin(content(&[1]), Change::DurableOnReturn, 30);
     history.done(35);
-    history.begin(content(&[1, 2]), Change::Grew, 40);
+    history.begin(content(&[1, 2]), Change::DurableOnAck, 40);
     history.done(42);
     history
 }
@@ -38,7 +38,7 @@ fn is_lost(operations: usize, found: &[u32]) -> bool {
 }
 
 #[test]
-fn what_was_acknowledged_must_be_there_and_what_was_begun_may() {
+fn acknowledged_batches_are_required_and_in_flight_ones_optional() {
     assert!(!is_lost(5, &[]) && is_lost(5, &[1]));
     assert!(!is_lost(14, &[]) && !is_lost(14, &[1]));
     assert!(is_lost(15, &[]) && !is_lost(15, &[1]) && is_lost(15, &[1, 1]));
@@ -47,17 +47,17 @@ fn what_was_acknowledged_must_be_there_and_what_was_begun_may() {
 }
 
 #[test]
-fn what_was_cut_must_not_come_back() {
+fn truncated_batches_must_not_reappear() {
     assert!(is_lost(35, &[1, 1]) && !is_lost(35, &[1]));
     assert!(is_lost(42, &[1, 1]) && !is_lost(42, &[1, 2]) && !is_lost(42, &[1]));
 }
 
 #[test]
-fn a_start_moves_when_it_is_said_and_not_before() {
+fn the_log_start_may_advance_only_after_the_call_is_issued() {
     let mut history = history();
-    history.begin(content(&[1, 2]).from(1), Change::Grew, 50);
+    history.begin(content(&[1, 2]).starting_at(1), Change::DurableOnAck, 50);
     let lost = |history: &History, operations, start| {
-        let found = content(&[1, 2]).from(start);
+        let found = content(&[1, 2]).starting_at(start);
         matches!(history.judge(operations, &found), Outcome::Lost(_))
     };
     assert!(lost(&history, 45, 1) && !lost(&history, 45, 0));
