@@ -1,4 +1,4 @@
-//! Scripts: small inputs that say how good files are to be changed. Any bytes are a script.
+//! Scripts: small inputs that describe changes to valid files. Any byte string is a valid script.
 
 use std::path::{Path, PathBuf};
 
@@ -10,42 +10,39 @@ pub type Files = Vec<(PathBuf, Vec<u8>)>;
 /// No file is made longer than this by a script.
 const FILE_MAX: usize = 64 << 10;
 
-/// Reads a script's bytes; zeroes behind its end.
+/// Reads a script's bytes; yields zeroes past its end.
 pub struct Script<'a>(&'a [u8]);
 
 impl<'a> Script<'a> {
-    /// Reads from the front.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
-    /// Whether nothing is left.
-    pub fn is_over(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The next byte.
     pub fn byte(&mut self) -> u8 {
         let Some((&byte, rest)) = self.0.split_first() else { return 0 };
         self.0 = rest;
         byte
     }
 
-    /// The next two bytes as a number.
+    /// The next two bytes, big-endian.
     pub fn short(&mut self) -> usize {
         usize::from(u16::from_be_bytes([self.byte(), self.byte()]))
     }
 
-    /// The next bytes, as many as there are of `count`.
+    /// The next `count` bytes, or fewer at the end.
     pub fn bytes(&mut self, count: usize) -> &'a [u8] {
         let (taken, rest) = self.0.split_at(count.min(self.0.len()));
         self.0 = rest;
         taken
     }
 
-    /// Changes the files: steps of a kind, a file, and what the kind needs.
+    /// Applies the script to the files. Each step is a kind, a file index and the kind's arguments.
     pub fn change(&mut self, files: &mut Files) {
-        while !self.is_over() && !files.is_empty() {
+        while !self.is_empty() && !files.is_empty() {
             let kind = self.byte();
             let at = usize::from(self.byte()) % files.len();
             self.step(kind, at, files);
@@ -77,15 +74,16 @@ impl<'a> Script<'a> {
                 file[position.min(to)..to].fill(0);
             }
             5 => {
-                // Bytes of the file once more, elsewhere in it.
-                let (from, count) = (self.short().min(file.len()), usize::from(self.byte()));
+                // Copy a range of the file to another position in it.
+                let from = self.short().min(file.len());
+                let count = usize::from(self.byte());
                 let bytes = file[from..(from + count).min(file.len())].to_vec();
                 let to = position.min(file.len());
                 let end = (to + bytes.len()).min(file.len());
                 file[to..end].copy_from_slice(&bytes[..end - to]);
             }
             6 => {
-                // Another file's bytes in place of its own.
+                // Replace the contents with another file's.
                 let other = files[position % files.len()].1.clone();
                 files[at].1 = other;
             }
@@ -101,9 +99,9 @@ pub fn disk(files: &Files) -> MemoryStorage {
     let storage = MemoryStorage::new();
     for (path, bytes) in files {
         let dir = path.parent().expect("every file lies in a directory");
-        storage.create_dir_all(dir).expect("memory takes every directory");
-        let file = storage.create(path).expect("memory takes every file");
-        file.write_at(0, bytes).expect("memory takes every byte");
+        storage.create_dir_all(dir).expect("in-memory directories can be created");
+        let file = storage.create(path).expect("in-memory files can be created");
+        file.write_at(0, bytes).expect("in-memory writes succeed");
     }
     storage
 }

@@ -1,4 +1,4 @@
-//! Seeded changes of inputs, for the replay with every test run: a small part of what libFuzzer does.
+//! Seeded mutations of inputs for the replay in every test run: a small subset of libFuzzer's.
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -6,10 +6,10 @@ use rand::{RngExt, SeedableRng};
 /// Inputs are not made longer than this.
 const INPUT_MAX: usize = 16 << 10;
 
-/// Numbers at which lengths and counts go wrong.
+/// Boundary values for lengths and counts.
 const EDGES: [u64; 8] = [0, 1, 0x7f, 0x80, 0x7fff_ffff, 0x8000_0000, 0xffff_ffff, 0x7fff_ffff_ffff_ffff];
 
-/// Another input from one or two; the same from the same seed.
+/// Mutates `input`, possibly splicing in bytes of `other`. Deterministic for a seed.
 pub fn mutated(input: &[u8], other: &[u8], seed: u64) -> Vec<u8> {
     let mut random = StdRng::seed_from_u64(seed);
     let mut bytes = input.to_vec();

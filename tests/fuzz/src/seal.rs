@@ -1,4 +1,4 @@
-//! Puts the checksums of changed files right, as `docs/formats.md` describes them: an independent reading of it.
+//! Recomputes the checksums of changed files: an independent implementation of `docs/formats.md`.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -7,11 +7,11 @@ use vltava_model::TopicPartition;
 
 use crate::damage::Files;
 
-/// Where a batch's checksum lies and from where it covers.
+/// The position of a batch's CRC, and of the first byte that it covers.
 const BATCH_CRC: usize = 17;
 const BATCH_COVERED: usize = 21;
 
-/// Seals every file according to its name; `partition` is whose directory it is.
+/// Seals every file according to its name. The files are in the directory of `partition`.
 pub fn files(files: &mut Files, partition: TopicPartition) {
     let mut logs: HashMap<PathBuf, Vec<u8>> = HashMap::new();
     for (path, bytes) in files.iter_mut() {
@@ -24,15 +24,15 @@ pub fn files(files: &mut Files, partition: TopicPartition) {
         let seed = seed_of(path, partition);
         match path.extension().and_then(|extension| extension.to_str()) {
             Some("check") => check(bytes, seed, logs.get(&path.with_extension("log"))),
-            Some("index" | "timeindex" | "snapshot") => last(bytes, seed),
+            Some("index" | "timeindex" | "snapshot") => trailing_crc(bytes, seed),
             Some("journal") => journal(bytes),
             Some(_) => {}
-            None => last(bytes, 0),
+            None => trailing_crc(bytes, 0),
         }
     }
 }
 
-/// The checksum from which those of a segment continue.
+/// The initial value of a segment's checksums.
 fn seed_of(path: &Path, partition: TopicPartition) -> u32 {
     let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
     let base: u64 = stem.parse().unwrap_or_default();
@@ -41,25 +41,25 @@ fn seed_of(path: &Path, partition: TopicPartition) -> u32 {
     crc32c::crc32c_append(sum, &base.to_be_bytes())
 }
 
-/// Every batch that lies whole within the bytes, one after the other.
+/// Seals every complete batch in the bytes.
 pub fn batches(bytes: &mut [u8]) {
     let mut rest = bytes;
     while let Some(length) = batch_length(rest) {
-        let (batch, behind) = rest.split_at_mut(length);
+        let (batch, after) = rest.split_at_mut(length);
         let sum = crc32c::crc32c(&batch[BATCH_COVERED..]);
         batch[BATCH_CRC..BATCH_COVERED].copy_from_slice(&sum.to_be_bytes());
-        rest = behind;
+        rest = after;
     }
 }
 
-/// The length of the batch at the front, prefix included, when it is all there.
+/// The length of the first batch, prefix included, if it is complete.
 fn batch_length(bytes: &[u8]) -> Option<usize> {
     let length = u32::from_be_bytes(*bytes.get(8..)?.first_chunk()?) as usize + 12;
     (61..=bytes.len()).contains(&length).then_some(length)
 }
 
-/// A checksum over all before it, as the last four bytes.
-fn last(bytes: &mut [u8], seed: u32) {
+/// Sets the last four bytes to the checksum of all before them.
+fn trailing_crc(bytes: &mut [u8], seed: u32) {
     if let Some((covered, sum)) = bytes.split_last_chunk_mut::<4>() {
         *sum = crc32c::crc32c_append(seed, covered).to_be_bytes();
     }
@@ -70,10 +70,10 @@ fn check(bytes: &mut [u8], seed: u32, log: Option<&Vec<u8>>) {
     const NOTE: usize = 56;
     const ENTRY: usize = 24;
     if let Some(header) = bytes.get_mut(..HEADER) {
-        last(header, 0);
+        trailing_crc(header, 0);
     }
     if let Some(note) = bytes.get_mut(HEADER..HEADER + NOTE) {
-        last(note, seed);
+        trailing_crc(note, seed);
     }
     let Some(entries) = bytes.get_mut(HEADER + NOTE..) else { return };
     for (ordinal, entry) in (0u32..).zip(entries.chunks_exact_mut(ENTRY)) {
@@ -98,7 +98,7 @@ fn journal(bytes: &mut [u8]) {
     const GROUPS: usize = 4096;
     const SECTOR: usize = 512;
     if let Some(header) = bytes.get_mut(..HEADER) {
-        last(header, 0);
+        trailing_crc(header, 0);
     }
     let mut at = GROUPS;
     while let Some(group) = bytes.get_mut(at..).filter(|group| group.len() >= 40) {
@@ -111,22 +111,22 @@ fn journal(bytes: &mut [u8]) {
     }
 }
 
-/// A file of the Raft log's write-ahead log.
+/// Seals a file of the Raft write-ahead log.
 pub fn wal(bytes: &mut [u8]) {
     const HEADER: usize = 4096;
     const SECTOR: usize = 512;
     for at in [0, HEADER] {
         if let Some(header) = bytes.get_mut(at..at + HEADER) {
-            last_little(header);
+            trailing_crc_le(header);
         }
     }
-    let Some(slot_bytes) = bytes.get(12..16).map(|length| little(length) as usize) else { return };
+    let Some(slot_bytes) = bytes.get(12..16).map(|length| read_le(length) as usize) else { return };
     for at in [2 * HEADER, (2 * HEADER).saturating_add(slot_bytes)] {
         let Some(slot) = bytes.get_mut(at..).filter(|slot| slot.starts_with(b"VLWS") && slot.len() > 24)
         else {
             continue;
         };
-        let length = little(&slot[16..20]) as usize;
+        let length = read_le(&slot[16..20]) as usize;
         if let Some(group) = slot.get_mut(24..).and_then(|group| group.get_mut(..length)) {
             wal_group(group);
             let sum = crc32c::crc32c(&slot[8..24 + length]);
@@ -140,7 +140,7 @@ pub fn wal(bytes: &mut [u8]) {
     }
 }
 
-/// A group at the front of the bytes: its records' chain, and its head.
+/// Seals the group at the start of the bytes: its records' checksum chain and its header.
 fn wal_group(group: &mut [u8]) {
     const HEAD: usize = 40;
     const RECORD: usize = 28;
@@ -149,26 +149,26 @@ fn wal_group(group: &mut [u8]) {
     }
     let (head, mut records) = group.split_at_mut(HEAD);
     let mut chain: [u8; 4] = [head[32], head[33], head[34], head[35]];
-    for _ in 0..little(&head[28..32]) {
-        let Some(length) = records.get(4..8).map(|length| little(length) as usize) else { break };
-        let Some((record, behind)) = records.split_at_mut_checked(RECORD.saturating_add(length)) else {
+    for _ in 0..read_le(&head[28..32]) {
+        let Some(length) = records.get(4..8).map(|length| read_le(length) as usize) else { break };
+        let Some((record, after)) = records.split_at_mut_checked(RECORD.saturating_add(length)) else {
             break;
         };
         let sum = crc32c::crc32c_append(crc32c::crc32c(&chain), &record[..24]);
         chain = crc32c::crc32c_append(sum, &record[RECORD..]).to_le_bytes();
         record[24..RECORD].copy_from_slice(&chain);
-        records = behind;
+        records = after;
     }
     head[36..].copy_from_slice(&chain);
     let sum = crc32c::crc32c(&head[8..]);
     head[4..8].copy_from_slice(&sum.to_le_bytes());
 }
 
-fn little(bytes: &[u8]) -> u32 {
+fn read_le(bytes: &[u8]) -> u32 {
     bytes.iter().rev().fold(0, |number, byte| number << 8 | u32::from(*byte))
 }
 
-fn last_little(bytes: &mut [u8]) {
+fn trailing_crc_le(bytes: &mut [u8]) {
     if let Some((covered, sum)) = bytes.split_last_chunk_mut::<4>() {
         *sum = crc32c::crc32c(covered).to_le_bytes();
     }

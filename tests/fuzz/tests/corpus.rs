@@ -1,6 +1,7 @@
-//! Replays what fuzzing found: every committed input, every seed, and a few thousand changes of them.
+//! Replays every committed input, every seed, and a few thousand mutations of them.
 //!
-//! `cargo xtask fuzz` looks further. A failure names the input: a file, or a seed and the number of its change.
+//! `cargo xtask fuzz` searches further. A failure names the input: a file, or a seed and the number of its
+//! mutation.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use vltava_fuzz::{TARGETS, Target, mutate, run};
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// How many changed inputs each target is given; `VLTAVA_FUZZ_CHANGES` says otherwise.
+/// Mutations per target, unless `VLTAVA_FUZZ_CHANGES` is set.
 const CHANGES: u64 = 500;
 
 fn changes() -> u64 {
@@ -40,14 +41,15 @@ fn must_return(target: &Target, what: &str, input: &[u8]) {
 }
 
 fn replay(name: &str) {
-    let target = TARGETS.iter().find(|target| target.name == name).expect("it is one");
+    let target = TARGETS.iter().find(|target| target.name == name).expect("the target exists");
     let inputs = corpus(target);
     for (what, input) in &inputs {
         must_return(target, what, input);
     }
     for change in 0..changes() {
         let pick = |salt: u64| &inputs[(change.wrapping_mul(2_654_435_761) ^ salt) as usize % inputs.len()];
-        let (one, other) = (pick(0), pick(0x55));
+        let one = pick(0);
+        let other = pick(0x55);
         let changed = mutate::mutated(&one.1, &other.1, change);
         must_return(target, &format!("change {change} of {}", one.0), &changed);
     }
@@ -91,19 +93,19 @@ fn every_target_is_replayed() {
 }
 
 #[test]
-fn an_allocation_on_a_lengths_word_is_noticed() {
+fn an_allocation_sized_by_an_untrusted_length_is_detected() {
     let trusting = Target {
         name: "trusting",
         run: |input| drop(Vec::<u8>::with_capacity(usize::from(input[0]) << 20)),
         seeds: Vec::new,
-        given: 0,
+        fixture_bytes: 0,
         growth: 2,
     };
     run(&trusting, &[0]);
     assert!(catch_unwind(|| run(&trusting, &[9])).is_err());
 }
 
-/// Invariant: what a decoder allocates is in proportion to what it was sent. Records and headers of two bytes each were not.
+/// A decoder's allocations are proportional to its input, even for records and headers of two bytes each.
 #[cfg(feature = "cluster")]
 #[test]
 fn small_records_take_no_more_memory_than_their_bytes_allow() {
@@ -129,31 +131,31 @@ fn small_records_take_no_more_memory_than_their_bytes_allow() {
         let allowed = 2 * frame.len() + (1 << 20);
         allocations::reset();
         let request = ProduceRequest::decode(frame.clone()).expect("it is a message");
-        assert!(allocations::most_held() <= allowed, "decoding took {}", allocations::most_held());
-        assert!(allocations::most_held() >= COUNT, "nobody counts");
+        assert!(allocations::peak() <= allowed, "decoding took {}", allocations::peak());
+        assert!(allocations::peak() >= COUNT, "the counting allocator is not installed");
         let Some(Payload::Records(plain)) = request.payload else { panic!("it carries records") };
         allocations::reset();
         assert!(plain::encode(&plain, 0, false).is_err());
-        assert!(allocations::most_held() <= allowed, "a batch took {}", allocations::most_held());
+        assert!(allocations::peak() <= allowed, "a batch took {}", allocations::peak());
     }
-    // Those that come in usual numbers make a batch.
+    // A usual number of records still makes a batch.
     let few = PlainRecords::decode(&b"\x0a\x00".repeat(50_000)[..]).expect("it is a message");
     assert!(plain::encode(&few, 0, false).is_ok());
 }
 
-/// Invariant: Kafka's arrays grow with what has been read of them, not with the length that they claim.
+/// Kafka's arrays grow with the elements decoded, not with the length that they claim.
 #[test]
 fn kafka_arrays_reserve_no_more_than_a_thousand_elements() {
     use vltava_fuzz::allocations;
     use vltava_kafka::{ApiKey, Request};
 
-    // A million strings, the first of which is no text.
+    // A million strings, the first of which is not UTF-8.
     let claimed = [&1_000_000u32.to_be_bytes()[..], b"\0\x01\xff", &vec![0; 2_000_000]].concat();
     let claimed = bytes::Bytes::from(claimed);
     allocations::reset();
     assert!(Request::decode(ApiKey::DescribeGroups, 0, claimed).is_err());
-    let held = allocations::most_held();
-    assert!((1_000 * size_of::<String>()..50_000).contains(&held), "decoding took {held}");
+    let peak_bytes = allocations::peak();
+    assert!((1_000 * size_of::<String>()..50_000).contains(&peak_bytes), "decoding took {peak_bytes}");
 }
 
 #[test]

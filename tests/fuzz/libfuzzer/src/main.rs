@@ -1,4 +1,4 @@
-//! One program for all targets: `VLTAVA_FUZZ_TARGET` says which one libFuzzer gives its inputs to.
+//! One program for all targets: `VLTAVA_FUZZ_TARGET` selects the one that gets libFuzzer's inputs.
 #![no_main]
 
 use std::fs;
@@ -14,10 +14,10 @@ static ALLOCATOR: Counting = Counting;
 
 static TARGET: LazyLock<&Target> = LazyLock::new(|| {
     let name = std::env::var("VLTAVA_FUZZ_TARGET").expect("VLTAVA_FUZZ_TARGET names a target");
-    TARGETS.iter().find(|target| target.name == name).expect("VLTAVA_FUZZ_TARGET names a target that there is")
+    TARGETS.iter().find(|target| target.name == name).expect("VLTAVA_FUZZ_TARGET names an existing target")
 });
 
-/// Writes the target's own inputs where libFuzzer will read them.
+/// Writes the target's seed inputs where libFuzzer will read them.
 fn write_seeds() {
     let Some(dir) = std::env::var_os("VLTAVA_FUZZ_SEEDS").map(PathBuf::from) else { return };
     for (number, seed) in (TARGET.seeds)().into_iter().enumerate() {

@@ -1,6 +1,6 @@
-//! Record batches as a client or a disk may give them: header, checksum, decompression, records.
+//! Record batches from a client or a disk: header, checksum, decompression, records.
 //!
-//! Input: a byte (odd: the checksum is put right), then batches.
+//! Input: a byte (odd: recompute the checksum), then batches.
 
 use bytes::Bytes;
 use vltava_model::batch::{Batch, BatchBuilder, BatchHeader, Compression, ProducerStamp, RecordHeader};
@@ -8,13 +8,13 @@ use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
 use crate::seal;
 
-/// What records may decompress to here: far less than what may be allocated.
+/// The decompression limit, far below the allocation limit.
 const DECOMPRESSED_MAX: usize = 256 << 10;
 
 pub(super) fn run(input: &[u8]) {
-    let Some((&how, bytes)) = input.split_first() else { return };
+    let Some((&flags, bytes)) = input.split_first() else { return };
     let mut bytes = bytes.to_vec();
-    if how % 2 == 1 {
+    if flags % 2 == 1 {
         seal::batches(&mut bytes);
     }
     let bytes = Bytes::from(bytes);
@@ -22,24 +22,26 @@ pub(super) fn run(input: &[u8]) {
         assert!(header.last_offset() >= header.base_offset && header.end_offset() > header.last_offset());
     }
     if let Ok(batch) = Batch::parse(bytes.clone()) {
-        look_at(batch);
+        check_batch(batch);
     }
     if let Ok(batches) = Batch::split(bytes.clone(), 1 << 20) {
         let whole: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
         assert_eq!(whole, bytes.len(), "a split leaves nothing out");
-        batches.into_iter().for_each(look_at);
+        batches.into_iter().for_each(check_batch);
     }
 }
 
-fn look_at(batch: Batch) {
+fn check_batch(batch: Batch) {
     let valid = batch.validate_records_within(DECOMPRESSED_MAX);
     let records = batch.records_within(DECOMPRESSED_MAX).map(|records| records.collect::<Vec<_>>());
     if valid.is_ok() {
         let records = records.expect("records that were found valid can be read");
         assert_eq!(records.len(), batch.header().record_count as usize);
-        let offsets: Vec<u64> =
-            records.iter().map(|record| record.as_ref().expect("so can each").offset.get()).collect();
-        assert!(offsets.windows(2).all(|pair| pair[0] + 1 == pair[1]), "they count up without a gap");
+        let offsets: Vec<u64> = records
+            .iter()
+            .map(|record| record.as_ref().expect("each valid record can be read").offset.get())
+            .collect();
+        assert!(offsets.windows(2).all(|pair| pair[0] + 1 == pair[1]), "offsets are consecutive");
     }
     let header = *batch.header();
     let moved = batch.with_position(Offset::new(7), LeaderEpoch::new(3));

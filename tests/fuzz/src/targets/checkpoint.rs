@@ -1,6 +1,6 @@
-//! Small files that are replaced whole, and a log directory's identity and mark of a clean end, which are such files.
+//! Checkpoint files, including a log directory's identity and its clean shutdown marker.
 //!
-//! Input: a byte (odd: checksums are put right), then a script of changes to the files of a directory.
+//! Input: a byte (odd: recompute checksums), then a script of changes to the files of a directory.
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -18,7 +18,7 @@ const DIR: &str = "/logs";
 
 static GOOD: LazyLock<Files> = LazyLock::new(|| {
     let storage = MemoryStorage::new();
-    let mut directory = open(&storage).expect("an empty directory is taken");
+    let mut directory = open(&storage).expect("an empty directory opens");
     directory.bind(ClusterId::new(5)).expect("it can be bound");
     directory.mark_clean(BrokerEpoch::new(3)).expect("it can be marked");
     let points = Path::new(DIR).join("recovery-point-offset-checkpoint");
@@ -33,10 +33,10 @@ fn open(storage: &MemoryStorage) -> Result<LogDirectory, vltava_commitlog::direc
 
 pub(super) fn run(input: &[u8]) {
     let mut script = Script::new(input);
-    let how = script.byte();
+    let flags = script.byte();
     let mut files = GOOD.clone();
     script.change(&mut files);
-    if how & 1 == 1 {
+    if flags & 1 == 1 {
         seal::files(&mut files, partition());
     }
     let storage = disk(&files);
@@ -51,7 +51,7 @@ pub(super) fn run(input: &[u8]) {
     assert!(directory.partitions().is_ok());
     let identity = directory.identity();
     drop(directory);
-    let again = open(&storage).expect("a directory that was taken can be taken again");
+    let again = open(&storage).expect("a directory that opened once opens again");
     assert_eq!(again.identity(), identity);
     assert_eq!(again.clean_shutdown_epoch(), None, "the mark is gone once it was read");
 }

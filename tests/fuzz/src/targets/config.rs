@@ -1,4 +1,4 @@
-//! A server's config file, and the values of configs as they come by request.
+//! A server's config file, and config values from requests.
 //!
 //! Input: text.
 
@@ -10,12 +10,13 @@ use vltava_node::config::{Address, Config, Listener, Setting, Voter, parse_durat
 pub(super) fn run(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
     if let Err(errors) = Config::parse("fuzz.toml", Path::new("/etc"), text) {
-        assert!(!errors.0.is_empty(), "what is refused is refused for a reason");
+        assert!(!errors.0.is_empty(), "a rejected config has an error");
         assert!(!errors.to_string().is_empty());
     }
     for line in text.lines().take(20) {
         let (name, value) = line.split_once('=').unwrap_or((line, ""));
-        let (name, value) = (name.trim(), value.trim().trim_matches('"'));
+        let name = name.trim();
+        let value = value.trim().trim_matches('"');
         for scope in [ConfigScope::Topic, ConfigScope::Cluster, ConfigScope::Broker, ConfigScope::Group] {
             if let Err(error) = validate(scope, name, value) {
                 assert!(!error.to_string().is_empty());
@@ -27,7 +28,7 @@ pub(super) fn run(input: &[u8]) {
             assert_eq!(
                 Address::parse(&address.to_string()).as_ref(),
                 Ok(&address),
-                "an address is read as told"
+                "an address survives a round trip"
             );
         }
     }

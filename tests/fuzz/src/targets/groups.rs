@@ -47,7 +47,7 @@ pub(super) fn run(input: &[u8]) {
         groups.replay(record);
     }
     groups.begin(Time::default());
-    // What is due at once, and when all sessions have ended.
+    // Fire the timers that are due at once, then those due after all sessions have expired.
     for hours in [0, 1000] {
         let now = Time::new(Duration::from_secs(3600 * hours));
         let mut output = Output::default();

@@ -1,6 +1,6 @@
-//! A log directory's journal in any state, and the replay of what it holds into a good log.
+//! A log directory's journal in any state, and its replay into a valid log.
 //!
-//! Input: a byte (odd: checksums are put right), then a script of changes to two journal files.
+//! Input: a byte (odd: recompute checksums), then a script of changes to two journal files.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -81,10 +81,10 @@ fn file(generation: u64, floor: u64, groups: &[Vec<u8>]) -> Vec<u8> {
 
 pub(super) fn run(input: &[u8]) {
     let mut script = Script::new(input);
-    let how = script.byte();
+    let flags = script.byte();
     let mut files = GOOD.clone();
     script.change(&mut files);
-    if how & 1 == 1 {
+    if flags & 1 == 1 {
         seal::files(&mut files, partition());
     }
     let storage = disk(&files);
@@ -101,7 +101,7 @@ pub(super) fn run(input: &[u8]) {
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let recovered = Journal::recover(&disk(&GOOD), &PathBuf::from(DIR)).expect("the good journal is read");
-    assert!(!recovered.partitions.is_empty(), "and it holds something");
+    assert!(!recovered.partitions.is_empty(), "the valid journal is not empty");
     let mut seeds = vec![vec![0], vec![1]];
     for file in 0..2 {
         for position in [8u16, 24, 4096, 4096 + 28, 4096 + 40, 4096 + 48 + 40] {

@@ -1,7 +1,7 @@
 //! The Kafka protocol: requests as they arrive, and every other message that a broker or a client reads.
 //!
-//! Input: a byte that chooses the message, one for its version, then its encoding. The last choice is a frame: a header and a
-//! request, without the byte for the version.
+//! Input: a byte that chooses the message, one for its version, then its encoding. The last choice is a
+//! frame: a header and a request, without the byte for the version.
 
 use bytes::Bytes;
 use vltava_kafka::probe::PROBES;
@@ -26,7 +26,7 @@ fn request(mut frame: Bytes) {
     assert!(decoded.is_err() || key.versions().contains(&header.api_version));
 }
 
-/// What can be read can be written, and is the same when it is read again.
+/// A decoded message survives a round trip.
 fn message(kind: usize, version: i16, body: Bytes) {
     let probe = &PROBES[kind % PROBES.len()];
     let (first, last) = probe.versions.clone().into_inner();

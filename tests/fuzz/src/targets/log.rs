@@ -1,7 +1,7 @@
-//! A partition's directory in any state: opening, reading, appending, opening again. A segment's files, the side files,
-//! indexes, producer snapshots, epochs and state are all read on the way.
+//! A partition's directory in any state: open, read, append, reopen. This reads segments and their side
+//! files, indexes, producer snapshots, leader epochs and the log state.
 //!
-//! Input: a byte of how to open, then a script of changes to the files of a small log.
+//! Input: a byte of recovery flags, then a script of changes to the files of a small log.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
@@ -27,7 +27,7 @@ pub(super) fn partition() -> TopicPartition {
     TopicPartition::new(TopicId::new(77), PartitionIndex::new(0))
 }
 
-fn place(storage: &MemoryStorage) -> LogContext {
+fn context(storage: &MemoryStorage) -> LogContext {
     LogContext {
         files: FilePool::new(Arc::new(storage.clone()), 3, std::thread::sleep),
         dir: PathBuf::from(DIR),
@@ -51,9 +51,10 @@ fn positioned(records: u64, compression: Compression, base: Offset, epoch: u32) 
     batch.with_position(base, LeaderEpoch::new(epoch))
 }
 
-/// An aborted transaction, from an offset on.
+/// An aborted transaction that starts at `base`.
 fn aborted(base: Offset) -> [Batch; 2] {
-    let (producer, epoch) = (ProducerId::new(11), ProducerEpoch::new(1));
+    let producer = ProducerId::new(11);
+    let epoch = ProducerEpoch::new(1);
     let stamp = ProducerStamp { id: producer, epoch, base_sequence: Sequence::ZERO };
     let mut builder = BatchBuilder::new(Compression::None).transactional(stamp);
     builder.append(NOW_MS, Some(b"k"), None, &[]).expect("it is small");
@@ -63,10 +64,12 @@ fn aborted(base: Offset) -> [Batch; 2] {
     [at(builder.build_batch(), base), at(marker.to_batch(NOW_MS), base.next())]
 }
 
-/// A log with several segments, two epochs, a producer, an aborted transaction, a cut and a moved start.
+/// A log with several segments, two epochs, a producer, an aborted transaction, a truncation and an advanced
+/// start.
 fn good_files() -> Files {
     let storage = MemoryStorage::new();
-    let mut log = Log::open(place(&storage), config(), RecoveryInput::default()).expect("an empty log opens");
+    let mut log =
+        Log::open(context(&storage), config(), RecoveryInput::default()).expect("an empty log opens");
     log.assign_epoch(LeaderEpoch::new(1), Offset::ZERO);
     for records in [2, 3, 1, 4] {
         let end = log.log_end();
@@ -89,33 +92,33 @@ fn good_files() -> Files {
 
 pub(super) fn run(input: &[u8]) {
     let mut script = Script::new(input);
-    let how = script.byte();
+    let flags = script.byte();
     let mut files = GOOD.clone();
     script.change(&mut files);
-    if how & 1 == 1 {
+    if flags & 1 == 1 {
         seal::files(&mut files, partition());
     }
-    let recovery_point = match how >> 1 & 3 {
+    let recovery_point = match flags >> 1 & 3 {
         0 => None,
         1 => Some(Offset::ZERO),
         2 => Some(Offset::new(6)),
         _ => Some(Offset::new(1 << 20)),
     };
-    let clean = how & 8 != 0;
+    let clean = flags & 8 != 0;
     let storage = disk(&files);
-    let scan = if how & 16 != 0 { ScanMode::All } else { ScanMode::Needed };
+    let scan = if flags & 16 != 0 { ScanMode::All } else { ScanMode::Needed };
     let input = RecoveryInput { recovery_point, clean, scan, now_ms: NOW_MS, frames: Vec::new() };
     open_and_use(&storage, input);
 }
 
-/// Opens, reads everything, appends, and opens again: what could be read before must read the same then.
+/// Opens, reads everything, appends and reopens: what was readable before must read the same.
 pub(super) fn open_and_use(storage: &MemoryStorage, input: RecoveryInput) {
-    let Ok(mut log) = Log::open(place(storage), config(), input) else { return };
+    let Ok(mut log) = Log::open(context(storage), config(), input) else { return };
     let before = read_all(&log);
     let end = log.log_end();
     assert!(log.log_start() <= end, "a log starts before it ends");
     let epoch = log.epochs().latest().map_or(LeaderEpoch::new(3), |latest| latest.next());
-    // Offsets and epochs of their own may stand at the end of their ranges.
+    // Fuzzed offsets and epochs may be about to overflow.
     if end.get() > 1 << 40 || epoch.get() > 1 << 30 {
         return;
     }
@@ -133,7 +136,7 @@ pub(super) fn open_and_use(storage: &MemoryStorage, input: RecoveryInput) {
     let recovery_point = Some(log.recovery_point());
     drop(log);
     let again = RecoveryInput { recovery_point, now_ms: NOW_MS, ..RecoveryInput::default() };
-    let log = Log::open(place(storage), config(), again);
+    let log = Log::open(context(storage), config(), again);
     let log = log.unwrap_or_else(|error| panic!("a log that was opened and appended to must open: {error}"));
     if let Some(before) = before {
         let after = read_all(&log).expect("what could be read can be read again");
@@ -145,12 +148,13 @@ pub(super) fn open_and_use(storage: &MemoryStorage, input: RecoveryInput) {
 /// All batches, when none is damaged.
 fn read_all(log: &Log) -> Option<Vec<Bytes>> {
     let reader = log.reader();
-    let (mut at, end) = (log.log_start(), log.log_end());
+    let mut at = log.log_start();
+    let end = log.log_end();
     let mut batches = Vec::new();
     while at < end {
         let read = reader.read(at, 1 << 10, end).ok()?;
         let found = Batch::split(read.bytes.clone(), usize::MAX).expect("what is read was checked");
-        assert!(read.end > at, "a read gets on");
+        assert!(read.end > at, "a read makes progress");
         for batch in &found {
             assert!(batch.header().end_offset() > at && batch.header().last_offset() < end);
         }
@@ -162,14 +166,14 @@ fn read_all(log: &Log) -> Option<Vec<Bytes>> {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let mut seeds: Vec<Vec<u8>> = (0..32).map(|how| vec![how]).collect();
+    let mut seeds: Vec<Vec<u8>> = (0..32).map(|flags| vec![flags]).collect();
     for file in 0..u8::try_from(GOOD.len()).expect("there are few files") {
-        // Seal it; a byte in the midst, a cut, and zeroes.
-        for how in [1, 3, 5, 9] {
-            seeds.push(vec![how, 0, file, 0, 30, 3, 1, 2, 3, 4]);
-            seeds.push(vec![how, 2, file, 0, 50]);
-            seeds.push(vec![how, 4, file, 0, 100, 40]);
-            seeds.push(vec![how, 7, file, 0, 0]);
+        // With recomputed checksums: overwrite bytes, truncate, zero a range, remove the file.
+        for flags in [1, 3, 5, 9] {
+            seeds.push(vec![flags, 0, file, 0, 30, 3, 1, 2, 3, 4]);
+            seeds.push(vec![flags, 2, file, 0, 50]);
+            seeds.push(vec![flags, 4, file, 0, 100, 40]);
+            seeds.push(vec![flags, 7, file, 0, 0]);
         }
     }
     seeds

@@ -1,7 +1,7 @@
-//! Logins: messages of SASL as strangers send them, and what an issuer of tokens signs and publishes.
+//! Authentication: SASL messages from unauthenticated peers, and a token issuer's claims and key sets.
 //!
-//! Input: a byte that chooses (`0` to `3` a mechanism, `c` claims, `k` a key set, `t` a token), then text; of a mechanism, a message a
-//! line.
+//! Input: a selector byte (`0` to `3` a mechanism, `c` claims, `k` a key set, `t` a token), then text; for a
+//! mechanism, one message per line.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -24,7 +24,7 @@ const PRIVATE: &str = "jpsQnnGQmL-YBIffH1136cspYG6-0iY7X1fCE9-E9LI";
 
 const NOW: Duration = Duration::from_secs(1_800_000_000);
 
-/// There is one user, whose password nobody knows.
+/// The only user. No password matches her credential.
 struct Alice;
 
 impl Users for Alice {
@@ -67,7 +67,8 @@ pub(super) fn run(input: &[u8]) {
 
 /// Sends the lines to a server, and to a client as if a server had sent them.
 fn log_in(mechanism: Mechanism, lines: &[u8]) {
-    let (passwords, tokens) = (PasswordVerifier::new(b"cluster", &[0; 32]), tokens());
+    let passwords = PasswordVerifier::new(b"cluster", &[0; 32]);
+    let tokens = tokens();
     let server = ServerContext { users: &Alice, passwords: &passwords, tokens: Some(&tokens), now: now() };
     let mut waiting = Some(Exchange::begin(mechanism, Nonce::new([1; 24])));
     for line in lines.split(|byte| *byte == b'\n') {
@@ -99,7 +100,7 @@ fn log_in(mechanism: Mechanism, lines: &[u8]) {
     }
 }
 
-/// Checks a token; a good one names somebody.
+/// Verifies a token; an accepted one has a subject and has not expired.
 fn check(token: &str) {
     match tokens().check(token, now()) {
         Ok(token) => assert!(!token.subject.is_empty() && token.expires + Duration::from_secs(30) > now()),
@@ -107,10 +108,11 @@ fn check(token: &str) {
     }
 }
 
-/// Signs claims, so that what is behind the signature is reached.
+/// Signs claims, so that the code after the signature check is reached.
 fn sign(claims: &[u8]) -> String {
     let decode = |text| BASE64.decode(text).expect("a constant");
-    let (public, random) = ([vec![4], decode(X), decode(Y)].concat(), SystemRandom::new());
+    let public = [vec![4], decode(X), decode(Y)].concat();
+    let random = SystemRandom::new();
     let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
     let key = EcdsaKeyPair::from_private_key_and_public_key(algorithm, &decode(PRIVATE), &public, &random)
         .expect("a constant");

@@ -1,4 +1,4 @@
-//! Messages of the gRPC services, and what is made of those that carry more than fields.
+//! Messages of the gRPC services, and the conversions of those that carry records or errors.
 //!
 //! Input: a byte that chooses the message, then its encoding.
 
@@ -11,7 +11,7 @@ use vltava_proto::status;
 use vltava_proto::v1::*;
 
 /// Decodes a message of one kind; encoding it again must lose nothing.
-fn both_ways<M: Message + Default + PartialEq>(bytes: &[u8]) {
+fn round_trip<M: Message + Default + PartialEq>(bytes: &[u8]) {
     let Ok(message) = M::decode(bytes) else { return };
     let again = M::decode(&message.encode_to_vec()[..]).expect("what was encoded can be decoded");
     assert!(message == again, "encoding loses nothing");
@@ -19,52 +19,52 @@ fn both_ways<M: Message + Default + PartialEq>(bytes: &[u8]) {
 
 /// Every message that a listener or a client reads.
 const KINDS: &[fn(&[u8])] = &[
-    both_ways::<CreateTopicsRequest>,
-    both_ways::<DeleteTopicsRequest>,
-    both_ways::<CreatePartitionsRequest>,
-    both_ways::<DescribeTopicsResponse>,
-    both_ways::<DeleteRecordsRequest>,
-    both_ways::<ElectLeadersRequest>,
-    both_ways::<DescribeConfigsResponse>,
-    both_ways::<AlterConfigsRequest>,
-    both_ways::<DescribeClusterResponse>,
-    both_ways::<DescribeQuorumResponse>,
-    both_ways::<AddVoterRequest>,
-    both_ways::<RemoveVoterRequest>,
-    both_ways::<UnregisterBrokerRequest>,
-    both_ways::<ProduceResponse>,
-    both_ways::<FetchRequest>,
-    both_ways::<ConsumeRequest>,
-    both_ways::<FetchResponse>,
-    both_ways::<ListOffsetsRequest>,
-    both_ways::<ListOffsetsResponse>,
-    both_ways::<MetadataRequest>,
-    both_ways::<MetadataResponse>,
-    both_ways::<InitProducerResponse>,
-    both_ways::<BrokerMessage>,
-    both_ways::<ControllerMessage>,
-    both_ways::<AlterPartitionsRequest>,
-    both_ways::<AlterPartitionsResponse>,
-    both_ways::<AllocateProducerIdsRequest>,
-    both_ways::<AssignDirectoriesRequest>,
-    both_ways::<IdentifyResponse>,
-    both_ways::<ObserveRequest>,
-    both_ways::<RaftRequest>,
-    both_ways::<RaftResponse>,
-    both_ways::<FollowerMessage>,
-    both_ways::<LeaderMessage>,
+    round_trip::<CreateTopicsRequest>,
+    round_trip::<DeleteTopicsRequest>,
+    round_trip::<CreatePartitionsRequest>,
+    round_trip::<DescribeTopicsResponse>,
+    round_trip::<DeleteRecordsRequest>,
+    round_trip::<ElectLeadersRequest>,
+    round_trip::<DescribeConfigsResponse>,
+    round_trip::<AlterConfigsRequest>,
+    round_trip::<DescribeClusterResponse>,
+    round_trip::<DescribeQuorumResponse>,
+    round_trip::<AddVoterRequest>,
+    round_trip::<RemoveVoterRequest>,
+    round_trip::<UnregisterBrokerRequest>,
+    round_trip::<ProduceResponse>,
+    round_trip::<FetchRequest>,
+    round_trip::<ConsumeRequest>,
+    round_trip::<FetchResponse>,
+    round_trip::<ListOffsetsRequest>,
+    round_trip::<ListOffsetsResponse>,
+    round_trip::<MetadataRequest>,
+    round_trip::<MetadataResponse>,
+    round_trip::<InitProducerResponse>,
+    round_trip::<BrokerMessage>,
+    round_trip::<ControllerMessage>,
+    round_trip::<AlterPartitionsRequest>,
+    round_trip::<AlterPartitionsResponse>,
+    round_trip::<AllocateProducerIdsRequest>,
+    round_trip::<AssignDirectoriesRequest>,
+    round_trip::<IdentifyResponse>,
+    round_trip::<ObserveRequest>,
+    round_trip::<RaftRequest>,
+    round_trip::<RaftResponse>,
+    round_trip::<FollowerMessage>,
+    round_trip::<LeaderMessage>,
     produce,
     plain,
     error,
-    both_ways::<FinalizeUpgradeRequest>,
-    both_ways::<FinalizeUpgradeResponse>,
-    both_ways::<CreateInternalTopicRequest>,
+    round_trip::<FinalizeUpgradeRequest>,
+    round_trip::<FinalizeUpgradeResponse>,
+    round_trip::<CreateInternalTopicRequest>,
 ];
 
-/// What a producer sends, with the records that it may leave to the broker to put into a batch.
+/// A produce request, and the plain records that the broker batches for it.
 fn produce(bytes: &[u8]) {
-    both_ways::<ProduceRequest>(bytes);
-    both_ways::<PlainRecords>(bytes);
+    round_trip::<ProduceRequest>(bytes);
+    round_trip::<PlainRecords>(bytes);
     plain(bytes);
 }
 
@@ -77,17 +77,17 @@ fn plain(bytes: &[u8]) {
     let mut unpacking = plain::Unpacker::new(batch, Offset::ZERO, end).expect("a batch of our own is whole");
     let mut read = 0;
     while !unpacking.is_done() {
-        let answer = unpacking.next_chunk(1_000).expect("a batch of our own can be read");
-        assert!(answer.bytes <= 1_000 || answer.records.len() == 1);
-        read += answer.records.len();
-        assert_eq!(answer.next, Offset::new(read as u64));
+        let chunk = unpacking.next_chunk(1_000).expect("a batch of our own can be read");
+        assert!(chunk.bytes <= 1_000 || chunk.records.len() == 1);
+        read += chunk.records.len();
+        assert_eq!(chunk.next, Offset::new(read as u64));
     }
     assert_eq!(read, sent);
 }
 
-/// How errors travel: whatever a server sends, a client makes an error of it.
+/// Error details: a client turns whatever a server sends into an error.
 fn error(bytes: &[u8]) {
-    both_ways::<ErrorDetail>(bytes);
+    round_trip::<ErrorDetail>(bytes);
     if let Ok(detail) = ErrorDetail::decode(bytes) {
         let code = status::code_of(&detail);
         assert_eq!(status::code_of(&status::detail_of(&status::from_detail(detail))), code);

@@ -1,6 +1,6 @@
-//! The cluster's metadata: entries of its log and snapshots, as records that may contradict each other.
+//! Metadata log entries and snapshots, with records that may contradict each other.
 //!
-//! Input: a byte (even: a snapshot; odd: entries one after the other, each behind its length in two bytes), then those.
+//! Input: a byte (even: a snapshot; odd: entries, each prefixed with a two-byte length), then the data.
 
 use bytes::Bytes;
 use prost::Message;
@@ -19,22 +19,24 @@ use vltava_proto::v1::{
 use crate::damage::Script;
 
 pub(super) fn run(input: &[u8]) {
-    let Some((&how, bytes)) = input.split_first() else { return };
-    if how % 2 == 0 {
+    let Some((&flags, bytes)) = input.split_first() else { return };
+    if flags % 2 == 0 {
         let Ok(snapshot) = MetadataSnapshot::decode(bytes) else { return };
         if let Ok(image) = Image::from_snapshot(&snapshot) {
-            look_at(&image);
+            check_image(&image);
         }
         return;
     }
     let mut image = Image::empty();
     let mut script = Script::new(bytes);
-    while !script.is_over() {
+    while !script.is_empty() {
         let length = script.short();
         let Ok(entry) = MetadataEntry::decode(script.bytes(length)) else { continue };
         let before = image.clone();
         match image.apply(MetadataOffset::new(entry.base_offset), &entry.records) {
-            Err(_) => assert!(image.to_snapshot() == before.to_snapshot(), "what is refused changes nothing"),
+            Err(_) => {
+                assert!(image.to_snapshot() == before.to_snapshot(), "a rejected entry changes nothing")
+            }
             Ok(delta) => {
                 for node in 0..4 {
                     let _ = delta.local_changes(NodeId::new(node));
@@ -42,21 +44,21 @@ pub(super) fn run(input: &[u8]) {
             }
         }
     }
-    look_at(&image);
+    check_image(&image);
 }
 
-/// An image and its snapshot are the same, and its indexes say what its partitions say.
-fn look_at(image: &Image) {
+/// An image survives a round trip through its snapshot, and its indexes agree with its partitions.
+fn check_image(image: &Image) {
     let snapshot = image.to_snapshot();
     let bytes = snapshot.encode_to_vec();
     let decoded = MetadataSnapshot::decode(&bytes[..]).expect("what was encoded can be decoded");
     let again = Image::from_snapshot(&decoded).expect("an image's snapshot is consistent");
-    assert!(again.to_snapshot().encode_to_vec() == bytes, "and gives the same image");
+    assert!(again.to_snapshot().encode_to_vec() == bytes, "a snapshot restores the same image");
     assert_eq!(image.partitions().count(), image.partition_count());
     for node in 0..4 {
         let node = NodeId::new(node);
-        let held = image.partitions().filter(|(_, partition)| partition.has_replica(node)).count();
-        assert_eq!(held, image.replica_count(node));
+        let replicas = image.partitions().filter(|(_, partition)| partition.has_replica(node)).count();
+        assert_eq!(replicas, image.replica_count(node));
     }
 }
 

@@ -22,65 +22,100 @@ mod transactions;
 #[cfg(feature = "cluster")]
 mod wal;
 
-/// One decoder, or several that take the same bytes.
 pub struct Target {
-    /// Its name, and its corpus's.
+    /// Also the name of its corpus.
     pub name: &'static str,
-    /// Takes any bytes; panics when a promise is broken.
+    /// Takes any bytes; panics when an invariant is broken.
     pub run: fn(&[u8]),
-    /// Inputs that lead into the code: good ones.
+    /// Valid inputs to start from.
     pub seeds: fn() -> Vec<Vec<u8>>,
     /// Bytes that the target reads besides its input.
-    pub given: usize,
+    pub fixture_bytes: usize,
     /// Bytes that a single allocation may have for each byte of the input.
     pub growth: usize,
 }
 
-/// What a buffer takes that grows as it is filled.
-const DOUBLED: usize = 2;
-/// Two bytes make an empty part of a message, and a list that grows has room for twice its parts: this is the largest part. How
-/// long a message may be bounds what it takes.
-const PARTS: usize = 512;
+/// The growth factor of a buffer that doubles as it fills.
+const BUFFER_GROWTH: usize = 2;
+/// The growth factor for protobuf: two bytes encode an empty nested message, and a growing list has room for
+/// twice its elements. This covers the largest element; the limit on message size bounds the total.
+const PROTOBUF_GROWTH: usize = 512;
 
-/// The same for Kafka's messages, whose smallest structs with strings and arrays have three bytes; shown as text they grow no less.
-const KAFKA_PARTS: usize = 64;
+/// The growth factor for Kafka's messages, whose smallest structs with strings and arrays take three bytes.
+/// Their debug text grows as much.
+const KAFKA_GROWTH: usize = 64;
 
-/// The same for JSON, whose shortest values have two bytes with their comma.
-const JSON_PARTS: usize = 64;
+/// The growth factor for JSON, whose shortest values take two bytes with their comma.
+const JSON_GROWTH: usize = 64;
 
-/// All of them.
 pub const TARGETS: &[Target] = &[
-    Target { name: "batch", run: batch::run, seeds: batch::seeds, given: 0, growth: DOUBLED },
+    Target { name: "batch", run: batch::run, seeds: batch::seeds, fixture_bytes: 0, growth: BUFFER_GROWTH },
     Target {
         name: "checkpoint",
         run: checkpoint::run,
         seeds: checkpoint::seeds,
-        given: 1 << 10,
-        growth: DOUBLED,
+        fixture_bytes: 1 << 10,
+        growth: BUFFER_GROWTH,
     },
     #[cfg(feature = "cluster")]
-    Target { name: "config", run: config::run, seeds: config::seeds, given: 0, growth: DOUBLED },
+    Target {
+        name: "config",
+        run: config::run,
+        seeds: config::seeds,
+        fixture_bytes: 0,
+        growth: BUFFER_GROWTH,
+    },
     #[cfg(feature = "cluster")]
-    Target { name: "groups", run: groups::run, seeds: groups::seeds, given: 0, growth: PARTS },
-    Target { name: "history", run: history::run, seeds: history::seeds, given: 0, growth: PARTS },
-    Target { name: "journal", run: journal::run, seeds: journal::seeds, given: 32 << 10, growth: DOUBLED },
-    Target { name: "kafka", run: kafka::run, seeds: kafka::seeds, given: 0, growth: KAFKA_PARTS },
-    Target { name: "log", run: log::run, seeds: log::seeds, given: 16 << 10, growth: DOUBLED },
-    Target { name: "logins", run: logins::run, seeds: logins::seeds, given: 0, growth: JSON_PARTS },
+    Target {
+        name: "groups",
+        run: groups::run,
+        seeds: groups::seeds,
+        fixture_bytes: 0,
+        growth: PROTOBUF_GROWTH,
+    },
+    Target {
+        name: "history",
+        run: history::run,
+        seeds: history::seeds,
+        fixture_bytes: 0,
+        growth: PROTOBUF_GROWTH,
+    },
+    Target {
+        name: "journal",
+        run: journal::run,
+        seeds: journal::seeds,
+        fixture_bytes: 32 << 10,
+        growth: BUFFER_GROWTH,
+    },
+    Target { name: "kafka", run: kafka::run, seeds: kafka::seeds, fixture_bytes: 0, growth: KAFKA_GROWTH },
+    Target { name: "log", run: log::run, seeds: log::seeds, fixture_bytes: 16 << 10, growth: BUFFER_GROWTH },
+    Target { name: "logins", run: logins::run, seeds: logins::seeds, fixture_bytes: 0, growth: JSON_GROWTH },
     #[cfg(feature = "cluster")]
-    Target { name: "messages", run: messages::run, seeds: messages::seeds, given: 0, growth: PARTS },
+    Target {
+        name: "messages",
+        run: messages::run,
+        seeds: messages::seeds,
+        fixture_bytes: 0,
+        growth: PROTOBUF_GROWTH,
+    },
     #[cfg(feature = "cluster")]
-    Target { name: "metadata", run: metadata::run, seeds: metadata::seeds, given: 0, growth: PARTS },
+    Target {
+        name: "metadata",
+        run: metadata::run,
+        seeds: metadata::seeds,
+        fixture_bytes: 0,
+        growth: PROTOBUF_GROWTH,
+    },
     #[cfg(feature = "cluster")]
-    Target { name: "raft", run: raft::run, seeds: raft::seeds, given: 0, growth: PARTS },
+    Target { name: "raft", run: raft::run, seeds: raft::seeds, fixture_bytes: 0, growth: PROTOBUF_GROWTH },
     #[cfg(feature = "cluster")]
     Target {
         name: "transactions",
         run: transactions::run,
         seeds: transactions::seeds,
-        given: 0,
-        growth: PARTS,
+        fixture_bytes: 0,
+        growth: PROTOBUF_GROWTH,
     },
     #[cfg(feature = "cluster")]
-    Target { name: "wal", run: wal::run, seeds: wal::seeds, given: 64 << 10, growth: DOUBLED },
+    Target { name: "wal", run: wal::run, seeds: wal::seeds, fixture_bytes: 64 << 10, growth: BUFFER_GROWTH },
 ];

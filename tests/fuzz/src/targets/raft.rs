@@ -1,6 +1,6 @@
-//! What controllers keep and send: entries of the Raft log, bodies of Raft calls, files of snapshots.
+//! What controllers store and send: Raft log entries, bodies of Raft calls, snapshot files.
 //!
-//! Input: a byte (its last bits: which), then an entry, a body, or a snapshot's file.
+//! Input: a selector byte (modulo 4), then an entry, a body or a snapshot file.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use crate::damage::disk;
 const DIR: &str = "/metadata/snapshots";
 
 pub(super) fn run(input: &[u8]) {
-    let Some((&how, bytes)) = input.split_first() else { return };
-    match how % 4 {
+    let Some((&selector, bytes)) = input.split_first() else { return };
+    match selector % 4 {
         0 => {
             let entry =
                 LogEntry { position: Position { term: 1, index: 1 }, bytes: Bytes::copy_from_slice(bytes) };
@@ -33,13 +33,13 @@ pub(super) fn run(input: &[u8]) {
     }
 }
 
-/// A head of these bytes, and nothing behind it.
+/// A body with these bytes as its header and no payload.
 fn framed(head: &[u8]) -> Bytes {
     let length = u32::try_from(head.len()).expect("an input is small").to_le_bytes();
     [&length[..], head].concat().into()
 }
 
-/// The bytes as they are, and with their checksum put right, under the name that a snapshot would have.
+/// Opens the bytes as a snapshot file, both unchanged and with a valid checksum appended.
 fn snapshot(bytes: &[u8]) {
     let sum = crc32c::crc32c(bytes).to_le_bytes();
     for file in [bytes.to_vec(), [bytes, &sum[..]].concat()] {
@@ -50,9 +50,9 @@ fn snapshot(bytes: &[u8]) {
             continue;
         }
         let (store, found) = opened.expect("a damaged snapshot is set aside");
-        let is_there = storage.exists(&path).expect("memory tells");
-        assert_eq!(is_there, found.is_some(), "what is damaged lies under another name");
-        let newest = store.newest().expect("what was whole just now is read");
+        let exists = storage.exists(&path).expect("in-memory lookups succeed");
+        assert_eq!(exists, found.is_some(), "a damaged snapshot is renamed");
+        let newest = store.newest().expect("an intact snapshot is readable");
         assert_eq!(newest, found);
     }
 }
@@ -70,8 +70,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let body = |head: &str, raw: &[u8]| [&[1][..], &framed(head.as_bytes()), raw].concat();
     for (kind, head) in [("vote", vote), ("append", append)] {
         let raw: &[u8] = if kind == "append" { b"\0\x01ab" } else { b"" };
-        let taken = decode_raft_bodies([&framed(head.as_bytes()), raw].concat().into());
-        assert!(taken > 0, "the {kind} of the seeds is good");
+        let decoded_count = decode_raft_bodies([&framed(head.as_bytes()), raw].concat().into());
+        assert!(decoded_count > 0, "the {kind} of the seeds is good");
     }
     vec![
         vec![0, 0],

@@ -1,6 +1,6 @@
-//! The write-ahead log of the Raft log in any state: opening, which reads and mends it, and going on in it.
+//! The Raft write-ahead log in any state: open, which replays and repairs it, then append.
 //!
-//! Input: a byte (odd: checksums are put right), then a script of changes to the files of a small log.
+//! Input: a byte (odd: recompute checksums), then a script of changes to the files of a small log.
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -43,7 +43,7 @@ fn open(storage: &MemoryStorage) -> Result<WalLog, vltava_raft_store::OpenError>
     WalLog::open(Arc::new(storage.clone()), Path::new(DIR), OPTIONS)
 }
 
-/// What a log says of itself.
+/// Everything that can be read from a log.
 fn state(log: &WalLog) -> (Vec<LogEntry>, Option<VoteRecord>, Option<Position>) {
     let bounds = log.bounds();
     let first = bounds.purged.map_or(0, |purged| purged.index.saturating_add(1));
@@ -55,10 +55,10 @@ fn state(log: &WalLog) -> (Vec<LogEntry>, Option<VoteRecord>, Option<Position>) 
 
 pub(super) fn run(input: &[u8]) {
     let mut script = Script::new(input);
-    let how = script.byte();
+    let flags = script.byte();
     let mut files = GOOD.clone();
     script.change(&mut files);
-    if how & 1 == 1 {
+    if flags & 1 == 1 {
         files.iter_mut().for_each(|(_, bytes)| seal::wal(bytes));
     }
     let storage = disk(&files);
@@ -66,7 +66,7 @@ pub(super) fn run(input: &[u8]) {
     let before = state(&log);
     let last = log.bounds().last;
     let next = last.map_or(entry(1, 0, 30), |last| entry(last.term, last.index.saturating_add(1), 30));
-    // Positions may stand at the end of their range.
+    // Fuzzed indexes may be about to overflow.
     if next.position.index > 1 << 40 || log.append(std::slice::from_ref(&next)).is_err() {
         return;
     }
@@ -75,12 +75,12 @@ pub(super) fn run(input: &[u8]) {
         open(&storage).unwrap_or_else(|error| panic!("a log that was appended to must open: {error}"));
     let (mut entries, vote, committed) = before;
     entries.push(next);
-    assert!(state(&again) == (entries, vote, committed), "what was there is there");
+    assert!(state(&again) == (entries, vote, committed), "the state survives reopening");
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let log = open(&disk(&GOOD)).expect("the good log opens");
-    assert!(state(&log).0.len() > 4, "and it holds something");
+    assert!(state(&log).0.len() > 4, "the valid log has entries");
     let mut seeds = vec![vec![0], vec![1]];
     for file in 0..u8::try_from(GOOD.len()).expect("there are few files") {
         for position in [12u16, 24, 44, 4096 + 44, 8192 + 8, 9216, 9216 + 16, 9216 + 40, 9216 + 48] {
