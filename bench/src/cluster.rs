@@ -12,7 +12,7 @@ use crate::Fallible;
 use crate::usage::{self, Usage};
 
 /// The timeout of every wait for the cluster.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Short, because start times are measured.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -92,7 +92,7 @@ impl Cluster {
 
     pub fn wait_ready(&mut self, id: u32) -> Fallible<()> {
         let node = self.nodes.iter().find(|node| node.id == id).ok_or(format!("there is no node {id}"))?;
-        Ok(self.processes.wait_ready(id, PATIENCE, |path| http_get(node.http, path))?)
+        Ok(self.processes.wait_ready(id, TIMEOUT, |path| http_get(node.http, path))?)
     }
 
     /// Sends SIGKILL and waits for the exit.
@@ -106,7 +106,7 @@ impl Cluster {
 
     /// Sends SIGTERM and waits for the exit.
     pub fn terminate(&mut self, id: u32) -> Fallible<()> {
-        Ok(self.processes.terminate(id, PATIENCE).map(drop)?)
+        Ok(self.processes.terminate(id, TIMEOUT).map(drop)?)
     }
 
     /// The resources that each running node has used so far.

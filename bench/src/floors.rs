@@ -1,4 +1,4 @@
-//! What the machine itself can do, taken in the same run: nothing can be faster.
+//! Baselines of the machine itself, measured in the same run: lower bounds for every other row.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::Fallible;
 use crate::load::Latencies;
-use crate::report::{Measure, Row, Target};
+use crate::report::{Figure, Row, Target};
 use crate::{stream, usage};
 
 /// Repetitions of each floor.
@@ -18,28 +18,23 @@ const SYNCS: u64 = 1_000;
 const TRIPS: usize = 5_000;
 const COPIES: usize = 32;
 const COPY_BYTES: usize = 64 * 1024 * 1024;
-/// How much is sent, and by which chunk of a file that fits the page cache.
+/// The bytes sent, and the size of the file that they come from, which fits into the page cache.
 const SENT_BYTES: usize = 1 << 30;
 const FILE_BYTES: usize = 64 << 20;
-/// How much is written for the cost of writing, to each file.
+/// The bytes written to each file to measure the cost of writing.
 const WRITTEN_BYTES: u64 = 512 << 20;
 
-/// What one durable round trip costs at least, now: the medians of a sync and of a trip on a gRPC stream, in ms.
+/// The current minimum cost of a durable round trip in ms: the medians of a sync and of a round trip on a
+/// gRPC stream.
 ///
-/// Disks shared with others change from minute to minute: a ratio needs a floor taken beside what it divides.
-///
-/// # Errors
-/// When a file or socket fails.
+/// Shared disks vary from minute to minute, so a ratio needs a floor measured next to its numerator.
 pub fn durable_trip_ms(dir: &Path) -> Fallible<f64> {
     Ok(syncs(dir)?.ms(0.5) + stream::round_trips(TRIPS)?.ms(0.5))
 }
 
-/// Takes them; files go below `dir`.
-///
-/// # Errors
-/// When a file or socket fails.
-pub fn take(dir: &Path) -> Fallible<Row> {
-    let measure = |what, unit| Measure::new(what, unit, Target::Unset);
+/// Measures all floors, with files below `dir`.
+pub fn measure_all(dir: &Path) -> Fallible<Row> {
+    let measure = |what, unit| Figure::new(what, unit, Target::Unset);
     let mut measures = vec![
         measure("fdatasync 4 KiB p50", "ms"),
         measure("fdatasync 4 KiB p99", "ms"),
@@ -51,11 +46,13 @@ pub fn take(dir: &Path) -> Fallible<Row> {
         measure("sendfile over loopback", "GB/s"),
     ];
     for _ in 0..REPETITIONS {
-        let (sync, trip, stream) = (syncs(dir)?, round_trips()?, stream::round_trips(TRIPS)?);
-        let latencies = [&sync, &trip, &stream].map(|taken| [taken.ms(0.5), taken.ms(0.99)]);
+        let sync = syncs(dir)?;
+        let trip = round_trips()?;
+        let stream = stream::round_trips(TRIPS)?;
+        let latencies = [&sync, &trip, &stream].map(|values| [values.ms(0.5), values.ms(0.99)]);
         let rates = [copy_rate(), sendfile_rate(dir)?];
-        let taken = latencies.into_iter().flatten().chain(rates);
-        for (measure, sample) in measures.iter_mut().zip(taken) {
+        let values = latencies.into_iter().flatten().chain(rates);
+        for (measure, sample) in measures.iter_mut().zip(values) {
             measure.samples.push(sample);
         }
     }
@@ -69,7 +66,7 @@ pub fn take(dir: &Path) -> Fallible<Row> {
 fn syncs(dir: &Path) -> Fallible<Latencies> {
     let file = tempfile::tempfile_in(dir)?;
     let block = [7_u8; 4096];
-    // As a log that prepares its file does: only data is synced, no growth.
+    // Preallocate like a log, so that syncs flush data but no change of size.
     zero(&file, SYNCS * 4096)?;
     let mut latencies = Latencies::new()?;
     for n in 0..SYNCS {
@@ -112,18 +109,19 @@ fn round_trips() -> Fallible<Latencies> {
     Ok(latencies)
 }
 
-/// What writing costs, after all that syncs: the disk may be busy with what was written.
-fn write_costs(dir: &Path) -> Fallible<[Measure; 3]> {
-    let measure = |what| Measure::new(what, "CPU-s/GB", Target::Unset);
+/// The CPU cost of writes. Measured after all syncs, because writeback may keep the disk busy.
+fn write_costs(dir: &Path) -> Fallible<[Figure; 3]> {
+    let measure = |what| Figure::new(what, "CPU-s/GB", Target::Unset);
     let mut measures = [
         measure("writing a new file, 16 KiB each time"),
         measure("writing a new file, 1 MiB each time"),
         measure("writing it once more, 1 MiB each time"),
     ];
-    // Kept until all is taken: what one gives back is the memory of the next, and that is cheap.
+    // Keep the files until the end: the next one would reuse the freed pages, which is unrealistically cheap.
     let mut written = Vec::new();
     for _ in 0..REPETITIONS {
-        let (small, large) = (tempfile::tempfile_in(dir)?, tempfile::tempfile_in(dir)?);
+        let small = tempfile::tempfile_in(dir)?;
+        let large = tempfile::tempfile_in(dir)?;
         let pieces = [(&small, 16 << 10), (&large, 1 << 20), (&large, 1 << 20)];
         for (measure, (file, piece)) in measures.iter_mut().zip(pieces) {
             measure.samples.push(write_cost(file, piece)?);
@@ -133,9 +131,9 @@ fn write_costs(dir: &Path) -> Fallible<[Measure; 3]> {
     Ok(measures)
 }
 
-/// Seconds of the processor for a GB that goes to `file` from its beginning, `piece` bytes a write; nothing is synced.
+/// CPU seconds per GB written to `file` from its start, `piece` bytes per write, without syncs.
 ///
-/// Three replicas pay it three times for each byte, whatever else they do.
+/// Three replicas pay this three times for each byte, whatever else they do.
 fn write_cost(file: &File, piece: usize) -> Fallible<f64> {
     let bytes = vec![9_u8; piece];
     let before = usage::of(std::process::id())?;
@@ -146,7 +144,7 @@ fn write_cost(file: &File, piece: usize) -> Fallible<f64> {
     Ok(spent / (WRITTEN_BYTES as f64 / 1e9))
 }
 
-/// What a broker that hands its files to the kernel could send at most.
+/// The throughput of `sendfile` in GB/s: an upper bound for a broker that serves from its files.
 fn sendfile_rate(dir: &Path) -> Fallible<f64> {
     let file = tempfile::tempfile_in(dir)?;
     file.write_all_at(&vec![5_u8; FILE_BYTES], 0)?;
@@ -165,7 +163,8 @@ fn sendfile_rate(dir: &Path) -> Fallible<f64> {
         left
     });
     let began = Instant::now();
-    let (mut sent, mut at) = (0, 0_u64);
+    let mut sent = 0;
+    let mut at = 0_u64;
     while sent < SENT_BYTES {
         sent += match rustix::fs::sendfile(&near, &file, Some(&mut at), FILE_BYTES)? {
             0 => {

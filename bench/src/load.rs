@@ -1,7 +1,7 @@
-//! Loads: how records are sent and their acks timed.
+//! Load generators, and the timing of their acks.
 //!
-//! An open loop sends on a schedule of its own and times each record from when it was due, so that a server that stalls
-//! is charged for every record that it kept waiting.
+//! An open loop sends on a fixed schedule and times each record from when it was due, so that a stalled
+//! server is charged for every record that it delayed.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,34 +17,28 @@ use crate::Fallible;
 /// Bytes of a record's value in every load.
 pub const RECORD_BYTES: usize = 1024;
 
-/// Longer times count as this: ten minutes, longer than any record is tried.
-const LONGEST_NANOS: u64 = 600_000_000_000;
+/// Latencies are clipped to ten minutes, which is longer than any record is retried.
+const LATENCY_MAX_NANOS: u64 = 600_000_000_000;
 
-/// How long a load takes.
+/// The duration of a load.
 #[derive(Debug, Clone, Copy)]
 pub struct Span {
-    /// Sent, but not counted.
+    /// Records sent during the warm-up are not counted.
     pub warm_up: Duration,
-    /// Counted.
     pub measured: Duration,
 }
 
-/// A distribution of times.
+/// A histogram of latencies.
 pub struct Latencies {
     nanos: Histogram<u64>,
 }
 
 impl Latencies {
-    /// None yet.
-    ///
-    /// # Errors
-    /// Never: the bounds and the precision are ones that exist.
     pub fn new() -> Fallible<Self> {
-        // Bounds of its own: a histogram that grows by itself would clip in `saturating_record` instead of growing.
-        Ok(Self { nanos: Histogram::new_with_bounds(1, LONGEST_NANOS, 3)? })
+        // Fixed bounds: an auto-resizing histogram would clip in `saturating_record` instead of growing.
+        Ok(Self { nanos: Histogram::new_with_bounds(1, LATENCY_MAX_NANOS, 3)? })
     }
 
-    /// One more.
     pub fn record(&mut self, time: Duration) {
         self.nanos.saturating_record(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
     }
@@ -55,35 +49,34 @@ impl Latencies {
     }
 }
 
-/// Locks, whatever became of others who held it.
+/// Locks a mutex, ignoring poison.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A record's value.
 pub fn value() -> Bytes {
     (0..RECORD_BYTES).map(|n| (n * 31 % 251) as u8).collect::<Vec<u8>>().into()
 }
 
-/// Options without lingering: where latency is what is asked for.
-pub fn prompt() -> ProducerOptions {
+/// Producer options without lingering, for measuring latency.
+pub fn no_linger() -> ProducerOptions {
     ProducerOptions { linger: Duration::ZERO, ..ProducerOptions::default() }
 }
 
-/// Sends a record when the one before is acknowledged.
-///
-/// # Errors
-/// When a record fails.
+/// Sends each record when the previous one is acknowledged. Returns the latencies and the number sent.
 pub fn one_in_flight(
     runtime: &Runtime,
     servers: &str,
     topic: &str,
     span: Span,
 ) -> Fallible<(Latencies, u64)> {
-    let (servers, topic) = (servers.to_owned(), topic.to_owned());
+    let servers = servers.to_owned();
+    let topic = topic.to_owned();
     let task = async move {
-        let producer = Producer::new(Client::connect(&servers)?, prompt());
-        let (value, mut latencies, mut sent) = (value(), Latencies::new()?, 0);
+        let producer = Producer::new(Client::connect(&servers)?, no_linger());
+        let value = value();
+        let mut latencies = Latencies::new()?;
+        let mut sent = 0;
         let start = Instant::now();
         while start.elapsed() < span.warm_up + span.measured {
             let began = Instant::now();
@@ -96,90 +89,84 @@ pub fn one_in_flight(
         }
         Fallible::Ok((latencies, sent))
     };
-    // On a worker, where the producer's own tasks run, as a program would.
+    // Run on a worker, next to the producer's own tasks, as an application would.
     runtime.block_on(runtime.spawn(task))?
 }
 
-/// What came of an open loop.
-pub struct Paced {
+pub struct OpenLoopResult {
     /// From when a record was due to its ack.
     pub latencies: Latencies,
-    /// All records, warm-up among them.
+    /// Includes the warm-up.
     pub sent: u64,
-    /// The longest that the sender itself was behind its schedule.
+    /// The sender's own largest delay against its schedule.
     pub worst_lag: Duration,
 }
 
-/// How an open loop sends.
+/// The parameters of an open loop.
 #[derive(Debug, Clone, Copy)]
-pub struct Pace {
-    /// Records a second.
+pub struct OpenLoopOptions {
+    /// Records per second.
     pub rate: u32,
-    /// In turn to partitions 0 and up.
+    /// Records go round-robin to this many partitions.
     pub partitions: u32,
-    /// In turn from so many producers.
+    /// Records come round-robin from this many producers.
     pub producers: u32,
-    /// How long.
     pub span: Span,
 }
 
-/// Sends on schedule; `value_for` makes each value from when the record is due.
-///
-/// # Errors
-/// When a record fails.
+/// Sends on schedule; `value_for` makes each value from the time when the record is due.
 pub fn open_loop(
     runtime: &Runtime,
     servers: &str,
     topic: &str,
-    pace: Pace,
+    pace: OpenLoopOptions,
     value_for: impl Fn(Instant) -> Bytes,
-) -> Fallible<Paced> {
+) -> Fallible<OpenLoopResult> {
     open_loop_while(runtime, servers, topic, pace, |_| true, value_for)
 }
 
-/// The same, which ends before its time when `goes_on` says so after a time that has passed.
-///
-/// # Errors
-/// When a record fails.
+/// Like [`open_loop`], but stops early when `should_continue` rejects the elapsed time.
 pub fn open_loop_while(
     runtime: &Runtime,
     servers: &str,
     topic: &str,
-    pace: Pace,
-    goes_on: impl Fn(Duration) -> bool,
+    pace: OpenLoopOptions,
+    should_continue: impl Fn(Duration) -> bool,
     value_for: impl Fn(Instant) -> Bytes,
-) -> Fallible<Paced> {
+) -> Fallible<OpenLoopResult> {
     let _entered = runtime.enter();
-    let connect = |_| Ok(Producer::new(Client::connect(servers)?, prompt()));
+    let connect = |_| Ok(Producer::new(Client::connect(servers)?, no_linger()));
     let producers = (0..pace.producers).map(connect).collect::<Fallible<Vec<_>>>()?;
     let latencies = Arc::new(Mutex::new(Latencies::new()?));
     let failure = Arc::new(Mutex::new(None));
     let start = Instant::now() + Duration::from_millis(10);
     let count =
         u64::from(pace.rate) * u64::try_from((pace.span.warm_up + pace.span.measured).as_millis())? / 1000;
-    let (mut worst_lag, mut sent) = (Duration::ZERO, 0);
+    let mut worst_lag = Duration::ZERO;
+    let mut sent = 0;
     for n in 0..count {
         let due = start + Duration::from_nanos(n * 1_000_000_000 / u64::from(pace.rate));
-        if !goes_on(due - start) {
+        if !should_continue(due - start) {
             break;
         }
         sent = n + 1;
-        // A thread's sleep is exact to some 0.1 ms; a runtime's timer only to 1 ms.
+        // A thread's sleep is accurate to about 0.1 ms, a runtime's timer only to 1 ms.
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
-        let counts = due - start >= pace.span.warm_up;
-        if counts {
+        let is_measured = due - start >= pace.span.warm_up;
+        if is_measured {
             worst_lag = worst_lag.max(due.elapsed());
         }
         let partition = u32::try_from(n % u64::from(pace.partitions))?;
         let record = Record::new(topic).value(value_for(due)).partition(partition);
-        let (latencies, failure) = (latencies.clone(), failure.clone());
-        let told = move |outcome: Result<_, vltava_client::ClientError>| match outcome {
-            Ok(_) if counts => lock(&latencies).record(due.elapsed()),
+        let latencies = latencies.clone();
+        let failure = failure.clone();
+        let on_ack = move |outcome: Result<_, vltava_client::ClientError>| match outcome {
+            Ok(_) if is_measured => lock(&latencies).record(due.elapsed()),
             Ok(_) => {}
             Err(error) => *lock(&failure) = Some(error),
         };
         let producer = &producers[n as usize % producers.len()];
-        runtime.block_on(producer.send_with(record, Box::new(told)))?;
+        runtime.block_on(producer.send_with(record, Box::new(on_ack)))?;
     }
     for producer in &producers {
         runtime.block_on(producer.flush());
@@ -188,25 +175,20 @@ pub fn open_loop_while(
         return Err(error.into());
     }
     let latencies = std::mem::replace(&mut *lock(&latencies), Latencies::new()?);
-    Ok(Paced { latencies, sent, worst_lag })
+    Ok(OpenLoopResult { latencies, sent, worst_lag })
 }
 
-/// What came of sending as fast as goes.
-pub struct Flood {
-    /// Bytes of values acknowledged while it was measured.
+pub struct FloodResult {
+    /// Bytes of values acknowledged during the measured time.
     pub bytes: u64,
-    /// For how long.
     pub time: Duration,
-    /// CPU seconds of the brokers meanwhile.
+    /// The brokers' CPU seconds during the measured time.
     pub cpu_seconds: f64,
-    /// Records acknowledged, warm-up among them.
+    /// Records acknowledged, including the warm-up.
     pub acked: u64,
 }
 
-/// Sends as fast as the producer takes records, to partitions in turn.
-///
-/// # Errors
-/// When a record fails.
+/// Sends as fast as the producer accepts records, round-robin over the partitions.
 pub fn flood(
     runtime: &Runtime,
     producer: &Producer,
@@ -214,24 +196,30 @@ pub fn flood(
     partitions: u32,
     span: Span,
     cpu_seconds: impl Fn() -> Fallible<f64>,
-) -> Fallible<Flood> {
-    let (acked, failed) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+) -> Fallible<FloodResult> {
+    let acked = Arc::new(AtomicU64::new(0));
+    let failed = Arc::new(AtomicU64::new(0));
     let stop = Arc::new(AtomicBool::new(false));
     let sending = {
-        let (acked, failed, stop) = (acked.clone(), failed.clone(), stop.clone());
-        let (producer, topic, value) = (producer.clone(), topic.to_owned(), value());
+        let acked = acked.clone();
+        let failed = failed.clone();
+        let stop = stop.clone();
+        let producer = producer.clone();
+        let topic = topic.to_owned();
+        let value = value();
         runtime.spawn(async move {
             for n in 0.. {
                 if stop.load(Ordering::Relaxed) {
                     break;
                 }
-                let (acked, failed) = (acked.clone(), failed.clone());
-                let told = move |outcome: Result<_, _>| {
+                let acked = acked.clone();
+                let failed = failed.clone();
+                let on_ack = move |outcome: Result<_, _>| {
                     let counter = if outcome.is_ok() { acked } else { failed };
                     counter.fetch_add(1, Ordering::Relaxed);
                 };
                 let record = Record::new(&topic).value(value.clone()).partition(n % partitions);
-                producer.send_with(record, Box::new(told)).await?;
+                producer.send_with(record, Box::new(on_ack)).await?;
             }
             producer.flush().await;
             Ok::<(), vltava_client::ClientError>(())
@@ -244,7 +232,7 @@ pub fn flood(
     stop.store(true, Ordering::Relaxed);
     runtime.block_on(sending)??;
     match failed.load(Ordering::Relaxed) {
-        0 => Ok(Flood {
+        0 => Ok(FloodResult {
             bytes: (after.1 - before.1) * RECORD_BYTES as u64,
             time: after.0 - before.0,
             cpu_seconds: after.2 - before.2,

@@ -1,21 +1,22 @@
-//! One command that measures a cluster of real processes against targets, and against what the machine itself can do.
+//! Measures a cluster of real processes against targets, and against the machine's own limits.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | `cluster` | three `vltava server` processes with shipped defaults |
-//! | `floors`, `stream` | disk, loopback, gRPC and memory, in the same run |
-//! | `load`, `pulse` | loads, and how their acks are timed |
-//! | `topics` | topics made, waited for, counted |
-//! | `rows` | what is measured |
+//! | `cluster` | `vltava server` processes with the default config |
+//! | `floors`, `stream` | baselines of disk, loopback, gRPC and memory |
+//! | `load`, `ack_probe` | load generators, and the timing of their acks |
+//! | `topics` | creating topics and verifying their record counts |
+//! | `rows` | the benchmarks |
 //! | `report` | figures, targets, the table |
-//! | `usage` | CPU and memory from `/proc` |
+//! | `usage`, `cpu_times` | CPU and memory from `/proc` |
+//! | `idle_disk` | waits for the disk between rows |
 
-mod calm;
+mod ack_probe;
 mod cluster;
+mod cpu_times;
 mod floors;
+mod idle_disk;
 mod load;
-mod processors;
-mod pulse;
 mod report;
 mod rows;
 mod stream;
@@ -34,14 +35,14 @@ use load::Span;
 use report::Row;
 use rows::Bench;
 
-/// Whatever fails ends a row, and is shown in its place.
+/// An error ends its row and is shown in the row's place.
 pub type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const DETAILS: &str = "\
 Every row starts a cluster of its own with shipped defaults: acks=all means that each in-sync replica has the
 record on stable storage. Topics have 3 replicas and min.insync.replicas=2, records have 1 KiB. Each figure is the median
 of its repetitions, with the least and the most beside it; a target is met when the median meets it. Open loops time each
-record from when it was due. After each load the ends of the log are held against what was acknowledged: a row that
+record from when it was due. After each load the log end offsets are compared with what was acknowledged: a row that
 miscounts fails. Client and servers share the machine; what its processors did and the load average stand with each row,
 so that a busy machine shows, and one whose host is busy.
 
@@ -107,7 +108,7 @@ fn run(args: &Args) -> Fallible<ExitCode> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     println!("vltava-bench {}: {} on {cores} cores", env!("CARGO_PKG_VERSION"), args.binary.display());
     println!("{} repetitions of {:?} after {:?}\n", args.repetitions, span.measured, span.warm_up);
-    let floors = floors::take(&args.dir)?;
+    let floors = floors::measure_all(&args.dir)?;
     print!("{}  note: load average {}\n\n", floors.text(), usage::load_average());
     let mut done = vec![floors];
     let bench = Bench {
@@ -116,8 +117,8 @@ fn run(args: &Args) -> Fallible<ExitCode> {
         repetitions: args.repetitions,
         span,
     };
-    let wanted = |id: &str| args.rows.is_empty() || args.rows.iter().any(|row| row == id);
-    rows::measure(&bench, wanted, |row| {
+    let is_selected = |id: &str| args.rows.is_empty() || args.rows.iter().any(|row| row == id);
+    rows::measure(&bench, is_selected, |row| {
         println!("{}", row.text());
         done.push(row);
     });
@@ -128,7 +129,7 @@ fn run(args: &Args) -> Fallible<ExitCode> {
         let all = json!({ "version": env!("CARGO_PKG_VERSION"), "cores": cores, "quick": args.quick, "rows": rows });
         std::fs::write(path, serde_json::to_string_pretty(&all)?)?;
     }
-    // The producers' tasks of rows that failed may still wait for brokers that are gone.
+    // Producer tasks of failed rows may still wait for brokers that are gone.
     bench.runtime.shutdown_background();
     Ok(ExitCode::SUCCESS)
 }

@@ -1,17 +1,14 @@
-//! What was measured, as a table and as JSON.
+//! The results, as a table and as JSON.
 
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
-/// What a figure should be.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Target {
-    /// No more than this.
     AtMost(f64),
-    /// No less than this.
     AtLeast(f64),
-    /// Shown only.
+    /// No target.
     Unset,
 }
 
@@ -27,19 +24,17 @@ impl Target {
 
 /// One figure, measured several times.
 #[derive(Debug, Clone)]
-pub struct Measure {
-    /// Which, as in `p99`.
+pub struct Figure {
+    /// The figure's name, such as `p99`.
     pub what: String,
-    /// As in `ms`.
+    /// Such as `ms`.
     pub unit: &'static str,
-    /// What it should be.
     pub target: Target,
     /// One from each repetition.
     pub samples: Vec<f64>,
 }
 
-impl Measure {
-    /// Without samples yet.
+impl Figure {
     pub fn new(what: &str, unit: &'static str, target: Target) -> Self {
         Self { what: what.to_owned(), unit, target, samples: Vec::new() }
     }
@@ -90,7 +85,7 @@ impl Measure {
     }
 }
 
-/// Three digits that count, or all before the point.
+/// Three significant digits, or all digits before the point.
 fn short(value: f64) -> String {
     match value.abs() {
         large if large >= 100.0 => format!("{value:.0}"),
@@ -100,23 +95,20 @@ fn short(value: f64) -> String {
     }
 }
 
-/// A row: figures that were taken together.
+/// The figures of one benchmark.
 #[derive(Debug, Clone)]
 pub struct Row {
-    /// As on the command line.
+    /// Its name on the command line.
     pub id: &'static str,
-    /// What it is about.
     pub title: String,
-    /// How it was taken: acks, sync, batch, connections, duration.
+    /// How it was measured: acks, sync, batch, connections, duration.
     pub setting: String,
-    /// Its figures.
-    pub measures: Vec<Measure>,
-    /// What else is to be known, failures among it.
+    pub measures: Vec<Figure>,
+    /// Remarks for the reader, including failures.
     pub notes: Vec<String>,
 }
 
 impl Row {
-    /// For people.
     pub fn text(&self) -> String {
         let mut text = format!("{} [{}]\n  {}\n", self.title, self.id, self.setting);
         for measure in &self.measures {
@@ -128,11 +120,10 @@ impl Row {
         text
     }
 
-    /// For programs.
     pub fn json(&self) -> Value {
         json!({
             "id": self.id, "title": self.title, "setting": self.setting,
-            "measures": self.measures.iter().map(Measure::json).collect::<Vec<_>>(), "notes": self.notes,
+            "measures": self.measures.iter().map(Figure::json).collect::<Vec<_>>(), "notes": self.notes,
         })
     }
 
@@ -152,8 +143,8 @@ impl Row {
 mod tests {
     use super::*;
 
-    fn measure(target: Target, samples: &[f64]) -> Measure {
-        Measure { what: "p99".to_owned(), unit: "ms", target, samples: samples.to_vec() }
+    fn measure(target: Target, samples: &[f64]) -> Figure {
+        Figure { what: "p99".to_owned(), unit: "ms", target, samples: samples.to_vec() }
     }
 
     #[test]
@@ -167,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_measured_is_not_met() {
+    fn a_missing_measurement_does_not_meet_its_target() {
         let measures = vec![measure(Target::AtMost(2.0), &[]), measure(Target::Unset, &[1.0])];
         let row = Row { id: "x", title: String::new(), setting: String::new(), measures, notes: Vec::new() };
         assert_eq!(row.score(), (0, 1));

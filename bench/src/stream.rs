@@ -1,6 +1,7 @@
-//! What a message there and back costs on a gRPC stream that does nothing else: the floor of everything that replicates.
+//! The round trip time on an otherwise idle gRPC stream: the floor for replication.
 //!
-//! The replication service's own messages carry the bytes, so that encoding and decoding cost what they cost brokers.
+//! The replication service's own messages carry the bytes, so that encoding and decoding cost what they cost
+//! brokers.
 
 use std::pin::Pin;
 use std::time::Instant;
@@ -22,7 +23,7 @@ use vltava_proto::v1::{
 use crate::Fallible;
 use crate::load::{Latencies, RECORD_BYTES};
 
-/// Answers each message with as many bytes.
+/// Responds to each message with as many bytes.
 struct Echo;
 
 #[tonic::async_trait]
@@ -33,14 +34,14 @@ impl Replica for Echo {
         &self,
         request: Request<Streaming<FollowerMessage>>,
     ) -> Result<Response<Self::ReplicateStream>, Status> {
-        let answers = request.into_inner().map(|message| {
+        let responses = request.into_inner().map(|message| {
             let batches = message?.hello.unwrap_or_default().cluster_id;
             Ok(LeaderMessage {
                 data: vec![ReplicaData { batches, ..ReplicaData::default() }],
                 ..LeaderMessage::default()
             })
         });
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn describe_compaction(
@@ -51,11 +52,8 @@ impl Replica for Echo {
     }
 }
 
-/// Times `trips` messages of 1 KiB there and back, one after the other, after a tenth as many that do not count. Both ends have
-/// a runtime of one thread, as a client and a broker have threads of their own.
-///
-/// # Errors
-/// When a socket fails.
+/// Times `trips` sequential round trips of 1 KiB, after a tenth as many for warm-up. Each end has a
+/// single-threaded runtime, as a client and a broker have threads of their own.
 pub fn round_trips(trips: usize) -> Fallible<Latencies> {
     let server = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let listener = server.block_on(TcpListener::bind("127.0.0.1:0"))?;
@@ -82,14 +80,14 @@ async fn time(address: String, trips: usize) -> Fallible<Latencies> {
         ..FollowerMessage::default()
     };
     out.send(message()).await?;
-    let mut answers =
+    let mut responses =
         ReplicaClient::new(channel).replicate(ReceiverStream::new(requests)).await?.into_inner();
-    answers.message().await?.ok_or("the echo ended")?;
+    responses.message().await?.ok_or("the echo ended")?;
     let mut latencies = Latencies::new()?;
     for trip in 0..trips + trips / 10 {
         let began = Instant::now();
         out.send(message()).await?;
-        answers.message().await?.ok_or("the echo ended")?;
+        responses.message().await?.ok_or("the echo ended")?;
         if trip >= trips / 10 {
             latencies.record(began.elapsed());
         }

@@ -1,13 +1,12 @@
-//! What processes and the machine use, from `/proc`.
+//! Resource usage of processes and of the machine, from `/proc`.
 
 use std::fs;
 
 use crate::Fallible;
 
-/// In what `/proc/PID/stat` counts time: 100 a second on every Linux that programs see.
+/// The unit of times in `/proc/PID/stat`: `USER_HZ` is 100 on Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What a process has used.
 #[derive(Debug, Clone, Copy)]
 pub struct Usage {
     /// User and system time of all its threads, in seconds.
@@ -16,16 +15,13 @@ pub struct Usage {
     pub rss_mb: f64,
 }
 
-/// Of a running process.
-///
-/// # Errors
-/// When it does not run.
+/// Fails if the process is not running.
 pub fn of(pid: u32) -> Fallible<Usage> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The name, in parentheses, may hold anything; fields count from behind it.
+    // The name, in parentheses, may contain anything: count fields from after it.
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let ticks = |place: usize| -> Fallible<f64> {
-        Ok(fields.get(place).ok_or("a field of stat is missing")?.parse::<f64>()?)
+    let ticks = |index: usize| -> Fallible<f64> {
+        Ok(fields.get(index).ok_or("a field of stat is missing")?.parse::<f64>()?)
     };
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).ok_or("no VmRSS")?;

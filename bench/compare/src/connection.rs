@@ -1,4 +1,4 @@
-//! Requests by hand over a plain socket, so that the client costs next to nothing.
+//! A minimal Kafka client on a blocking socket, so that the client's cost is negligible.
 
 use std::io::{BufReader, Read, Write};
 use std::net::TcpStream;
@@ -9,76 +9,75 @@ use vltava_kafka::client::{Call, decode_response, frame_request};
 
 use crate::Fallible;
 
-/// How long an answer may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for a response.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How this client calls itself.
-const NAME: &str = "compare";
+const CLIENT_ID: &str = "compare";
 
 /// A connection to one broker, used by one thread.
 pub struct Connection {
     stream: BufReader<TcpStream>,
-    /// Memory of the last answer, for the next one: fresh pages would cost more than what is measured.
-    memory: Vec<u8>,
+    /// The last response's buffer, reused because faulting in fresh pages would cost more than what is
+    /// measured.
+    buffer: Vec<u8>,
 }
 
 impl Connection {
-    /// Connects.
     pub fn open(address: &str) -> Fallible<Self> {
         let stream = TcpStream::connect(address).map_err(|error| format!("{address}: {error}"))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        Ok(Self { stream: BufReader::new(stream), memory: Vec::new() })
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        Ok(Self { stream: BufReader::new(stream), buffer: Vec::new() })
     }
 
-    /// Asks, and waits for the answer.
+    /// Sends a request and waits for its response.
     pub fn call<R: Call>(&mut self, version: i16, request: &R) -> Fallible<R::Response> {
         self.send(&frame(version, request))?;
-        self.answer::<R, _>(version, Ok)
+        self.response::<R, _>(version, Ok)
     }
 
-    /// Sends a request that was made before.
+    /// Sends a request that was encoded with [`frame`].
     pub fn send(&mut self, frame: &[u8]) -> Fallible<()> {
         Ok(self.stream.get_mut().write_all(frame)?)
     }
 
-    /// Waits for the next answer, which must be to such a request, and looks at it.
-    pub fn answer<R: Call, T>(
+    /// Waits for the next response, which must belong to a request of type `R`, and passes it to `inspect`.
+    pub fn response<R: Call, T>(
         &mut self,
         version: i16,
-        look: impl FnOnce(R::Response) -> Fallible<T>,
+        inspect: impl FnOnce(R::Response) -> Fallible<T>,
     ) -> Fallible<T> {
         let frame = self.frame()?;
-        let seen = look(decode_response::<R>(version, frame.clone())?.1);
-        self.memory = frame.into();
-        seen
+        let result = inspect(decode_response::<R>(version, frame.clone())?.1);
+        self.buffer = frame.into();
+        result
     }
 
-    /// Waits for the next answer, and looks at nothing but its length.
-    pub fn skim(&mut self) -> Fallible<usize> {
+    /// Waits for the next response and returns its length without decoding it.
+    pub fn skip_response(&mut self) -> Fallible<usize> {
         let frame = self.frame()?;
         let length = frame.len();
-        self.memory = frame.into();
+        self.buffer = frame.into();
         Ok(length)
     }
 
-    /// The next answer, without its length.
+    /// The next response, without its length prefix.
     fn frame(&mut self) -> Fallible<Bytes> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
-        let mut memory = std::mem::take(&mut self.memory);
-        memory.resize(u32::from_be_bytes(length) as usize, 0);
-        self.stream.read_exact(&mut memory)?;
-        Ok(memory.into())
+        let mut buffer = std::mem::take(&mut self.buffer);
+        buffer.resize(u32::from_be_bytes(length) as usize, 0);
+        self.stream.read_exact(&mut buffer)?;
+        Ok(buffer.into())
     }
 
-    /// The socket, for who waits for many of them.
+    /// The socket, for callers that poll many of them.
     pub fn into_stream(self) -> TcpStream {
         self.stream.into_inner()
     }
 }
 
-/// A request as it is sent.
+/// Encodes a request with its header and length prefix.
 pub fn frame<R: Call>(version: i16, request: &R) -> Vec<u8> {
-    frame_request(version, 1, Some(NAME), request).into_vec().concat()
+    frame_request(version, 1, Some(CLIENT_ID), request).into_vec().concat()
 }

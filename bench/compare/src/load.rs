@@ -1,4 +1,4 @@
-//! How long a load goes on, and what it costs the brokers.
+//! The limits of a load, and what it costs the brokers.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 use crate::Fallible;
 use crate::systems::Cluster;
 
-/// How much of a load there is: until its time is up or its bytes are sent.
+/// A load ends at whichever limit it reaches first.
 #[derive(Clone, Copy, Debug)]
 pub struct Span {
-    /// At most so long.
     pub time: Duration,
-    /// At most so much, so that what is measured is not the disk's writing behind.
+    /// Keeps the load from measuring the disk's writeback.
     pub bytes: u64,
 }
 
@@ -22,14 +21,13 @@ impl fmt::Display for Span {
     }
 }
 
-/// How rows are taken, the same for both systems.
+/// How rows are measured, the same for both systems.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// How long small requests go to each cluster before its first row.
+    /// How long each cluster gets small requests before its first row.
     pub warm_up: Duration,
-    /// Each repetition, and one more before them that does not count.
+    /// The limits of each repetition, and of the uncounted one before them.
     pub measured: Span,
-    /// How many.
     pub repetitions: u32,
 }
 
@@ -44,22 +42,21 @@ impl fmt::Display for Plan {
     }
 }
 
-/// Requests that may still be sent, by all threads of a load.
-pub struct Left {
+/// The requests that all threads of a load may still send.
+pub struct RequestBudget {
     requests: AtomicU64,
     until: Instant,
 }
 
-impl Left {
-    /// From now on.
-    pub fn new(span: Span, bytes_a_request: usize) -> Self {
+impl RequestBudget {
+    pub fn new(span: Span, bytes_per_request: usize) -> Self {
         Self {
-            requests: AtomicU64::new(span.bytes / bytes_a_request as u64),
+            requests: AtomicU64::new(span.bytes / bytes_per_request as u64),
             until: Instant::now() + span.time,
         }
     }
 
-    /// Whether there is one more.
+    /// Takes one request from the budget; false if it is used up or the time is over.
     pub fn take(&self) -> bool {
         let take = |left: u64| left.checked_sub(1);
         Instant::now() < self.until
@@ -67,29 +64,26 @@ impl Left {
     }
 }
 
-/// What the brokers have used since it was made.
+/// Measures the time and the brokers' CPU use since it was started.
 pub struct Meter<'a> {
     cluster: &'a Cluster<'a>,
     began: Instant,
     cpu_seconds: f64,
 }
 
-/// What a load took.
+/// The elapsed time and CPU time of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct Cost {
-    /// Time on the clock.
     pub seconds: f64,
-    /// Of all brokers' processors.
+    /// Summed over all brokers.
     pub cpu_seconds: f64,
 }
 
 impl<'a> Meter<'a> {
-    /// From now on.
     pub fn start(cluster: &'a Cluster<'a>) -> Fallible<Self> {
         Ok(Self { cluster, began: Instant::now(), cpu_seconds: cluster.cpu_seconds()? })
     }
 
-    /// Until now.
     pub fn stop(self) -> Fallible<Cost> {
         let seconds = self.began.elapsed().as_secs_f64();
         Ok(Cost { seconds, cpu_seconds: self.cluster.cpu_seconds()? - self.cpu_seconds })
@@ -97,7 +91,7 @@ impl<'a> Meter<'a> {
 }
 
 impl Cost {
-    /// CPU seconds for a gigabyte, and megabytes a second.
+    /// CPU seconds per gigabyte, and megabytes per second.
     pub fn of_bytes(self, bytes: u64) -> Vec<f64> {
         vec![self.cpu_seconds / (bytes as f64 / 1e9), bytes as f64 / 1e6 / self.seconds]
     }

@@ -1,11 +1,11 @@
 //! Measures Vltava and Apache Kafka on one machine, in one run, with the same clients.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | `systems`, `process` | clusters of either, set up alike |
-//! | `connection`, `topics` | requests by hand |
-//! | `load` | how long a load goes on, and what it costs the brokers |
-//! | `rows` | what is measured |
+//! | `systems`, `process` | clusters of either system, configured alike |
+//! | `connection`, `topics` | a minimal Kafka client |
+//! | `load` | the limits of a load, and what it costs the brokers |
+//! | `rows` | the benchmarks |
 //! | `report` | figures, ratios, targets |
 
 mod connection;
@@ -26,7 +26,7 @@ use load::{Plan, Span};
 use rows::Row;
 use systems::Site;
 
-/// Whatever fails ends a row, and is shown in its place.
+/// An error ends its row and is shown in the row's place.
 pub type Fallible<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const DETAILS: &str = "\
@@ -139,18 +139,19 @@ fn run(args: Args) -> Fallible<()> {
         std::fs::write(path, serde_json::to_string_pretty(&report::json(&done))?)
             .map_err(|error| format!("{}: {error}", path.display()))?;
     }
-    match done.iter().filter(|taken| taken.problem.is_some()).count() {
+    match done.iter().filter(|result| result.problem.is_some()).count() {
         0 => Ok(()),
         failed => Err(format!("{failed} of {} rows failed: see above", done.len()).into()),
     }
 }
 
-/// Has Maven put Kafka's jars beside what is built here, unless they are there.
+/// Downloads Kafka's jars into `target/kafka` with Maven, unless they are already there.
 fn fetch_kafka() -> Fallible<PathBuf> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (jars, complete) = (here.join("target/kafka"), here.join("target/kafka/complete"));
+    let jars = here.join("target/kafka");
+    let complete = here.join("target/kafka/complete");
     if !complete.exists() {
-        println!("Maven brings Apache Kafka");
+        println!("Downloading Apache Kafka with Maven");
         let status = Command::new("mvn")
             .args(["--quiet", "--batch-mode", "--file"])
             .arg(here.join("pom.xml"))
@@ -164,7 +165,7 @@ fn fetch_kafka() -> Fallible<PathBuf> {
                 format!("mvn does not run: {error}; --kafka names a folder with Kafka's jars")
             })?;
         if !status.success() {
-            return Err("Maven did not bring Kafka: see above".into());
+            return Err("Maven failed to download Kafka: see above".into());
         }
         std::fs::write(complete, "")?;
     }

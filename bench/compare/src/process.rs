@@ -1,4 +1,4 @@
-//! Server processes, each with a log file, and what they use.
+//! Server processes, each with a log file, and their resource usage.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -8,14 +8,14 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::Fallible;
 
-/// In what `/proc/PID/stat` counts time: 100 a second on every Linux that programs see.
+/// The unit of times in `/proc/PID/stat`: `USER_HZ` is 100 on Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// A running program; killed when dropped.
 pub struct Process(Child);
 
 impl Process {
-    /// Starts it. What it prints goes behind what is in `log`.
+    /// Starts a program and appends its output to `log`.
     pub fn start(command: &mut Command, log: &Path) -> Fallible<Self> {
         let output = File::options().create(true).append(true).open(log)?;
         let errors = output.try_clone()?;
@@ -25,12 +25,11 @@ impl Process {
         ))
     }
 
-    /// Whether it has ended by itself.
+    /// Whether it has exited.
     pub fn has_ended(&mut self) -> Fallible<bool> {
         Ok(self.0.try_wait()?.is_some())
     }
 
-    /// Sends it a signal.
     pub fn signal(&self, signal: Signal) -> Fallible<()> {
         Ok(kill_process(Pid::from_child(&self.0), signal)?)
     }
@@ -38,7 +37,7 @@ impl Process {
     /// User and system time of all its threads, in seconds.
     pub fn cpu_seconds(&self) -> Fallible<f64> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.0.id()))?;
-        // The name, in parentheses, may hold anything: fields count from behind it.
+        // The name, in parentheses, may contain anything: count fields from after it.
         let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
         let ticks =
             |at: usize| -> Fallible<f64> { Ok(fields.get(at).ok_or("a field of stat is missing")?.parse()?) };
@@ -56,7 +55,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,17 +1,17 @@
-//! Figures as a table: what each system needed, and Vltava's by Kafka's.
+//! The result table: each system's figures, and the ratio of Vltava's to Kafka's.
 
 use serde_json::{Value, json};
 
-use crate::rows::{Column, Figure, Taken, Target};
+use crate::rows::{Column, Figure, RowResult, Target};
 
-/// The middle one (the upper of two), the least and the most; `None` of nothing.
+/// The median (the upper one of two), minimum and maximum; `None` without samples.
 fn spread(samples: impl Iterator<Item = f64>) -> Option<(f64, f64, f64)> {
     let mut sorted: Vec<f64> = samples.collect();
     sorted.sort_by(f64::total_cmp);
     Some((*sorted.get(sorted.len() / 2)?, *sorted.first()?, *sorted.last()?))
 }
 
-/// Three digits that count, or all before the point.
+/// Three significant digits, or all digits before the point.
 fn short(value: f64) -> String {
     match value.abs() {
         large if large >= 100.0 => format!("{value:.0}"),
@@ -37,16 +37,16 @@ pub fn line(figures: &[Figure], values: &[f64]) -> String {
         .join(", ")
 }
 
-/// Of one figure: Vltava's by Kafka's, in each repetition; none where one of them was measured alone.
-fn ratios(taken: &Taken, at: usize) -> Vec<f64> {
-    let [first, .., last] = taken.samples.as_slice() else { return Vec::new() };
+/// One figure's ratio of Vltava to Kafka in each repetition; empty if only one system was measured.
+fn ratios(result: &RowResult, at: usize) -> Vec<f64> {
+    let [first, .., last] = result.samples.as_slice() else { return Vec::new() };
     divide(last, first, at)
 }
 
-/// The same by synced Kafka's, where that was measured, too.
-fn ratios_to_synced(taken: &Taken, at: usize) -> Vec<f64> {
-    let synced = taken.row.columns.iter().position(|column| *column == Column::KAFKA_SYNCED);
-    match (synced.and_then(|column| taken.samples.get(column)), taken.samples.last()) {
+/// The ratios to synced Kafka, if that was measured too.
+fn ratios_to_synced(result: &RowResult, at: usize) -> Vec<f64> {
+    let synced = result.row.columns.iter().position(|column| *column == Column::KAFKA_SYNCED);
+    match (synced.and_then(|column| result.samples.get(column)), result.samples.last()) {
         (Some(kafka), Some(vltava)) => divide(vltava, kafka, at),
         _ => Vec::new(),
     }
@@ -56,15 +56,15 @@ fn divide(vltava: &[Vec<f64>], kafka: &[Vec<f64>], at: usize) -> Vec<f64> {
     vltava.iter().zip(kafka).map(|(vltava, kafka)| vltava[at] / kafka[at]).collect()
 }
 
-/// What is wanted, and whether it is so; no verdict where nothing is wanted or known.
-fn judge(taken: &Taken, at: usize) -> (String, Option<bool>) {
-    let ratio = spread(ratios(taken, at).into_iter()).map(|found| found.0);
+/// The target as text, and whether it is met; no verdict without a target or without samples.
+fn judge(result: &RowResult, at: usize) -> (String, Option<bool>) {
+    let ratio = spread(ratios(result, at).into_iter()).map(|found| found.0);
     let own =
-        spread(taken.samples.last().into_iter().flatten().map(|sample| sample[at])).map(|found| found.0);
-    match taken.row.figures[at].target {
+        spread(result.samples.last().into_iter().flatten().map(|sample| sample[at])).map(|found| found.0);
+    match result.row.figures[at].target {
         Target::RatioAtMost(most) => (format!("ratio ≤ {}", short(most)), ratio.map(|ratio| ratio <= most)),
         Target::RatiosAtMost { released, synced } => {
-            let to_synced = spread(ratios_to_synced(taken, at).into_iter()).map(|found| found.0);
+            let to_synced = spread(ratios_to_synced(result, at).into_iter()).map(|found| found.0);
             let verdict = ratio.zip(to_synced).map(|found| found.0 <= released && found.1 <= synced);
             (format!("ratio ≤ {}, by synced ≤ {}", short(released), short(synced)), verdict)
         }
@@ -78,7 +78,7 @@ fn judge(taken: &Taken, at: usize) -> (String, Option<bool>) {
 }
 
 /// All rows, in Markdown.
-pub fn table(done: &[Taken]) -> String {
+pub fn table(done: &[RowResult]) -> String {
     let mut lines = vec![
         format!(
             "| row | figure | {} | Vltava by Kafka | wanted |",
@@ -86,31 +86,31 @@ pub fn table(done: &[Taken]) -> String {
         ),
         "|---|---|---|---|---|---|---|---|".to_owned(),
     ];
-    for taken in done {
+    for result in done {
         let of = |wanted: Column, at: usize| {
-            let mut columns = taken.row.columns.iter().zip(&taken.samples);
+            let mut columns = result.row.columns.iter().zip(&result.samples);
             let found = columns.find(|(column, _)| **column == wanted);
             found
                 .map_or_else(String::new, |(_, samples)| with_spread(samples.iter().map(|sample| sample[at])))
         };
-        for (at, figure) in taken.row.figures.iter().enumerate() {
-            let (wanted, verdict) = judge(taken, at);
-            let verdict = verdict.map_or("", |is_so| if is_so { ": met" } else { ": **missed**" });
-            let mut ratio = with_spread(ratios(taken, at).into_iter());
+        for (at, figure) in result.row.figures.iter().enumerate() {
+            let (wanted, verdict) = judge(result, at);
+            let verdict = verdict.map_or("", |is_met| if is_met { ": met" } else { ": **missed**" });
+            let mut ratio = with_spread(ratios(result, at).into_iter());
             if matches!(figure.target, Target::RatiosAtMost { .. }) {
-                ratio += &format!(", by synced {}", with_spread(ratios_to_synced(taken, at).into_iter()));
+                ratio += &format!(", by synced {}", with_spread(ratios_to_synced(result, at).into_iter()));
             }
             lines.push(format!(
                 "| {} | {} | {} | {ratio} | {wanted}{verdict} |",
-                if at == 0 { taken.row.id } else { "" },
+                if at == 0 { result.row.id } else { "" },
                 [figure.what, figure.unit].join(", ").trim_end_matches(", "),
                 Column::ALL.map(|column| of(column, at)).join(" | "),
             ));
         }
-        if let Some(problem) = &taken.problem {
+        if let Some(problem) = &result.problem {
             lines.push(format!(
                 "| {} | FAILED: {} | | | | | | |",
-                taken.row.id,
+                result.row.id,
                 problem.replace(['\n', '|'], " ")
             ));
         }
@@ -118,18 +118,17 @@ pub fn table(done: &[Taken]) -> String {
     lines.join("\n")
 }
 
-/// For programs.
-pub fn json(done: &[Taken]) -> Value {
-    let rows = done.iter().map(|taken| {
-        let figures = taken.row.figures.iter().enumerate().map(|(at, figure)| {
-            let columns = taken.row.columns.iter().zip(&taken.samples);
+pub fn json(done: &[RowResult]) -> Value {
+    let rows = done.iter().map(|result| {
+        let figures = result.row.figures.iter().enumerate().map(|(at, figure)| {
+            let columns = result.row.columns.iter().zip(&result.samples);
             let samples: serde_json::Map<_, _> = columns
                 .map(|(column, samples)| (column.name().to_owned(), samples.iter().map(|sample| sample[at]).collect()))
                 .collect();
-            let (wanted, is_met) = judge(taken, at);
-            json!({ "what": figure.what, "unit": figure.unit, "samples": samples, "ratios": ratios(taken, at), "ratios_to_synced": ratios_to_synced(taken, at), "wanted": wanted, "met": is_met })
+            let (wanted, is_met) = judge(result, at);
+            json!({ "what": figure.what, "unit": figure.unit, "samples": samples, "ratios": ratios(result, at), "ratios_to_synced": ratios_to_synced(result, at), "wanted": wanted, "met": is_met })
         });
-        json!({ "id": taken.row.id, "about": taken.row.about, "figures": figures.collect::<Vec<_>>(), "problem": taken.problem })
+        json!({ "id": result.row.id, "about": result.row.about, "figures": figures.collect::<Vec<_>>(), "problem": result.problem })
     });
     Value::Array(rows.collect())
 }
@@ -139,16 +138,16 @@ mod tests {
     use super::*;
     use crate::rows;
 
-    fn taken(id: &str, samples: Vec<Vec<Vec<f64>>>) -> Taken {
+    fn result(id: &str, samples: Vec<Vec<Vec<f64>>>) -> RowResult {
         let row = rows::ALL.iter().find(|row| row.id == id).expect("there is such a row");
-        Taken { row, samples, problem: None }
+        RowResult { row, samples, problem: None }
     }
 
     #[test]
     fn ratios_are_those_of_one_repetition_and_their_median_decides() {
         let kafka = vec![vec![4.0, 100.0], vec![8.0, 100.0], vec![4.0, 100.0]];
         let vltava = vec![vec![1.0, 150.0], vec![2.0, 200.0], vec![2.0, 300.0]];
-        let table = table(&[taken("batches", vec![kafka, vltava])]);
+        let table = table(&[result("batches", vec![kafka, vltava])]);
         assert!(table.contains("| 4.00 (4.00 to 8.00) |  | 2.00 (1.00 to 2.00) |  | 0.250 (0.250 to 0.500) | ratio ≤ 0.333: met |"), "{table}");
         assert!(table.contains("| 2.00 (1.50 to 3.00) | ratio ≥ 2.00: met |"), "{table}");
     }
@@ -157,7 +156,7 @@ mod tests {
     fn both_ratios_decide_where_both_have_a_target() {
         let measured = |vltava: f64| {
             let samples = [10.0, 20.0, vltava].map(|figure| vec![vec![figure, 1.0]]);
-            table(&[taken("transactions", samples.to_vec())])
+            table(&[result("transactions", samples.to_vec())])
         };
         let wanted = "ratio ≤ 1.50, by synced ≤ 1.00";
         for (vltava, expected) in [
@@ -167,13 +166,13 @@ mod tests {
             assert!(measured(vltava).contains(&expected), "{}", measured(vltava));
         }
         let samples = [20.0, 10.0, 14.0].map(|figure| vec![vec![figure, 1.0]]);
-        let table = table(&[taken("transactions", samples.to_vec())]);
+        let table = table(&[result("transactions", samples.to_vec())]);
         assert!(table.contains(&format!("| 0.700, by synced 1.40 | {wanted}: **missed** |")), "{table}");
     }
 
     #[test]
     fn vltava_alone_has_no_ratio_and_is_judged() {
-        let table = table(&[taken("rebalance-grpc", vec![vec![vec![0.1, 0.3]]])]);
+        let table = table(&[result("rebalance-grpc", vec![vec![vec![0.1, 0.3]]])]);
         assert!(
             table.contains("| rebalance-grpc | joins, s |  |  |  | 0.100 | – | ≤ 0.200: met |"),
             "{table}"
@@ -182,8 +181,8 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_measured_is_not_met() {
-        let table = table(&[taken("perf-test", vec![vec![vec![1.0]], Vec::new()])]);
+    fn a_missing_measurement_does_not_meet_its_target() {
+        let table = table(&[result("perf-test", vec![vec![vec![1.0]], Vec::new()])]);
         assert!(table.contains("| 1.00 |  | – |  | – | ratio ≥ 1.00 |"), "{table}");
     }
 }

@@ -1,5 +1,5 @@
-//! Clusters of either system on this machine, set up alike: every node is broker and controller, and its settings are those that it
-//! is released with.
+//! Local clusters of either system, configured alike: every node is broker and controller, with default
+//! settings.
 
 use std::fs;
 use std::net::TcpListener;
@@ -16,10 +16,10 @@ use crate::connection::Connection;
 use crate::process::Process;
 
 /// How long a cluster may take to start.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// What Kafka's own start scripts give to Java.
-const JAVA: &[&str] = &[
+/// The JVM options of Kafka's own start scripts.
+const JVM_OPTIONS: &[&str] = &[
     "-Xms1G",
     "-Xmx1G",
     "-server",
@@ -33,15 +33,13 @@ const JAVA: &[&str] = &[
 
 const HOST: &str = "127.0.0.1";
 
-/// The folder of a cluster with what its listeners with TLS need.
+/// The folder of a cluster's TLS certificates.
 const CERTIFICATES: &str = "certificates";
 
 /// The systems that are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum System {
-    /// Apache Kafka.
     Kafka,
-    /// Vltava.
     Vltava,
 }
 
@@ -51,7 +49,7 @@ pub struct Site {
     pub vltava: PathBuf,
     /// The folder with Kafka's jars.
     pub jars: PathBuf,
-    /// Clusters have their folders in here.
+    /// The parent of the clusters' folders.
     pub dir: PathBuf,
     /// Lines for the configuration of every Kafka node.
     pub kafka_config: Vec<String>,
@@ -60,7 +58,7 @@ pub struct Site {
 }
 
 impl Site {
-    /// A program of Kafka's, by its class.
+    /// A command that runs a main class of Kafka.
     pub fn java(&self, options: &[&str], class: &str) -> Command {
         let mut command = Command::new("java");
         command.args(options).arg("-cp").arg(self.jars.join("*")).arg(class);
@@ -72,7 +70,7 @@ impl Site {
 pub struct Cluster<'a> {
     site: &'a Site,
     system: System,
-    /// Before the directory: fields are dropped in this order, and a running node would write into it while it is removed.
+    /// Declared before the directory, so that the nodes are killed before their files are removed.
     nodes: Vec<Node>,
     dir: tempfile::TempDir,
 }
@@ -80,25 +78,27 @@ pub struct Cluster<'a> {
 struct Node {
     id: usize,
     address: String,
-    /// The same over TLS.
+    /// The address of its TLS listener.
     secured: String,
-    /// Where Vltava's own protocol is spoken.
+    /// The address of its gRPC listener.
     grpc: String,
     process: Option<Process>,
     is_paused: bool,
 }
 
 impl<'a> Cluster<'a> {
-    /// Starts nodes with some settings of their own, which both systems write alike, and waits until each knows all.
+    /// Starts nodes with extra settings, which both systems spell alike, and waits until each lists all
+    /// brokers.
     pub fn start(site: &'a Site, system: System, count: usize, settings: &[&str]) -> Fallible<Self> {
         let dir = tempfile::Builder::new().prefix("vltava-compare-").tempdir_in(&site.dir)?;
         let ports = (0..5 * count).map(|_| port()).collect::<Fallible<Vec<_>>>()?;
         let node = |id: usize| {
             let address = |kind: usize| format!("127.0.0.1:{}", ports[kind * count + id - 1]);
-            let (secured, grpc) = (address(4), address(2));
+            let secured = address(4);
+            let grpc = address(2);
             Node { id, address: address(0), secured, grpc, process: None, is_paused: false }
         };
-        certify(site, dir.path())?;
+        create_certificates(site, dir.path())?;
         let mut cluster = Self { site, system, dir, nodes: (1..=count).map(node).collect() };
         for id in 1..=count {
             let more = match system {
@@ -142,7 +142,7 @@ impl<'a> Cluster<'a> {
     pub fn spawn(&mut self, id: usize) -> Fallible<()> {
         let config = self.file(id, "config");
         let mut command = match self.system {
-            System::Kafka => self.site.java(JAVA, "kafka.Kafka"),
+            System::Kafka => self.site.java(JVM_OPTIONS, "kafka.Kafka"),
             System::Vltava => {
                 let mut command = Command::new(&self.site.vltava);
                 command.args(["server", "--config"]);
@@ -159,7 +159,7 @@ impl<'a> Cluster<'a> {
         self.nodes[id - 1].process = None;
     }
 
-    /// Has a node hang, as if its machine did, or go on. What it knows and has compiled stays.
+    /// Pauses or resumes a node with `SIGSTOP` and `SIGCONT`. It keeps its state and its JIT-compiled code.
     pub fn pause(&mut self, id: usize, is_paused: bool) -> Fallible<()> {
         let node = &mut self.nodes[id - 1];
         node.is_paused = is_paused;
@@ -171,10 +171,10 @@ impl<'a> Cluster<'a> {
 
     /// Waits until each node names all brokers.
     pub fn wait_ready(&mut self) -> Fallible<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let count = self.nodes.len();
         for at in 0..count {
-            while !knows(&self.nodes[at].address, count) {
+            while !lists_all_brokers(&self.nodes[at].address, count) {
                 let process = self.nodes[at].process.as_mut();
                 let has_ended = process.is_some_and(|process| process.has_ended().unwrap_or(true));
                 if has_ended || Instant::now() > deadline {
@@ -189,17 +189,14 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    /// The system that runs on the nodes.
     pub const fn system(&self) -> System {
         self.system
     }
 
-    /// Where its programs are.
     pub const fn site(&self) -> &'a Site {
         self.site
     }
 
-    /// How many nodes there are.
     pub fn count(&self) -> usize {
         self.nodes.len()
     }
@@ -209,7 +206,7 @@ impl<'a> Cluster<'a> {
         self.nodes.iter().map(|node| node.address.as_str()).collect::<Vec<_>>().join(",")
     }
 
-    /// The same for clients that speak TLS.
+    /// Like `bootstrap`, for TLS.
     pub fn secured_bootstrap(&self) -> String {
         self.nodes.iter().map(|node| node.secured.as_str()).collect::<Vec<_>>().join(",")
     }
@@ -219,7 +216,7 @@ impl<'a> Cluster<'a> {
         self.dir.path().join(CERTIFICATES).join("ca.pem")
     }
 
-    /// The same for clients of Vltava's own protocol.
+    /// Like `bootstrap`, for gRPC.
     pub fn grpc(&self) -> String {
         self.nodes.iter().map(|node| node.grpc.as_str()).collect::<Vec<_>>().join(",")
     }
@@ -230,7 +227,6 @@ impl<'a> Cluster<'a> {
         &running.expect("a node runs").address
     }
 
-    /// Which node has this address.
     pub fn node_at(&self, address: &str) -> Option<usize> {
         self.nodes.iter().find(|node| node.address == address).map(|node| node.id)
     }
@@ -246,8 +242,8 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// Makes an authority, and one certificate for all nodes of a cluster, which both systems read as it is.
-fn certify(site: &Site, dir: &Path) -> Fallible<()> {
+/// Creates an authority and one certificate for all nodes, in a format that both systems read.
+fn create_certificates(site: &Site, dir: &Path) -> Fallible<()> {
     let mut command = Command::new(&site.vltava);
     command.args(["security", "init", "--hosts", HOST, "--dir"]).arg(dir.join(CERTIFICATES));
     let output = command.output().map_err(|error| format!("{}: {error}", site.vltava.display()))?;
@@ -257,7 +253,7 @@ fn certify(site: &Site, dir: &Path) -> Fallible<()> {
     Err(format!("there are no certificates: {}", String::from_utf8_lossy(&output.stderr)).into())
 }
 
-fn knows(address: &str, count: usize) -> bool {
+fn lists_all_brokers(address: &str, count: usize) -> bool {
     let ask = || -> Fallible<usize> {
         let request = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
         Ok(Connection::open(address)?.call(9, &request)?.brokers.len())
@@ -265,10 +261,12 @@ fn knows(address: &str, count: usize) -> bool {
     ask().is_ok_and(|brokers| brokers == count)
 }
 
-/// Of the ports each node has one for clients, then come as many for controllers, for gRPC, for HTTP, and for clients that speak TLS.
+/// `ports` has `count` ports for each of: clients, controllers, gRPC, HTTP, and TLS clients.
 fn kafka_config(dir: &Path, id: usize, count: usize, ports: &[u16], more: &str) -> String {
     let voters: Vec<_> = (1..=count).map(|id| format!("{id}@127.0.0.1:{}", ports[count + id - 1])).collect();
-    let (clients, controllers, secured) = (ports[id - 1], ports[count + id - 1], ports[4 * count + id - 1]);
+    let clients = ports[id - 1];
+    let controllers = ports[count + id - 1];
+    let secured = ports[4 * count + id - 1];
     let (replicas, in_sync) = replicas(count);
     format!(
         "process.roles=broker,controller
@@ -318,12 +316,12 @@ offsets.topic.replication.factor = {}
     )
 }
 
-/// Of a topic on so many nodes: how many, and how many must have a record.
+/// The replication factor and `min.insync.replicas` for a cluster of this size.
 pub const fn replicas(nodes: usize) -> (i16, i16) {
     if nodes < 3 { (1, 1) } else { (3, 2) }
 }
 
-/// A free port below those that the system gives to outgoing connections.
+/// A free port below the ephemeral range.
 fn port() -> Fallible<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     for _ in 0..10_000 {

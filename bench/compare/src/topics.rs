@@ -1,4 +1,4 @@
-//! Topics made for one load, counted and deleted behind it.
+//! Topics that are created for one load, counted, and deleted afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -22,22 +22,21 @@ use crate::connection::Connection;
 use crate::systems::{Cluster, System, replicas};
 
 /// How long a new topic may take until it serves.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Kafka's number for the offset behind the last record.
+/// The ListOffsets timestamp that asks for the end offset.
 const LATEST: i64 = -1;
 
 /// A topic that exists, with the address of each partition's leader.
 pub struct Topic {
-    /// Its name.
     pub name: String,
     /// By partition.
     pub leaders: Vec<String>,
 }
 
 impl Topic {
-    /// Creates it, replicated as the cluster allows, and waits until all partitions serve. Its name gets a number, since a load that
-    /// failed may have left a topic behind.
+    /// Creates a topic, replicated as far as the cluster allows, and waits until all partitions serve. The
+    /// name gets a unique suffix, since a failed load may have left its topic behind.
     pub fn create(cluster: &Cluster, name: &str, partitions: usize, is_synced: bool) -> Fallible<Self> {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name: &str = &format!("{name}-{}", COUNT.fetch_add(1, Ordering::Relaxed));
@@ -55,15 +54,15 @@ impl Topic {
             ..CreatableTopic::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false };
-        let answer = Connection::open(cluster.address())?.call(5, &request)?;
-        if let Some(refused) = answer.topics.iter().find(|topic| topic.error_code != 0) {
+        let response = Connection::open(cluster.address())?.call(5, &request)?;
+        if let Some(refused) = response.topics.iter().find(|topic| topic.error_code != 0) {
             return Err(
                 format!("creating {name}: error {} {:?}", refused.error_code, refused.error_message).into()
             );
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            // A leader may be known before it leads.
+            // Metadata may name a leader before it serves.
             match Self::find(cluster, name, partitions).and_then(|topic| topic.records().map(|_| topic)) {
                 Ok(topic) => return Ok(topic),
                 Err(error) if Instant::now() > deadline => return Err(error),
@@ -73,12 +72,12 @@ impl Topic {
     }
 
     fn find(cluster: &Cluster, name: &str, partitions: usize) -> Fallible<Self> {
-        let answer = describe(&mut Connection::open(cluster.address())?, name)?;
+        let response = describe(&mut Connection::open(cluster.address())?, name)?;
         let address = |leader: i32| {
-            let broker = answer.brokers.iter().find(|broker| broker.node_id == leader)?;
+            let broker = response.brokers.iter().find(|broker| broker.node_id == leader)?;
             Some(format!("{}:{}", broker.host, broker.port))
         };
-        let all = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let all = response.topics.iter().flat_map(|topic| &topic.partitions);
         let leaders: BTreeMap<i32, String> =
             all.filter_map(|found| Some((found.partition_index, address(found.leader_id)?))).collect();
         if leaders.len() < partitions {
@@ -89,13 +88,13 @@ impl Topic {
         Ok(Self { name: name.to_owned(), leaders: leaders.into_values().collect() })
     }
 
-    /// How many records there are.
+    /// The sum of all end offsets.
     pub fn records(&self) -> Fallible<u64> {
         let ends = (0..self.leaders.len()).map(|partition| self.end(partition));
         ends.sum()
     }
 
-    /// The offset behind a partition's last record.
+    /// A partition's end offset.
     pub fn end(&self, partition: usize) -> Fallible<u64> {
         let asked = ListOffsetsPartition {
             partition_index: partition as i32,
@@ -105,14 +104,15 @@ impl Topic {
         let topic = ListOffsetsTopic { name: self.name.clone(), partitions: vec![asked] };
         let request =
             ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..ListOffsetsRequest::default() };
-        let answer = Connection::open(&self.leaders[partition])?.call(5, &request)?;
-        match answer.topics.iter().flat_map(|topic| &topic.partitions).next() {
+        let response = Connection::open(&self.leaders[partition])?.call(5, &request)?;
+        match response.topics.iter().flat_map(|topic| &topic.partitions).next() {
             Some(end) if end.error_code == 0 => Ok(u64::try_from(end.offset)?),
             other => Err(format!("no end of partition {partition} of {}: {other:?}", self.name).into()),
         }
     }
 
-    /// Deletes it, and waits until its pages are written or gone, so that the next load has the disk to itself.
+    /// Deletes the topic and waits until its pages are written or dropped, so that the next load has the disk
+    /// to itself.
     pub fn delete(self, cluster: &Cluster) -> Fallible<()> {
         let mut connection = Connection::open(cluster.address())?;
         let request = DeleteTopicsRequest {
@@ -121,7 +121,7 @@ impl Topic {
             ..DeleteTopicsRequest::default()
         };
         connection.call(4, &request)?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while describe(&mut connection, &self.name)?.topics.iter().any(|topic| !topic.partitions.is_empty()) {
             if Instant::now() > deadline {
                 return Err(format!("{} is still there", self.name).into());
@@ -144,14 +144,14 @@ pub fn configure(cluster: &Cluster, topic: &str, name: &str, value: &str) -> Fal
     let topic =
         AlterConfigsResource { resource_type: 2, resource_name: topic.to_owned(), configs: vec![config] };
     let request = IncrementalAlterConfigsRequest { resources: vec![topic], validate_only: false };
-    let answer = Connection::open(cluster.address())?.call(1, &request)?;
-    match answer.responses.first() {
+    let response = Connection::open(cluster.address())?.call(1, &request)?;
+    match response.responses.first() {
         Some(altered) if altered.error_code == 0 => Ok(()),
         other => Err(format!("{name}={value} is refused: {other:?}").into()),
     }
 }
 
-/// Sets whether Kafka syncs a topic of its coordinators, which must exist; Vltava always does.
+/// Sets whether Kafka syncs an internal topic, which must exist; Vltava always does.
 pub fn sync_internal(cluster: &Cluster, topic: &str, is_synced: bool) -> Fallible<()> {
     if cluster.system() == System::Vltava {
         return Ok(());

@@ -1,7 +1,7 @@
-//! The hot paths, each as a function that does nothing else, for a tool that counts their instructions.
+//! The hot paths as isolated functions, for counting their instructions.
 //!
-//! No clock, no thread, no disk, no random number: the same binary executes the same instructions each time. What threads,
-//! sockets and the kernel cost is not seen here; the load profiles of `vltava-bench` see it. Run by
+//! No clock, thread, disk or random number is used, so a binary executes the same instructions each time. The
+//! cost of threads, sockets and the kernel shows only in the loads of `vltava-bench`. Run by
 //! `cargo xtask instructions`, which counts what happens within [`measured`].
 
 mod memory;
@@ -28,9 +28,9 @@ use vltava_proto::v1::{
 };
 use vltava_storage::FilePool;
 
-use memory::Memory;
+use memory::VecStorage;
 
-/// Bytes of a record's value: the logic counts, not how bytes are copied, which depends on the machine.
+/// Small, so that the logic dominates and not copying, which depends on the machine.
 const VALUE_BYTES: usize = 1024;
 
 const EPOCH: LeaderEpoch = LeaderEpoch::new(1);
@@ -49,18 +49,18 @@ fn identity(node: u32) -> ReplicaIdentity {
 }
 
 impl Replica {
-    /// One of three, led by node 1.
+    /// Opens one of three replicas; node 1 is the leader.
     fn open(node: u32) -> Self {
-        let place = LogContext {
-            files: FilePool::new(Arc::new(Memory::default()), 100, std::thread::sleep),
+        let context = LogContext {
+            files: FilePool::new(Arc::new(VecStorage::default()), 100, std::thread::sleep),
             dir: "/log/topic-0".into(),
             partition: TopicPartition::new(TopicId::new(7), PartitionIndex::new(0)),
             topic_name: "topic".to_owned(),
             tail_budget: TailBudget::new(64 << 20),
         };
-        // What replicates is read from memory, so memory holds it all.
+        // Replication reads from the in-memory tail, so it has to hold everything.
         let config = LogConfig { tail_bytes_max: 64 << 20, ..LogConfig::default() };
-        let log = Log::open(place, config, RecoveryInput::default()).expect("an empty log opens");
+        let log = Log::open(context, config, RecoveryInput::default()).expect("an empty log opens");
         let local = LocalLog {
             log_start: Offset::ZERO,
             log_end: Offset::ZERO,
@@ -98,7 +98,7 @@ impl Replica {
         RequestToken::new(self.tokens)
     }
 
-    /// As a shard appends a client's batch; the effects are what the machine says of it.
+    /// Appends a client's batch as a shard does, and leaves the state machine's effects in `effects`.
     fn append(&mut self, batch: Batch) {
         let base = self.log.log_end();
         let token = self.token();
@@ -110,7 +110,7 @@ impl Replica {
             deadline: Time::new(Duration::from_secs(30)),
             expected_leader_epoch: Some(EPOCH),
         }));
-        self.log.append(&batch.with_position(base, EPOCH), 0).expect("memory takes every write");
+        self.log.append(&batch.with_position(base, EPOCH), 0).expect("in-memory writes succeed");
     }
 
     fn durable(&mut self) {
@@ -118,9 +118,10 @@ impl Replica {
         self.step(Event::Durable(position));
     }
 
-    /// A follower of this leader that has everything.
-    fn subscribed(&mut self, node: u32) {
-        let (token, log_end) = (self.token(), self.log.log_end());
+    /// Subscribes a follower that is caught up.
+    fn subscribe(&mut self, node: u32) {
+        let token = self.token();
+        let log_end = self.log.log_end();
         self.step(Event::FollowerSubscribe(FollowerSubscribe {
             token,
             follower: identity(node),
@@ -145,7 +146,7 @@ impl Replica {
     }
 }
 
-/// The batch that an idempotent producer sends as its `n`th, of one record.
+/// An idempotent producer's `n`th batch, with one record.
 fn batch(n: u32) -> Bytes {
     let stamp =
         ProducerStamp { id: ProducerId::new(5), epoch: ProducerEpoch::ZERO, base_sequence: Sequence::new(n) };
@@ -155,16 +156,16 @@ fn batch(n: u32) -> Bytes {
 }
 
 fn parsed(n: u32) -> Batch {
-    Batch::parse(batch(n)).expect("what was built is sound")
+    Batch::parse(batch(n)).expect("a built batch is valid")
 }
 
-/// What is counted; everything else is not.
+/// Only instructions within this function are counted.
 #[inline(never)]
 fn measured<R>(work: impl FnOnce() -> R) -> R {
     std::hint::black_box(work())
 }
 
-/// A request from its bytes to a checked batch, and its answer to bytes.
+/// Decodes a request, validates its batch, and encodes the response.
 fn produce(times: u32) {
     let encoded: Vec<Bytes> = (0..times)
         .map(|n| {
@@ -183,26 +184,26 @@ fn produce(times: u32) {
     let mut out = BytesMut::with_capacity(1 << 10);
     measured(|| {
         for bytes in encoded {
-            let request = ProduceRequest::decode(bytes).expect("what was encoded is sound");
+            let request = ProduceRequest::decode(bytes).expect("an encoded message decodes");
             let Some(produce_request::Payload::Batch(bytes)) = request.payload else { return };
-            let batch = Batch::parse(bytes).expect("what was built is sound");
+            let batch = Batch::parse(bytes).expect("a built batch is valid");
             let base_offset = std::hint::black_box(batch).header().base_offset.get();
-            let answer = ProduceResponse {
+            let response = ProduceResponse {
                 correlation_id: request.correlation_id,
                 base_offset: Some(base_offset),
                 ..ProduceResponse::default()
             };
             out.clear();
-            answer.encode(&mut out).expect("memory grows");
+            response.encode(&mut out).expect("the buffer grows");
         }
     });
 }
 
-/// A checked batch through the leader's machine into its log, and to the acknowledgement.
+/// Takes a validated batch through the leader's state machine and log, up to the acknowledgement.
 fn append(times: u32) {
     let mut leader = Replica::open(1);
-    leader.subscribed(2);
-    leader.subscribed(3);
+    leader.subscribe(2);
+    leader.subscribe(3);
     let batches: Vec<Batch> = (0..times).map(parsed).collect();
     measured(|| {
         for batch in batches {
@@ -215,39 +216,43 @@ fn append(times: u32) {
     assert_eq!(leader.machine.offsets().high_watermark, Offset::new(times.into()), "all are acknowledged");
 }
 
-/// Four batches at a time: out of the leader's memory, encoded, decoded, checked, and into a follower's log.
+/// Four batches at a time: read from the leader's tail, encoded, decoded, validated, and appended by a
+/// follower.
 fn replicate(times: u32) {
-    const AT_ONCE: u32 = 4;
-    let (mut leader, mut follower) = (Replica::open(1), Replica::open(2));
+    const BATCHES_PER_READ: u32 = 4;
+    let mut leader = Replica::open(1);
+    let mut follower = Replica::open(2);
     let zero = Offset::ZERO;
     follower.step(Event::LeaderWatermark { leader_epoch: EPOCH, high_watermark: zero, log_start: zero });
-    for n in 0..times * AT_ONCE {
+    for n in 0..times * BATCHES_PER_READ {
         leader.append(parsed(n));
     }
-    let (reader, end) = (leader.log.reader(), leader.log.log_end());
+    let reader = leader.log.reader();
+    let end = leader.log.log_end();
     measured(|| {
         while follower.log.log_end() < end {
             let next = follower.log.log_end();
-            let limit = next.checked_add(AT_ONCE.into()).unwrap_or(end);
+            let limit = next.checked_add(BATCHES_PER_READ.into()).unwrap_or(end);
             let read = reader.tail_batches(next, 1 << 20, limit).expect("the tail holds all");
             let data = |batches| ReplicaData { slot: 1, batches, ..ReplicaData::default() };
             let message = LeaderMessage {
                 data: read.batches.into_iter().map(data).collect(),
                 ..LeaderMessage::default()
             };
-            take(&mut follower, message.encode_to_vec().into());
+            receive(&mut follower, message.encode_to_vec().into());
         }
     });
     assert_eq!(follower.machine.offsets().durable_end, end, "the follower has all");
 }
 
-fn take(follower: &mut Replica, bytes: Bytes) {
-    let message = LeaderMessage::decode(bytes).expect("what was encoded is sound");
+fn receive(follower: &mut Replica, bytes: Bytes) {
+    let message = LeaderMessage::decode(bytes).expect("an encoded message decodes");
     let mut batches = Vec::new();
     for data in message.data {
-        batches.extend(Batch::split(data.batches, 1 << 20).expect("what was built is sound"));
+        batches.extend(Batch::split(data.batches, 1 << 20).expect("a built batch is valid"));
     }
-    let (first, last) = (batches[0].header(), batches[batches.len() - 1].header());
+    let first = batches[0].header();
+    let last = batches[batches.len() - 1].header();
     follower.step(Event::LeaderData(LeaderData {
         leader_epoch: EPOCH,
         base_offset: first.base_offset,
@@ -258,38 +263,40 @@ fn take(follower: &mut Replica, bytes: Bytes) {
     }));
     let mut rest = &batches[..];
     while !rest.is_empty() {
-        rest = &rest[follower.log.append_run(rest, 0).expect("memory takes every write").batches..];
+        rest = &rest[follower.log.append_run(rest, 0).expect("in-memory writes succeed").batches..];
     }
     follower.durable();
 }
 
-/// Eight batches at a time from the files, as a consumer that is behind reads them, and encoded.
+/// Eight batches at a time: read from the files, as for a lagging consumer, and encoded.
 fn fetch(times: u32) {
-    const AT_ONCE: u32 = 8;
+    const BATCHES_PER_READ: u32 = 8;
     let mut leader = Replica::open(1);
-    for n in 0..times * AT_ONCE {
+    for n in 0..times * BATCHES_PER_READ {
         leader.append(parsed(n));
     }
     leader.log.trim_tail();
-    let (reader, end) = (leader.log.reader(), leader.log.log_end());
+    let reader = leader.log.reader();
+    let end = leader.log.log_end();
     let mut out = BytesMut::with_capacity(1 << 20);
     measured(|| {
         let mut next = Offset::ZERO;
         while next < end {
-            let limit = next.checked_add(AT_ONCE.into()).unwrap_or(end);
-            let read = reader.read(next, 1 << 20, limit).expect("memory is read");
+            let limit = next.checked_add(BATCHES_PER_READ.into()).unwrap_or(end);
+            let read = reader.read(next, 1 << 20, limit).expect("in-memory reads succeed");
             next = read.end;
             let bytes = read.bytes.len() as u64;
             let response = FetchResponse { batches: read.bytes, bytes, ..FetchResponse::default() };
             out.clear();
-            response.encode(&mut out).expect("memory grows");
+            response.encode(&mut out).expect("the buffer grows");
         }
     });
 }
 
 fn main() -> ExitCode {
     let mut words = std::env::args().skip(1);
-    let (path, times) = (words.next().unwrap_or_default(), words.next());
+    let path = words.next().unwrap_or_default();
+    let times = words.next();
     let Some(times) = times.and_then(|times| times.parse().ok()) else {
         eprintln!("usage: vltava-instructions produce|append|replicate|fetch TIMES");
         return ExitCode::from(2);

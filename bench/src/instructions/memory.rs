@@ -1,4 +1,5 @@
-//! Files that are plain vectors: what a log does with them costs next to nothing, so that its own work is what is counted.
+//! Storage whose files are plain vectors: it costs almost nothing, so that the log's own instructions
+//! dominate.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};
@@ -7,9 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use vltava_storage::{Storage, StorageFile, StorageLock};
 
-/// See the module.
 #[derive(Default)]
-pub struct Memory {
+pub struct VecStorage {
     files: Mutex<BTreeMap<PathBuf, Arc<MemoryFile>>>,
 }
 
@@ -22,7 +22,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Storage for Memory {
+impl Storage for VecStorage {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn StorageFile>> {
         Ok(lock(&self.files).entry(path.to_owned()).or_default().clone())
     }
@@ -75,9 +75,9 @@ impl StorageFile for MemoryFile {
     fn read_at(&self, pos: u64, buf: &mut [u8]) -> io::Result<usize> {
         let bytes = lock(&self.bytes);
         let from = (pos as usize).min(bytes.len());
-        let some = buf.len().min(bytes.len() - from);
-        buf[..some].copy_from_slice(&bytes[from..from + some]);
-        Ok(some)
+        let count = buf.len().min(bytes.len() - from);
+        buf[..count].copy_from_slice(&bytes[from..from + count]);
+        Ok(count)
     }
 
     fn write_all_at(&self, pos: u64, slices: &[IoSlice<'_>]) -> io::Result<()> {

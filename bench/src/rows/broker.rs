@@ -1,4 +1,4 @@
-//! What one broker alone spends on bytes that come in, and on bytes that go out.
+//! A single broker's CPU cost per byte produced and per byte fetched.
 
 use std::time::Instant;
 
@@ -11,19 +11,20 @@ use super::Bench;
 use crate::Fallible;
 use crate::cluster::Cluster;
 use crate::load;
-use crate::report::{Measure, Row, Target};
+use crate::report::{Figure, Row, Target};
 use crate::topics;
 
 const PARTITIONS: u32 = 6;
 
-/// Bytes that one fetch asks for.
+/// `max_bytes` of each fetch.
 const FETCH_BYTES: u32 = 1 << 20;
 
-/// How often the backlog is read for one sample: a sample of less CPU time would be coarse.
+/// How often the backlog is read per sample: less CPU time would be too coarse to measure.
 const PASSES: u32 = 3;
 
-/// One replica, acknowledged when it is appended, synced by the system at leisure: as other logs do by default.
-fn relaxed(name: &str) -> NewTopic {
+/// A topic with one replica that is acknowledged on append and never synced explicitly, as in Kafka by
+/// default.
+fn unsynced_topic(name: &str) -> NewTopic {
     let mut topic = topics::replicated(name, PARTITIONS);
     topic.replication_factor = 1;
     topic.configs = [("min.insync.replicas", "1"), ("flush.messages", "9223372036854775807")]
@@ -32,18 +33,18 @@ fn relaxed(name: &str) -> NewTopic {
     topic
 }
 
-fn fill(bench: &Bench, cluster: &Cluster, topic: &str, batch_size: usize) -> Fallible<load::Flood> {
+fn fill(bench: &Bench, cluster: &Cluster, topic: &str, batch_size: usize) -> Fallible<load::FloodResult> {
     let servers = cluster.servers();
-    topics::create(&bench.runtime, &servers, relaxed(topic))?;
+    topics::create(&bench.runtime, &servers, unsynced_topic(topic))?;
     let producer = {
         let _entered = bench.runtime.enter();
         let options = ProducerOptions { acks: Acks::Leader, batch_size, ..ProducerOptions::default() };
         Producer::new(Client::connect(&servers)?, options)
     };
     let cpu = || cluster.cpu_seconds();
-    let taken = load::flood(&bench.runtime, &producer, topic, PARTITIONS, bench.span, cpu)?;
-    topics::verify(&bench.runtime, &servers, topic, taken.acked)?;
-    Ok(taken)
+    let result = load::flood(&bench.runtime, &producer, topic, PARTITIONS, bench.span, cpu)?;
+    topics::verify(&bench.runtime, &servers, topic, result.acked)?;
+    Ok(result)
 }
 
 pub fn unsynced(bench: &Bench, row: &mut Row) -> Fallible<()> {
@@ -51,15 +52,15 @@ pub fn unsynced(bench: &Bench, row: &mut Row) -> Fallible<()> {
         "1 node, 1 replica, acks=1, flush.messages unlimited, batch.size 16384, {PARTITIONS} partitions, 1 connection"
     );
     row.measures = vec![
-        Measure::new("CPU of the broker", "CPU-s/GB", Target::AtMost(1.3)),
-        Measure::new("rate", "MB/s", Target::Unset),
+        Figure::new("CPU of the broker", "CPU-s/GB", Target::AtMost(1.3)),
+        Figure::new("rate", "MB/s", Target::Unset),
     ];
     let cluster = Cluster::start(&bench.site, 1)?;
     for n in 0..bench.repetitions {
-        let taken = fill(bench, &cluster, &format!("relaxed-{n}"), 16 * 1024)?;
-        let gigabytes = taken.bytes as f64 / 1e9;
-        row.measures[0].samples.push(taken.cpu_seconds / gigabytes);
-        row.measures[1].samples.push(gigabytes * 1e3 / taken.time.as_secs_f64());
+        let result = fill(bench, &cluster, &format!("relaxed-{n}"), 16 * 1024)?;
+        let gigabytes = result.bytes as f64 / 1e9;
+        row.measures[0].samples.push(result.cpu_seconds / gigabytes);
+        row.measures[1].samples.push(gigabytes * 1e3 / result.time.as_secs_f64());
     }
     Ok(())
 }
@@ -70,20 +71,22 @@ pub fn backlog(bench: &Bench, row: &mut Row) -> Fallible<()> {
         bench.span.measured
     );
     row.measures = vec![
-        Measure::new("CPU of the broker", "CPU-s/GB", Target::AtMost(1.5)),
-        Measure::new("rate", "MB/s", Target::Unset),
+        Figure::new("CPU of the broker", "CPU-s/GB", Target::AtMost(1.5)),
+        Figure::new("rate", "MB/s", Target::Unset),
     ];
     let cluster = Cluster::start(&bench.site, 1)?;
     let written = fill(bench, &cluster, "backlog", 64 * 1024)?;
     for _ in 0..bench.repetitions {
-        let (before, began) = (cluster.cpu_seconds()?, Instant::now());
+        let before = cluster.cpu_seconds()?;
+        let began = Instant::now();
         let mut bytes = 0;
         for _ in 0..PASSES {
             for partition in 0..PARTITIONS {
                 bytes += bench.runtime.block_on(read_all(&cluster.servers(), partition))?;
             }
         }
-        let (spent, time) = (cluster.cpu_seconds()? - before, began.elapsed().as_secs_f64());
+        let spent = cluster.cpu_seconds()? - before;
+        let time = began.elapsed().as_secs_f64();
         let least = u64::from(PASSES) * written.acked * load::RECORD_BYTES as u64;
         if bytes < least {
             return Err(format!("{bytes} bytes were read where {least} were written").into());
@@ -94,14 +97,15 @@ pub fn backlog(bench: &Bench, row: &mut Row) -> Fallible<()> {
     Ok(())
 }
 
-/// Reads a partition to its end; how many bytes of batches it has.
+/// Reads a partition to its end. Returns the bytes of its batches.
 async fn read_all(servers: &str, partition: u32) -> Fallible<u64> {
     let client = Client::connect(servers)?;
-    // There is but one node.
+    // There is only one node.
     client.refresh_topic("backlog").await?;
     let address = client.broker_address(NodeId::new(1)).ok_or("node 1 is not known")?;
     let mut log = client.log(&address)?;
-    let (mut bytes, mut offset) = (0, 0);
+    let mut bytes = 0;
+    let mut offset = 0;
     loop {
         let request = FetchRequest {
             topic: "backlog".to_owned(),
@@ -111,11 +115,11 @@ async fn read_all(servers: &str, partition: u32) -> Fallible<u64> {
             format: RecordFormat::Batches.into(),
             ..FetchRequest::default()
         };
-        let answer = log.fetch(request).await?.into_inner();
-        if answer.batches.is_empty() {
+        let response = log.fetch(request).await?.into_inner();
+        if response.batches.is_empty() {
             return Ok(bytes);
         }
-        bytes += answer.batches.len() as u64;
-        offset = answer.next_offset;
+        bytes += response.batches.len() as u64;
+        offset = response.next_offset;
     }
 }

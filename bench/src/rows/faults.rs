@@ -9,12 +9,12 @@ use vltava_proto::v1::NewTopic;
 
 use super::Bench;
 use crate::Fallible;
-use crate::cluster::{Cluster, PATIENCE};
-use crate::pulse::Pulse;
-use crate::report::{Measure, Row, Target};
+use crate::ack_probe::AckProbe;
+use crate::cluster::{Cluster, TIMEOUT};
+use crate::report::{Figure, Row, Target};
 use crate::topics;
 
-/// `broker.session.timeout.ms` as it ships.
+/// The default of `broker.session.timeout.ms`.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 
 const SETTING: &str = "acks=all, synced, a producer as it ships (linger 5 ms, batch.size 16384), 1,000 records/s to 1 partition, 1 connection a broker";
@@ -31,14 +31,14 @@ pub fn kill_both(bench: &Bench, row: &mut Row) -> Fallible<()> {
     kill(bench, row, 3.0, |roles| (roles.controller, roles.controller))
 }
 
-/// Who is what.
+/// The active controller and the other nodes.
 struct Roles {
     controller: u32,
     others: Vec<u32>,
 }
 
 fn roles(bench: &Bench, cluster: &Cluster) -> Fallible<Roles> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let controller = loop {
         let described = bench
             .runtime
@@ -52,76 +52,83 @@ fn roles(bench: &Bench, cluster: &Cluster) -> Fallible<Roles> {
     Ok(Roles { controller, others: cluster.ids().into_iter().filter(|id| *id != controller).collect() })
 }
 
-/// A partition led by `leader`, and a load on it that is warm.
-fn begin(bench: &Bench, cluster: &Cluster, topic: &str, leader: u32) -> Fallible<Pulse> {
+/// Creates a partition led by `leader` and starts a warmed-up probe on it.
+fn start_probe(bench: &Bench, cluster: &Cluster, topic: &str, leader: u32) -> Fallible<AckProbe> {
     let servers = cluster.servers();
     topics::create(&bench.runtime, &servers, topics::led_by(topic, leader, &cluster.ids()))?;
-    let pulse = Pulse::start(bench.runtime.handle(), &servers, topic)?;
+    let probe = AckProbe::start(bench.runtime.handle(), &servers, topic)?;
     std::thread::sleep(Duration::from_millis(500));
-    pulse.settle(bench.span.warm_up, PATIENCE)?;
-    pulse.reset();
-    Ok(pulse)
+    probe.settle(bench.span.warm_up, TIMEOUT)?;
+    probe.reset();
+    Ok(probe)
 }
 
-/// Waits until the cluster is whole, ends the load, and counts.
-fn end(bench: &Bench, cluster: &Cluster, topic: &str, pulse: Pulse) -> Fallible<()> {
-    in_sync(bench, cluster, topic)?;
-    let acked = pulse.finish()?;
+/// Waits until all replicas are in sync, stops the probe, and verifies the record count.
+fn finish_probe(bench: &Bench, cluster: &Cluster, topic: &str, probe: AckProbe) -> Fallible<()> {
+    wait_in_sync(bench, cluster, topic)?;
+    let acked = probe.finish()?;
     topics::verify(&bench.runtime, &cluster.servers(), topic, acked)
 }
 
-fn in_sync(bench: &Bench, cluster: &Cluster, topic: &str) -> Fallible<()> {
-    bench.runtime.block_on(async { topics::all_in_sync(&Client::connect(&cluster.servers())?, topic).await })
+fn wait_in_sync(bench: &Bench, cluster: &Cluster, topic: &str) -> Fallible<()> {
+    bench
+        .runtime
+        .block_on(async { topics::wait_all_in_sync(&Client::connect(&cluster.servers())?, topic).await })
 }
 
-fn gap(row: &mut Row, pulse: &Pulse) {
+fn record_gap(row: &mut Row, probe: &AckProbe) {
     if let Some(measure) = row.measures.first_mut() {
-        measure.samples.push(pulse.longest_gap().as_secs_f64());
+        measure.samples.push(probe.longest_gap().as_secs_f64());
     }
 }
 
-/// Kills and restarts, once a repetition; `choose` names the leader and the victim.
-fn kill(bench: &Bench, row: &mut Row, most: f64, choose: fn(&Roles) -> (u32, u32)) -> Fallible<()> {
+/// Kills and restarts a node once per repetition; `choose` returns the leader and the victim.
+fn kill(
+    bench: &Bench,
+    row: &mut Row,
+    max_gap_seconds: f64,
+    choose: fn(&Roles) -> (u32, u32),
+) -> Fallible<()> {
     row.setting = SETTING.to_owned();
-    row.measures = vec![Measure::new("longest time without ack", "s", Target::AtMost(most))];
-    let mut cluster = bench.three()?;
+    row.measures = vec![Figure::new("longest time without ack", "s", Target::AtMost(max_gap_seconds))];
+    let mut cluster = bench.start_three_nodes()?;
     for n in 0..bench.repetitions {
         let topic = format!("kill-{n}");
         let (leader, victim) = choose(&roles(bench, &cluster)?);
-        let pulse = begin(bench, &cluster, &topic, leader)?;
+        let probe = start_probe(bench, &cluster, &topic, leader)?;
         cluster.kill(victim)?;
-        pulse.settle(SESSION_TIMEOUT + Duration::from_secs(1), PATIENCE)?;
-        gap(row, &pulse);
+        probe.settle(SESSION_TIMEOUT + Duration::from_secs(1), TIMEOUT)?;
+        record_gap(row, &probe);
         cluster.spawn(victim)?;
         cluster.wait_ready(victim)?;
-        end(bench, &cluster, &topic, pulse)?;
+        finish_probe(bench, &cluster, &topic, probe)?;
     }
     Ok(())
 }
 
 pub fn stop_leader(bench: &Bench, row: &mut Row) -> Fallible<()> {
-    let most = (SESSION_TIMEOUT + Duration::from_secs(1)).as_secs_f64();
+    let max_gap_seconds = (SESSION_TIMEOUT + Duration::from_secs(1)).as_secs_f64();
     row.setting = SETTING.to_owned();
-    row.measures = vec![Measure::new("longest time without ack", "s", Target::AtMost(most))];
-    let mut cluster = bench.three()?;
+    row.measures = vec![Figure::new("longest time without ack", "s", Target::AtMost(max_gap_seconds))];
+    let mut cluster = bench.start_three_nodes()?;
     for n in 0..bench.repetitions {
         let topic = format!("stop-{n}");
         let leader = roles(bench, &cluster)?.others[0];
-        let pulse = begin(bench, &cluster, &topic, leader)?;
+        let probe = start_probe(bench, &cluster, &topic, leader)?;
         cluster.signal(leader, Signal::STOP)?;
-        let settled = pulse.settle(SESSION_TIMEOUT + Duration::from_secs(1), PATIENCE);
-        gap(row, &pulse);
+        let settled = probe.settle(SESSION_TIMEOUT + Duration::from_secs(1), TIMEOUT);
+        record_gap(row, &probe);
         cluster.signal(leader, Signal::CONT)?;
         settled?;
-        end(bench, &cluster, &topic, pulse)?;
+        finish_probe(bench, &cluster, &topic, probe)?;
     }
     Ok(())
 }
 
 pub fn kill_controller(bench: &Bench, row: &mut Row) -> Fallible<()> {
     row.setting = "a client that is connected already; its call is repeated until it succeeds".to_owned();
-    row.measures = vec![Measure::new("kill to topic created", "s", Target::AtMost(2.0))];
-    let mut cluster = bench.three()?;
+    row.measures = vec![Figure::new("kill to topic created", "s", Target::AtMost(2.0))];
+    let mut cluster = bench.start_three_nodes()?;
     for n in 0..bench.repetitions {
         topics::create(&bench.runtime, &cluster.servers(), topics::replicated(&format!("before-{n}"), 1))?;
         let victim = roles(bench, &cluster)?.controller;
@@ -131,13 +138,13 @@ pub fn kill_controller(bench: &Bench, row: &mut Row) -> Fallible<()> {
         })?;
         let began = Instant::now();
         cluster.kill(victim)?;
-        // Two replicas: what lives can hold them.
+        // Two replicas, so that the surviving nodes can hold them.
         let topic = NewTopic { replication_factor: 2, ..topics::replicated(&format!("next-{n}"), 1) };
         bench.runtime.block_on(async {
             loop {
                 match admin.create_topic(topic.clone()).await {
                     Ok(_) => break Fallible::Ok(()),
-                    Err(error) if began.elapsed() > PATIENCE => break Err(error.into()),
+                    Err(error) if began.elapsed() > TIMEOUT => break Err(error.into()),
                     Err(error) if error.code() == ErrorCode::TopicAlreadyExists => break Ok(()),
                     Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
                 }
@@ -146,7 +153,7 @@ pub fn kill_controller(bench: &Bench, row: &mut Row) -> Fallible<()> {
         row.measures[0].samples.push(began.elapsed().as_secs_f64());
         cluster.spawn(victim)?;
         cluster.wait_ready(victim)?;
-        in_sync(bench, &cluster, &format!("before-{n}"))?;
+        wait_in_sync(bench, &cluster, &format!("before-{n}"))?;
     }
     Ok(())
 }
@@ -154,24 +161,24 @@ pub fn kill_controller(bench: &Bench, row: &mut Row) -> Fallible<()> {
 pub fn rolling_restart(bench: &Bench, row: &mut Row) -> Fallible<()> {
     row.setting = format!("{SETTING}; SIGTERM, start, wait until in sync, for each of three nodes");
     row.measures = vec![
-        Measure::new("longest time without ack", "s", Target::AtMost(0.3)),
-        Measure::new("all three restarted", "s", Target::Unset),
+        Figure::new("longest time without ack", "s", Target::AtMost(0.3)),
+        Figure::new("all three restarted", "s", Target::Unset),
     ];
-    let mut cluster = bench.three()?;
+    let mut cluster = bench.start_three_nodes()?;
     for n in 0..bench.repetitions {
         let topic = format!("roll-{n}");
-        let pulse = begin(bench, &cluster, &topic, 1)?;
+        let probe = start_probe(bench, &cluster, &topic, 1)?;
         let began = Instant::now();
         for id in cluster.ids() {
             cluster.terminate(id)?;
             cluster.spawn(id)?;
             cluster.wait_ready(id)?;
-            in_sync(bench, &cluster, &topic)?;
+            wait_in_sync(bench, &cluster, &topic)?;
         }
-        pulse.settle(Duration::from_secs(1), PATIENCE)?;
-        gap(row, &pulse);
+        probe.settle(Duration::from_secs(1), TIMEOUT)?;
+        record_gap(row, &probe);
         row.measures[1].samples.push(began.elapsed().as_secs_f64());
-        end(bench, &cluster, &topic, pulse)?;
+        finish_probe(bench, &cluster, &topic, probe)?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What a node pays for knowing a large cluster: no processes, just the image that every node keeps.
+//! The cost of a large cluster's metadata image, which every node keeps. Starts no processes.
 
 use std::time::Instant;
 
@@ -7,7 +7,7 @@ use vltava_model::{LeaderEpoch, NodeId, PartitionIndex, TopicId, TopicPartition}
 
 use super::Bench;
 use crate::Fallible;
-use crate::report::{Measure, Row, Target};
+use crate::report::{Figure, Row, Target};
 
 const TOPICS: u32 = 2_000;
 const PARTITIONS: u32 = 100;
@@ -19,8 +19,8 @@ pub fn image(bench: &Bench, row: &mut Row) -> Fallible<()> {
         "{TOPICS} topics of {PARTITIONS} partitions x 3 on {NODES} nodes; mean of {CHANGES} changes, each image kept by a reader"
     );
     row.measures = vec![
-        Measure::new("one partition changes", "us", Target::AtMost(50.0)),
-        Measure::new("its snapshot loads", "s", Target::AtMost(1.0)),
+        Figure::new("one partition changes", "us", Target::AtMost(50.0)),
+        Figure::new("its snapshot loads", "s", Target::AtMost(1.0)),
     ];
     let mut image = large()?;
     for n in 0..bench.repetitions {
@@ -42,7 +42,7 @@ pub fn image(bench: &Bench, row: &mut Row) -> Fallible<()> {
         let loaded = Image::from_snapshot(&snapshot)?;
         row.measures[1].samples.push(began.elapsed().as_secs_f64());
         if loaded != image {
-            return Err("the snapshot is another image".into());
+            return Err("the snapshot restores a different image".into());
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
-//! What is measured: one function a row, each with a cluster of its own.
+//! The benchmarks: one function per row, each with a cluster of its own.
 
 mod broker;
-mod crowd;
+mod contention;
 mod faults;
 mod image;
 mod latency;
@@ -13,10 +13,10 @@ use tokio::runtime::Runtime;
 
 use crate::Fallible;
 use crate::cluster::{Cluster, Site};
+use crate::cpu_times::CpuTimes;
 use crate::load::Span;
-use crate::processors::Processors;
 use crate::report::Row;
-use crate::{calm, usage};
+use crate::{idle_disk, usage};
 
 /// What all rows share.
 pub struct Bench {
@@ -24,33 +24,31 @@ pub struct Bench {
     pub site: Site,
     /// Where clients run.
     pub runtime: Runtime,
-    /// How often each figure is taken.
+    /// How often each figure is measured.
     pub repetitions: u32,
-    /// How long loads take.
     pub span: Span,
 }
 
 impl Bench {
-    fn three(&self) -> Fallible<Cluster> {
+    fn start_three_nodes(&self) -> Fallible<Cluster> {
         Cluster::start(&self.site, 3)
     }
 }
 
-/// A row that can be asked for.
-pub struct Spec {
-    /// As on the command line.
+/// The definition of a row.
+pub struct RowSpec {
+    /// Its name on the command line.
     pub id: &'static str,
-    /// In a line.
     pub about: &'static str,
     run: fn(&Bench, &mut Row) -> Fallible<()>,
 }
 
-const fn spec(id: &'static str, about: &'static str, run: fn(&Bench, &mut Row) -> Fallible<()>) -> Spec {
-    Spec { id, about, run }
+const fn spec(id: &'static str, about: &'static str, run: fn(&Bench, &mut Row) -> Fallible<()>) -> RowSpec {
+    RowSpec { id, about, run }
 }
 
 /// All rows, in the order in which they are measured.
-pub const ALL: &[Spec] = &[
+pub const ALL: &[RowSpec] = &[
     spec("one-in-flight", "One record in flight", latency::one_in_flight),
     spec("open-1k", "Open loop, 1,000 records/s", latency::open_1k),
     spec("open-5k", "Open loop, 5,000 records/s over 6 and over 500 partitions", latency::open_5k),
@@ -59,8 +57,8 @@ pub const ALL: &[Spec] = &[
     spec("batch-1m", "Produce in batches of 1 MB", produce::batch_1m),
     spec("unsynced", "One broker, one replica, not synced: what bytes in cost", broker::unsynced),
     spec("backlog", "One broker: what bytes out cost by gRPC", broker::backlog),
-    spec("producers", "50 producers instead of one at the same rate", crowd::producers),
-    spec("catch-up", "A follower catches up beside a load", crowd::catch_up),
+    spec("producers", "50 producers instead of one at the same rate", contention::producers),
+    spec("catch-up", "A follower catches up beside a load", contention::catch_up),
     spec("moves-beside", "Producers beside partitions that move", moves::beside),
     spec("moves-alone", "How fast partitions move", moves::alone),
     spec("image", "The image of 200,000 partitions", image::image),
@@ -80,9 +78,9 @@ pub const ALL: &[Spec] = &[
     spec("start", "Start of one empty node to the first acknowledged write", scale::start),
 ];
 
-/// Measures the rows that are wanted; one that fails says so in its notes, and keeps what it has.
-pub fn measure(bench: &Bench, wanted: impl Fn(&str) -> bool, mut done: impl FnMut(Row)) {
-    for spec in ALL.iter().filter(|spec| wanted(spec.id)) {
+/// Measures the selected rows. A row that fails keeps its samples so far and gets the error as a note.
+pub fn measure(bench: &Bench, is_selected: impl Fn(&str) -> bool, mut on_row: impl FnMut(Row)) {
+    for spec in ALL.iter().filter(|spec| is_selected(spec.id)) {
         let mut row = Row {
             id: spec.id,
             title: spec.about.to_owned(),
@@ -91,17 +89,17 @@ pub fn measure(bench: &Bench, wanted: impl Fn(&str) -> bool, mut done: impl FnMu
             notes: Vec::new(),
         };
         let before = usage::load_average();
-        let mut begun = Processors::now();
-        let measured = calm::wait(&bench.site.dir).and_then(|note| {
+        let mut begun = CpuTimes::now();
+        let measured = idle_disk::wait(&bench.site.dir).and_then(|note| {
             row.notes.extend(note);
-            begun = Processors::now();
+            begun = CpuTimes::now();
             (spec.run)(bench, &mut row)
         });
         if let Err(error) = measured {
             row.notes.push(format!("FAILED, the figures above are incomplete: {error}"));
         }
-        row.notes.push(Processors::now().since(begun).to_string());
+        row.notes.push(CpuTimes::now().since(begun).to_string());
         row.notes.push(format!("load average {before} before, {} after", usage::load_average()));
-        done(row);
+        on_row(row);
     }
 }

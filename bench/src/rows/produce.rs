@@ -1,4 +1,4 @@
-//! Rate, and what it costs the brokers.
+//! Produce throughput and its CPU cost on the brokers.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use vltava_client::{Client, Producer, ProducerOptions};
 use super::Bench;
 use crate::Fallible;
 use crate::load;
-use crate::report::{Measure, Row, Target};
+use crate::report::{Figure, Row, Target};
 use crate::topics;
 
 const PARTITIONS: u32 = 6;
 
-/// What is asked of one size of batches.
+/// The targets for one batch size.
 struct Goal {
     mb_per_second: f64,
     cpu_per_gb: f64,
@@ -24,7 +24,7 @@ pub fn batch_16k(bench: &Bench, row: &mut Row) -> Fallible<()> {
 }
 
 pub fn batch_1m(bench: &Bench, row: &mut Row) -> Fallible<()> {
-    // Batches are to be full: with less patience a slow moment would make them smaller.
+    // Batches should be full: with a shorter linger, a slow moment would make them smaller.
     let linger = Duration::from_millis(100);
     let options = ProducerOptions { batch_size: 1_000_000, linger, ..ProducerOptions::default() };
     flood(bench, row, options, &Goal { mb_per_second: 350.0, cpu_per_gb: 3.0 })
@@ -36,11 +36,11 @@ fn flood(bench: &Bench, row: &mut Row, options: ProducerOptions, goal: &Goal) ->
         options.batch_size, options.linger, options.max_in_flight
     );
     row.measures = vec![
-        Measure::new("rate", "MB/s", Target::AtLeast(goal.mb_per_second)),
-        Measure::new("CPU of all brokers", "CPU-s/GB", Target::AtMost(goal.cpu_per_gb)),
-        Measure::new("brokers' share of a core", "%", Target::Unset),
+        Figure::new("rate", "MB/s", Target::AtLeast(goal.mb_per_second)),
+        Figure::new("CPU of all brokers", "CPU-s/GB", Target::AtMost(goal.cpu_per_gb)),
+        Figure::new("brokers' share of a core", "%", Target::Unset),
     ];
-    let cluster = bench.three()?;
+    let cluster = bench.start_three_nodes()?;
     let servers = cluster.servers();
     for n in 0..bench.repetitions {
         let topic = format!("flood-{n}");
@@ -50,13 +50,13 @@ fn flood(bench: &Bench, row: &mut Row, options: ProducerOptions, goal: &Goal) ->
             Producer::new(Client::connect(&servers)?, options.clone())
         };
         let cpu = || cluster.cpu_seconds();
-        let taken = load::flood(&bench.runtime, &producer, &topic, PARTITIONS, bench.span, cpu)?;
-        topics::verify(&bench.runtime, &servers, &topic, taken.acked)?;
-        let seconds = taken.time.as_secs_f64();
+        let result = load::flood(&bench.runtime, &producer, &topic, PARTITIONS, bench.span, cpu)?;
+        topics::verify(&bench.runtime, &servers, &topic, result.acked)?;
+        let seconds = result.time.as_secs_f64();
         let samples = [
-            taken.bytes as f64 / 1e6 / seconds,
-            taken.cpu_seconds / (taken.bytes as f64 / 1e9),
-            taken.cpu_seconds / seconds * 100.0,
+            result.bytes as f64 / 1e6 / seconds,
+            result.cpu_seconds / (result.bytes as f64 / 1e9),
+            result.cpu_seconds / seconds * 100.0,
         ];
         for (measure, sample) in row.measures.iter_mut().zip(samples) {
             measure.samples.push(sample);

@@ -1,5 +1,5 @@
-//! Records that were written a while ago, read over and over out of the page cache; and `sendfile` of as many bytes, which is all
-//! that a broker could save itself.
+//! Reads a backlog repeatedly from the page cache, and compares that with plain `sendfile` of as many bytes:
+//! the best that a broker could do.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -15,34 +15,35 @@ use vltava_model::batch::BatchHeader;
 use super::{Load, bare};
 use crate::Fallible;
 use crate::connection::{self, Connection};
-use crate::load::{Left, Meter, Span};
+use crate::load::{Meter, RequestBudget, Span};
 use crate::topics::Topic;
 
 const PARTITIONS: usize = 6;
 const CONNECTIONS: usize = 2;
-/// How much each request asks for.
+/// Bytes per fetch request.
 const CHUNK: usize = 1 << 20;
 const BACKLOG: Span = Span { time: Duration::from_secs(60), bytes: 500_000_000 };
-/// Of Fetch: the last one by topic names.
+/// The last version of Fetch that uses topic names.
 const VERSION: i16 = 12;
 
-/// Reads the backlog until time is up; rate and CPU by those of `sendfile`, and by themselves.
+/// Reads the backlog until time is up. Returns rate and CPU as ratios to `sendfile`, then as absolute
+/// figures.
 pub fn read(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let topic = Topic::create(load.cluster, "backlog", PARTITIONS, load.is_synced)?;
-    bare::fill(&topic, 1, &Left::new(BACKLOG, CHUNK / 64))?;
-    // Otherwise it would be written to the disk meanwhile.
+    bare::fill(&topic, 1, &RequestBudget::new(BACKLOG, CHUNK / 64))?;
+    // Keeps writeback out of the measurement.
     rustix::fs::sync();
     let meter = Meter::start(load.cluster)?;
     let until = Instant::now() + load.span.time;
-    let bytes = together(|reader| pass_until(&topic, reader, until))?;
+    let bytes = sum_over_connections(|reader| read_until(&topic, reader, until))?;
     let broker = meter.stop()?.of_bytes(bytes);
     topic.delete(load.cluster)?;
-    let alone = send_alone(&load.cluster.site().dir, load.span.time)?;
-    Ok(vec![broker[1] / alone[1], broker[0] / alone[0], broker[1], broker[0]])
+    let baseline = sendfile_baseline(&load.cluster.site().dir, load.span.time)?;
+    Ok(vec![broker[1] / baseline[1], broker[0] / baseline[0], broker[1], broker[0]])
 }
 
-/// The sum of what all connections had, each on a thread of its own.
-fn together(read: impl Fn(usize) -> Fallible<u64> + Sync) -> Fallible<u64> {
+/// Runs `read` on one thread per connection and sums the results.
+fn sum_over_connections(read: impl Fn(usize) -> Fallible<u64> + Sync) -> Fallible<u64> {
     std::thread::scope(|scope| {
         let readers: Vec<_> = (0..CONNECTIONS)
             .map(|reader| {
@@ -52,24 +53,25 @@ fn together(read: impl Fn(usize) -> Fallible<u64> + Sync) -> Fallible<u64> {
                 })
             })
             .collect();
-        readers.into_iter().map(|reader| reader.join().expect("it does not panic")).sum()
+        readers.into_iter().map(|reader| reader.join().expect("the thread does not panic")).sum()
     })
 }
 
-/// Reads a reader's share of the partitions from beginning to end, again and again; how many bytes.
-fn pass_until(topic: &Topic, reader: usize, until: Instant) -> Fallible<u64> {
+/// Reads a reader's share of the partitions from start to end, repeatedly. Returns the bytes read.
+fn read_until(topic: &Topic, reader: usize, until: Instant) -> Fallible<u64> {
     let mut bytes = 0;
     let mine: Vec<usize> = (reader..PARTITIONS).step_by(CONNECTIONS).collect();
     for partition in mine.iter().copied().cycle() {
         let mut connection = Connection::open(&topic.leaders[partition])?;
-        let (mut next, end) = (0, topic.end(partition)?);
+        let mut next = 0;
+        let end = topic.end(partition)?;
         while next < end {
             if Instant::now() > until {
                 return Ok(bytes);
             }
             connection.send(&request(&topic.name, partition, next))?;
             let (more, after) =
-                connection.answer::<FetchRequest, _>(VERSION, |answer| walk(&answer, next))?;
+                connection.response::<FetchRequest, _>(VERSION, |response| scan_batches(&response, next))?;
             (bytes, next) = (bytes + more, after);
         }
     }
@@ -94,17 +96,18 @@ fn request(topic: &str, partition: usize, offset: u64) -> Vec<u8> {
     connection::frame(VERSION, &request)
 }
 
-/// How many bytes of records came, and where to read on. Looks at the batches' headers only.
-fn walk(answer: &FetchResponse, from: u64) -> Fallible<(u64, u64)> {
-    let found = answer
+/// Returns the number of record bytes and the next offset to fetch. Parses only the batch headers.
+fn scan_batches(response: &FetchResponse, from: u64) -> Fallible<(u64, u64)> {
+    let found = response
         .responses
         .iter()
         .flat_map(|topic| &topic.partitions)
         .next()
-        .ok_or("an answer about nothing")?;
+        .ok_or("a response without partitions")?;
     let records = found.records.as_ref().filter(|_| found.error_code == 0);
     let records = records.ok_or_else(|| format!("fetching from {from}: error {}", found.error_code))?;
-    let (mut at, mut next) = (0, from);
+    let mut at = 0;
+    let mut next = from;
     while let Ok(Some(header)) = BatchHeader::peek(&records[at..])
         && at + header.length <= records.len()
     {
@@ -120,8 +123,8 @@ fn walk(answer: &FetchResponse, from: u64) -> Fallible<(u64, u64)> {
     Ok((records.len() as u64, next))
 }
 
-/// CPU and rate of a program that does nothing but `sendfile`, in as large pieces for as many connections.
-fn send_alone(dir: &Path, time: Duration) -> Fallible<Vec<f64>> {
+/// CPU and rate of a server that only calls `sendfile`, with the same chunk size and number of connections.
+fn sendfile_baseline(dir: &Path, time: Duration) -> Fallible<Vec<f64>> {
     let mut file = tempfile::tempfile_in(dir)?;
     let piece = vec![b'v'; CHUNK];
     let pieces = BACKLOG.bytes / CHUNK as u64;
@@ -136,32 +139,33 @@ fn send_alone(dir: &Path, time: Duration) -> Fallible<Vec<f64>> {
         let senders: Vec<_> =
             (0..CONNECTIONS).map(|_| scope.spawn(|| serve(listener.accept()?.0, &file, pieces))).collect();
         let began = Instant::now();
-        let bytes = together(|_| {
+        let bytes = sum_over_connections(|_| {
             let mut connection = Connection::open(&address)?;
             let mut bytes = 0;
             while Instant::now() < until {
                 connection.send(&[1])?;
-                bytes += connection.skim()? as u64;
+                bytes += connection.skip_response()? as u64;
             }
             Ok(bytes)
         })?;
         let seconds = began.elapsed().as_secs_f64();
         let cpu: f64 = senders
             .into_iter()
-            .map(|sender| sender.join().expect("it does not panic"))
+            .map(|sender| sender.join().expect("the thread does not panic"))
             .sum::<Fallible<f64>>()?;
         Ok(vec![cpu / (bytes as f64 / 1e9), bytes as f64 / 1e6 / seconds])
     })
 }
 
-/// Sends a piece for each byte that comes; the CPU time that it took, in seconds.
+/// Sends a chunk for each byte received. Returns the thread's CPU time in seconds.
 fn serve(mut stream: TcpStream, file: &File, pieces: u64) -> Fallible<f64> {
     stream.set_nodelay(true)?;
-    let mut asked = [0];
+    let mut trigger = [0];
     let mut piece = 0;
-    while stream.read(&mut asked)? > 0 {
+    while stream.read(&mut trigger)? > 0 {
         stream.write_all(&(CHUNK as u32).to_be_bytes())?;
-        let (mut at, end) = (piece * CHUNK as u64, (piece + 1) * CHUNK as u64);
+        let mut at = piece * CHUNK as u64;
+        let end = (piece + 1) * CHUNK as u64;
         while at < end {
             let left = (end - at) as usize;
             rustix::fs::sendfile(&stream, file, Some(&mut at), left)?;

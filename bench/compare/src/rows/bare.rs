@@ -1,4 +1,4 @@
-//! Batches made beforehand and sent over plain sockets, so that the brokers are the limit and not a client.
+//! Pre-encoded batches sent over plain sockets, so that the brokers are the bottleneck and not a client.
 
 use std::io::{ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use vltava_model::batch::{BatchBuilder, Compression};
 use super::Load;
 use crate::Fallible;
 use crate::connection::{self, Connection};
-use crate::load::{Left, Meter};
+use crate::load::{Meter, RequestBudget};
 use crate::systems::Cluster;
 use crate::topics::Topic;
 
@@ -23,16 +23,16 @@ const PARTITIONS: usize = 6;
 /// Bytes of a record's value.
 pub const RECORD: usize = 1024;
 /// Records of 1 KiB that fill a batch of 16 KiB, as Kafka's producers count.
-const RECORDS_A_BATCH: usize = 15;
-/// Bytes of their values.
-pub const BATCH: usize = RECORDS_A_BATCH * RECORD;
-/// As many requests as Kafka's producers have under way.
+const RECORDS_PER_BATCH: usize = 15;
+/// The total size of a batch's values.
+pub const BATCH: usize = RECORDS_PER_BATCH * RECORD;
+/// As many requests as Kafka's producers keep in flight.
 const IN_FLIGHT: usize = 5;
 const CONNECTIONS: usize = 50;
-/// Of Produce: the last one by topic names.
+/// The last version of Produce that uses topic names.
 const VERSION: i16 = 12;
 
-/// A request to append so many records of 1 KiB, each with a key of its own or all without one.
+/// A Produce request with `records` records of 1 KiB, with distinct keys or without keys.
 pub fn request(
     topic: &str,
     partition: usize,
@@ -54,8 +54,8 @@ pub fn request(
     Ok(connection::frame(VERSION, &request))
 }
 
-fn check(answer: &ProduceResponse) -> Fallible<()> {
-    let failed = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+fn check(response: &ProduceResponse) -> Fallible<()> {
+    let failed = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     match failed.into_iter().find(|partition| partition.error_code != 0) {
         Some(refused) => {
             Err(format!("refused: error {} {:?}", refused.error_code, refused.error_message).into())
@@ -64,136 +64,138 @@ fn check(answer: &ProduceResponse) -> Fallible<()> {
     }
 }
 
-/// Sends until nothing is left to send; how many requests were acknowledged.
-pub fn pump(address: &str, request: &[u8], left: &Left) -> Fallible<u64> {
+/// Sends until the budget is used up. Returns the number of acknowledged requests.
+pub fn pump(address: &str, request: &[u8], budget: &RequestBudget) -> Fallible<u64> {
     let mut connection = Connection::open(address)?;
-    let (mut in_flight, mut answered) = (0, 0);
+    let mut in_flight = 0;
+    let mut response_count = 0;
     loop {
-        while in_flight < IN_FLIGHT && left.take() {
+        while in_flight < IN_FLIGHT && budget.take() {
             connection.send(request)?;
             in_flight += 1;
         }
         if in_flight == 0 {
-            return Ok(answered);
+            return Ok(response_count);
         }
-        connection.answer::<ProduceRequest, _>(VERSION, |answer| check(&answer))?;
+        connection.response::<ProduceRequest, _>(VERSION, |response| check(&response))?;
         in_flight -= 1;
-        answered += 1;
+        response_count += 1;
     }
 }
 
-/// Fills a topic by a connection for each partition; how many bytes of records were acknowledged, all of which are there.
-pub fn fill(topic: &Topic, acks: i16, left: &Left) -> Fallible<u64> {
+/// Fills a topic over one connection per partition and verifies its record count. Returns the acknowledged
+/// bytes.
+pub fn fill(topic: &Topic, acks: i16, budget: &RequestBudget) -> Fallible<u64> {
     let requests = (0..topic.leaders.len())
-        .map(|partition| request(&topic.name, partition, acks, RECORDS_A_BATCH, false));
+        .map(|partition| request(&topic.name, partition, acks, RECORDS_PER_BATCH, false));
     let requests = requests.collect::<Fallible<Vec<_>>>()?;
-    let answered: u64 = std::thread::scope(|scope| {
+    let response_count: u64 = std::thread::scope(|scope| {
         let pumps: Vec<_> = topic
             .leaders
             .iter()
             .zip(&requests)
-            .map(|(leader, request)| scope.spawn(|| pump(leader, request, left)))
+            .map(|(leader, request)| scope.spawn(|| pump(leader, request, budget)))
             .collect();
-        pumps.into_iter().map(|pump| pump.join().expect("it does not panic")).sum::<Fallible<u64>>()
+        pumps.into_iter().map(|pump| pump.join().expect("the thread does not panic")).sum::<Fallible<u64>>()
     })?;
-    expect(topic, answered * RECORDS_A_BATCH as u64)?;
-    Ok(answered * BATCH as u64)
+    expect(topic, response_count * RECORDS_PER_BATCH as u64)?;
+    Ok(response_count * BATCH as u64)
 }
 
-/// Fails unless there are as many records as were acknowledged.
+/// Fails unless the topic has exactly as many records as were acknowledged.
 pub fn expect(topic: &Topic, acknowledged: u64) -> Fallible<()> {
     match topic.records()? {
-        there if there == acknowledged => Ok(()),
-        there => Err(format!("{acknowledged} records were acknowledged, {there} are there").into()),
+        stored if stored == acknowledged => Ok(()),
+        stored => Err(format!("{acknowledged} records were acknowledged, {stored} are there").into()),
     }
 }
 
-/// Whether replicas are waited for, where there are any.
+/// `acks=all` if there are followers, otherwise `acks=1`.
 fn acks(cluster: &Cluster) -> i16 {
     if cluster.count() == 1 { 1 } else { -1 }
 }
 
-/// CPU for a gigabyte, and the rate, of batches of 16 KiB.
+/// CPU per gigabyte and throughput with batches of 16 KiB.
 pub fn batches(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let topic = Topic::create(load.cluster, "batches", PARTITIONS, load.is_synced)?;
     let acks = acks(load.cluster);
     let meter = Meter::start(load.cluster)?;
-    let bytes = fill(&topic, acks, &Left::new(load.span, BATCH))?;
+    let bytes = fill(&topic, acks, &RequestBudget::new(load.span, BATCH))?;
     let cost = meter.stop()?;
     topic.delete(load.cluster)?;
     Ok(cost.of_bytes(bytes))
 }
 
-/// A socket on which one request is under way at any time.
-pub struct Asking {
-    /// The socket, connected.
+/// A non-blocking socket that always has one request in flight.
+pub struct RequestLoop {
     pub stream: TcpStream,
-    /// What is asked again and again.
+    /// The request that is sent repeatedly.
     pub request: Vec<u8>,
-    arrived: Vec<u8>,
+    received: Vec<u8>,
 }
 
-impl Asking {
-    /// Connects.
+impl RequestLoop {
     pub fn open(address: &str, request: Vec<u8>) -> Fallible<Self> {
         let stream = Connection::open(address)?.into_stream();
         stream.set_nonblocking(true)?;
-        Ok(Self { stream: TcpStream::from_std(stream), request, arrived: Vec::new() })
+        Ok(Self { stream: TcpStream::from_std(stream), request, received: Vec::new() })
     }
 
-    /// The answer, if all of it is there.
-    fn answer(&mut self) -> Fallible<Option<Bytes>> {
+    /// The response, if it has arrived completely.
+    fn response(&mut self) -> Fallible<Option<Bytes>> {
         let mut part = [0; 4096];
         loop {
             match self.stream.read(&mut part) {
                 Ok(0) => return Err("the broker hung up".into()),
-                Ok(more) => self.arrived.extend_from_slice(&part[..more]),
+                Ok(more) => self.received.extend_from_slice(&part[..more]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
                 Err(error) => return Err(error.into()),
             }
-            if let Some(length) = self.arrived.first_chunk()
-                && let Some(answer) = self.arrived.get(4..4 + u32::from_be_bytes(*length) as usize)
+            if let Some(length) = self.received.first_chunk()
+                && let Some(response) = self.received.get(4..4 + u32::from_be_bytes(*length) as usize)
             {
-                let answer = Bytes::copy_from_slice(answer);
-                self.arrived.clear();
-                return Ok(Some(answer));
+                let response = Bytes::copy_from_slice(response);
+                self.received.clear();
+                return Ok(Some(response));
             }
         }
     }
 }
 
-/// Asks on all sockets at once, one request at a time on each, and looks at the answers; how many there were.
-pub fn ask_all(
-    asking: &mut [Asking],
+/// Keeps one request in flight on every socket for `time` and checks the responses. Returns their number.
+pub fn run_request_loops(
+    loops: &mut [RequestLoop],
     time: Duration,
     check: impl Fn(Bytes) -> Fallible<()>,
 ) -> Fallible<u64> {
-    let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(asking.len()));
-    for (at, one) in asking.iter_mut().enumerate() {
+    let mut poll = Poll::new()?;
+    let mut events = Events::with_capacity(loops.len());
+    for (at, one) in loops.iter_mut().enumerate() {
         poll.registry().register(&mut one.stream, Token(at), Interest::READABLE)?;
         one.stream.write_all(&one.request)?;
     }
     let until = Instant::now() + time;
-    let (mut under_way, mut answered) = (asking.len(), 0);
-    while under_way > 0 {
+    let mut in_flight = loops.len();
+    let mut response_count = 0;
+    while in_flight > 0 {
         poll.poll(&mut events, Some(Duration::from_secs(60)))?;
         if events.is_empty() {
             return Err("no answer for 60 s".into());
         }
         let is_over = Instant::now() > until;
         for event in &events {
-            let one = &mut asking[event.token().0];
-            let Some(answer) = one.answer()? else { continue };
-            check(answer)?;
-            answered += 1;
+            let one = &mut loops[event.token().0];
+            let Some(response) = one.response()? else { continue };
+            check(response)?;
+            response_count += 1;
             if is_over {
-                under_way -= 1;
+                in_flight -= 1;
             } else {
                 one.stream.write_all(&one.request)?;
             }
         }
     }
-    Ok(answered)
+    Ok(response_count)
 }
 
 /// Rate and CPU of requests with one record each.
@@ -201,45 +203,46 @@ pub fn single_records(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let topic = Topic::create(load.cluster, "single", PARTITIONS, load.is_synced)?;
     let one = |at: usize| {
         let partition = at % PARTITIONS;
-        Asking::open(
+        RequestLoop::open(
             &topic.leaders[partition],
             request(&topic.name, partition, acks(load.cluster), 1, false)?,
         )
     };
-    let mut asking = (0..CONNECTIONS).map(one).collect::<Fallible<Vec<_>>>()?;
+    let mut loops = (0..CONNECTIONS).map(one).collect::<Fallible<Vec<_>>>()?;
     let meter = Meter::start(load.cluster)?;
-    let answered = ask_all(&mut asking, load.span.time, |answer| {
-        check(&decode_response::<ProduceRequest>(VERSION, answer)?.1)
+    let response_count = run_request_loops(&mut loops, load.span.time, |response| {
+        check(&decode_response::<ProduceRequest>(VERSION, response)?.1)
     })?;
     let cost = meter.stop()?;
-    expect(&topic, answered)?;
+    expect(&topic, response_count)?;
     topic.delete(load.cluster)?;
-    Ok(vec![answered as f64 / cost.seconds, cost.cpu_seconds / (answered as f64 / 1e6)])
+    Ok(vec![response_count as f64 / cost.seconds, cost.cpu_seconds / (response_count as f64 / 1e6)])
 }
 
-/// Latencies in microseconds, up to a minute.
+/// An empty histogram of latencies in microseconds, up to a minute.
 pub fn latencies() -> Fallible<Histogram<u64>> {
     Ok(Histogram::new_with_bounds(1, 60_000_000, 3)?)
 }
 
-/// Half of them, and 99 in 100, in ms.
+/// The p50 and p99 in milliseconds.
 pub fn quantiles(latencies: &Histogram<u64>) -> Vec<f64> {
     [0.5, 0.99].map(|quantile| latencies.value_at_quantile(quantile) as f64 / 1e3).to_vec()
 }
 
-/// How long each record takes when the next one waits for it.
+/// Latencies with one record in flight at a time.
 pub fn one_in_flight(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let topic = Topic::create(load.cluster, "one", 1, load.is_synced)?;
     let request = request(&topic.name, 0, -1, 1, false)?;
     let mut connection = Connection::open(&topic.leaders[0])?;
-    let (mut taken, until) = (latencies()?, Instant::now() + load.span.time);
+    let mut histogram = latencies()?;
+    let until = Instant::now() + load.span.time;
     while Instant::now() < until {
         let began = Instant::now();
         connection.send(&request)?;
-        connection.answer::<ProduceRequest, _>(VERSION, |answer| check(&answer))?;
-        taken.saturating_record(began.elapsed().as_micros() as u64);
+        connection.response::<ProduceRequest, _>(VERSION, |response| check(&response))?;
+        histogram.saturating_record(began.elapsed().as_micros() as u64);
     }
-    expect(&topic, taken.len())?;
+    expect(&topic, histogram.len())?;
     topic.delete(load.cluster)?;
-    Ok(quantiles(&taken))
+    Ok(quantiles(&histogram))
 }

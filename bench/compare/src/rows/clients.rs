@@ -13,28 +13,28 @@ use rdkafka::producer::{BaseRecord, Producer, ProducerContext, ThreadedProducer}
 
 use super::{Load, bare};
 use crate::Fallible;
-use crate::load::{Cost, Left, Meter};
+use crate::load::{Cost, Meter, RequestBudget};
 use crate::topics::Topic;
 
 const PARTITIONS: usize = 6;
-const PATIENCE: Duration = Duration::from_secs(60);
-/// What librdkafka lets a batch hold unless it is told otherwise.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// librdkafka's default `batch.size`.
 pub const BATCH: usize = 1_000_000;
 
-/// What became of the records of one producer.
+/// The delivery results of one producer.
 struct Deliveries {
     delivered: AtomicU64,
     failed: AtomicU64,
-    /// From when each record was due.
+    /// Measured from when each record was due.
     latencies: Mutex<Histogram<u64>>,
 }
 
 #[derive(Clone)]
-struct Told(Arc<Deliveries>);
+struct TimingContext(Arc<Deliveries>);
 
-impl ClientContext for Told {}
+impl ClientContext for TimingContext {}
 
-impl ProducerContext for Told {
+impl ProducerContext for TimingContext {
     type DeliveryOpaque = Box<Instant>;
 
     fn delivery(&self, result: &DeliveryResult<'_>, due: Box<Instant>) {
@@ -48,13 +48,13 @@ impl ProducerContext for Told {
     }
 }
 
-/// Only counts: a latency for each of millions of small records would cost more than sending them.
+/// Counts (delivered, failed) only: timing millions of small records would cost more than sending them.
 #[derive(Clone, Default)]
-struct Counted(Arc<(AtomicU64, AtomicU64)>);
+struct CountingContext(Arc<(AtomicU64, AtomicU64)>);
 
-impl ClientContext for Counted {}
+impl ClientContext for CountingContext {}
 
-impl ProducerContext for Counted {
+impl ProducerContext for CountingContext {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
@@ -63,15 +63,16 @@ impl ProducerContext for Counted {
     }
 }
 
-/// What all producers have in common.
+/// The config that all producers share.
 pub fn config(bootstrap: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
-    // As many requests under way as Kafka's own producers have.
+    // As many requests in flight as Kafka's own producers have.
     config.set("bootstrap.servers", bootstrap).set("max.in.flight", "5");
     config
 }
 
-/// Sends records as fast as one producer with this config can; how many were delivered, all of which are there, and what that took.
+/// Sends records as fast as one producer with this config can, and verifies the topic's record count. Returns
+/// the number delivered and the cost.
 pub fn produce(
     load: &Load<'_, '_>,
     mut config: ClientConfig,
@@ -79,16 +80,17 @@ pub fn produce(
     batch: usize,
 ) -> Fallible<(u64, Cost)> {
     let topic = Topic::create(load.cluster, "produced", PARTITIONS, load.is_synced)?;
-    let counted = Counted::default();
-    let producer: ThreadedProducer<Counted> = config
+    let counts = CountingContext::default();
+    let producer: ThreadedProducer<CountingContext> = config
         .set("acks", "1")
         .set("linger.ms", "5")
         .set("batch.size", batch.to_string())
-        .create_with_context(counted.clone())?;
-    producer.client().fetch_metadata(Some(&topic.name), PATIENCE)?;
+        .create_with_context(counts.clone())?;
+    producer.client().fetch_metadata(Some(&topic.name), TIMEOUT)?;
     let value = vec![b'v'; record];
-    let (meter, left) = (Meter::start(load.cluster)?, Left::new(load.span, record));
-    while left.take() {
+    let meter = Meter::start(load.cluster)?;
+    let budget = RequestBudget::new(load.span, record);
+    while budget.take() {
         let mut record = BaseRecord::<[u8], [u8]>::to(&topic.name).payload(&value);
         while let Err((error, refused)) = producer.send(record) {
             if error != KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull) {
@@ -98,9 +100,10 @@ pub fn produce(
             record = refused;
         }
     }
-    producer.flush(PATIENCE)?;
+    producer.flush(TIMEOUT)?;
     let cost = meter.stop()?;
-    let (delivered, failed) = (counted.0.0.load(Ordering::Relaxed), counted.0.1.load(Ordering::Relaxed));
+    let delivered = counts.0.0.load(Ordering::Relaxed);
+    let failed = counts.0.1.load(Ordering::Relaxed);
     if failed > 0 {
         return Err(format!("{failed} records were not delivered").into());
     }
@@ -109,24 +112,25 @@ pub fn produce(
     Ok((delivered, cost))
 }
 
-/// CPU for a gigabyte, and the rate, of records of 1 KiB in batches of 16 KiB.
+/// CPU per gigabyte and throughput with records of 1 KiB in batches of 16 KiB.
 pub fn batches(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let (records, cost) = produce(load, config(&load.cluster.bootstrap()), 1024, 16 * 1024)?;
     Ok(cost.of_bytes(records * 1024))
 }
 
-/// Rate, and CPU for a gigabyte, of records of 100 bytes in batches as large as librdkafka makes them.
+/// Rate and CPU per gigabyte with records of 100 bytes in batches of librdkafka's default size.
 pub fn small_records(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let (records, cost) = produce(load, config(&load.cluster.bootstrap()), 100, BATCH)?;
     Ok(vec![records as f64 / cost.seconds, cost.of_bytes(records * 100)[0]])
 }
 
-/// The rate of the same by Kafka's own tool.
+/// The rate of 100-byte records with `kafka-producer-perf-test`.
 pub fn perf_test(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     Ok(vec![run_perf_test(load, "1", None)?])
 }
 
-/// The rate at which Kafka's own tool, which warms itself up, sends records of 100 bytes; in transactions of some duration, or without.
+/// The rate of 100-byte records with Kafka's own tool, which warms itself up; optionally in transactions of
+/// the given duration.
 pub fn run_perf_test(load: &Load<'_, '_>, acks: &str, transactions: Option<Duration>) -> Fallible<f64> {
     let topic = Topic::create(load.cluster, "perf", PARTITIONS, load.is_synced)?;
     let records = 1_000_000 * load.span.time.as_secs().clamp(1, 10);
@@ -141,7 +145,7 @@ pub fn run_perf_test(load: &Load<'_, '_>, acks: &str, transactions: Option<Durat
     }
     let output = tool.output()?;
     let text = String::from_utf8_lossy(&output.stdout);
-    // "3000000 records sent, 912345.1 records/sec (87.01 MB/sec), ...": the last line is that without the warm-up.
+    // "3000000 records sent, 912345.1 records/sec (87.01 MB/sec), ...": the last line excludes the warm-up.
     let rate = text
         .lines()
         .rev()
@@ -150,7 +154,8 @@ pub fn run_perf_test(load: &Load<'_, '_>, acks: &str, transactions: Option<Durat
     let rate = rate.ok_or_else(|| format!("no rate in {text}{}", String::from_utf8_lossy(&output.stderr)))?;
     match transactions {
         None => bare::expect(&topic, records)?,
-        // Their markers have offsets, too, and only the tool knows how many there are. It fails unless all are committed.
+        // Markers take offsets too, and only the tool knows how many there are. It fails unless all are
+        // committed.
         Some(_) if topic.records()? > records => {}
         Some(_) => return Err(format!("not all of {records} records are there").into()),
     }
@@ -169,35 +174,37 @@ pub fn open_5k(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
 }
 
 fn open(load: &Load<'_, '_>, rate: u32, partitions: usize) -> Fallible<Vec<f64>> {
-    Ok(bare::quantiles(&steady(load, rate, partitions, &|passed| passed < load.span.time)?))
+    Ok(bare::quantiles(&steady(load, rate, partitions, &|elapsed| elapsed < load.span.time)?))
 }
 
-/// Latencies of so many records a second, to a topic of their own. Each is sent when it is due, however long those before take, while
-/// the load goes on: that is asked with the time that has passed.
+/// Latencies of an open loop of `rate` records per second to a new topic: each record is sent when it is due,
+/// however long earlier ones take. Runs while `should_continue` accepts the elapsed time.
 pub fn steady(
     load: &Load<'_, '_>,
     rate: u32,
     partitions: usize,
-    goes_on: &dyn Fn(Duration) -> bool,
+    should_continue: &dyn Fn(Duration) -> bool,
 ) -> Fallible<Histogram<u64>> {
     let topic = Topic::create(load.cluster, "open", partitions, load.is_synced)?;
     let latencies = Mutex::new(bare::latencies()?);
     let deliveries =
         Arc::new(Deliveries { delivered: AtomicU64::new(0), failed: AtomicU64::new(0), latencies });
-    let producer: ThreadedProducer<Told> = config(&load.cluster.bootstrap())
+    let producer: ThreadedProducer<TimingContext> = config(&load.cluster.bootstrap())
         .set("acks", "all")
         .set("linger.ms", "0")
-        .create_with_context(Told(deliveries.clone()))?;
-    producer.client().fetch_metadata(Some(&topic.name), PATIENCE)?;
+        .create_with_context(TimingContext(deliveries.clone()))?;
+    producer.client().fetch_metadata(Some(&topic.name), TIMEOUT)?;
     let value = [b'v'; 1024];
     let began = Instant::now();
-    for passed in (0..).map(|at| Duration::from_secs(1) * at / rate).take_while(|passed| goes_on(*passed)) {
-        let due = began + passed;
+    for elapsed in
+        (0..).map(|at| Duration::from_secs(1) * at / rate).take_while(|elapsed| should_continue(*elapsed))
+    {
+        let due = began + elapsed;
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
         let record = BaseRecord::<[u8], [u8], _>::with_opaque_to(&topic.name, Box::new(due)).payload(&value);
         producer.send(record).map_err(|(error, _)| error)?;
     }
-    producer.flush(PATIENCE)?;
+    producer.flush(TIMEOUT)?;
     let failed = deliveries.failed.load(Ordering::Relaxed);
     if failed > 0 {
         return Err(format!("{failed} records were not delivered").into());

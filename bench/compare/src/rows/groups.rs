@@ -1,4 +1,4 @@
-//! What a group's coordinator does, asked by hand: commits, its loss, and the memory that groups take.
+//! Group coordinators under raw requests: commits, failover, and the memory that groups take.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use vltava_kafka::messages::offset_commit_response::OffsetCommitResponse;
 use vltava_kafka::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 
 use super::Load;
-use super::bare::{Asking, ask_all};
+use super::bare::{RequestLoop, run_request_loops};
 use crate::Fallible;
 use crate::connection::{self, Connection};
 use crate::load::Meter;
@@ -25,20 +25,19 @@ use crate::topics::{Topic, sync_internal};
 const GROUPS: usize = 50;
 /// Groups whose memory is measured.
 const MANY_GROUPS: usize = 10_000;
-/// Over which many groups come.
+/// The connections over which many groups are spread.
 pub const CONNECTIONS: usize = 100;
-/// How long a coordinator may be away.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Errors of a coordinator that is about to be one: it loads its groups, is not available, or not the coordinator.
-const NOT_YET: [i16; 3] = [14, 15, 16];
-/// The topic of commits.
-pub const COMMITS: &str = "__consumer_offsets";
-/// Of OffsetCommit: flexible, and by topic names.
-pub const COMMIT: i16 = 8;
+/// How long a coordinator may be unavailable.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE` and `NOT_COORDINATOR`.
+const RETRIABLE_ERRORS: [i16; 3] = [14, 15, 16];
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// A version of OffsetCommit that is flexible and uses topic names.
+pub const COMMIT_VERSION: i16 = 8;
 
-/// Tries until it succeeds, for as long as a coordinator may be away.
-pub fn patiently<T>(mut attempt: impl FnMut() -> Fallible<T>) -> Fallible<T> {
-    let until = Instant::now() + PATIENCE;
+/// Retries until success, for as long as a coordinator may be unavailable.
+pub fn retry<T>(mut attempt: impl FnMut() -> Fallible<T>) -> Fallible<T> {
+    let until = Instant::now() + TIMEOUT;
     loop {
         match attempt() {
             Ok(done) => return Ok(done),
@@ -48,13 +47,13 @@ pub fn patiently<T>(mut attempt: impl FnMut() -> Fallible<T>) -> Fallible<T> {
     }
 }
 
-/// Asks until there is a coordinator; its address.
+/// The address of a group's coordinator; retries until there is one.
 pub fn coordinator(cluster: &Cluster, group: &str) -> Fallible<String> {
     let request = FindCoordinatorRequest { key: group.to_owned(), ..FindCoordinatorRequest::default() };
-    patiently(|| {
-        let answer = Connection::open(cluster.address())?.call(3, &request)?;
-        match answer.error_code {
-            0 => Ok(format!("{}:{}", answer.host, answer.port)),
+    retry(|| {
+        let response = Connection::open(cluster.address())?.call(3, &request)?;
+        match response.error_code {
+            0 => Ok(format!("{}:{}", response.host, response.port)),
             code => Err(format!("{group} has no coordinator: error {code}").into()),
         }
     })
@@ -76,8 +75,8 @@ pub fn commit(group: &str, topic: &str, partitions: usize, offset: i64) -> Offse
 }
 
 /// Fails unless all was committed.
-pub fn check(answer: &OffsetCommitResponse) -> Fallible<()> {
-    let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions).peekable();
+pub fn check(response: &OffsetCommitResponse) -> Fallible<()> {
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions).peekable();
     let is_empty = partitions.peek().is_none();
     match partitions.find(|partition| partition.error_code != 0) {
         None if !is_empty => Ok(()),
@@ -85,11 +84,11 @@ pub fn check(answer: &OffsetCommitResponse) -> Fallible<()> {
     }
 }
 
-/// Commits once, however long it takes until there is a coordinator that can; its address.
-fn commit_patiently(cluster: &Cluster, group: &str, topic: &str) -> Fallible<String> {
-    patiently(|| {
+/// Commits once, retrying until a coordinator accepts. Returns its address.
+fn commit_with_retries(cluster: &Cluster, group: &str, topic: &str) -> Fallible<String> {
+    retry(|| {
         let address = coordinator(cluster, group)?;
-        check(&Connection::open(&address)?.call(COMMIT, &commit(group, topic, 1, 0))?)?;
+        check(&Connection::open(&address)?.call(COMMIT_VERSION, &commit(group, topic, 1, 0))?)?;
         Ok(address)
     })
 }
@@ -99,30 +98,31 @@ pub fn commits(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let topic = Topic::create(load.cluster, "committed", 1, load.is_synced)?;
     let one = |at: usize| {
         let group = format!("committing-{at}");
-        let request = connection::frame(COMMIT, &commit(&group, &topic.name, 1, 1));
-        Asking::open(&commit_patiently(load.cluster, &group, &topic.name)?, request)
+        let request = connection::frame(COMMIT_VERSION, &commit(&group, &topic.name, 1, 1));
+        RequestLoop::open(&commit_with_retries(load.cluster, &group, &topic.name)?, request)
     };
-    let mut asking = (0..GROUPS).map(one).collect::<Fallible<Vec<_>>>()?;
-    sync_internal(load.cluster, COMMITS, load.is_synced)?;
+    let mut loops = (0..GROUPS).map(one).collect::<Fallible<Vec<_>>>()?;
+    sync_internal(load.cluster, OFFSETS_TOPIC, load.is_synced)?;
     let meter = Meter::start(load.cluster)?;
-    let answered = ask_all(&mut asking, load.span.time, |answer| {
-        check(&decode_response::<OffsetCommitRequest>(COMMIT, answer)?.1)
+    let response_count = run_request_loops(&mut loops, load.span.time, |response| {
+        check(&decode_response::<OffsetCommitRequest>(COMMIT_VERSION, response)?.1)
     })?;
     let cost = meter.stop()?;
-    // The next rows on this cluster take Kafka as it is released.
-    sync_internal(load.cluster, COMMITS, false)?;
+    // The next rows on this cluster use Kafka's defaults.
+    sync_internal(load.cluster, OFFSETS_TOPIC, false)?;
     topic.delete(load.cluster)?;
-    Ok(vec![answered as f64 / cost.seconds, cost.cpu_seconds / (answered as f64 / 1e6)])
+    Ok(vec![response_count as f64 / cost.seconds, cost.cpu_seconds / (response_count as f64 / 1e6)])
 }
 
 /// How long a group can't commit when its coordinator is killed, in seconds.
 pub fn coordinator_killed(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
-    let (group, topic) = ("bereaved", Topic::create(load.cluster, "kept", 1, load.is_synced)?);
-    let address = commit_patiently(load.cluster, group, &topic.name)?;
+    let group = "bereaved";
+    let topic = Topic::create(load.cluster, "kept", 1, load.is_synced)?;
+    let address = commit_with_retries(load.cluster, group, &topic.name)?;
     let node = load.cluster.node_at(&address).ok_or_else(|| format!("{address} is no node's"))?;
     let began = Instant::now();
     load.cluster.kill(node);
-    commit_patiently(load.cluster, group, &topic.name)?;
+    commit_with_retries(load.cluster, group, &topic.name)?;
     let gap = began.elapsed().as_secs_f64();
     load.cluster.spawn(node)?;
     load.cluster.wait_ready()?;
@@ -142,10 +142,10 @@ fn form(connection: &mut Connection, group: &str) -> Fallible<()> {
         protocols: vec![protocol],
         ..JoinGroupRequest::default()
     };
-    // From version 4 on a member has to ask twice.
+    // From version 4 on, a new member has to send JoinGroup twice.
     let mut joined = connection.call(3, &join)?;
-    let until = Instant::now() + PATIENCE;
-    while NOT_YET.contains(&joined.error_code) && Instant::now() < until {
+    let until = Instant::now() + TIMEOUT;
+    while RETRIABLE_ERRORS.contains(&joined.error_code) && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(10));
         joined = connection.call(3, &join)?;
     }
@@ -170,7 +170,7 @@ fn form(connection: &mut Connection, group: &str) -> Fallible<()> {
 pub fn memory(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let began = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis();
     let address = coordinator(load.cluster, "first")?;
-    // The topic of commits is new.
+    // Let the newly created offsets topic settle.
     std::thread::sleep(Duration::from_secs(2));
     let before = load.cluster.resident_kb()?;
     let mut connections =
@@ -187,9 +187,9 @@ pub fn memory(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
                 })
             })
             .collect();
-        forming.into_iter().try_for_each(|forming| forming.join().expect("it does not panic"))
+        forming.into_iter().try_for_each(|forming| forming.join().expect("the thread does not panic"))
     })?;
-    // Free memory goes back to the system a while later.
+    // Freed memory is returned to the system with a delay.
     std::thread::sleep(Duration::from_secs(12));
     Ok(vec![(load.cluster.resident_kb()? - before) / MANY_GROUPS as f64])
 }

@@ -1,14 +1,14 @@
-//! What is measured: each row is a load, taken on each system in turn.
+//! The benchmarks: each row is a load, run on each system in turn.
 //!
 //! | module | loads |
 //! |---|---|
-//! | `bare` | batches made beforehand, over plain sockets: the brokers are the limit |
+//! | `bare` | pre-encoded batches over plain sockets: the brokers are the bottleneck |
 //! | `clients` | librdkafka, and Kafka's own tool |
-//! | `backlog` | old records read out of the page cache, beside `sendfile` alone |
+//! | `backlog` | old records read from the page cache, compared with plain `sendfile` |
 //! | `compaction` | a steady load while another topic is compacted |
 //! | `groups`, `loading`, `rebalance` | commits, coordinators, members |
-//! | `tls` | the rate that a client of librdkafka keeps when it speaks TLS |
-//! | `transactions` | transactions one by one, and the rate of a producer that writes in them |
+//! | `tls` | librdkafka's throughput with and without TLS |
+//! | `transactions` | the latency of transactions, and the throughput of a transactional producer |
 
 mod backlog;
 mod bare;
@@ -27,7 +27,6 @@ use crate::systems::{Cluster, Site, System};
 /// One system in one setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Column {
-    /// Which system.
     pub system: System,
     /// Whether a record is on the disk before it is acknowledged.
     pub is_synced: bool,
@@ -43,7 +42,6 @@ impl Column {
     /// In the order of the table.
     pub const ALL: [Self; 4] = [Self::KAFKA, Self::KAFKA_SYNCED, Self::VLTAVA_UNSYNCED, Self::VLTAVA];
 
-    /// For a table's head.
     pub const fn name(self) -> &'static str {
         match (self.system, self.is_synced) {
             (System::Kafka, false) => "Kafka",
@@ -54,36 +52,27 @@ impl Column {
     }
 }
 
-/// What a figure should be.
 #[derive(Clone, Copy, Debug)]
 pub enum Target {
-    /// Vltava's by Kafka's, no more than this.
+    /// An upper bound for the ratio of Vltava to Kafka.
     RatioAtMost(f64),
-    /// Vltava's by that of Kafka as it is released, and by that of Kafka synced, no more than these.
-    RatiosAtMost {
-        /// By Kafka's as it is released.
-        released: f64,
-        /// By synced Kafka's.
-        synced: f64,
-    },
-    /// Vltava's by Kafka's, no less than this.
+    /// Upper bounds for the ratios of Vltava to Kafka with its defaults and to synced Kafka.
+    RatiosAtMost { released: f64, synced: f64 },
+    /// A lower bound for the ratio of Vltava to Kafka.
     RatioAtLeast(f64),
-    /// Vltava's own, no more than this.
+    /// An upper bound for Vltava's own figure.
     AtMost(f64),
-    /// Vltava's own, no less than this.
+    /// A lower bound for Vltava's own figure.
     AtLeast(f64),
-    /// Shown only.
+    /// No target.
     Unset,
 }
 
-/// One of the numbers that a load gives.
+/// One of the numbers that a load returns.
 #[derive(Clone, Copy, Debug)]
 pub struct Figure {
-    /// Which.
     pub what: &'static str,
-    /// Its unit.
     pub unit: &'static str,
-    /// What it should be.
     pub target: Target,
 }
 
@@ -91,38 +80,34 @@ const fn figure(what: &'static str, unit: &'static str, target: Target) -> Figur
     Figure { what, unit, target }
 }
 
-/// A load about to be put on a cluster.
+/// The parameters of one run of a row.
 pub struct Load<'a, 'b> {
-    /// On which.
     pub cluster: &'a mut Cluster<'b>,
     /// Whether topics sync each record before it is acknowledged.
     pub is_synced: bool,
-    /// How much of it.
     pub span: Span,
 }
 
-/// What comes before a row is measured.
+/// What runs before a row is measured.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WarmUp {
-    /// Nothing: it is about nodes that have just started.
+    /// Nothing: the row measures nodes that have just started.
     None,
     /// Small requests to the cluster.
     Cluster,
-    /// These, and the row's load once.
+    /// Small requests, then one uncounted run of the row's load.
     Load,
 }
 
-/// What can be measured.
+/// The definition of a benchmark.
 pub struct Row {
-    /// As on the command line.
+    /// Its name on the command line.
     pub id: &'static str,
-    /// What it is about.
     pub about: &'static str,
-    /// On how many nodes.
     pub nodes: usize,
-    /// Ratios are the last one's figure by the first one's; one alone has none.
+    /// Ratios divide the last column by the first; a single column has none.
     pub columns: &'static [Column],
-    /// What the load gives, in this order.
+    /// The figures that the load returns, in order.
     pub figures: &'static [Figure],
     /// Lines for the configuration of both systems' nodes.
     settings: &'static [&'static str],
@@ -136,15 +121,15 @@ const BOTH_SYNCED: &[Column] = &[Column::KAFKA_SYNCED, Column::VLTAVA];
 const VLTAVA_ALONE: &[Column] = &[Column::VLTAVA];
 const SYNCED_TOO: &[Column] = &[Column::KAFKA, Column::KAFKA_SYNCED, Column::VLTAVA];
 
-/// Of a client that speaks TLS, beside the same one that does not.
-const BESIDE_PLAIN: &[Figure] = &[
+/// The figures of a client with TLS, compared with the same client without.
+const TLS_FIGURES: &[Figure] = &[
     figure("rate by that without", "", Target::AtLeast(0.5)),
     figure("rate", "MB/s", Target::RatioAtLeast(1.0)),
     figure("rate without", "MB/s", Target::Unset),
     figure("broker's CPU", "CPU-s/GB", Target::Unset),
 ];
 
-/// All rows. Those that can share a cluster stand together.
+/// All rows. Those that can share a cluster are adjacent.
 pub const ALL: &[Row] = &[
     Row {
         id: "batches",
@@ -242,7 +227,7 @@ pub const ALL: &[Row] = &[
         about: "1 replica, acks=1, records of 1 KiB by one producer of librdkafka over TLS, beside that without TLS",
         nodes: 1,
         columns: UNSYNCED,
-        figures: BESIDE_PLAIN,
+        figures: TLS_FIGURES,
         settings: &[],
         warm_up: WarmUp::Load,
         take: tls::produce,
@@ -252,7 +237,7 @@ pub const ALL: &[Row] = &[
         about: "a GB out of the page cache by one consumer of librdkafka over TLS, beside that without TLS",
         nodes: 1,
         columns: UNSYNCED,
-        figures: BESIDE_PLAIN,
+        figures: TLS_FIGURES,
         settings: &[],
         warm_up: WarmUp::Load,
         take: tls::fetch,
@@ -278,7 +263,7 @@ pub const ALL: &[Row] = &[
             figure("p99", "ms", Target::Unset),
             figure("compaction", "s", Target::Unset),
         ],
-        // By default both wait for up to 15 s before they begin.
+        // By default both wait up to 15 s before they start compacting.
         settings: &["log.cleaner.backoff.ms=100"],
         warm_up: WarmUp::Cluster,
         take: compaction::beside,
@@ -401,41 +386,40 @@ pub const ALL: &[Row] = &[
         nodes: 3,
         columns: AS_RELEASED,
         figures: &[figure("load", "s", Target::AtMost(1.0))],
-        // All commits are in one partition, and its leadership moves only when it is told to.
+        // All commits are in one partition, whose leadership moves only on request.
         settings: &["offsets.topic.num.partitions=1", "auto.leader.rebalance.enable=false"],
         warm_up: WarmUp::Load,
         take: loading::load,
     },
 ];
 
-/// A row with what was measured.
-pub struct Taken {
-    /// Which.
+/// A row with its samples.
+pub struct RowResult {
     pub row: &'static Row,
-    /// By column, repetition and figure.
+    /// Indexed by column, repetition and figure.
     pub samples: Vec<Vec<Vec<f64>>>,
-    /// Why there are not all.
+    /// The error that ended the row early.
     pub problem: Option<String>,
 }
 
-/// Takes rows, which stand in the order of [`ALL`]. One that fails does not end the others.
-pub fn measure(site: &Site, plan: &Plan, rows: Vec<&'static Row>) -> Vec<Taken> {
+/// Measures rows, which must be in the order of [`ALL`]. A failed row does not stop the others.
+pub fn measure(site: &Site, plan: &Plan, rows: Vec<&'static Row>) -> Vec<RowResult> {
     let mut done = Vec::new();
     for rows in rows.chunk_by(|one, next| (one.nodes, one.settings) == (next.nodes, next.settings)) {
         let mut clusters = start(site, plan, rows);
         for row in rows {
-            let mut taken = Taken { row, samples: vec![Vec::new(); row.columns.len()], problem: None };
+            let mut result = RowResult { row, samples: vec![Vec::new(); row.columns.len()], problem: None };
             let outcome = match &mut clusters {
                 Ok((kafka, vltava)) => {
-                    take(&mut taken, plan, kafka, vltava).map_err(|error| error.to_string())
+                    take(&mut result, plan, kafka, vltava).map_err(|error| error.to_string())
                 }
                 Err(error) => Err(error.to_string()),
             };
             if let Err(problem) = outcome {
                 println!("{} FAILED: {problem}", row.id);
-                taken.problem = Some(problem);
+                result.problem = Some(problem);
             }
-            done.push(taken);
+            done.push(result);
         }
     }
     done
@@ -443,7 +427,8 @@ pub fn measure(site: &Site, plan: &Plan, rows: Vec<&'static Row>) -> Vec<Taken> 
 
 /// Starts and warms up a cluster of each system, Kafka's first, for rows that can share them.
 fn start<'a>(site: &'a Site, plan: &Plan, rows: &[&Row]) -> Fallible<(Cluster<'a>, Cluster<'a>)> {
-    let (nodes, settings) = (rows[0].nodes, rows[0].settings);
+    let nodes = rows[0].nodes;
+    let settings = rows[0].settings;
     println!("starting {nodes} node(s) of each");
     let mut kafka = Cluster::start(site, System::Kafka, nodes, settings)?;
     let mut vltava = Cluster::start(site, System::Vltava, nodes, settings)?;
@@ -458,14 +443,14 @@ fn start<'a>(site: &'a Site, plan: &Plan, rows: &[&Row]) -> Fallible<(Cluster<'a
 }
 
 fn take<'a>(
-    taken: &mut Taken,
+    result: &mut RowResult,
     plan: &Plan,
     kafka: &mut Cluster<'a>,
     vltava: &mut Cluster<'a>,
 ) -> Fallible<()> {
-    let row = taken.row;
+    let row = result.row;
     for repetition in u32::from(row.warm_up != WarmUp::Load)..=plan.repetitions {
-        for (column, samples) in row.columns.iter().zip(&mut taken.samples) {
+        for (column, samples) in row.columns.iter().zip(&mut result.samples) {
             let cluster = if column.system == System::Kafka { &mut *kafka } else { &mut *vltava };
             let mut load = Load { cluster, is_synced: column.is_synced, span: plan.measured };
             let figures = (row.take)(&mut load).map_err(|error| format!("{}: {error}", column.name()))?;

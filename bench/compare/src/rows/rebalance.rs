@@ -1,5 +1,5 @@
-//! How long a group needs until each partition has one owner again: with librdkafka's consumers by both of Kafka's protocols, and with
-//! Vltava's own.
+//! How long a rebalance takes until each partition has one owner again: with librdkafka on both of Kafka's
+//! group protocols, and with Vltava's own client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,13 +17,13 @@ use crate::Fallible;
 use crate::topics::Topic;
 
 const PARTITIONS: usize = 100;
-/// Without the one that comes and goes.
+/// Not counting the member that joins and leaves.
 const MEMBERS: usize = 9;
-const PATIENCE: Duration = Duration::from_secs(90);
-/// How long a member waits for news at a time, before it looks whether it is to leave.
+const TIMEOUT: Duration = Duration::from_secs(90);
+/// The poll timeout, after which a member checks whether it should leave.
 const POLL: Duration = Duration::from_millis(10);
 
-/// A group, and who has which partitions.
+/// A group and each member's partitions.
 struct Group {
     id: String,
     topic: String,
@@ -36,12 +36,12 @@ impl Group {
         self.owned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note(&self, member: usize, change: impl FnOnce(&mut BTreeSet<i32>)) {
+    fn update(&self, member: usize, change: impl FnOnce(&mut BTreeSet<i32>)) {
         change(self.lock().entry(member).or_default());
         self.changed.notify_all();
     }
 
-    /// Waits until so many members have all partitions, none of them two, and none much more than another.
+    /// Waits until `members` members own all partitions, each partition exactly once, evenly spread.
     fn wait_settled(&self, members: usize) -> Fallible<()> {
         let is_settled = |owned: &BTreeMap<usize, BTreeSet<i32>>| {
             let counts: Vec<usize> = owned.values().map(BTreeSet::len).filter(|count| *count > 0).collect();
@@ -52,13 +52,13 @@ impl Group {
                 && counts.iter().sum::<usize>() == PARTITIONS
                 && is_even
         };
-        let waited = self.changed.wait_timeout_while(self.lock(), PATIENCE, |owned| !is_settled(owned));
+        let waited = self.changed.wait_timeout_while(self.lock(), TIMEOUT, |owned| !is_settled(owned));
         match waited.unwrap_or_else(PoisonError::into_inner) {
             (_, timeout) if !timeout.timed_out() => Ok(()),
             (owned, _) => {
                 let counts: Vec<usize> = owned.values().map(BTreeSet::len).collect();
                 Err(format!(
-                    "{members} members don't share {PARTITIONS} partitions after {PATIENCE:?}: {counts:?}"
+                    "{members} members don't share {PARTITIONS} partitions after {TIMEOUT:?}: {counts:?}"
                 )
                 .into())
             }
@@ -73,12 +73,12 @@ struct Member {
 }
 
 impl Member {
-    /// `live` polls until it is told to leave.
-    fn start(live: impl FnOnce(&AtomicBool) -> Fallible<()> + Send + 'static) -> Self {
+    /// Runs `poll_loop`, which must return when its flag is set.
+    fn start(poll_loop: impl FnOnce(&AtomicBool) -> Fallible<()> + Send + 'static) -> Self {
         let leaves = Arc::new(AtomicBool::new(false));
-        let told = leaves.clone();
+        let should_leave = leaves.clone();
         let thread = std::thread::spawn(move || {
-            if let Err(error) = live(&told) {
+            if let Err(error) = poll_loop(&should_leave) {
                 println!("a member of a group failed: {error}");
             }
         });
@@ -99,47 +99,47 @@ impl Drop for Member {
     }
 }
 
-/// Notes what one member of librdkafka has.
-struct Noted {
+/// Records the assignment of one librdkafka member.
+struct AssignmentContext {
     member: usize,
     group: Arc<Group>,
 }
 
-impl ClientContext for Noted {}
+impl ClientContext for AssignmentContext {}
 
-impl ConsumerContext for Noted {
+impl ConsumerContext for AssignmentContext {
     fn pre_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         if let Rebalance::Revoke(partitions) = rebalance {
             let gone: Vec<i32> = partitions.elements().iter().map(|one| one.partition()).collect();
-            self.group.note(self.member, |mine| mine.retain(|one| !gone.contains(one)));
+            self.group.update(self.member, |mine| mine.retain(|one| !gone.contains(one)));
         }
     }
 
     fn post_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         if let Rebalance::Assign(partitions) = rebalance {
             let new = partitions.elements();
-            self.group.note(self.member, |mine| mine.extend(new.iter().map(|one| one.partition())));
+            self.group.update(self.member, |mine| mine.extend(new.iter().map(|one| one.partition())));
         }
     }
 }
 
-/// A consumer of librdkafka, which takes part by the protocol that this option chooses.
+/// A librdkafka consumer, whose group protocol the given config selects.
 fn librdkafka(
     bootstrap: &str,
     (name, value): (&str, &str),
     member: usize,
     group: &Arc<Group>,
 ) -> Fallible<Member> {
-    let consumer: BaseConsumer<Noted> = ClientConfig::new()
+    let consumer: BaseConsumer<AssignmentContext> = ClientConfig::new()
         .set("bootstrap.servers", bootstrap)
         .set("group.id", &group.id)
         .set("enable.auto.commit", "false")
         .set(name, value)
-        .create_with_context(Noted { member, group: group.clone() })?;
+        .create_with_context(AssignmentContext { member, group: group.clone() })?;
     consumer.subscribe(&[&group.topic])?;
     Ok(Member::start(move |leaves| {
         while !leaves.load(Ordering::Relaxed) {
-            // There is nothing to read; rebalances are done in here.
+            // There is nothing to read; polling drives the rebalances.
             let _ = consumer.poll(POLL);
         }
         Ok(())
@@ -147,21 +147,23 @@ fn librdkafka(
 }
 
 /// A consumer of Vltava's own client.
-fn own(servers: &str, member: usize, group: &Arc<Group>) -> Fallible<Member> {
+fn vltava_member(servers: &str, member: usize, group: &Arc<Group>) -> Fallible<Member> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (servers, group) = (servers.to_owned(), group.clone());
+    let servers = servers.to_owned();
+    let group = group.clone();
     Ok(Member::start(move |leaves| {
         runtime.block_on(async {
             let subscription = Subscription::new(&group.id, [&group.topic]).manual_commits();
-            let noted = group.clone();
+            let observed_group = group.clone();
             let subscription = subscription.on_rebalance(move |change| match change {
                 Change::Assigned(new) => {
-                    noted.note(member, |mine| mine.extend(new.keys().map(|one| one.partition as i32)));
+                    observed_group
+                        .update(member, |mine| mine.extend(new.keys().map(|one| one.partition as i32)));
                 }
-                Change::Revoked(gone) => noted.note(member, |mine| {
+                Change::Revoked(gone) => observed_group.update(member, |mine| {
                     gone.keys().for_each(|one| _ = mine.remove(&(one.partition as i32)));
                 }),
-                Change::Lost(gone) => noted.note(member, |mine| {
+                Change::Lost(gone) => observed_group.update(member, |mine| {
                     gone.iter().for_each(|one| _ = mine.remove(&(one.partition as i32)));
                 }),
             });
@@ -175,9 +177,10 @@ fn own(servers: &str, member: usize, group: &Arc<Group>) -> Fallible<Member> {
     }))
 }
 
-/// Until all is settled after a member has joined, and after it has left, in seconds.
+/// Seconds until the group has settled after a member joined, and after it left.
 ///
-/// Members ask for news once in an interval: a change must not meet them all at the same moment of it.
+/// Members learn of a rebalance by periodic heartbeats, so the change comes at a varying point of their
+/// interval.
 fn join_and_leave(
     load: &Load<'_, '_>,
     interval_ms: u64,
@@ -185,7 +188,7 @@ fn join_and_leave(
 ) -> Fallible<Vec<f64>> {
     let topic = Topic::create(load.cluster, "shared", PARTITIONS, load.is_synced)?;
     let began = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis();
-    let some_moment = Duration::from_millis(1000 + u64::try_from(began)? % interval_ms);
+    let delay = Duration::from_millis(1000 + u64::try_from(began)? % interval_ms);
     let group = Arc::new(Group {
         id: format!("sharing-{began}"),
         topic: topic.name.clone(),
@@ -194,12 +197,12 @@ fn join_and_leave(
     });
     let members = (0..MEMBERS).map(|member| join(member, &group)).collect::<Fallible<Vec<_>>>()?;
     group.wait_settled(MEMBERS)?;
-    std::thread::sleep(some_moment);
+    std::thread::sleep(delay);
     let joins = Instant::now();
     let last = join(MEMBERS, &group)?;
     group.wait_settled(MEMBERS + 1)?;
     let joined = joins.elapsed().as_secs_f64();
-    std::thread::sleep(some_moment);
+    std::thread::sleep(delay);
     let leaves = Instant::now();
     last.leave();
     group.wait_settled(MEMBERS)?;
@@ -210,14 +213,14 @@ fn join_and_leave(
     Ok(vec![joined, left])
 }
 
-/// With the protocol that Kafka's clients have by default: heartbeats every 3 s.
+/// With the classic protocol, Kafka's default: heartbeats every 3 s.
 pub fn classic(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
-    let (servers, protocol) =
-        (load.cluster.bootstrap(), ("partition.assignment.strategy", "cooperative-sticky"));
+    let servers = load.cluster.bootstrap();
+    let protocol = ("partition.assignment.strategy", "cooperative-sticky");
     join_and_leave(load, 3000, |member, group| librdkafka(&servers, protocol, member, group))
 }
 
-/// With that of KIP-848: heartbeats every 5 s, unless the coordinator wants them more often.
+/// With the protocol of KIP-848: heartbeats every 5 s, unless the coordinator asks for a shorter interval.
 pub fn consumer(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let servers = load.cluster.bootstrap();
     join_and_leave(load, 5000, |member, group| {
@@ -225,8 +228,8 @@ pub fn consumer(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     })
 }
 
-/// With Vltava's: members are told at once.
+/// With Vltava's protocol, which notifies members at once.
 pub fn grpc(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let servers = load.cluster.grpc();
-    join_and_leave(load, 1000, |member, group| own(&servers, member, group))
+    join_and_leave(load, 1000, |member, group| vltava_member(&servers, member, group))
 }

@@ -1,4 +1,4 @@
-//! What TLS costs a client of librdkafka: its rate over an encrypted connection by that over a plain one.
+//! The cost of TLS for librdkafka: its throughput over an encrypted connection relative to a plain one.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::{Load, bare, clients};
 use crate::Fallible;
-use crate::load::{Cost, Left, Meter, Span};
+use crate::load::{Cost, Meter, RequestBudget, Span};
 use crate::systems::Cluster;
 use crate::topics::Topic;
 
 const PARTITIONS: usize = 6;
 const BACKLOG: Span = Span { time: Duration::from_secs(60), bytes: 1_000_000_000 };
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn secured(cluster: &Cluster<'_>) -> Fallible<ClientConfig> {
     let authority = cluster.authority();
@@ -24,35 +24,34 @@ fn secured(cluster: &Cluster<'_>) -> Fallible<ClientConfig> {
     Ok(config)
 }
 
-/// The rate with TLS by that without, both in MB/s, and the broker's CPU for a gigabyte over TLS.
-fn beside(with: (Cost, u64), without: (Cost, u64)) -> Vec<f64> {
+/// The ratio of the rate with TLS to that without, both in MB/s, and the broker's CPU per gigabyte with TLS.
+fn figures(with: (Cost, u64), without: (Cost, u64)) -> Vec<f64> {
     let [with, without] = [with, without].map(|(cost, bytes)| cost.of_bytes(bytes));
     vec![with[1] / without[1], with[1], without[1], with[0]]
 }
 
-/// Of a producer.
 pub fn produce(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let cost = |config| -> Fallible<_> {
         let (records, cost) = clients::produce(load, config, bare::RECORD, clients::BATCH)?;
         Ok((cost, records * bare::RECORD as u64))
     };
     let without = cost(clients::config(&load.cluster.bootstrap()))?;
-    Ok(beside(cost(secured(load.cluster)?)?, without))
+    Ok(figures(cost(secured(load.cluster)?)?, without))
 }
 
-/// Of a consumer.
 pub fn fetch(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let topic = Topic::create(load.cluster, "fetched", PARTITIONS, load.is_synced)?;
-    bare::fill(&topic, 1, &Left::new(BACKLOG, bare::BATCH))?;
-    // Otherwise it would be written to the disk meanwhile.
+    bare::fill(&topic, 1, &RequestBudget::new(BACKLOG, bare::BATCH))?;
+    // Keeps writeback out of the measurement.
     rustix::fs::sync();
     let without = read(load.cluster, &topic, clients::config(&load.cluster.bootstrap()))?;
     let with = read(load.cluster, &topic, secured(load.cluster)?)?;
     topic.delete(load.cluster)?;
-    Ok(beside(with, without))
+    Ok(figures(with, without))
 }
 
-/// Reads all partitions from their beginning to their end, and fails unless every record comes; what that took, and how many bytes.
+/// Reads all partitions from start to end; fails unless every record arrives. Returns the cost and the bytes
+/// read.
 fn read(cluster: &Cluster<'_>, topic: &Topic, mut config: ClientConfig) -> Fallible<(Cost, u64)> {
     let consumer: BaseConsumer =
         config.set("group.id", "none").set("enable.auto.commit", "false").create()?;
@@ -60,11 +59,12 @@ fn read(cluster: &Cluster<'_>, topic: &Topic, mut config: ClientConfig) -> Falli
     for partition in 0..PARTITIONS {
         from.add_partition_offset(&topic.name, partition as i32, Offset::Beginning)?;
     }
-    let (records, mut bytes) = (topic.records()?, 0);
+    let records = topic.records()?;
+    let mut bytes = 0;
     let meter = Meter::start(cluster)?;
     consumer.assign(&from)?;
     for _ in 0..records {
-        let record = consumer.poll(PATIENCE).ok_or("no record for a minute")??;
+        let record = consumer.poll(TIMEOUT).ok_or("no record for a minute")??;
         bytes += record.payload_len() as u64;
     }
     Ok((meter.stop()?, bytes))
