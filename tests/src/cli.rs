@@ -1,4 +1,4 @@
-//! The binary: built once, then run as a user runs it.
+//! Builds the `vltava` binary once, and runs it as a user would.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::cargo;
 
 /// How long one command may take before it is killed.
-const LIMIT: Duration = Duration::from_secs(90);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The path of the binary: `VLTAVA_BIN`, or built from this tree in the profile of the tests.
 pub fn binary() -> &'static Path {
@@ -27,8 +27,8 @@ fn build() -> PathBuf {
     let mut command = cargo::command(root);
     command.args(["build", "--quiet"]);
     if cfg!(debug_assertions) {
-        // With the features that the whole workspace and its tests ask of crates, as these tests were built: with fewer, nearly
-        // all would be compiled once more.
+        // Use the workspace's unified features, as these tests were built: with fewer, nearly all crates
+        // would be compiled again.
         command.args(["--workspace", "--bin", "vltava", "--test", "scenarios"]);
     } else {
         command.args(["--release", "-p", "vltava-cli"]);
@@ -53,38 +53,30 @@ fn target(root: &Path) -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from)
 }
 
-/// What a run of the command line printed.
+/// The exit code and output of a finished command.
 #[derive(Debug)]
-pub struct Ran {
+pub struct CommandOutput {
     /// The exit code; `None` when a signal ended it.
     pub code: Option<i32>,
-    /// Standard output.
     pub out: String,
-    /// Standard error.
     pub err: String,
 }
 
-impl Ran {
-    /// Standard output of a run that must have succeeded.
-    ///
-    /// # Panics
-    /// When it failed.
+impl CommandOutput {
+    /// Standard output. Panics unless the command succeeded.
     pub fn ok(self) -> String {
         assert_eq!(self.code, Some(0), "failed: {}\n{}", self.out, self.err);
         self.out
     }
 
-    /// Standard output as JSON, of a run that must have succeeded.
-    ///
-    /// # Panics
-    /// When it failed or printed no JSON.
+    /// Standard output as JSON. Panics unless the command succeeded and printed JSON.
     pub fn json(self) -> serde_json::Value {
         let out = self.ok();
         serde_json::from_str(&out).unwrap_or_else(|error| panic!("no JSON: {error}\n{out}"))
     }
 }
 
-impl From<Output> for Ran {
+impl From<Output> for CommandOutput {
     fn from(output: Output) -> Self {
         Self {
             code: output.status.code(),
@@ -94,42 +86,41 @@ impl From<Output> for Ran {
     }
 }
 
-/// Runs the command line to its end, with `input` on standard input.
-///
-/// # Panics
-/// When the binary can't be run at all.
-pub fn run(servers: &str, args: &[&str], input: &[u8]) -> Ran {
+/// Runs a command to completion, with `input` on standard input.
+pub fn run(servers: &str, args: &[&str], input: &[u8]) -> CommandOutput {
     let mut child = command(servers, args).stdin(Stdio::piped()).spawn().expect("the binary runs");
     let mut stdin = child.stdin.take().expect("standard input was piped");
     let input = input.to_vec();
-    // A pipe holds little: write beside the reading.
+    // A pipe's buffer is small, so write while the output is being read.
     let writer = std::thread::spawn(move || {
-        // The child may end before it has read all.
+        // The child may exit before it has read everything.
         let _ = stdin.write_all(&input);
     });
-    // A command that hangs is a failure like any other: it must not hang the tests.
+    // A command that hangs must fail its test, not hang it.
     let id = Pid::from_child(&child);
     let ended = Arc::new((Mutex::new(false), Condvar::new()));
     let watchdog = std::thread::spawn({
         let ended = ended.clone();
         move || {
-            let guard = ended.0.lock().expect("nobody panics with it");
-            let (guard, _) =
-                ended.1.wait_timeout_while(guard, LIMIT, |ended| !*ended).expect("nobody panics with it");
+            let guard = ended.0.lock().expect("the lock is not poisoned");
+            let (guard, _) = ended
+                .1
+                .wait_timeout_while(guard, COMMAND_TIMEOUT, |ended| !*ended)
+                .expect("the lock is not poisoned");
             if !*guard {
                 let _ = kill_process(id, Signal::KILL);
             }
         }
     });
     let output = child.wait_with_output().expect("the binary ends");
-    *ended.0.lock().expect("nobody panics with it") = true;
+    *ended.0.lock().expect("the lock is not poisoned") = true;
     ended.1.notify_all();
     watchdog.join().expect("the watchdog does not panic");
     writer.join().expect("the writer does not panic");
     output.into()
 }
 
-/// The command line, ready to be spawned.
+/// A `vltava` command with piped output, ready to be spawned.
 pub fn command(servers: &str, args: &[&str]) -> Command {
     let mut command = Command::new(binary());
     command.args(args).env("VLTAVA_SERVER", servers);

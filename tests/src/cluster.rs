@@ -104,8 +104,8 @@ impl Cluster {
             .collect();
         let wires = (options.network == Network::Wires).then(Wires::new);
         for (node, wires) in nodes.iter().flat_map(|node| wires.iter().map(move |wires| (node, wires))) {
-            wires.stand_before(node.id, node.grpc, node.grpc_listens);
-            wires.stand_before(node.id, node.controller, node.controller_bind_port);
+            wires.add_proxy(node.id, node.grpc, node.grpc_listens);
+            wires.add_proxy(node.id, node.controller, node.controller_bind_port);
         }
         let dir = TempDir::with_prefix("vltava-test-").expect("a temporary directory can be made");
         let processes = Processes::new(dir.path(), POLL_INTERVAL);

@@ -1,6 +1,7 @@
-//! A cluster of real processes of the real binary, for scenarios: started, killed, stopped, wiped and asked as a user would.
+//! The harness of the scenarios: a cluster of real `vltava` processes that can be started, killed, paused,
+//! wiped and queried as by a user.
 //!
-//! Waiting is always for a condition with a deadline; a failure shows the ends of all nodes' logs.
+//! Every wait is for a condition with a deadline; a failure shows the ends of all nodes' logs.
 
 #[path = "../../xtask/src/cargo.rs"]
 pub mod cargo;
@@ -8,10 +9,10 @@ pub mod cli;
 pub mod cluster;
 pub mod kafka;
 pub mod load;
-mod maker;
 pub mod messages;
 pub mod proxy;
 pub mod replicas;
+mod socket_owner;
 pub mod wait;
 pub mod wires;
 

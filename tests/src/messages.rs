@@ -1,5 +1,5 @@
-//! Messages for any method of our services, made from the services' own descriptors and then bent, so that a new field or
-//! method is tried without a line here. Knows nothing of what any of them means.
+//! Generates and mutates random messages for any gRPC method, from the services' descriptors, so that new
+//! fields and methods are covered without a change here.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 /// Messages are not nested deeper.
 const DEPTH_MAX: u32 = 6;
 
-/// The messages and methods there are.
+/// The message types and methods of a set of descriptors.
 #[derive(Debug)]
 pub struct Grammar {
     messages: HashMap<String, DescriptorProto>,
@@ -22,29 +22,27 @@ pub struct Grammar {
     methods: Vec<Method>,
 }
 
-/// One method.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Method {
-    /// As HTTP/2 names it: `/vltava.v1.Log/Fetch`.
+    /// Its HTTP/2 path, such as `/vltava.v1.Log/Fetch`.
     pub path: String,
-    /// The full name of the message that it takes.
+    /// The full name of its request type.
     pub input: String,
-    /// What it takes and what it gives.
-    pub shape: Shape,
+    pub kind: CallKind,
 }
 
-/// How many messages a call carries.
+/// Whether a method streams.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Shape {
-    /// One each way: it ends by itself.
+pub enum CallKind {
+    /// One request and one response.
     Unary,
-    /// Several in one direction or both.
+    /// A stream in one direction or both.
     Streaming,
 }
 
-/// What fields are filled with.
+/// The values that fields are filled with.
 #[derive(Clone, Debug)]
-pub struct Words {
+pub struct FieldValues {
     /// For names and values: some that exist, and some that don't.
     pub strings: Vec<String>,
     /// For ids, batches and bodies.
@@ -56,10 +54,7 @@ pub struct Words {
 }
 
 impl Grammar {
-    /// Of an encoded `FileDescriptorSet`, as `vltava_proto::DESCRIPTORS` is one.
-    ///
-    /// # Panics
-    /// When it is none: it comes from our own build.
+    /// Reads an encoded `FileDescriptorSet`, such as `vltava_proto::DESCRIPTORS`. Panics if it is invalid.
     pub fn new(descriptors: &[u8]) -> Self {
         let set = FileDescriptorSet::decode(descriptors).expect("descriptors of our own can be read");
         let mut grammar = Self { messages: HashMap::new(), enums: HashMap::new(), methods: Vec::new() };
@@ -69,10 +64,10 @@ impl Grammar {
                 grammar.methods.extend(service.method.iter().map(|method| Method {
                     path: format!("/{}.{}/{}", file.package(), service.name(), method.name()),
                     input: method.input_type().to_owned(),
-                    shape: if method.client_streaming() || method.server_streaming() {
-                        Shape::Streaming
+                    kind: if method.client_streaming() || method.server_streaming() {
+                        CallKind::Streaming
                     } else {
-                        Shape::Unary
+                        CallKind::Unary
                     },
                 }));
             }
@@ -80,47 +75,44 @@ impl Grammar {
                 grammar.enums.insert(format!("{package}.{}", item.name()), item);
             }
             for message in file.message_type {
-                grammar.learn(&package, message);
+                grammar.add_message(&package, message);
             }
         }
         grammar
     }
 
-    fn learn(&mut self, scope: &str, message: DescriptorProto) {
+    fn add_message(&mut self, scope: &str, message: DescriptorProto) {
         let name = format!("{scope}.{}", message.name());
         for item in &message.enum_type {
             self.enums.insert(format!("{name}.{}", item.name()), item.clone());
         }
         for inner in &message.nested_type {
-            self.learn(&name, inner.clone());
+            self.add_message(&name, inner.clone());
         }
         self.messages.insert(name, message);
     }
 
-    /// The methods of a service, as `vltava.v1.Log`.
+    /// The methods of a service such as `vltava.v1.Log`.
     pub fn methods(&self, service: &str) -> impl Iterator<Item = &Method> {
         let prefix = format!("/{service}/");
         self.methods.iter().filter(move |method| method.path.starts_with(&prefix))
     }
 
-    /// A message of this type, encoded, with any of its fields.
-    ///
-    /// # Panics
-    /// When there is no such message.
-    pub fn message(&self, name: &str, words: &Words, rng: &mut StdRng) -> Vec<u8> {
+    /// An encoded message of this type with random fields. Panics if the type is unknown.
+    pub fn message(&self, name: &str, words: &FieldValues, rng: &mut StdRng) -> Vec<u8> {
         let mut bytes = Vec::new();
         self.fill(name, words, rng, 0, &mut bytes);
         bytes
     }
 
-    fn fill(&self, name: &str, words: &Words, rng: &mut StdRng, depth: u32, out: &mut Vec<u8>) {
+    fn fill(&self, name: &str, words: &FieldValues, rng: &mut StdRng, depth: u32, out: &mut Vec<u8>) {
         let message = self.messages.get(name).unwrap_or_else(|| panic!("no message is called {name}"));
         for field in &message.field {
             let times = if field.label() == Label::Repeated {
                 rng.random_range(0..4)
             } else {
-                // Most fields are there: a request that lacks something is refused before it reaches anything. What may be
-                // left out often is, since it narrows down what is right.
+                // Most fields are set, because an incomplete request is rejected early. Optional fields are
+                // mostly left out, because they narrow what is valid.
                 u32::from(rng.random_bool(if field.proto3_optional() { 0.3 } else { 0.9 }))
             };
             for _ in 0..times {
@@ -132,7 +124,7 @@ impl Grammar {
     fn field(
         &self,
         field: &FieldDescriptorProto,
-        words: &Words,
+        words: &FieldValues,
         rng: &mut StdRng,
         depth: u32,
         out: &mut Vec<u8>,
@@ -184,8 +176,8 @@ fn one_of<'a, T>(of: &'a [T], rng: &mut StdRng) -> &'a T {
     &of[rng.random_range(0..of.len())]
 }
 
-/// Changes a few of a message's bytes: most of it stays what it was.
-pub fn bend(bytes: &mut Vec<u8>, rng: &mut StdRng) {
+/// Applies a few small random changes, so that most of the message stays intact.
+pub fn mutate(bytes: &mut Vec<u8>, rng: &mut StdRng) {
     for _ in 0..rng.random_range(1..4) {
         if bytes.is_empty() {
             bytes.push(rng.random());
@@ -215,8 +207,8 @@ mod tests {
 
     use super::*;
 
-    fn words() -> Words {
-        Words {
+    fn words() -> FieldValues {
+        FieldValues {
             strings: vec!["orders".to_owned()],
             bytes: vec![Bytes::from_static(&[7; 16])],
             numbers: vec![0, 3, u64::from(u32::MAX)],
@@ -231,7 +223,8 @@ mod tests {
         let log: Vec<&str> = grammar.methods("vltava.v1.Log").map(|method| &method.path[..]).collect();
         assert!(log.contains(&"/vltava.v1.Log/Produce") && log.contains(&"/vltava.v1.Log/Fetch"), "{log:?}");
         assert!(grammar.methods("vltava.v1.Raft").count() >= 3);
-        let (mut hello, mut records) = (0, 0);
+        let mut hello = 0;
+        let mut records = 0;
         for _ in 0..200 {
             let fetch = grammar.message(".vltava.v1.FetchRequest", &words(), &mut rng);
             FetchRequest::decode(&fetch[..]).expect("a whole message can be read");
@@ -249,12 +242,12 @@ mod tests {
     }
 
     #[test]
-    fn bent_messages_differ_and_stay_short() {
+    fn mutated_messages_differ_and_stay_short() {
         let mut rng = StdRng::seed_from_u64(2);
         let mut changed = 0;
         for _ in 0..500 {
             let mut bytes = vec![8; 64];
-            bend(&mut bytes, &mut rng);
+            mutate(&mut bytes, &mut rng);
             changed += usize::from(bytes != [8; 64]);
             assert!(bytes.len() < 256);
         }

@@ -1,5 +1,6 @@
-//! What stands before a node's listener and holds back what a test wants held back. Connections stay open meanwhile and say nothing, as
-//! where packets are lost and sent again; afterwards everything arrives, late. Knows nothing of what is said.
+//! A TCP proxy in front of a node's listener that holds bytes back as a test's rules say. Connections stay
+//! open and silent meanwhile, as when packets are lost and retransmitted; afterwards everything arrives,
+//! late.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -10,30 +11,30 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::maker;
+use crate::socket_owner;
 
-/// What is read at once.
-const CHUNK: usize = 16 * 1024;
+/// The read buffer's size.
+const CHUNK_BYTES: usize = 16 * 1024;
 
-/// The process of each node.
+/// The process id of each node.
 pub type Processes = Arc<Mutex<BTreeMap<u32, u32>>>;
 
-/// An end of a connection: a node, or `None` for whoever is none.
-pub type End = Option<u32>;
+/// One end of a connection: a node's id, or `None` for any other process.
+pub type Peer = Option<u32>;
 
-/// What is held back now.
+/// The current state of the network.
 pub trait Rules: Send + Sync + 'static {
     /// Whether bytes pass in this direction.
-    fn carries(&self, from: End, to: End) -> bool;
+    fn is_open(&self, from: Peer, to: Peer) -> bool;
 
-    /// How much longer so many bytes are on their way.
-    fn delay(&self, _from: End, _to: End, _bytes: usize) -> Duration {
+    /// The extra delay of a chunk of this size.
+    fn delay(&self, _from: Peer, _to: Peer, _bytes: usize) -> Duration {
         Duration::ZERO
     }
 }
 
-/// Takes connections and carries them to where node `to` listens, at `port` of this machine.
-pub async fn stand<R: Rules>(
+/// Accepts connections and forwards them to node `to`, which listens on the local `port`.
+pub async fn accept_loop<R: Rules>(
     listener: TcpListener,
     (to, port): (u32, u16),
     processes: Processes,
@@ -44,7 +45,7 @@ pub async fn stand<R: Rules>(
             Ok((near, peer)) => {
                 tokio::spawn(serve(near, peer, (to, port), processes.clone(), rules.clone()));
             }
-            // Too many files, say: others may be closed soon.
+            // For example, out of file descriptors: some may be closed soon.
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
@@ -60,46 +61,46 @@ async fn serve<R: Rules>(
     let Ok(here) = near.local_addr() else { return };
     let find = move || {
         let processes = processes.lock().unwrap_or_else(PoisonError::into_inner);
-        maker::find(peer, here, &processes)
+        socket_owner::find(peer, here, &processes)
     };
-    // One that nobody has any more is closed.
+    // A connection that is already gone is dropped.
     let Ok(Some(from)) = tokio::task::spawn_blocking(find).await else { return };
     let to = Some(to);
-    // A connection is made only when both directions carry.
-    if rules.wait_for(|rules| rules.carries(from, to) && rules.carries(to, from)).await.is_err() {
+    // As in a TCP handshake, both directions have to be open.
+    if rules.wait_for(|rules| rules.is_open(from, to) && rules.is_open(to, from)).await.is_err() {
         return;
     }
-    // Nobody listens: the connection is closed, which says so.
+    // If the node is not listening, closing the connection tells the client.
     let Ok(far) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await else { return };
     if near.set_nodelay(true).and_then(|()| far.set_nodelay(true)).is_err() {
         return;
     }
     let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
-    let there = pump(near_read, far_write, (from, to), rules.clone());
-    let back = pump(far_read, near_write, (to, from), rules);
-    tokio::join!(there, back);
+    let upstream = pump(near_read, far_write, (from, to), rules.clone());
+    let downstream = pump(far_read, near_write, (to, from), rules);
+    tokio::join!(upstream, downstream);
 }
 
-/// Carries bytes in one direction until one end closes, which is held back like everything else.
+/// Forwards bytes in one direction until the sender closes. The close is held back like data.
 async fn pump<R: Rules>(
     mut read: impl AsyncRead + Unpin,
     mut write: impl AsyncWrite + Unpin,
-    (from, to): (End, End),
+    (from, to): (Peer, Peer),
     mut rules: watch::Receiver<R>,
 ) {
-    let mut chunk = vec![0; CHUNK];
+    let mut chunk = vec![0; CHUNK_BYTES];
     loop {
-        // An error is an end, too.
-        let got = read.read(&mut chunk).await.unwrap_or(0);
-        let delay = match rules.wait_for(|rules| rules.carries(from, to)).await {
-            Ok(rules) => rules.delay(from, to, got),
+        // A read error counts as the end of the stream.
+        let length = read.read(&mut chunk).await.unwrap_or(0);
+        let delay = match rules.wait_for(|rules| rules.is_open(from, to)).await {
+            Ok(rules) => rules.delay(from, to, length),
             Err(_) => return,
         };
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
-        if got == 0 || write.write_all(&chunk[..got]).await.is_err() {
-            // The other end has gone, or is told so.
+        if length == 0 || write.write_all(&chunk[..length]).await.is_err() {
+            // Pass the close on; this fails if the receiver is gone too.
             let _ = write.shutdown().await;
             return;
         }

@@ -1,4 +1,4 @@
-//! What lies on the disks of a cluster's stopped nodes.
+//! Compares the replicas on the disks of a stopped cluster.
 
 use std::path::PathBuf;
 
@@ -6,11 +6,11 @@ use vltava_history::replicas;
 
 use crate::cluster::Cluster;
 
-/// Holds that all nodes that have a replica have the same batches from the latest log start on; returns how many records
-/// they agree on. The nodes must have ended in order.
+/// Checks that all replicas of a partition have the same batches from the highest log start offset on, and
+/// returns the number of those records. The nodes must have shut down cleanly.
 ///
 /// # Errors
-/// The first difference, or what can't be read.
+/// The first difference, or a file that can't be read.
 pub fn compare(cluster: &Cluster, topic_id: &str, partition: u32) -> Result<u64, String> {
     let dirs_of = |id| cluster.log_dirs(id).into_iter().map(move |dir| (id, dir));
     let dirs: Vec<(u32, PathBuf)> = cluster.ids().into_iter().flat_map(dirs_of).collect();

@@ -2,21 +2,18 @@
 
 use std::time::{Duration, Instant};
 
-/// How often a condition is looked at.
+/// The interval between checks of a condition.
 const POLL: Duration = Duration::from_millis(20);
 
-/// Waits until `look` finds something.
-///
-/// # Errors
-/// What was waited for, and the last reason why not, when the time is over.
+/// Polls `check` until it succeeds. After `limit`, fails with `what` and the last error.
 pub fn until<T>(
     what: &str,
     limit: Duration,
-    mut look: impl FnMut() -> Result<T, String>,
+    mut check: impl FnMut() -> Result<T, String>,
 ) -> Result<T, String> {
     let deadline = Instant::now() + limit;
     loop {
-        match look() {
+        match check() {
             Ok(found) => return Ok(found),
             Err(reason) if Instant::now() > deadline => {
                 return Err(format!("waited {limit:?} in vain for {what}: {reason}"));

@@ -1,4 +1,4 @@
-//! Proxies between the nodes, and before them, so that a node can be cut off from everybody and live.
+//! Proxies in front of all nodes, so that a node can be cut off from the network while it keeps running.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, TcpListener as StdListener};
@@ -9,51 +9,50 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::proxy::{self, End, Processes, Rules};
+use crate::proxy::{self, Peer, Processes, Rules};
 
-/// See the module.
 pub struct Wires {
     runtime: Runtime,
-    cut_off: watch::Sender<CutOff>,
+    cut_off: watch::Sender<IsolatedNodes>,
     processes: Processes,
 }
 
 /// The nodes that are cut off.
 #[derive(Default)]
-struct CutOff(BTreeSet<u32>);
+struct IsolatedNodes(BTreeSet<u32>);
 
-impl Rules for CutOff {
-    /// A node reaches itself.
-    fn carries(&self, from: End, to: End) -> bool {
+impl Rules for IsolatedNodes {
+    /// A node can always reach itself.
+    fn is_open(&self, from: Peer, to: Peer) -> bool {
         from == to || ![from, to].into_iter().flatten().any(|end| self.0.contains(&end))
     }
 }
 
 impl Wires {
-    /// Proxies for nobody yet.
-    ///
-    /// # Panics
-    /// When no thread can be started.
     pub fn new() -> Self {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build().expect("threads can be started");
-        Self { runtime, cut_off: watch::Sender::new(CutOff::default()), processes: Processes::default() }
+        Self {
+            runtime,
+            cut_off: watch::Sender::new(IsolatedNodes::default()),
+            processes: Processes::default(),
+        }
     }
 
-    /// Takes connections at port `found` to where `node` listens.
-    ///
-    /// # Panics
-    /// When the port is taken.
-    pub fn stand_before(&self, node: u32, found: u16, listens: u16) {
-        let listener = StdListener::bind((Ipv4Addr::LOCALHOST, found)).expect("the port is free");
+    /// Forwards connections from `advertised_port` to `bind_port`, where `node` listens. Panics if the port
+    /// is taken.
+    pub fn add_proxy(&self, node: u32, advertised_port: u16, bind_port: u16) {
+        let listener = StdListener::bind((Ipv4Addr::LOCALHOST, advertised_port)).expect("the port is free");
         listener.set_nonblocking(true).expect("a listener need not block");
-        let _inside = self.runtime.enter();
+        let _entered = self.runtime.enter();
         let listener = TcpListener::from_std(listener).expect("the runtime takes a listener");
-        let (processes, cut_off) = (self.processes.clone(), self.cut_off.subscribe());
-        self.runtime.spawn(proxy::stand(listener, (node, listens), processes, cut_off));
+        let processes = self.processes.clone();
+        let cut_off = self.cut_off.subscribe();
+        self.runtime.spawn(proxy::accept_loop(listener, (node, bind_port), processes, cut_off));
     }
 
-    /// Starts a node's process. Until it is known which one that is, no connection is passed on: the node may make some before.
+    /// Starts a node's process. Connections wait until its id is recorded, since the node may connect before
+    /// that.
     pub fn start(&self, node: u32, start: impl FnOnce() -> Child) -> Child {
         let mut processes = self.processes.lock().unwrap_or_else(PoisonError::into_inner);
         let child = start();
@@ -61,13 +60,13 @@ impl Wires {
         child
     }
 
-    /// Nobody hears of a node any more, and it hears of nobody.
+    /// Holds back all traffic to and from a node.
     pub fn cut_off(&self, node: u32) {
         self.cut_off.send_if_modified(|cut_off| cut_off.0.insert(node));
     }
 
-    /// Everybody hears of it again, also what was said meanwhile.
-    pub fn mend(&self, node: u32) {
+    /// Reconnects a node, and delivers what was held back.
+    pub fn reconnect(&self, node: u32) {
         self.cut_off.send_if_modified(|cut_off| cut_off.0.remove(&node));
     }
 }
@@ -89,20 +88,21 @@ mod tests {
 
     #[test]
     fn a_node_that_is_cut_off_reaches_itself_and_nobody_else() {
-        let carries = |from, to| CutOff(BTreeSet::from([2])).carries(from, to);
-        assert!(carries(Some(1), Some(3)) && carries(None, Some(1)) && carries(Some(2), Some(2)));
-        assert!(!carries(Some(1), Some(2)) && !carries(Some(2), Some(1)) && !carries(None, Some(2)));
+        let is_open = |from, to| IsolatedNodes(BTreeSet::from([2])).is_open(from, to);
+        assert!(is_open(Some(1), Some(3)) && is_open(None, Some(1)) && is_open(Some(2), Some(2)));
+        assert!(!is_open(Some(1), Some(2)) && !is_open(Some(2), Some(1)) && !is_open(None, Some(2)));
     }
 
     #[test]
     fn a_cut_holds_bytes_back_until_it_is_over() {
-        let (server, wires) = (StdListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap(), Wires::new());
-        let found = vltava_cluster::free_port();
-        wires.stand_before(1, found, server.local_addr().unwrap().port());
+        let server = StdListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let wires = Wires::new();
+        let advertised_port = vltava_cluster::free_port();
+        wires.add_proxy(1, advertised_port, server.local_addr().unwrap().port());
         // This process stands in for node 2.
         wires.processes.lock().unwrap().insert(2, std::process::id());
         wires.runtime.block_on(async {
-            let mut client = TcpStream::connect((Ipv4Addr::LOCALHOST, found)).await.unwrap();
+            let mut client = TcpStream::connect((Ipv4Addr::LOCALHOST, advertised_port)).await.unwrap();
             client.write_all(b"a").await.unwrap();
             server.set_nonblocking(true).unwrap();
             let server = TcpListener::from_std(server).unwrap();
@@ -112,8 +112,8 @@ mod tests {
             wires.cut_off(2);
             client.write_all(b"b").await.unwrap();
             let held = tokio::time::timeout(Duration::from_millis(200), served.read_exact(&mut byte)).await;
-            assert!(held.is_err(), "what the one that is cut off says arrives");
-            wires.mend(2);
+            assert!(held.is_err(), "bytes of a node that is cut off arrived");
+            wires.reconnect(2);
             served.read_exact(&mut byte).await.unwrap();
             assert_eq!(&byte, b"b");
         });

@@ -1,14 +1,15 @@
-//! The manual against the project: links lead somewhere, folders and files that it names exist, `docs/metrics.md` has every
-//! metric, and the lines that `docs/troubleshooting.md` explains are printed.
+//! Checks the manual against the project: links resolve, the folders and files that it names exist,
+//! `docs/metrics.md` has every metric, and the log lines that `docs/troubleshooting.md` explains are in the
+//! code.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Where the product's messages are.
+/// The folders with the product's source code.
 const SOURCES: [&str; 7] = ["broker", "cli", "client", "console", "controller", "crates", "raft-store"];
 
-/// What the log calls it, behind `vltava_`: no metric.
+/// `vltava_audit` is a log target, not a metric.
 const AUDIT_LOG: &str = "audit";
 
 fn root() -> PathBuf {
@@ -35,13 +36,13 @@ fn pages() -> Vec<(PathBuf, String)> {
     pages.into_iter().map(|path| (path.clone(), fs::read_to_string(path).expect("a page"))).collect()
 }
 
-/// The text without blocks of code.
+/// The text without code blocks.
 fn prose(page: &str) -> String {
     let outside = |(number, part): (usize, &'_ str)| (number % 2 == 0).then(|| part.to_owned());
     page.split("```").enumerate().filter_map(outside).collect()
 }
 
-/// The spans of code in a text.
+/// The inline code spans of a text.
 fn spans(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2)
 }
@@ -57,7 +58,7 @@ fn anchors(page: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn links_lead_somewhere() {
+fn links_resolve() {
     let pages = pages();
     let mut broken = Vec::new();
     for (path, page) in &pages {
@@ -67,13 +68,13 @@ fn links_lead_somewhere() {
             if file.contains("://") {
                 continue;
             }
-            let there = match file {
+            let linked = match file {
                 "" => path.clone(),
                 _ => path.parent().expect("a folder").join(file),
             };
             let has_anchor =
-                || fs::read_to_string(&there).is_ok_and(|page| anchors(&prose(&page)).contains(anchor));
-            if !there.exists() || !anchor.is_empty() && !has_anchor() {
+                || fs::read_to_string(&linked).is_ok_and(|page| anchors(&prose(&page)).contains(anchor));
+            if !linked.exists() || !anchor.is_empty() && !has_anchor() {
                 broken.push(format!("{}: {target}", path.display()));
             }
         }
@@ -101,7 +102,7 @@ fn folders_and_files_of_the_code_are_where_the_manual_says() {
     assert!(missing.is_empty(), "{missing:#?}");
 }
 
-/// All that the product is compiled from, without tests, and with each text in one line.
+/// The product's source code without tests, with each string literal joined into one line.
 fn code() -> String {
     let root = root();
     let mut code = String::new();
@@ -109,7 +110,7 @@ fn code() -> String {
     for source in sources.filter(|source| !source.to_string_lossy().contains("/tests")) {
         let text = fs::read_to_string(source).expect("a source");
         let product = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
-        // A text goes on in the next line behind a backslash.
+        // A backslash at the end of a line continues a string literal.
         let mut parts = product.split("\\\n");
         code.push_str(parts.next().unwrap_or_default());
         parts.for_each(|part| code.push_str(part.trim_start()));
@@ -126,13 +127,14 @@ fn every_metric_is_explained() {
         let begun = text.split(&beginning).skip(1).filter_map(|rest| rest.split([quote, '{']).next());
         begun.filter(is_name).filter(|name| *name != AUDIT_LOG).map(str::to_owned).collect()
     };
-    let (explained, counted) = (names(&page, '`'), names(&code(), '"'));
+    let explained = names(&page, '`');
+    let counted = names(&code(), '"');
     let differ: Vec<_> = explained.symmetric_difference(&counted).collect();
     assert!(differ.is_empty(), "either in the code or on the page: {differ:#?}");
 }
 
 #[test]
-fn lines_that_are_explained_are_printed() {
+fn explained_log_lines_exist_in_the_code() {
     let code = code();
     let page = fs::read_to_string(root().join("docs/troubleshooting.md")).expect("the page");
     let headings = page.lines().filter(|line| line.starts_with("### "));

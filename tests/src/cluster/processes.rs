@@ -9,7 +9,7 @@ use std::{fs, io};
 use vltava_cluster::Signal;
 
 use super::{Clocks, Cluster, READY};
-use crate::cli::{self, Ran};
+use crate::cli::{self, CommandOutput};
 
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -56,7 +56,7 @@ impl Cluster {
     }
 
     /// Runs a server with a node's config file and overrides until it exits: for starts that must be refused.
-    pub fn try_server(&self, id: u32, overrides: &[String]) -> Ran {
+    pub fn try_server(&self, id: u32, overrides: &[String]) -> CommandOutput {
         let config = self.config(id).display().to_string();
         let mut args = vec!["server", "--config", &config];
         for setting in overrides {

@@ -75,7 +75,7 @@ impl Cluster {
         let args = ["security", "init", "--hosts", HOST, "--days", "1", "--dir", &path];
         let mut command = cli::command(&self.servers(), &args);
         let made = command.env("LD_PRELOAD", cli::clock_library()).env("VLTAVA_CHAOS_CLOCK", clock).output();
-        cli::Ran::from(made.expect("the binary runs")).ok();
+        cli::CommandOutput::from(made.expect("the binary runs")).ok();
         dir
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::{Cluster, Node, READY, Role};
-use crate::cli::{self, Ran};
+use crate::cli::{self, CommandOutput};
 use crate::wait;
 
 impl Cluster {
@@ -18,17 +18,17 @@ impl Cluster {
     }
 
     /// Runs the command line against this cluster.
-    pub fn cli(&self, args: &[&str]) -> Ran {
+    pub fn cli(&self, args: &[&str]) -> CommandOutput {
         self.cli_with(args, b"")
     }
 
     /// Runs the command line with `input` on standard input.
-    pub fn cli_with(&self, args: &[&str], input: &[u8]) -> Ran {
+    pub fn cli_with(&self, args: &[&str], input: &[u8]) -> CommandOutput {
         self.cli_as(self.command_config.as_deref(), args, input)
     }
 
     /// Like [`Self::cli_with`], with another `--command-config` file or none.
-    pub fn cli_as(&self, command_config: Option<&Path>, args: &[&str], input: &[u8]) -> Ran {
+    pub fn cli_as(&self, command_config: Option<&Path>, args: &[&str], input: &[u8]) -> CommandOutput {
         let file = command_config.map(|file| file.display().to_string());
         let login = file.iter().flat_map(|file| ["--command-config", file]);
         cli::run(&self.servers(), &login.chain(args.iter().copied()).collect::<Vec<_>>(), input)

@@ -35,9 +35,10 @@ fn a_cluster_on_ipv6_addresses_replicates_and_serves() {
     cluster.assert_healthy();
 }
 
-/// As through a tunnel or a published port: the first broker answers, and names an address of its own network.
+/// As behind a tunnel or a published port: the bootstrap broker responds, but advertises an address of its
+/// own network.
 #[test]
-fn an_advertised_address_that_cannot_be_reached_is_named_with_what_to_do() {
+fn an_unreachable_advertised_address_is_reported_with_advice() {
     let options = ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() };
     let mut cluster = Cluster::prepare(options);
     let (grpc, closed) = (cluster.node(1).grpc, vltava_cluster::free_port());

@@ -19,7 +19,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// Of the node that listens on this port.
+    /// A client of the node that listens on this port.
     pub fn new(port: u16) -> Self {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime starts");
@@ -33,23 +33,23 @@ impl Api {
         self.channel.clone()
     }
 
-    /// Waits for whatever it is.
+    /// Runs a future to completion.
     pub fn run<T>(&self, work: impl Future<Output = T>) -> T {
         self.runtime.block_on(work)
     }
 
-    /// Waits for one call.
+    /// Runs one call to completion.
     pub fn call<T>(&self, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, ClientError> {
         self.runtime.block_on(call).map(Response::into_inner).map_err(ClientError::from)
     }
 
-    /// Appends once.
+    /// Sends one append, without retries.
     pub fn append(&self, request: ProduceRequest) -> Result<ProduceResponse, ClientError> {
         let mut log = LogClient::new(self.channel()).max_encoding_message_size(usize::MAX);
         self.call(log.append(request))
     }
 
-    /// Reads once.
+    /// Sends one fetch, without retries.
     pub fn fetch(&self, request: FetchRequest) -> Result<FetchResponse, ClientError> {
         let mut log = LogClient::new(self.channel());
         self.call(log.fetch(request))

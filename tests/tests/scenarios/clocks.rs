@@ -1,5 +1,5 @@
-//! Retention by time: wall clocks that are wrong by a month, ahead and back, make it delete nothing that it protects, and restarts
-//! do not hold it up.
+//! Retention by time: a wall clock that is a month ahead or behind deletes no protected record, and restarts
+//! do not delay expiry.
 
 use vltava_tests::{Clocks, Cluster, ClusterOptions, Role, cluster, wait};
 
@@ -30,7 +30,7 @@ fn produce(cluster: &Cluster, topic: &str) {
     cluster.cli_with(&["produce", topic], lines.as_bytes()).ok();
 }
 
-/// Where a partition begins and ends.
+/// The log start offset and high watermark of the first partition.
 fn range(cluster: &Cluster, topic: &str) -> (u64, u64) {
     let described = cluster.describe(topic).expect("it is there");
     let partition = &described["partitions"][0];
@@ -42,8 +42,8 @@ fn assert_kept(cluster: &Cluster, topic: &str, records: u64) {
     assert_eq!(range(cluster, topic), (0, records), "{topic}\n{}", cluster.logs());
 }
 
-/// Writes to a topic of which hardly anything is kept, and waits until retention has deleted from it: its leader has looked at
-/// all of its partitions since this was called. Nothing that was there before may be left to be deleted.
+/// Writes to a topic with minimal retention and waits until records are deleted from it, which shows that its
+/// leader has checked all its partitions since this call. No deletion from earlier writes may be pending.
 fn wait_for_retention(cluster: &Cluster, witness: &str) {
     let (before, _) = range(cluster, witness);
     produce(cluster, witness);
@@ -72,11 +72,11 @@ fn one_wrong_clock_deletes_nothing_that_retention_protects() {
     cluster.shift_clock(wrong, -MONTH_S);
     write();
     wait_for_retention(&cluster, "witness");
-    // What was stamped while the clock was behind is judged now that it is right.
+    // Records stamped while the clock was behind are now checked with the right time.
     cluster.shift_clock(wrong, 0);
     wait_for_retention(&cluster, "witness");
     assert_kept(&cluster, "led", 2 * RECORDS);
-    // What the node did to its own replica shows when it leads.
+    // Deletions from the node's own replica become visible when it leads.
     cluster.terminate(other);
     cluster.wait_partition("followed", 0, "the node whose clock was wrong to lead", |partition| {
         (partition["leader"] == wrong).then_some(())
@@ -94,7 +94,7 @@ fn a_lone_node_deletes_nothing_by_time_after_its_clock_jumped() {
     let small = ["retention.ms=-1", "segment.bytes=65536", "retention.bytes=65536"];
     create(&cluster, "witness", "1", &small);
     produce(&cluster, "kept");
-    // By size, the newest segment stays.
+    // Retention by size keeps the newest segment.
     produce(&cluster, "witness");
     wait_for_retention(&cluster, "witness");
     for shift in [MONTH_S, 0] {
@@ -109,7 +109,7 @@ fn a_lone_node_deletes_nothing_by_time_after_its_clock_jumped() {
 }
 
 #[test]
-fn an_idle_topic_expires_where_the_node_restarts_more_often() {
+fn an_idle_topic_expires_despite_frequent_restarts() {
     let mut cluster = with(1);
     create(&cluster, "idle", "1", &["retention.ms=15000"]);
     create(&cluster, "witness", "1", &["retention.ms=1"]);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use vltava_client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, Record, StartAt};
-use vltava_tests::cli::Ran;
+use vltava_tests::cli::CommandOutput;
 use vltava_tests::cluster::http_get;
 use vltava_tests::{Cluster, wait};
 
@@ -11,16 +11,16 @@ use crate::support::{RECOVERY, create, three, wait_in_sync};
 
 const TOPIC: &str = "spoken";
 
-/// On a slow machine, and with the start of the process.
+/// The limit for an immediate response, allowing for a slow machine and the start of the process.
 const AT_ONCE: Duration = Duration::from_secs(15);
 
-fn timed(cluster: &Cluster, args: &[&str]) -> (Ran, Duration) {
+fn timed(cluster: &Cluster, args: &[&str]) -> (CommandOutput, Duration) {
     let began = Instant::now();
     (cluster.cli(args), began.elapsed())
 }
 
 #[test]
-fn who_waits_is_told_why_and_what_is_missing() {
+fn commands_explain_what_an_unhealthy_cluster_lacks() {
     let mut cluster = three("");
     create(&cluster, TOPIC, 2, 3, &["min.insync.replicas=3"]);
     wait_in_sync(&cluster, TOPIC, 2, 3);
@@ -38,7 +38,7 @@ fn who_waits_is_told_why_and_what_is_missing() {
     });
     shown.unwrap_or_else(|error| panic!("{error}"));
 
-    // A write that is refused says so at once, and in the end.
+    // A refused write is reported at once, and again in the final error.
     cluster.kill(3);
     cluster.wait_isr(TOPIC, 0, 2);
     cluster.wait_isr(TOPIC, 1, 2);
@@ -54,7 +54,7 @@ fn who_waits_is_told_why_and_what_is_missing() {
         assert!(sick.out.contains(expected), "{expected}\n{}", sick.out);
     }
 
-    // Without a quorum, who asks for it is told at once what is missing.
+    // Without a quorum, `quorum describe` reports at once what is missing.
     cluster.kill(2);
     let lost = wait::until("the loss to be noticed", RECOVERY, || {
         let (ran, took) = timed(&cluster, &["quorum", "describe"]);
@@ -76,7 +76,7 @@ fn who_waits_is_told_why_and_what_is_missing() {
 }
 
 #[test]
-fn clients_go_with_topics_that_change() {
+fn clients_adapt_to_topics_that_change() {
     let mut cluster = three("");
     // Partition 1 is on node 3 alone.
     cluster.cli(&["topics", "create", TOPIC, "--replica-assignment", "1,3"]).ok();
@@ -97,7 +97,7 @@ fn clients_go_with_topics_that_change() {
             }
         };
         write(0, 1000).await;
-        // Each takes less than this; a batch of them takes much more.
+        // Each record is below this limit; a full batch is far above it.
         cluster.cli(&["topics", "alter", TOPIC, "--config", "max.message.bytes=200"]).ok();
         write(0, 1000).await;
 
@@ -117,7 +117,7 @@ fn clients_go_with_topics_that_change() {
     let summary = cluster.cli_with(&["produce", TOPIC, "--partition", "0"], &lines);
     assert!(summary.code == Some(0) && summary.err.contains("3,000"), "{}", summary.err);
 
-    // A partition without a leader keeps the others waiting for a moment only.
+    // A partition without a leader delays the others only briefly.
     cluster.kill(3);
     cluster.wait_partition(TOPIC, 1, "the leader to be gone", |partition| {
         partition["leader"].is_null().then_some(())

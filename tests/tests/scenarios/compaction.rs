@@ -1,4 +1,5 @@
-//! Log compaction: a log shrinks to what its keys need on every replica, and is read whole by every client.
+//! Log compaction: every replica shrinks to the last record of each key, and every client can read the
+//! result.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,24 +25,24 @@ const CONFIGS: &[&str] = &[
     "delete.retention.ms=1000",
 ];
 
-/// What each key has.
+/// The last value of each key.
 type Values = BTreeMap<String, Option<String>>;
 
-/// A controller and three brokers that look for something to compact all the time.
+/// A controller and three brokers whose cleaners run every 200 ms.
 fn cluster() -> Cluster {
     let nodes = vec![Role::Controller, Role::Broker, Role::Broker, Role::Broker];
     let extra = "log.cleaner.backoff.ms = 200".to_owned();
     Cluster::with(ClusterOptions { nodes, extra, ..ClusterOptions::default() })
 }
 
-/// Writes records with a value, or tombstones where that is `null`.
+/// Writes records; the value `null` is a tombstone.
 fn write(cluster: &Cluster, records: impl IntoIterator<Item = (String, String)>) {
     let lines: String = records.into_iter().map(|(key, value)| format!("{key}:{value}\n")).collect();
     let args = ["produce", TOPIC, "--key-separator", ":", "--null-marker", "null", "--batch-size", "4000"];
     cluster.cli_with(&args, lines.as_bytes()).ok();
 }
 
-/// So many rounds of records, one for each key in every round.
+/// One record for each key in each round.
 fn rounds(rounds: std::ops::Range<usize>) -> impl Iterator<Item = (String, String)> {
     rounds.flat_map(|round| (0..KEYS).map(move |key| (format!("key-{key}"), format!("{round:0>100}"))))
 }
@@ -52,16 +53,16 @@ fn replica(cluster: &Cluster, node: u32) -> PathBuf {
     cluster.log_dirs(node)[0].join(name)
 }
 
-/// How many bytes of records a node has, and in how many segments.
+/// The bytes of a node's segments, and their number.
 fn stored(cluster: &Cluster, node: u32) -> (u64, usize) {
     let listed = fs::read_dir(replica(cluster, node)).expect("the node has a replica");
-    // They come and go.
+    // Segments may be created and deleted meanwhile.
     let lengths = listed.flatten().filter(|entry| entry.file_name().to_string_lossy().ends_with(".log"));
     let lengths: Vec<u64> = lengths.filter_map(|entry| Some(entry.metadata().ok()?.len())).collect();
     (lengths.iter().sum(), lengths.len())
 }
 
-/// Waits until these replicas are at most so large.
+/// Waits until the replicas on these nodes have at most `most` bytes.
 fn wait_small(cluster: &Cluster, nodes: impl IntoIterator<Item = u32>, most: u64) {
     for node in nodes {
         let shrunk = wait::until("the log to shrink", RECOVERY, || match stored(cluster, node) {
@@ -100,7 +101,7 @@ fn read_by_grpc(cluster: &Cluster) -> Values {
     }
 }
 
-/// Reads everything as Kafka's clients do: behind the last offset of what came.
+/// Reads everything as Kafka's clients do: each fetch starts after the last batch received.
 fn read_by_kafka(cluster: &Cluster) -> Values {
     let leader = cluster.node(cluster.leader(TOPIC, 0));
     let mut connection = Connection::open(leader.kafka[0]).expect("it listens");
@@ -135,7 +136,7 @@ fn read_by_kafka(cluster: &Cluster) -> Values {
     }
 }
 
-/// What the last record of each key says, whoever reads.
+/// Checks the last value of each key by gRPC, by Kafka's protocol and by the command line.
 fn assert_values(cluster: &Cluster, expected: &Values) {
     let present =
         |values: Values| values.into_iter().filter(|(_, value)| value.is_some()).collect::<Values>();
@@ -150,7 +151,7 @@ fn assert_values(cluster: &Cluster, expected: &Values) {
 }
 
 #[test]
-fn a_log_shrinks_to_what_its_keys_need() {
+fn a_log_shrinks_to_the_last_record_of_each_key() {
     let mut cluster = cluster();
     create(&cluster, TOPIC, 1, 3, CONFIGS);
     wait_in_sync(&cluster, TOPIC, 1, 3);
@@ -195,7 +196,7 @@ fn a_log_shrinks_to_what_its_keys_need() {
     wait_small(&cluster, 2..=4, 100_000);
     assert_values(&cluster, &expected);
     cluster.assert_healthy();
-    // Each replica is good for another leader, and for whoever follows that.
+    // Any replica can take over as leader, and the others can follow it.
     for _ in 0..2 {
         cluster.kill(cluster.leader(TOPIC, 0));
         assert_values(&cluster, &expected);
@@ -208,7 +209,7 @@ fn a_log_shrinks_to_what_its_keys_need() {
     assert_replicas_agree(&mut cluster, "compaction", TOPIC, 1);
 }
 
-/// While a replica is away, the others compact for longer than tombstones are kept at least.
+/// While a replica is down, the others compact for longer than `delete.retention.ms`.
 #[test]
 fn a_key_stays_deleted_where_a_replica_missed_its_tombstone() {
     let mut cluster = cluster();
@@ -239,7 +240,7 @@ fn a_key_stays_deleted_where_a_replica_missed_its_tombstone() {
     assert_eq!(cluster.leader(TOPIC, 0), away);
     assert_values(&cluster, &expected(round - 1));
 
-    // When all are there, and have compacted what they have, the tombstones go.
+    // Once all replicas are up and have compacted, the tombstones are removed.
     rest.iter().for_each(|node| cluster.spawn(*node));
     cluster.wait_ready();
     wait_in_sync(&cluster, TOPIC, 1, 3);

@@ -1,4 +1,4 @@
-//! Configs that are changed while the cluster runs, and what a node says that it is set to.
+//! Dynamic configs, and the configs that a node reports.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -28,9 +28,9 @@ fn segments(cluster: &Cluster, id: u32) -> Vec<PathBuf> {
     files.filter(|path| path.extension().is_some_and(|extension| extension == "log")).collect()
 }
 
-/// Every config that can be changed while the cluster runs is set to its example, all of them at once.
+/// Sets every dynamic config to its example value, all at once.
 #[test]
-fn what_is_changed_while_the_cluster_runs_holds_everywhere_and_takes_effect() {
+fn dynamic_configs_reach_every_node_and_take_effect() {
     let mut cluster = three("log.retention.ms = \"2d\"\nqueued.max.requests = 99");
     let before = described(&cluster, &["--broker", "2"]);
     assert_eq!(
@@ -57,8 +57,8 @@ fn what_is_changed_while_the_cluster_runs_holds_everywhere_and_takes_effect() {
         assert_eq!(after["log.retention.ms"]["value"], "2592000000");
         assert_eq!(after["queued.max.requests"]["value"], "99");
     }
-    // Numbers of partitions and replicas, compression, and room that is claimed.
-    // The records have no keys, which a compacted topic refuses.
+    // Check the numbers of partitions and replicas, compression, and preallocation. The records have no keys,
+    // which a compacted topic would refuse.
     let own = ["--config", "segment.bytes=1MiB", "--config", "cleanup.policy=delete"];
     cluster.cli(&[&["topics", "create", "t"], &own[..]].concat()).ok();
     wait_in_sync(&cluster, "t", 6, 3);
@@ -83,7 +83,7 @@ fn what_is_changed_while_the_cluster_runs_holds_everywhere_and_takes_effect() {
 }
 
 #[test]
-fn what_can_not_be_changed_so_is_refused_with_what_to_do() {
+fn invalid_config_changes_are_refused_with_advice() {
     let mut cluster = three("");
     create(&cluster, "t", 1, 3, &[]);
     for (target, change, expected) in [

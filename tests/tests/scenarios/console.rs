@@ -1,4 +1,4 @@
-//! The console of a closed cluster: who logs in sees what he may see, and nobody else sees anything.
+//! The console of a secured cluster: users see what their ACLs allow, and nothing is shown without a login.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::support::{RECOVERY, create};
 const PASSWORD: &str = "Moldau-430";
 
 /// Longer than the console waits for the cluster.
-const PATIENCE: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// User and password, as browsers send them: `alice:Moldau-430`.
 const ALICE: &str = "authorization: Basic YWxpY2U6TW9sZGF1LTQzMA==\r\n";
@@ -20,7 +20,7 @@ const WRONG: &str = "authorization: Basic YWxpY2U6d3Jvbmc=\r\n";
 /// `mallory:wrong`.
 const MALLORY: &str = "authorization: Basic bWFsbG9yeTp3cm9uZw==\r\n";
 
-/// The whole answer, status line and all.
+/// The whole HTTP response, including the status line.
 fn get(cluster: &Cluster, path: &str, headers: &str) -> String {
     let security = Security::ssl(&cluster.scratch().join("ca.pem")).expect("there is an authority");
     let address = format!("127.0.0.1:{}", cluster.node(1).http);
@@ -34,12 +34,12 @@ fn get(cluster: &Cluster, path: &str, headers: &str) -> String {
         std::io::Result::Ok(answer)
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("it starts");
-    let answer = runtime.block_on(async { tokio::time::timeout(PATIENCE, ask).await });
+    let answer = runtime.block_on(async { tokio::time::timeout(RESPONSE_TIMEOUT, ask).await });
     answer.expect("in time").unwrap_or_else(|error| panic!("{path}: {error}\n{}", cluster.logs()))
 }
 
 #[track_caller]
-fn answers(cluster: &Cluster, path: &str, headers: &str, status: u16, words: &[&str], not: &[&str]) {
+fn assert_response(cluster: &Cluster, path: &str, headers: &str, status: u16, words: &[&str], not: &[&str]) {
     let answer = get(cluster, path, headers);
     let has = |word: &&str| answer.contains(*word);
     let is_right = answer.starts_with(&format!("HTTP/1.1 {status} "));
@@ -51,7 +51,7 @@ fn answers(cluster: &Cluster, path: &str, headers: &str, status: u16, words: &[&
 }
 
 #[test]
-fn visitors_see_what_they_may_see_once_they_have_logged_in() {
+fn the_console_requires_a_login_and_shows_only_what_acls_allow() {
     let options = ClusterOptions { nodes: vec![Role::Both], closed: true, ..ClusterOptions::default() };
     let mut cluster = Cluster::with(options);
     for topic in ["orders", "secrets"] {
@@ -63,15 +63,15 @@ fn visitors_see_what_they_may_see_once_they_have_logged_in() {
     const HIDDEN: &[&str] = &["orders", "secrets", "main.js", "127.0.0.1", "alice", "mallory"];
     let data = ["/api/topics", "/api/cluster", "/api/brokers", "/api/records?topic=orders", "/api/moves"];
     for path in ["/"].into_iter().chain(data) {
-        answers(&cluster, path, "", 401, &["www-authenticate: Basic "], HIDDEN);
+        assert_response(&cluster, path, "", 401, &["www-authenticate: Basic "], HIDDEN);
     }
-    // Whether there is such a user can't be told from the answers.
+    // The responses do not reveal whether a user exists.
     for login in [WRONG, MALLORY] {
         let words = ["www-authenticate: Basic ", "log in with a user's name and password"];
-        answers(&cluster, "/", login, 401, &words, HIDDEN);
-        answers(&cluster, "/api/topics", login, 401, &words, HIDDEN);
+        assert_response(&cluster, "/", login, 401, &words, HIDDEN);
+        assert_response(&cluster, "/api/topics", login, 401, &words, HIDDEN);
     }
-    answers(&cluster, "/health/ready", "", 200, &[r#""ready":true"#], &[]);
+    assert_response(&cluster, "/health/ready", "", 200, &[r#""ready":true"#], &[]);
 
     // A user without rights gets the page, and nothing on it.
     let known = wait::until("the user to be known", RECOVERY, || {
@@ -79,8 +79,8 @@ fn visitors_see_what_they_may_see_once_they_have_logged_in() {
         if answer.starts_with("HTTP/1.1 200 ") { Ok(()) } else { Err(answer) }
     });
     known.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    answers(&cluster, "/api/topics", ALICE, 200, &[r#""total":0"#], &["orders", "secrets"]);
-    answers(
+    assert_response(&cluster, "/api/topics", ALICE, 200, &[r#""total":0"#], &["orders", "secrets"]);
+    assert_response(
         &cluster,
         "/api/cluster",
         ALICE,
@@ -89,9 +89,9 @@ fn visitors_see_what_they_may_see_once_they_have_logged_in() {
         &["controller"],
     );
     for path in ["/api/brokers", "/api/controllers", "/api/moves"] {
-        answers(&cluster, path, ALICE, 403, &["CLUSTER_AUTHORIZATION_FAILED"], &["127.0.0.1"]);
+        assert_response(&cluster, path, ALICE, 403, &["CLUSTER_AUTHORIZATION_FAILED"], &["127.0.0.1"]);
     }
-    answers(
+    assert_response(
         &cluster,
         "/api/records?topic=orders",
         ALICE,
@@ -100,7 +100,7 @@ fn visitors_see_what_they_may_see_once_they_have_logged_in() {
         &["a record"],
     );
 
-    // One with rights sees that topic.
+    // With rights on a topic, the user sees it.
     cluster.cli(&["acls", "add", "--allow", "alice", "--consumer", "--topic", "orders", "--group", "g"]).ok();
     let seen = wait::until("the topic to be seen", RECOVERY, || {
         let answer = get(&cluster, "/api/topics", ALICE);
@@ -108,8 +108,8 @@ fn visitors_see_what_they_may_see_once_they_have_logged_in() {
     });
     let seen = seen.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
     assert!(!seen.contains("secrets"), "{seen}");
-    answers(&cluster, "/api/records?topic=orders", ALICE, 200, &["a record of orders"], &[]);
-    answers(&cluster, "/api/records?topic=secrets", ALICE, 403, &[], &["a record"]);
-    answers(&cluster, "/api/topics", "", 401, &[], &["orders"]);
+    assert_response(&cluster, "/api/records?topic=orders", ALICE, 200, &["a record of orders"], &[]);
+    assert_response(&cluster, "/api/records?topic=secrets", ALICE, 403, &[], &["a record"]);
+    assert_response(&cluster, "/api/topics", "", 401, &[], &["orders"]);
     cluster.assert_healthy();
 }

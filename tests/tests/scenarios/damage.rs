@@ -1,4 +1,4 @@
-//! Flipped bits on disks: noticed, never served, never copied on, and repaired from a peer.
+//! Flipped bits on disks: detected, never served, never replicated, and repaired from a peer.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -12,29 +12,30 @@ use crate::support::{RECOVERY, assert_replicas_agree, create, wait_in_sync};
 
 const TOPIC: &str = "damage";
 
-/// So many lines of a KiB make one sealed segment and an active one, more than a leader keeps in memory of each (8 MiB).
+/// This many lines of 1 KiB make a sealed segment and an active one, each larger than a leader's in-memory
+/// tail (8 MiB).
 const LINES: usize = 23_000;
 const CONFIGS: &[&str] = &["segment.bytes=12000000", "min.insync.replicas=2"];
 
-/// Which part of a replica.
+/// The part of a replica to damage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Place {
+enum DamageSite {
     /// The first segment.
     Sealed,
     /// The last one, in its first batches.
     Active,
-    /// The checksums beside the first segment.
+    /// The checksum file of the first segment.
     Check,
 }
 
-/// A controller and three brokers, so that any two brokers may be away.
-fn apart() -> Cluster {
+/// A controller and three brokers, so that any two brokers may be down.
+fn separate_roles() -> Cluster {
     let nodes = vec![Role::Controller, Role::Broker, Role::Broker, Role::Broker];
     let extra = "leader.imbalance.check.interval.seconds = 600".to_owned();
     Cluster::with(ClusterOptions { nodes, extra, ..ClusterOptions::default() })
 }
 
-/// Creates the topic and fills it; gives what a consumer must see.
+/// Creates the topic and fills it. Returns what a consumer must see.
 fn fill(cluster: &Cluster, replicas: u32, configs: &[&str]) -> String {
     create(cluster, TOPIC, 1, replicas, configs);
     wait_in_sync(cluster, TOPIC, 1, replicas as usize);
@@ -44,8 +45,8 @@ fn fill(cluster: &Cluster, replicas: u32, configs: &[&str]) -> String {
     lines
 }
 
-/// The same, whose brokers look for damage all the time.
-fn scrubbed() -> Cluster {
+/// A controller and three brokers whose scrubbers run continuously.
+fn with_scrubbers() -> Cluster {
     let nodes = vec![Role::Controller, Role::Broker, Role::Broker, Role::Broker];
     let extra = "log.scrubber.interval.ms = 300\nlog.scrubber.io.max.bytes.per.second = 100000000".to_owned();
     Cluster::with(ClusterOptions { nodes, extra, ..ClusterOptions::default() })
@@ -66,14 +67,14 @@ fn files(dir: &Path, suffix: &str) -> Vec<PathBuf> {
     found
 }
 
-/// Flips one bit; gives the file and where, to flip it back.
-fn flip(dir: &Path, place: Place) -> (PathBuf, u64) {
+/// Flips one bit. Returns the file and position, so that it can be flipped back.
+fn flip(dir: &Path, place: DamageSite) -> (PathBuf, u64) {
     let (logs, checks) = (files(dir, "log"), files(dir, "check"));
     assert!(logs.len() > 1, "{logs:?} are not a sealed segment and an active one");
     let (path, position) = match place {
-        Place::Sealed => (&logs[0], 200_000),
-        Place::Active => (&logs[logs.len() - 1], 100_000),
-        Place::Check => (&checks[0], 150),
+        DamageSite::Sealed => (&logs[0], 200_000),
+        DamageSite::Active => (&logs[logs.len() - 1], 100_000),
+        DamageSite::Check => (&checks[0], 150),
     };
     flip_bit(path, position);
     (path.clone(), position)
@@ -86,7 +87,7 @@ fn flip_bit(path: &Path, position: u64) {
     file.write_all_at(&[byte[0] ^ 0x10], position).expect("the file can be written");
 }
 
-/// Reads everything from the beginning; holds it against what was acknowledged.
+/// Reads everything from the beginning and compares it with what was acknowledged.
 fn assert_intact(cluster: &Cluster, lines: &str, when: &str) {
     let count = LINES.to_string();
     let args = ["consume", TOPIC, "--from-beginning", "--max-messages", &count, "--timeout-ms", "60000"];
@@ -101,18 +102,19 @@ fn assert_intact(cluster: &Cluster, lines: &str, when: &str) {
     );
 }
 
-/// A figure of a node.
-fn figure(cluster: &Cluster, node: u32, name: &str) -> Result<u64, String> {
+/// The value of a node's metric.
+fn metric(cluster: &Cluster, node: u32, name: &str) -> Result<u64, String> {
     let body = http_get(cluster.node(node).http, "/metrics")?;
     let line = body.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     let value: f64 = line.ok_or("no such figure")?.trim().parse().map_err(|_| "no number")?;
     Ok(value as u64)
 }
 
-/// Waits until a node has begun a replica anew so often, everything is in sync, and nothing counts as damaged.
+/// Waits until a node has recreated a replica `times` times, the ISR is complete, and no replica is marked as
+/// damaged.
 fn wait_repaired(cluster: &Cluster, node: u32, times: u64, replicas: usize) {
     let repaired = wait::until("a repair", RECOVERY, || {
-        let begun = figure(cluster, node, "vltava_broker_begun_anew_total")?;
+        let begun = metric(cluster, node, "vltava_broker_begun_anew_total")?;
         let partition = cluster.describe(TOPIC)?["partitions"][0].clone();
         let is_whole = partition["isr"].as_array().is_some_and(|isr| isr.len() == replicas);
         if begun >= times && is_whole && partition["damaged"].is_null() {
@@ -122,12 +124,12 @@ fn wait_repaired(cluster: &Cluster, node: u32, times: u64, replicas: usize) {
         }
     });
     repaired.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    assert_eq!(figure(cluster, node, "vltava_broker_damaged_replicas"), Ok(0));
+    assert_eq!(metric(cluster, node, "vltava_broker_damaged_replicas"), Ok(0));
     assert!(!replica_dir(cluster, node).join("damaged").exists(), "the mark goes with the replica");
 }
 
-/// Moves the leadership to the first replica of the assignment, which `node` is.
-fn prefer(cluster: &Cluster, node: u32) {
+/// Elects the preferred leader, which must be `node`.
+fn elect_preferred(cluster: &Cluster, node: u32) {
     let elect = ["topics", "elect-leaders", TOPIC, "--partition", "0"];
     let led = wait::until("the preferred leader", RECOVERY, || {
         // Refused while it leads already.
@@ -146,25 +148,26 @@ fn preferred(cluster: &Cluster) -> u32 {
     u32::try_from(first).expect("a node's id")
 }
 
-/// Nobody reads old records, and a bit of them turns over at a follower, then at the leader: both are copied anew in time.
+/// A bit flips in old records that nobody reads, first at a follower, then at the leader. The scrubber finds
+/// it, and both replicas are copied anew.
 #[test]
-fn damage_that_nobody_meets_is_looked_for() {
-    let mut cluster = scrubbed();
+fn the_scrubber_finds_damage_in_unread_records() {
+    let mut cluster = with_scrubbers();
     let lines = fill(&cluster, 3, CONFIGS);
     let leader = cluster.leader(TOPIC, 0);
     let follower = [2, 3, 4].into_iter().find(|id| *id != leader).expect("there are three");
     for victim in [follower, leader] {
-        flip(&replica_dir(&cluster, victim), Place::Sealed);
+        flip(&replica_dir(&cluster, victim), DamageSite::Sealed);
         wait_repaired(&cluster, victim, 1, 3);
     }
     assert_intact(&cluster, &lines, "after the repairs");
-    // With one replica in sync, damage is spoken of and costs nobody the rest.
+    // The last in-sync replica reports its damage and keeps serving the rest.
     let left = cluster.leader(TOPIC, 0);
     [2, 3, 4].into_iter().filter(|id| *id != left).for_each(|id| cluster.kill(id));
     cluster.wait_isr(TOPIC, 0, 1);
-    let (path, position) = flip(&replica_dir(&cluster, left), Place::Sealed);
+    let (path, position) = flip(&replica_dir(&cluster, left), DamageSite::Sealed);
     wait::until("damage that is left", RECOVERY, || {
-        match figure(&cluster, left, "vltava_scrubber_left_total")? {
+        match metric(&cluster, left, "vltava_scrubber_left_total")? {
             0 => Err("none was met".to_owned()),
             _ => Ok(()),
         }
@@ -185,48 +188,49 @@ fn damage_that_nobody_meets_is_looked_for() {
     assert_replicas_agree(&mut cluster, "scrubbed", TOPIC, 1);
 }
 
-/// Bits flip while a broker is away. It comes back as a follower that nobody reads from, and finds out when it leads.
+/// Bits flip while a broker is down. It returns as a follower, which is not read, and detects the damage when
+/// it leads.
 #[test]
 fn a_follower_that_was_damaged_while_it_was_stopped() {
-    let mut cluster = apart();
+    let mut cluster = separate_roles();
     let lines = fill(&cluster, 3, CONFIGS);
     let victim = preferred(&cluster);
-    for (times, place) in (1..).zip([Place::Sealed, Place::Active]) {
+    for (times, place) in (1..).zip([DamageSite::Sealed, DamageSite::Active]) {
         assert_eq!(cluster.terminate(victim), Some(0), "{}", cluster.logs());
         flip(&replica_dir(&cluster, victim), place);
         cluster.spawn(victim);
         cluster.wait_ready();
         wait_in_sync(&cluster, TOPIC, 1, 3);
-        prefer(&cluster, victim);
+        elect_preferred(&cluster, victim);
         assert_intact(&cluster, &lines, &format!("{place:?}"));
-        // Each start counts from 0.
+        // The counter restarts from 0 with the process.
         wait_repaired(&cluster, victim, 1, 3);
         eprintln!("{place:?}: {times} repaired");
     }
-    prefer(&cluster, victim);
+    elect_preferred(&cluster, victim);
     assert_intact(&cluster, &lines, "after the repairs");
     cluster.assert_healthy();
     assert_replicas_agree(&mut cluster, "damaged follower", TOPIC, 1);
 }
 
-/// Bits flip under a leader that runs; a consumer that reads from the beginning sees nothing of it.
+/// Bits flip under a running leader; a consumer that reads from the beginning does not notice.
 #[test]
 fn a_leader_that_is_damaged_while_it_runs() {
-    let mut cluster = apart();
+    let mut cluster = separate_roles();
     let lines = fill(&cluster, 3, CONFIGS);
-    for (times, place) in (1..).zip([Place::Active, Place::Sealed, Place::Check]) {
+    for (times, place) in (1..).zip([DamageSite::Active, DamageSite::Sealed, DamageSite::Check]) {
         let leader = preferred(&cluster);
-        prefer(&cluster, leader);
+        elect_preferred(&cluster, leader);
         flip(&replica_dir(&cluster, leader), place);
-        if place == Place::Check {
-            // What it says is kept in memory while the process runs.
+        if place == DamageSite::Check {
+            // The checksum file is cached while the process runs.
             cluster.restart(leader);
             cluster.wait_ready();
             wait_in_sync(&cluster, TOPIC, 1, 3);
-            prefer(&cluster, leader);
+            elect_preferred(&cluster, leader);
         }
         assert_intact(&cluster, &lines, &format!("{place:?}"));
-        wait_repaired(&cluster, leader, if place == Place::Check { 1 } else { times }, 3);
+        wait_repaired(&cluster, leader, if place == DamageSite::Check { 1 } else { times }, 3);
         let log = cluster.log(leader);
         assert!(log.contains("the replica is damaged"), "{log}");
     }
@@ -235,19 +239,20 @@ fn a_leader_that_is_damaged_while_it_runs() {
     assert_replicas_agree(&mut cluster, "damaged leader", TOPIC, 1);
 }
 
-/// A leader finds its damage while it reads for a follower that has lost its disk: the third one has everything.
+/// A leader detects its damage while it reads for a follower that has lost its disk; the third replica is
+/// intact.
 #[test]
 fn a_leader_that_is_damaged_where_only_a_follower_reads() {
-    let mut cluster = apart();
+    let mut cluster = separate_roles();
     let lines = fill(&cluster, 3, CONFIGS);
     let leader = preferred(&cluster);
-    prefer(&cluster, leader);
+    elect_preferred(&cluster, leader);
     let other = [2, 3, 4].into_iter().find(|id| *id != leader).expect("there are three");
     cluster.kill(other);
     for dir in cluster.log_dirs(other) {
         fs::remove_dir_all(dir).expect("the disk can be emptied");
     }
-    flip(&replica_dir(&cluster, leader), Place::Sealed);
+    flip(&replica_dir(&cluster, leader), DamageSite::Sealed);
     cluster.spawn(other);
     cluster.wait_ready();
     wait_repaired(&cluster, leader, 1, 3);
@@ -256,34 +261,34 @@ fn a_leader_that_is_damaged_where_only_a_follower_reads() {
     assert_replicas_agree(&mut cluster, "damage under a follower", TOPIC, 1);
 }
 
-/// Each replica is damaged somewhere else, one after the other. In the end the last one is alone with its damage, until
-/// another that has everything comes back.
+/// The replicas are damaged one after the other, each in another place. The last one stays offline until an
+/// intact replica returns.
 #[test]
 fn all_replicas_are_damaged_one_after_the_other() {
-    let mut cluster = apart();
+    let mut cluster = separate_roles();
     let lines = fill(&cluster, 3, CONFIGS);
     let replicas: Vec<u32> = (partition(&cluster)["replicas"].as_array().expect("it has replicas").iter())
         .filter_map(|id| u32::try_from(id.as_u64()?).ok())
         .collect();
     let [first, second, third] = replicas[..] else { panic!("{replicas:?} are not three") };
-    prefer(&cluster, first);
-    flip(&replica_dir(&cluster, first), Place::Sealed);
+    elect_preferred(&cluster, first);
+    flip(&replica_dir(&cluster, first), DamageSite::Sealed);
     assert_intact(&cluster, &lines, "the first is damaged");
     wait_repaired(&cluster, first, 1, 3);
 
     cluster.kill(first);
     assert_eq!(cluster.leader(TOPIC, 0), second);
-    flip(&replica_dir(&cluster, second), Place::Active);
+    flip(&replica_dir(&cluster, second), DamageSite::Active);
     assert_intact(&cluster, &lines, "the second is damaged");
     wait_repaired(&cluster, second, 1, 2);
 
     cluster.kill(second);
     assert_eq!(cluster.leader(TOPIC, 0), third);
-    flip(&replica_dir(&cluster, third), Place::Check);
+    flip(&replica_dir(&cluster, third), DamageSite::Check);
     let seen = cluster.cli(&["consume", TOPIC, "--from-beginning", "--timeout-ms", "3000"]).out;
     assert!(lines.starts_with(&seen) && seen.len() < lines.len(), "{} bytes were shown", seen.len());
     cluster.wait_partition(TOPIC, 0, "no leader", |partition| partition["leader"].is_null().then_some(()));
-    // It missed nothing that was acknowledged; the first one may have, as far as anybody knows.
+    // Only the second is known to have all acknowledged records; the first may lack some.
     cluster.spawn(first);
     cluster.wait_ready();
     assert!(partition(&cluster)["leader"].is_null(), "{}", cluster.logs());
@@ -291,16 +296,16 @@ fn all_replicas_are_damaged_one_after_the_other() {
     cluster.wait_ready();
     assert_intact(&cluster, &lines, "the third is damaged");
     wait_repaired(&cluster, third, 1, 3);
-    prefer(&cluster, first);
+    elect_preferred(&cluster, first);
     assert_intact(&cluster, &lines, "all are back");
     cluster.assert_healthy();
     assert_replicas_agree(&mut cluster, "all damaged", TOPIC, 1);
 }
 
-/// The journal of a leader that was killed can't be read: nobody knows what it lacks, so all of it is copied anew.
+/// A killed leader's journal is unreadable. What its logs lack is unknown, so they are all copied anew.
 #[test]
 fn a_damaged_journal_is_noticed_and_its_replicas_copied_anew() {
-    let mut cluster = apart();
+    let mut cluster = separate_roles();
     let lines = fill(&cluster, 3, CONFIGS);
     let victim = preferred(&cluster);
     cluster.kill(victim);
@@ -311,7 +316,7 @@ fn a_damaged_journal_is_noticed_and_its_replicas_copied_anew() {
     cluster.wait_ready();
     wait_repaired(&cluster, victim, 1, 3);
     assert!(cluster.log_dirs(victim)[0].join("journal.damaged").is_dir());
-    prefer(&cluster, victim);
+    elect_preferred(&cluster, victim);
     assert_intact(&cluster, &lines, "after the repair");
     cluster.assert_healthy();
     assert_replicas_agree(&mut cluster, "damaged journal", TOPIC, 1);
@@ -321,7 +326,7 @@ fn partition(cluster: &Cluster) -> Value {
     cluster.describe(TOPIC).expect("the topic is there")["partitions"][0].clone()
 }
 
-/// The only replica is damaged: nobody is shown anything but an error, over restarts too, until somebody restores the file.
+/// The only in-sync replica is damaged: it stays offline, across restarts too, until the file is restored.
 #[test]
 fn the_only_replica_stays_offline_until_it_is_restored() {
     let nodes = vec![Role::Controller, Role::Broker, Role::Broker];
@@ -333,7 +338,7 @@ fn the_only_replica_stays_offline_until_it_is_restored() {
     cluster.kill(other);
     cluster.wait_isr(TOPIC, 0, 1);
     cluster.cli_with(&["produce", TOPIC], b"one has this\n").ok();
-    let (path, position) = flip(&replica_dir(&cluster, holder), Place::Sealed);
+    let (path, position) = flip(&replica_dir(&cluster, holder), DamageSite::Sealed);
     let read = ["consume", TOPIC, "--from-beginning", "--timeout-ms", "3000"];
     let seen = cluster.cli(&read).out;
     assert!(lines.starts_with(&seen) && seen.len() < lines.len(), "{} bytes were shown", seen.len());
@@ -351,7 +356,7 @@ fn the_only_replica_stays_offline_until_it_is_restored() {
         false => Err("it is not in the log".to_owned()),
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    // The mark is removed, but not all of the damage: it is noticed.
+    // Removing the marker without repairing the damage is detected.
     assert_eq!(cluster.terminate(holder), Some(0), "{}", cluster.logs());
     let mark = replica_dir(&cluster, holder).join("damaged");
     fs::remove_file(&mark).expect("the mark is there");

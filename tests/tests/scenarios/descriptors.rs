@@ -1,4 +1,4 @@
-//! Nodes that may have far fewer files open than their partitions have.
+//! Nodes whose limit of open files is far below the number of their partitions' files.
 
 use std::net::TcpStream;
 
@@ -11,11 +11,11 @@ use crate::support::{RECOVERY, conclude, create, progress};
 const TOPIC: &str = "descriptors";
 const PARTITIONS: u32 = 100;
 const OPEN_FILES: u32 = 240;
-/// More connections than such a node takes, and no more than the system lets wait.
+/// More connections than such a node accepts, and no more than the listen backlog holds.
 const CROWD: usize = 100;
 
-/// A figure of a node.
-fn figure(cluster: &Cluster, id: u32, name: &str) -> Result<f64, String> {
+/// The value of a node's metric.
+fn metric(cluster: &Cluster, id: u32, name: &str) -> Result<f64, String> {
     let page = http_get(cluster.node(id).http, "/metrics")?;
     let line =
         page.lines().find(|line| line.starts_with(name) && line.as_bytes().get(name.len()) == Some(&b' '));
@@ -26,17 +26,17 @@ fn figure(cluster: &Cluster, id: u32, name: &str) -> Result<f64, String> {
 fn assert_nothing_failed(cluster: &mut Cluster) {
     cluster.assert_healthy();
     for id in cluster.ids() {
-        let of = |name| figure(cluster, id, name).unwrap_or_else(|error| panic!("node {id}: {error}"));
+        let of = |name| metric(cluster, id, name).unwrap_or_else(|error| panic!("node {id}: {error}"));
         assert_eq!(of("vltava_broker_failed_directories"), 0.0, "{}", cluster.logs());
         assert_eq!(of("vltava_broker_damaged_replicas"), 0.0, "{}", cluster.logs());
         assert!(of("process_open_fds") <= f64::from(OPEN_FILES));
-        // One more for each thread that opens one at this moment.
+        // Each thread that is just opening a file may add one.
         assert!(of("vltava_files_open") <= of("vltava_files_max") + 8.0);
     }
 }
 
-/// Each node has 200 files to write and 240 descriptors for everything, some 80 of them for files of logs. Then clients take all the connections that there
-/// are, and more; then all nodes are killed.
+/// Each node has 200 files to write and 240 descriptors in all, about 80 of them for log files. Then clients
+/// open more connections than it accepts; then all nodes are killed.
 #[test]
 fn more_partitions_are_written_than_files_can_be_open() {
     let options = ClusterOptions { open_files: Some(OPEN_FILES), ..ClusterOptions::default() };
@@ -47,7 +47,7 @@ fn more_partitions_are_written_than_files_can_be_open() {
     progress(&cluster, &load, 5 * u64::from(PARTITIONS));
     for id in cluster.ids() {
         let closed = wait::until("files to be closed", RECOVERY, || {
-            match figure(&cluster, id, "vltava_files_closed_total")? {
+            match metric(&cluster, id, "vltava_files_closed_total")? {
                 0.0 => Err("none was".to_owned()),
                 closed => Ok(closed),
             }

@@ -20,11 +20,11 @@ use crate::support::{RECOVERY, assert_replicas_agree, conclude, create, progress
 const TOPIC: &str = "disks";
 const SOME: u64 = 200;
 
-/// How long writes may be held up where enough replicas are well, on a slow and busy machine; far below
+/// The longest stall of writes while enough replicas are healthy, on a slow and busy machine; far below
 /// `replica.lag.time.max.ms`.
-const WITHIN: Duration = Duration::from_secs(4);
+const STALL_MAX: Duration = Duration::from_secs(4);
 
-/// Files that even root can't write to, not even through what is open already; undone when dropped.
+/// Files that even root can't write to, not even through open descriptors; undone when dropped.
 struct Immutable(PathBuf);
 
 impl Immutable {
@@ -38,13 +38,13 @@ impl Immutable {
 
 impl Drop for Immutable {
     fn drop(&mut self) {
-        // Where it was never made, this changes nothing.
+        // Harmless if setting the attribute failed.
         let _ = Command::new("chattr").args(["-R", "-i"]).arg(&self.0).output();
     }
 }
 
-/// One of a broker's two directories fails every write: what lies there moves to other brokers, what lies in the other
-/// one is served on, and the process lives.
+/// One of a broker's two directories fails every write: its partitions fail over to other brokers, the other
+/// directory keeps serving, and the process stays up.
 #[test]
 fn one_log_directory_fails_while_the_other_serves() {
     let partitions = 6;
@@ -60,7 +60,7 @@ fn one_log_directory_fails_while_the_other_serves() {
         return;
     };
     progress(&cluster, &load, SOME);
-    // What lay in the failed directory leaves the ISR; what lies in the other one stays.
+    // Replicas in the failed directory leave the ISR; those in the other one stay.
     let in_sync = |cluster: &Cluster| -> Result<usize, String> {
         let described = cluster.describe(TOPIC)?;
         let partitions = described["partitions"].as_array().ok_or("no partitions")?;
@@ -87,7 +87,8 @@ fn one_log_directory_fails_while_the_other_serves() {
     conclude(&mut cluster, load, "failed directory", TOPIC, partitions);
 }
 
-/// A node that was started once by root leaves files that its own user may not open: no disk has failed.
+/// A node that was once started by root leaves files that its own user may not open. That must not be
+/// reported as a failed disk.
 #[test]
 fn files_of_another_user_are_named_with_their_owner() {
     const USER: u32 = 65_534;
@@ -126,7 +127,7 @@ fn files_of_another_user_are_named_with_their_owner() {
         );
         assert!(!names("disk"), "{said}");
     };
-    // Whatever has to do with whom: locks, checkpoints, segments, the journal, the metadata log.
+    // Every kind of file: locks, checkpoints, segments, the journal, the metadata log.
     files.iter().for_each(|file| refused(file));
     cluster.assert_healthy();
 }
@@ -137,7 +138,7 @@ fn files_below(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// All of a broker's directories fail: it ends, says why, and its partitions go on elsewhere.
+/// All of a broker's directories fail: it exits with the reason, and its partitions fail over.
 #[test]
 fn a_broker_whose_only_log_directory_fails_leaves() {
     let nodes = vec![Role::Controller, Role::Broker, Role::Broker, Role::Broker];
@@ -161,10 +162,10 @@ fn a_broker_whose_only_log_directory_fails_leaves() {
     conclude(&mut cluster, load, "only directory", TOPIC, 2);
 }
 
-/// A file system of its own that is small; unmounted when dropped.
-struct Small(PathBuf);
+/// A small tmpfs; unmounted when dropped.
+struct SmallDisk(PathBuf);
 
-impl Small {
+impl SmallDisk {
     fn mount(path: &Path, size: &str) -> Option<Self> {
         fs::create_dir_all(path).expect("a directory can be made");
         let size = format!("size={size}");
@@ -176,12 +177,12 @@ impl Small {
         mounted.status.success().then(|| Self(path.to_owned()))
     }
 
-    /// Takes all the room that is left.
+    /// Takes all free space with one file, and returns its path.
     fn fill(&self) -> PathBuf {
         let path = self.0.join("filler");
         let file = File::create(&path).expect("a file can be made");
         let mut taken = 0;
-        // Others write at the same time: take what there is until there is none.
+        // The node writes concurrently, so repeat until nothing is free.
         while let Ok(stat) = statvfs(&self.0)
             && stat.f_bavail > 0
         {
@@ -195,19 +196,20 @@ impl Small {
     }
 }
 
-impl Small {
+impl SmallDisk {
     fn free_bytes(&self) -> u64 {
         statvfs(&self.0).map_or(0, |stat| stat.f_bavail * stat.f_bsize)
     }
 }
 
-impl Drop for Small {
+impl Drop for SmallDisk {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-l").arg(&self.0).output();
     }
 }
 
-/// A full disk: produce is refused in a way that says "try again", reads go on, and all is well when there is room.
+/// On a full disk, produce fails with a retriable error, reads continue, and writes resume once there is
+/// space.
 #[test]
 fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
     let options = ClusterOptions {
@@ -216,7 +218,7 @@ fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
         ..ClusterOptions::default()
     };
     let mut cluster = Cluster::prepare(options);
-    let Some(small) = Small::mount(&cluster.log_dirs(1)[0], "64m") else {
+    let Some(small) = SmallDisk::mount(&cluster.log_dirs(1)[0], "64m") else {
         eprintln!("SKIPPED: this user can't mount a tmpfs");
         return;
     };
@@ -253,10 +255,10 @@ fn a_full_disk_refuses_writes_serves_reads_and_recovers() {
     drop(small);
 }
 
-/// The disk of a follower is full, then that of a leader: nobody waits for the one, and the other lets another lead. With room
-/// again both are in sync.
+/// A follower's disk fills up, then a leader's: the leader does not wait for the follower, and a full leader
+/// steps down. With space again, both rejoin the ISR.
 #[test]
-fn a_full_disk_among_others_holds_nobody_up() {
+fn one_full_disk_does_not_stall_a_replicated_partition() {
     let options = ClusterOptions {
         nodes: vec![Role::Controller, Role::Broker, Role::Broker, Role::Broker],
         extra: "log.journal.file.bytes = \"1MiB\"\nlog.dir.free.bytes.min = \"4MiB\"".to_owned(),
@@ -265,7 +267,7 @@ fn a_full_disk_among_others_holds_nobody_up() {
     let mut cluster = Cluster::prepare(options);
     let mut disks = BTreeMap::new();
     for id in cluster.ids() {
-        let Some(small) = Small::mount(&cluster.log_dirs(id)[0], "96m") else {
+        let Some(small) = SmallDisk::mount(&cluster.log_dirs(id)[0], "96m") else {
             eprintln!("SKIPPED: this user can't mount a tmpfs");
             return;
         };
@@ -286,7 +288,7 @@ fn a_full_disk_among_others_holds_nobody_up() {
         progress(&cluster, &load, SOME * 5);
         let gap = load.longest_gap();
         eprintln!("with the full disk of a replica that was {what}: longest gap {gap:?}");
-        assert!(gap < WITHIN, "{gap:?} without an ack\n{}", cluster.logs());
+        assert!(gap < STALL_MAX, "{gap:?} without an ack\n{}", cluster.logs());
         assert!(cluster.log(victim).contains(&format!("{what} is suspended")), "{}", cluster.logs());
         assert_ne!(cluster.leader(TOPIC, 0), victim, "{}", cluster.logs());
         fs::remove_file(filler).expect("it can be removed");
@@ -298,8 +300,8 @@ fn a_full_disk_among_others_holds_nobody_up() {
     drop(disks);
 }
 
-/// All of a node is on one disk that another program fills to the last byte; it is killed and started so. Each way to make room works,
-/// and nothing that was acknowledged is lost.
+/// Another program fills a node's only disk to the last byte, and the node is killed and restarted. Each way
+/// to free space works, and nothing acknowledged is lost.
 #[test]
 fn a_node_that_starts_without_a_free_byte_can_be_emptied() {
     const MB: u64 = 1 << 20;
@@ -309,7 +311,7 @@ fn a_node_that_starts_without_a_free_byte_can_be_emptied() {
         ..ClusterOptions::default()
     };
     let mut cluster = Cluster::prepare(options);
-    let Some(small) = Small::mount(&cluster.data(1), "80m") else {
+    let Some(small) = SmallDisk::mount(&cluster.data(1), "80m") else {
         eprintln!("SKIPPED: this user can't mount a tmpfs");
         return;
     };
@@ -339,7 +341,7 @@ fn a_node_that_starts_without_a_free_byte_can_be_emptied() {
         cluster.wait_ready();
         let began = small.free_bytes();
         assert!(began < MB, "{began} bytes are free");
-        // The connection of before is gone with the process.
+        // The old connection ended with the process.
         let api = Api::new(cluster.node(1).grpc);
         let read = api.fetch(FetchRequest { topic: topic.to_owned(), ..FetchRequest::default() });
         let read = read.unwrap_or_else(|error| panic!("{topic}: {error}\n{}", cluster.logs()));
@@ -361,8 +363,8 @@ fn a_node_that_starts_without_a_free_byte_can_be_emptied() {
     drop(small);
 }
 
-/// A follower is started on a disk without a free byte, while the others go on: it deletes what its leader deletes, and is in sync when
-/// there is room.
+/// A follower starts on a completely full disk: it deletes what its leader deletes, and rejoins the ISR once
+/// there is space.
 #[test]
 fn a_follower_without_a_free_byte_deletes_what_its_leader_has_deleted() {
     let options = ClusterOptions {
@@ -373,7 +375,7 @@ fn a_follower_without_a_free_byte_deletes_what_its_leader_has_deleted() {
     let mut cluster = Cluster::prepare(options);
     let mut disks = BTreeMap::new();
     for id in cluster.ids() {
-        let Some(small) = Small::mount(&cluster.log_dirs(id)[0], "64m") else {
+        let Some(small) = SmallDisk::mount(&cluster.log_dirs(id)[0], "64m") else {
             eprintln!("SKIPPED: this user can't mount a tmpfs");
             return;
         };

@@ -30,10 +30,10 @@ use crate::support::{RECOVERY, create, three};
 
 const TOPIC: &str = "orders";
 const GROUP: &str = "billing";
-/// The partition of `__consumer_offsets` that has it.
+/// The group's partition of `__consumer_offsets`.
 const GROUP_PARTITION: usize = 39;
 
-/// The only member of a group; it has the first partitions of a topic.
+/// The only member of a group, assigned the first partitions of a topic.
 pub struct Member {
     connection: Connection,
     group: String,
@@ -42,7 +42,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Joins, as a client of Kafka does.
+    /// Joins with the classic protocol.
     pub fn join(cluster: &Cluster, group: &str, topic: &str, partitions: u32) -> Self {
         let joined =
             wait::until("a member to join", RECOVERY, || Self::try_join(cluster, group, topic, partitions));
@@ -90,7 +90,6 @@ impl Member {
         if synced.error_code == 0 { Ok(member) } else { Err(format!("{synced:?}")) }
     }
 
-    /// Commits how far it has read.
     pub fn commit(&mut self, topic: &str, partition: i32, offset: i64) {
         let partitions = vec![OffsetCommitRequestPartition {
             partition_index: partition,
@@ -108,7 +107,6 @@ impl Member {
         assert_eq!(committed.topics[0].partitions[0].error_code, 0, "{committed:?}");
     }
 
-    /// Says that it lives.
     pub fn heartbeat(&mut self) {
         let heartbeat = HeartbeatRequest {
             group_id: self.group.clone(),
@@ -120,7 +118,7 @@ impl Member {
         assert_eq!(heard.error_code, 0);
     }
 
-    /// Leaves its group without members.
+    /// Leaves, which makes the group empty.
     pub fn leave(mut self) {
         let member = MemberIdentity { member_id: self.id.clone(), ..MemberIdentity::default() };
         let leave = LeaveGroupRequest {
@@ -144,8 +142,8 @@ fn read_to(cluster: &Cluster, group: &str) -> Vec<(Option<u64>, Option<u64>)> {
     partitions.iter().map(|at| (at["committed_offset"].as_u64(), at["lag"].as_u64())).collect()
 }
 
-/// A figure of a partition of the group, from whichever node shows it.
-fn figure(cluster: &Cluster, name: &str, partition: u32) -> Option<f64> {
+/// A metric of one of the group's partitions, from whichever node exports it.
+fn metric(cluster: &Cluster, name: &str, partition: u32) -> Option<f64> {
     let labels = format!("{{group=\"{GROUP}\",topic=\"{TOPIC}\",partition=\"{partition}\"}} ");
     let of = |node: &Node| {
         let page = http_get(node.http, "/metrics").ok()?;
@@ -190,15 +188,15 @@ fn groups_are_shown_reset_and_deleted() {
     assert_eq!(described["partitions"][0]["member"], described["members"][0]["member"]);
 
     let shown = wait::until("the lag on the page", RECOVERY, || {
-        let found = [0, 1].map(|partition| figure(&cluster, "vltava_group_lag_records", partition));
+        let found = [0, 1].map(|partition| metric(&cluster, "vltava_group_lag_records", partition));
         if found == [Some(90.0), Some(0.0)] { Ok(()) } else { Err(format!("{found:?}")) }
     });
     shown.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    assert!(figure(&cluster, "vltava_group_lag_seconds", 0) > Some(0.0));
-    assert_eq!(figure(&cluster, "vltava_group_lag_seconds", 1), Some(0.0));
+    assert!(metric(&cluster, "vltava_group_lag_seconds", 0) > Some(0.0));
+    assert_eq!(metric(&cluster, "vltava_group_lag_seconds", 1), Some(0.0));
     member.heartbeat();
 
-    // What members would undo is refused, and says why.
+    // Changes that active members would undo are refused, with the reason.
     for refused in [
         &["groups", "reset-offsets", GROUP, "--all-topics", "--to-latest"][..],
         &["groups", "reset-offsets", GROUP, "--all-topics", "--to-latest", "--dry-run"],
@@ -236,7 +234,7 @@ fn groups_are_shown_reset_and_deleted() {
     assert_eq!(read_to(&cluster, GROUP), [(Some(100), Some(0))]);
     cluster.cli(&["groups", "delete", GROUP]).ok();
     let ended = wait::until("the lag to leave the page", RECOVERY, || {
-        figure(&cluster, "vltava_group_lag_records", 0).map_or(Ok(()), |lag| Err(lag.to_string()))
+        metric(&cluster, "vltava_group_lag_records", 0).map_or(Ok(()), |lag| Err(lag.to_string()))
     });
     ended.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
     assert_eq!(cluster.cli(&["groups", "delete", GROUP]).code, Some(3));
@@ -247,7 +245,7 @@ fn groups_are_shown_reset_and_deleted() {
     cluster.assert_healthy();
 }
 
-/// Answers to Kafka's clients that want to change a topic.
+/// The error codes of Produce, DeleteRecords, DeleteTopics and CreatePartitions for a topic.
 fn refusals(cluster: &Cluster, topic: &str) -> Vec<i16> {
     let mut client = Connection::open(cluster.node(1).kafka[0]).expect("it listens");
     let produced =
@@ -270,7 +268,7 @@ fn refusals(cluster: &Cluster, topic: &str) -> Vec<i16> {
 }
 
 #[test]
-fn only_coordinators_write_what_groups_have_read() {
+fn clients_cannot_change_the_offsets_topic() {
     let mut cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
     create(&cluster, TOPIC, 1, 1, &[]);
     Member::join(&cluster, GROUP, TOPIC, 1).commit(TOPIC, 0, 0);
@@ -314,7 +312,8 @@ fn groups_that_began_on_one_broker_outlive_it() {
     cluster.assert_healthy();
 }
 
-/// Asks a broker for a place in a group, by the version in which a new member is given its id first or by the one before.
+/// Sends JoinGroup and returns its error code and duration. From version 4 on, a new member is first given
+/// its id.
 fn join(port: u16, version: i16) -> std::io::Result<(i16, Duration)> {
     let began = Instant::now();
     let subscription = ConsumerProtocolSubscription { topics: vec![TOPIC.to_owned()], ..Default::default() };
@@ -359,7 +358,7 @@ fn a_join_ends_when_another_broker_becomes_the_coordinator() {
     assert_eq!(code, ErrorCode::NotCoordinator.number());
     assert!(took < delay / 2, "the broker that lives on kept a member waiting for {took:?}");
 
-    // The member finds the new one, which is there at once or after it has loaded the group.
+    // The member finds the new coordinator, which may have to load the group first.
     let found = wait::until("the new coordinator", RECOVERY, || {
         let find = FindCoordinatorRequest { key: GROUP.into(), ..FindCoordinatorRequest::default() };
         let found = Connection::open(port).and_then(|mut any| any.call(2, &find));
@@ -373,14 +372,14 @@ fn a_join_ends_when_another_broker_becomes_the_coordinator() {
     cluster.assert_healthy();
 }
 
-/// Where the only partition of a topic begins, and where it ends.
+/// The log start offset and high watermark of a topic's only partition.
 fn log_of(cluster: &Cluster, topic: &str) -> Result<(u64, u64), String> {
     let described = cluster.describe(topic)?;
     let offset = |name: &str| described["partitions"][0][name].as_u64().ok_or_else(|| described.to_string());
     Ok((offset("log_start_offset")?, offset("high_watermark")?))
 }
 
-/// Waits until the log of a topic begins where it should.
+/// Waits until the log start offset and high watermark satisfy a condition.
 fn wait_start(cluster: &Cluster, topic: &str, is_there: impl Fn(u64, u64) -> bool) {
     let waited = wait::until("retention", RECOVERY, || {
         let (start, end) = log_of(cluster, topic)?;
@@ -417,7 +416,7 @@ fn records_stay_until_groups_have_read_them() {
     let until = ["--config", "retention.until.consumed=billing,audit"];
     cluster.cli(&[&["topics", "create", "free"][..], &settings].concat()).ok();
     cluster.cli(&[&["topics", "create", "held"][..], &settings, &until].concat()).ok();
-    // What nobody waits for has gone twice: retention has looked at all.
+    // Two deletions from the unprotected topic show that retention has checked every partition.
     let retained = |cluster: &Cluster| {
         for _ in 0..2 {
             write(cluster, "free");
@@ -438,7 +437,7 @@ fn records_stay_until_groups_have_read_them() {
     read_to(&cluster, "audit", "500");
     wait_start(&cluster, "held", |start, _| start > 300 && start <= 500);
 
-    // A group reads on, but its coordinator dies before the leader has asked it.
+    // A group commits, but its coordinator dies before the leader has fetched the offset.
     cluster.pause(leader);
     Member::join(&cluster, "audit", "held", 1).commit("held", 0, 900);
     cluster.kill(2);
@@ -449,7 +448,7 @@ fn records_stay_until_groups_have_read_them() {
     cluster.spawn(2);
     wait_start(&cluster, "held", |start, _| start > 700 && start <= 900);
 
-    // Whoever deletes on purpose waits for nobody, and a group that does not read on does not fill the disk.
+    // Explicit deletion ignores groups, and a stalled group cannot fill the disk.
     cluster.cli(&["topics", "delete-records", "held", "--partition", "0", "--before-offset", "950"]).ok();
     wait_start(&cluster, "held", |start, _| start == 950);
     write(&cluster, "held");
@@ -460,7 +459,7 @@ fn records_stay_until_groups_have_read_them() {
     wait_start(&cluster, "held", |start, _| start > 1500 && start < 2000);
     assert!(cluster.log(leader).contains("retention.until.consumed.max.bytes is reached"));
 
-    // What the groups have read of a topic says nothing about another one of its name.
+    // Offsets of a deleted topic do not count for a new one of the same name.
     cluster.cli(&["topics", "delete", "held"]).ok();
     cluster.cli(&[&["topics", "create", "held"][..], &settings, &until].concat()).ok();
     write(&cluster, "held");

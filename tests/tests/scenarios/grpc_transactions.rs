@@ -1,4 +1,4 @@
-//! Transactions by gRPC: those of the Rust client while leaders and coordinators are killed, and requests that are refused.
+//! Transactions by gRPC: the Rust client while leaders and coordinators are killed, and invalid requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,7 +35,7 @@ fn producer(cluster: &Cluster, runtime: &Runtime) -> TransactionalProducer {
     begun.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()))
 }
 
-/// Starts a killed node again, and waits until it has all replicas.
+/// Restarts a killed node, and waits until all replicas are in sync.
 fn revive(cluster: &mut Cluster, node: u32, topics: &[&str]) {
     cluster.spawn(node);
     cluster.wait_ready();
@@ -44,7 +44,7 @@ fn revive(cluster: &mut Cluster, node: u32, topics: &[&str]) {
     }
 }
 
-/// What becomes of a transaction, and which node dies before its end.
+/// How a transaction ends, and which node is killed before that.
 enum Fate {
     Commits,
     Aborts,
@@ -53,9 +53,9 @@ enum Fate {
     LosesLeader,
 }
 
-/// A transaction's records are seen in all partitions or in none, whoever dies before its end.
+/// A transaction's records are visible in all partitions or in none, whichever node dies before its end.
 #[test]
-fn records_take_effect_together_whoever_dies() {
+fn transactions_are_atomic_whichever_node_dies() {
     let mut cluster = three("");
     create(&cluster, INVOICES, PARTITIONS, 3, &[]);
     wait_in_sync(&cluster, INVOICES, PARTITIONS, 3);
@@ -103,9 +103,9 @@ fn records_take_effect_together_whoever_dies() {
     cluster.assert_healthy();
 }
 
-/// Who begins with the same name takes over, and ends what was left open.
+/// A new producer with the same transactional id fences the old one and aborts its open transaction.
 #[test]
-fn a_producer_that_was_replaced_is_told_so_and_changes_nothing() {
+fn a_replaced_producer_is_fenced() {
     let mut cluster = three("");
     create(&cluster, INVOICES, 1, 3, &[]);
     let runtime = Runtime::new().expect("threads can be started");
@@ -133,9 +133,9 @@ fn a_producer_that_was_replaced_is_told_so_and_changes_nothing() {
     cluster.assert_healthy();
 }
 
-/// Each record is processed once, whatever becomes of transactions and of those who coordinate them and the group.
+/// Each record is processed exactly once, despite aborts and the loss of transaction and group coordinators.
 #[test]
-fn offsets_and_results_hold_together() {
+fn offsets_and_records_commit_atomically() {
     let mut cluster = three("offsets.topic.num.partitions = 2\ntransaction.state.log.num.partitions = 2\n");
     for topic in [ORDERS, INVOICES] {
         create(&cluster, topic, PARTITIONS, 3, &[]);
@@ -184,7 +184,7 @@ fn offsets_and_results_hold_together() {
     let invoices = orders.iter().map(|order| (format!("invoice for {order}"), 1)).collect();
     assert_eq!(count_committed(&cluster, INVOICES), invoices, "{}", cluster.logs());
 
-    // Whoever has the group next finds nothing left to do.
+    // The group's next member has nothing left to read.
     runtime.block_on(consumer.close()).expect("there is nothing to commit");
     let admin = Admin::new(client);
     let settled = wait::until("the group's offsets", RECOVERY, || {
@@ -196,15 +196,15 @@ fn offsets_and_results_hold_together() {
     cluster.assert_healthy();
 }
 
-/// What a request of a producer came to: the error's code and action.
-type Refused = (ErrorCode, ErrorAction);
+/// The code and action of a request's error.
+type Refusal = (ErrorCode, ErrorAction);
 
-fn refused<T: std::fmt::Debug>(answer: Result<T, ClientError>) -> Refused {
+fn refused<T: std::fmt::Debug>(answer: Result<T, ClientError>) -> Refusal {
     let error = answer.expect_err("it is wrong");
     (error.code(), error.detail().expect("a server has said so").action())
 }
 
-/// A broker as producers see it that write requests themselves.
+/// Raw transactional requests to one broker.
 struct Broker(Api);
 
 impl Broker {
@@ -214,7 +214,7 @@ impl Broker {
         begun.map(|begun| begun.producer.expect("it is always there"))
     }
 
-    /// Begins, as soon as there are coordinators.
+    /// Initializes a producer, retrying until there is a coordinator.
     fn begin(&self, name: &str) -> ProducerIdentity {
         let request =
             InitTransactionsRequest { transactional_id: name.to_owned(), transaction_timeout_ms: 0 };
@@ -252,7 +252,7 @@ fn append(producer: &ProducerIdentity, topic: &str) -> ProduceRequest {
 }
 
 #[test]
-fn what_producers_can_not_do_is_refused_with_what_they_can() {
+fn invalid_requests_are_refused_with_an_error_action() {
     let mut cluster = three("");
     for topic in [ORDERS, INVOICES] {
         create(&cluster, topic, 1, 3, &[]);
@@ -260,7 +260,7 @@ fn what_producers_can_not_do_is_refused_with_what_they_can() {
     }
     let leader = Api::new(cluster.node(cluster.leader(INVOICES, 0)).grpc);
     let brokers = cluster.nodes.iter().map(|node| Broker(Api::new(node.grpc)));
-    // Whichever broker is asked: at most one of them coordinates it.
+    // Any broker serves these requests, although at most one of them is the coordinator.
     for (broker, name) in brokers.zip(["one", "two", "three"]) {
         let init = |transactional_id: &str, transaction_timeout_ms| {
             let transactional_id = transactional_id.to_owned();
@@ -321,7 +321,7 @@ fn what_producers_can_not_do_is_refused_with_what_they_can() {
             assert_eq!(appended(request), (code, ErrorAction::GiveUp), "{what}");
         }
 
-        // Offsets of members that there are not, and of topics that are gone.
+        // Offsets from unknown members, and for unknown topics.
         let offsets = |topic: &str, member: &str| SendOffsetsRequest {
             producer: Some(producer.clone()),
             group_id: name.to_owned(),
@@ -341,7 +341,7 @@ fn what_producers_can_not_do_is_refused_with_what_they_can() {
         assert_eq!(action, ErrorAction::Abort, "{code}");
         leader.append(good.clone()).expect("nothing is wrong with it");
 
-        // An epoch that is old, since another one has begun.
+        // A stale epoch, after another producer was initialized.
         broker.begin(name);
         let (code, action) = appended(good);
         assert_eq!(action, ErrorAction::Abort, "{code}");
@@ -355,7 +355,7 @@ fn what_producers_can_not_do_is_refused_with_what_they_can() {
     cluster.assert_healthy();
 }
 
-/// A transaction whose program takes too long is aborted, and the producer goes on with the next one.
+/// A transaction that times out is aborted, and the producer continues with the next one.
 #[test]
 fn a_transaction_that_took_too_long_is_aborted_and_the_next_one_is_committed() {
     let mut cluster = three("");

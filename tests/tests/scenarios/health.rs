@@ -1,4 +1,4 @@
-//! What `vltava cluster health` says while nodes come and go, and whether it is true; brokers that are drained.
+//! The accuracy of `vltava cluster health` while nodes come and go; drained brokers.
 
 use std::fs;
 
@@ -14,7 +14,7 @@ fn health(cluster: &Cluster) -> Value {
     serde_json::from_str(&ran.out).unwrap_or_else(|error| panic!("{error}: {ran:?}"))
 }
 
-/// The kinds of warnings. How full the disk is under this test is not its business.
+/// The kinds of warnings, except the one that depends on the test machine's free space.
 fn warnings(health: &Value) -> Vec<&str> {
     let warnings = health["warnings"].as_array().expect("it is a list");
     let kinds = warnings.iter().filter_map(|warning| warning["kind"].as_str());
@@ -30,7 +30,7 @@ fn wait_health(cluster: &Cluster, what: &str, is_wanted: impl Fn(&Value) -> bool
     found.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()))
 }
 
-/// The exit code of `--before-stop`, with what it says.
+/// The exit code and output of `--before-stop`.
 fn before_stop(cluster: &Cluster, node: u32, more: &[&str]) -> (Option<i32>, String) {
     let node = node.to_string();
     let ran = cluster.cli(&[&["cluster", "health", "--before-stop", &node][..], more].concat());
@@ -95,12 +95,12 @@ fn topics_without_a_replica_to_spare_are_named_before_a_broker_stops() {
     assert_eq!((&health["healthy"], &health["nodes_that_may_fail"]), (&json!(true), &json!(0)), "{health}");
     let holder = cluster.describe("tight").expect("it is there")["partitions"][0]["leader"].clone();
     let holder = u32::try_from(holder.as_u64().expect("it has a leader")).expect("it is a number");
-    // No waiting helps, and none is done.
+    // Waiting would not help, so `--wait` fails at once.
     let (code, said) = before_stop(&cluster, holder, &["--wait"]);
     assert!(code == Some(1) && said.contains("tight-0") && said.contains("--accept-pauses"), "{said}");
     let (code, said) = before_stop(&cluster, holder, &["--accept-pauses"]);
     assert!(code == Some(0) && said.contains("Until it is back: "), "{said}");
-    // The remedy is what helps.
+    // The suggested remedy works.
     let mut warnings = health["warnings"].as_array().expect("it is a list").iter();
     let warning = warnings.find(|warning| warning["kind"] == "min-insync").expect("it is there");
     let remedy = warning["remedy"].as_str().expect("it is a text");
@@ -135,7 +135,7 @@ fn a_drained_broker_stays_drained_until_it_is_put_back() {
         "{warned}"
     );
 
-    // Neither new topics, nor a balance, nor the loss of another broker, nor its own restart gives it any.
+    // It gets no leadership from new topics, a rebalance, the loss of another broker, or its own restart.
     create(&cluster, "later", 6, 3, &[]);
     cluster.cli(&["rebalance", "--leaders-only"]).ok();
     assert!(![leaders(&cluster, TOPIC), leaders(&cluster, "later")].concat().contains(&3));

@@ -1,4 +1,4 @@
-//! Bad input: each gets a clear error that says what to do, and costs nobody else anything.
+//! Bad input gets a clear error with advice, and affects no other client.
 
 use std::fs;
 use std::net::TcpListener;
@@ -25,7 +25,7 @@ fn single() -> Cluster {
     Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() })
 }
 
-/// The command must fail with this code, and say all of this.
+/// Asserts that the command fails with this code and prints all these words.
 fn refused(cluster: &Cluster, args: &[&str], code: i32, words: &[&str]) {
     let ran = cluster.cli(args);
     assert_eq!(ran.code, Some(code), "{args:?} printed: {}{}", ran.out, ran.err);
@@ -86,7 +86,7 @@ fn wrong_commands_are_refused_with_advice() {
         ..ListOffsetsRequest::default()
     };
     let many = api.call(LogClient::new(api.channel()).list_offsets(many)).unwrap_err();
-    // Not of the answer, which would be too long as well.
+    // The request must be refused, not its response, which would be too large as well.
     assert!(many.to_string().contains("without records"), "{many}");
     let nobody = vltava_tests::cli::run("127.0.0.1:1", &["topics", "list"], b"");
     assert_eq!(nobody.code, Some(5), "{}{}", nobody.out, nobody.err);
@@ -106,7 +106,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// A start that must be refused: ends by itself, with a code of a server's, and says all of this.
+/// Asserts that a server exits by itself with an error, without a panic, and prints all these words.
 pub fn refuses_to_start(cluster: &Cluster, id: u32, overrides: &[String], words: &[&str]) {
     let ran = cluster.try_server(id, overrides);
     let said = format!("{}{}", ran.out, ran.err);
@@ -198,7 +198,7 @@ fn append_batch(batch: Bytes) -> ProduceRequest {
 }
 
 #[test]
-fn wrong_requests_are_refused_by_name_and_nothing_is_written() {
+fn invalid_requests_get_specific_errors_and_write_nothing() {
     let mut cluster = three("leader.imbalance.check.interval.seconds = 600");
     create(&cluster, TOPIC, 1, 3, &[]);
     wait_in_sync(&cluster, TOPIC, 1, 3);
@@ -257,18 +257,18 @@ fn wrong_requests_are_refused_by_name_and_nothing_is_written() {
         fetch(FetchRequest { partition: 9, ..FetchRequest::default() }),
         Err(ErrorCode::UnknownTopicOrPartition)
     );
-    // Another broker says who leads.
+    // A follower names the leader in its error.
     let follower = cluster.ids().into_iter().find(|id| *id != leader).expect("there are followers");
     let refused =
         Api::new(cluster.node(follower).grpc).append(append(TOPIC, 0, b"x")).expect_err("it is no leader");
     assert_eq!(refused.code(), ErrorCode::NotLeaderOrFollower);
     assert_eq!(refused.detail().and_then(|detail| detail.leader_id), Some(leader), "{refused}");
-    // A leader of later, and a client that still believes in the old epoch.
+    // A new leader, and a client that still uses the old epoch.
     cluster.kill(leader);
     let next = cluster.leader(TOPIC, 0);
     let old = ProduceRequest { leader_epoch: Some(0), ..append(TOPIC, 0, b"x") };
     let elected = Api::new(cluster.node(next).grpc);
-    // It may be told later than the one that was asked who leads.
+    // It may learn of its election later than the broker that reported it.
     let refused = wait::until("the new leader to know", RECOVERY, || match elected.append(old.clone()) {
         Err(error) if error.code() == ErrorCode::NotLeaderOrFollower => Err(error.to_string()),
         other => Ok(other.map(|_| ()).map_err(|error| error.code())),
@@ -282,7 +282,7 @@ fn wrong_requests_are_refused_by_name_and_nothing_is_written() {
 }
 
 #[test]
-fn what_a_batch_claims_of_its_timestamps_is_not_believed() {
+fn timestamps_in_a_batch_header_are_not_trusted() {
     let mut cluster = single();
     create(&cluster, TOPIC, 1, 1, &[]);
     let api = Api::new(cluster.node(1).grpc);

@@ -1,4 +1,5 @@
-//! `vltava inspect` on every file that a cluster leaves: while it runs, after `kill -9`, and after an orderly stop.
+//! `vltava inspect` on every file that a cluster leaves: while it runs, after `kill -9`, and after a clean
+//! shutdown.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// What `vltava inspect WHAT PATH` says, which must be that nothing is wrong.
+/// The JSON output of `vltava inspect WHAT PATH`, which must report no damage.
 fn inspect(what: &str, path: &Path) -> Value {
     let path = path.to_str().expect("it is text");
     let view = cli::run("127.0.0.1:1", &["--output", "json", "inspect", what, path], b"").json();
@@ -29,7 +30,7 @@ fn inspect(what: &str, path: &Path) -> Value {
     view
 }
 
-/// With which command a file is looked at; `None` for files that have nothing to show.
+/// The subcommand that inspects a file; `None` for files with nothing to show.
 fn command(path: &Path) -> Option<&'static str> {
     let name = path.file_name()?.to_str()?;
     let bytes = fs::read(path).unwrap_or_default();
@@ -39,7 +40,7 @@ fn command(path: &Path) -> Option<&'static str> {
         None if name == "aborted-transactions" => Some("aborted"),
         Some("snapshot") if !bytes.starts_with(b"VLSNAP") => Some("snapshot"),
         _ if bytes.starts_with(b"VLTC") => Some("checkpoint"),
-        // Of the journal and of Raft's files the whole directory is looked at.
+        // The journal and Raft's files are inspected as whole directories.
         Some("journal" | "wal" | "snapshot") => None,
         _ => {
             let known = ["lock", "vltava.lock", "identity", "db", "conf", "witness"];
@@ -53,8 +54,8 @@ fn command(path: &Path) -> Option<&'static str> {
     }
 }
 
-/// Looks at all files below a log directory, and gives the number of records in its segments.
-fn look_at_all(log_dir: &Path, is_stopped: bool) -> u64 {
+/// Inspects all files below a log directory, and returns the number of records in its segments.
+fn inspect_all(log_dir: &Path, is_stopped: bool) -> u64 {
     let mut records = 0;
     for path in files(log_dir) {
         let Some(command) = command(&path) else { continue };
@@ -78,13 +79,13 @@ fn look_at_all(log_dir: &Path, is_stopped: bool) -> u64 {
 }
 
 #[test]
-fn what_is_said_of_healthy_files_is_that_they_are() {
+fn intact_files_are_reported_as_intact_and_damaged_ones_as_damaged() {
     let extra =
         "log.journal.file.bytes = \"1MiB\"\nmetadata.log.max.records.between.snapshots = 100".to_owned();
     let mut cluster =
         Cluster::with(ClusterOptions { nodes: vec![Role::Both], extra, ..ClusterOptions::default() });
     create(&cluster, TOPIC, 2, 1, &["segment.bytes=1MiB"]);
-    // So many changes of the metadata that a snapshot is taken.
+    // Enough metadata changes to cause a snapshot.
     for bytes in 0..100 {
         cluster
             .cli(&[
@@ -103,13 +104,13 @@ fn what_is_said_of_healthy_files_is_that_they_are() {
     let delete = ["topics", "delete-records", TOPIC, "--partition", "0", "--before-offset", "2"];
     cluster.cli(&delete).ok();
     let log_dir = cluster.log_dirs(1)[0].clone();
-    assert_eq!(look_at_all(&log_dir, false), LINES);
+    assert_eq!(inspect_all(&log_dir, false), LINES);
     cluster.kill(1);
-    assert_eq!(look_at_all(&log_dir, true), LINES);
+    assert_eq!(inspect_all(&log_dir, true), LINES);
     cluster.spawn(1);
     cluster.wait_ready();
     assert_eq!(cluster.terminate(1), Some(0));
-    assert_eq!(look_at_all(&log_dir, true), LINES);
+    assert_eq!(inspect_all(&log_dir, true), LINES);
     let raft = cluster.data(1).join("metadata");
     let view = inspect("raft", &raft);
     let snapshots = view["snapshots"].as_array().expect("a list");
@@ -117,7 +118,7 @@ fn what_is_said_of_healthy_files_is_that_they_are() {
     let topics = inspect("image", &raft)["topics"].as_array().expect("a list").len();
     assert_eq!(topics, 1);
 
-    // And what is damaged is called that.
+    // Damage is reported.
     let segments =
         files(&log_dir).into_iter().filter(|path| path.extension().is_some_and(|suffix| suffix == "log"));
     let largest =
@@ -130,7 +131,7 @@ fn what_is_said_of_healthy_files_is_that_they_are() {
     assert!(ran.code == Some(1) && ran.err.contains("is damaged"), "{}{}", ran.out, ran.err);
 }
 
-/// Data of earlier releases, if they are here: every file of theirs is explained, too.
+/// Inspects every file in the stored data of earlier releases, if that is present.
 #[test]
 fn files_of_earlier_releases_are_explained() {
     let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/released");
@@ -143,7 +144,7 @@ fn files_of_earlier_releases_are_explained() {
         assert!(unpacked.expect("tar runs").success());
         let data = dir.path().join("data");
         let logs = fs::read_dir(&data).expect("it can be listed").flatten().map(|entry| entry.path());
-        let records: u64 = logs.map(|log_dir| look_at_all(&log_dir, true)).sum();
+        let records: u64 = logs.map(|log_dir| inspect_all(&log_dir, true)).sum();
         assert!(records > 0, "{}", archive.display());
         assert!(!inspect("raft", &data.join("a")).to_string().contains("DAMAGED"));
         assert!(!inspect("image", &data.join("a"))["topics"].as_array().expect("a list").is_empty());

@@ -1,5 +1,5 @@
-//! A leader that is cut off from everybody, and neither dead nor stopped: nothing arrives, nothing is refused, connections stay
-//! as they were. Others take over, clients find them, and it acknowledges nothing.
+//! A running leader is cut off from the network: nothing arrives, nothing is refused, connections stay open.
+//! Another replica takes over, clients find it, and the old leader acknowledges nothing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,19 +15,21 @@ use crate::support::{assert_replicas_agree, conclude, create, progress, wait_in_
 const TOPIC: &str = "isolation";
 const SOME: u64 = 200;
 
-/// A session of three seconds; then the next leader, the clients' next question, and something for a busy machine.
-const LED_BY_ANOTHER: Duration = Duration::from_secs(7);
+/// The session timeout of three seconds, plus the failover, the clients' metadata refresh, and a margin for a
+/// busy machine.
+const FAILOVER_MAX: Duration = Duration::from_secs(7);
 
-/// The same where it may be the active controller, too: after an election the next one grants everybody a session.
-const AFTER_AN_ELECTION: Duration = Duration::from_secs(11);
+/// The same if the leader may be the active controller too: its successor first grants every broker a new
+/// session.
+const FAILOVER_WITH_ELECTION_MAX: Duration = Duration::from_secs(11);
 
-/// Somebody who stands beside a broker, whatever happens to the network, and appends to it one record after the other.
-struct Bystander {
+/// A producer that bypasses the proxies and appends to one broker, one record at a time.
+struct DirectProducer {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<Vec<bool>>,
 }
 
-impl Bystander {
+impl DirectProducer {
     fn start(port: u16, mut producer: ManualProducer) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
@@ -54,7 +56,7 @@ impl Bystander {
     }
 }
 
-/// Cuts the leader off, twice, and looks how soon others write again and what it says meanwhile.
+/// Cuts the leader off twice, and checks how soon writes resume and that it acknowledges nothing meanwhile.
 fn isolate(nodes: Vec<Role>, scenario: &str, within: Duration) {
     let extra = "leader.imbalance.check.interval.seconds = 600".to_owned();
     let options = ClusterOptions { nodes, extra, network: Network::Wires, ..ClusterOptions::default() };
@@ -67,7 +69,7 @@ fn isolate(nodes: Vec<Role>, scenario: &str, within: Duration) {
         let leader = cluster.leader(TOPIC, 0);
         load.longest_gap();
         cluster.wires().cut_off(leader);
-        let bystander = Bystander::start(
+        let bystander = DirectProducer::start(
             cluster.node(leader).grpc_listens,
             load.manual_producer(&format!("bystander {round}")),
         );
@@ -82,7 +84,7 @@ fn isolate(nodes: Vec<Role>, scenario: &str, within: Duration) {
         assert!(!attempts.is_empty(), "nobody asked the one that was cut off");
         assert_eq!(acked, 0, "one that is cut off acknowledges\n{}", cluster.logs());
         assert!(gap < within, "{gap:?} without an ack\n{}", cluster.logs());
-        cluster.wires().mend(leader);
+        cluster.wires().reconnect(leader);
         cluster.wait_ready();
         wait_in_sync(&cluster, TOPIC, 1, 3);
     }
@@ -94,10 +96,10 @@ fn isolate(nodes: Vec<Role>, scenario: &str, within: Duration) {
 #[test]
 fn an_isolated_leader_is_replaced_within_a_session_and_acknowledges_nothing() {
     let nodes = vec![Role::Controller, Role::Broker, Role::Broker, Role::Broker];
-    isolate(nodes, "isolated leader", LED_BY_ANOTHER);
+    isolate(nodes, "isolated leader", FAILOVER_MAX);
 }
 
 #[test]
 fn an_isolated_leader_that_is_a_controller_too_is_replaced_and_acknowledges_nothing() {
-    isolate(vec![Role::Both; 3], "isolated node", AFTER_AN_ELECTION);
+    isolate(vec![Role::Both; 3], "isolated node", FAILOVER_WITH_ELECTION_MAX);
 }

@@ -19,18 +19,18 @@ use vltava_tests::{Cluster, ClusterOptions, Role, messages, wait};
 
 use crate::api::{Api, append};
 use crate::inputs::encoded;
-use crate::noise::{self, BESIDE, TOPIC};
+use crate::malformed_messages::{self, BESIDE, TOPIC};
 use crate::requests::{self, Frame};
 use crate::support::{RECOVERY, conclude, number, progress, rng, three, wait_in_sync};
 
-/// What is asked for one topic by its name.
+/// A Metadata request for one topic.
 fn named(topic: &str) -> MetadataRequest {
     let topic = MetadataRequestTopic { name: Some(topic.to_owned()), ..MetadataRequestTopic::default() };
     MetadataRequest { topics: Some(vec![topic]), ..MetadataRequest::default() }
 }
 
 #[test]
-fn each_listener_names_its_own_addresses() {
+fn each_listener_advertises_its_own_addresses() {
     let mut cluster =
         Cluster::with(ClusterOptions { kafka: &["INTERNAL", "EXTERNAL"], ..Default::default() });
     for (at, listener) in ["INTERNAL", "EXTERNAL"].into_iter().enumerate() {
@@ -52,7 +52,7 @@ fn each_listener_names_its_own_addresses() {
     cluster.assert_healthy();
 }
 
-/// Each broker leads one partition, and may hear of the topic later than whoever asked for it.
+/// Each broker leads one partition, and may learn of the topic later than the client that created it.
 #[test]
 fn a_new_topic_takes_records_at_once() {
     let mut cluster = three("num.partitions = 3\nmin.insync.replicas = 1\n");
@@ -97,7 +97,7 @@ fn a_new_topic_takes_records_at_once() {
 }
 
 #[test]
-fn kafkas_clients_leave_places_to_others() {
+fn kafka_connections_leave_room_for_grpc() {
     let options = ClusterOptions { nodes: vec![Role::Both], open_files: Some(240), ..Default::default() };
     let mut cluster = Cluster::with(options);
     let (kafka, grpc) = (cluster.node(1).kafka[0], cluster.node(1).grpc);
@@ -119,9 +119,9 @@ fn kafkas_clients_leave_places_to_others() {
     cluster.assert_healthy();
 }
 
-/// Requests that begin and do not go on take all the memory that there is for those of Kafka's clients.
+/// Incomplete requests claim all the request memory of the Kafka listeners.
 #[test]
-fn requests_that_do_not_arrive_hold_up_no_others() {
+fn incomplete_requests_do_not_block_others() {
     let bounds = "socket.request.max.bytes = \"16MiB\"\nqueued.max.request.bytes = \"32MiB\"\n";
     let mut cluster = Cluster::with(ClusterOptions {
         nodes: vec![Role::Both],
@@ -131,7 +131,7 @@ fn requests_that_do_not_arrive_hold_up_no_others() {
     let port = cluster.node(1).kafka[0];
     let mut begun: Vec<_> = (0..8).map(|_| Connection::open(port).expect("it listens")).collect();
     for connection in &mut begun {
-        // 15 MiB to produce, of which the header arrives.
+        // Only the header of a Produce request of 15 MiB.
         connection.send(&(15u32 << 20).to_be_bytes()).expect("it reads");
         connection.send(&[0, 0, 0, 9, 0, 0, 0, 1]).expect("it reads");
     }
@@ -148,11 +148,11 @@ fn requests_that_do_not_arrive_hold_up_no_others() {
     cluster.assert_healthy();
 }
 
-/// What is sent instead of a request: its length stands before it, or another one.
-fn bent(frame: &[u8], rng: &mut StdRng) -> Vec<u8> {
+/// A frame with a possibly mutated body and a possibly wrong length prefix.
+fn mutated_frame(frame: &[u8], rng: &mut StdRng) -> Vec<u8> {
     let mut body = frame[4..].to_vec();
     if rng.random_bool(0.8) {
-        messages::bend(&mut body, rng);
+        messages::mutate(&mut body, rng);
     }
     let length = match rng.random_range(0..8) {
         0 => rng.random(),
@@ -163,8 +163,8 @@ fn bent(frame: &[u8], rng: &mut StdRng) -> Vec<u8> {
     [&length.to_be_bytes()[..], &body].concat()
 }
 
-/// Sends bytes on a connection of their own. It is answered or closed, which is the same to us; a fetch may take its time.
-fn shout(port: u16, bytes: &[u8]) {
+/// Sends bytes on a new connection, which must get a response or be closed; a fetch may wait instead.
+fn send_raw(port: u16, bytes: &[u8]) {
     let mut connection = Connection::open(port).expect("it listens");
     // It may have been closed at the first byte.
     if connection.send(bytes).is_ok() {
@@ -174,8 +174,8 @@ fn shout(port: u16, bytes: &[u8]) {
     }
 }
 
-/// Very many topics, each named in two bytes.
-fn swollen() -> Vec<u8> {
+/// A Metadata request with very many topics of two bytes each.
+fn huge_request() -> Vec<u8> {
     let topic = MetadataRequestTopic { name: Some(String::new()), ..MetadataRequestTopic::default() };
     let topics = Some(vec![topic; 250_000]);
     let request = MetadataRequest { topics, allow_auto_topic_creation: false, ..MetadataRequest::default() };
@@ -183,21 +183,21 @@ fn swollen() -> Vec<u8> {
 }
 
 #[test]
-fn bent_requests_harm_nobody() {
+fn malformed_requests_harm_nobody() {
     let mut rng = rng("bent requests");
     let bounds = "socket.request.max.bytes = \"16MiB\"\nqueued.max.request.bytes = \"128MiB\"\n";
-    let (mut cluster, load) = noise::under_load(Cluster::with(ClusterOptions {
+    let (mut cluster, load) = malformed_messages::under_load(Cluster::with(ClusterOptions {
         extra: bounds.to_owned(),
         address_space: Some(6 << 20),
         ..ClusterOptions::default()
     }));
     let rounds = number("VLTAVA_ROUNDS", 6);
-    let swollen = swollen();
+    let huge_request = huge_request();
     for id in cluster.ids() {
         let port = cluster.node(id).kafka[0];
-        // First: the log has a limited number of lines about what comes then.
-        shout(port, b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03");
-        shout(port, b"GET /topics HTTP/1.1\r\nHost: x\r\n\r\n");
+        // These come first, because the log limits its lines about bad requests.
+        send_raw(port, b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03");
+        send_raw(port, b"GET /topics HTTP/1.1\r\nHost: x\r\n\r\n");
         for protocol in ["speaks TLS", "speaks HTTP"] {
             assert!(cluster.log(id).contains(protocol), "{}", cluster.logs());
         }
@@ -209,21 +209,21 @@ fn bent_requests_harm_nobody() {
         for api in &advertised {
             assert!(asked.contains(&api.api_key), "add a request of API {} to requests.rs", api.api_key);
         }
-        for Frame { key, version, bytes, is_answer } in &frames {
+        for Frame { key, version, bytes, is_response } in &frames {
             let mut connection = Connection::open(port).expect("it listens");
             connection.send(bytes).expect("it reads");
             let answer =
                 connection.receive().unwrap_or_else(|error| panic!("{} {version}: {error}", key.name()));
-            assert!(is_answer(*version, answer), "{} {version} is answered otherwise", key.name());
-            shout(port, &bytes[..rng.random_range(1..bytes.len())]);
+            assert!(is_response(*version, answer), "{} {version} is answered otherwise", key.name());
+            send_raw(port, &bytes[..rng.random_range(1..bytes.len())]);
             for _ in 0..rounds {
-                shout(port, &bent(bytes, &mut rng));
+                send_raw(port, &mutated_frame(bytes, &mut rng));
             }
         }
         let crowd: Vec<_> = (0..6)
             .map(|_| {
                 let mut connection = Connection::open(port).expect("it listens");
-                connection.send(&swollen).expect("it reads");
+                connection.send(&huge_request).expect("it reads");
                 connection
             })
             .collect();

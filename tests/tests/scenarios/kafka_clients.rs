@@ -1,4 +1,4 @@
-//! Requests as Kafka's clients of all kinds and ages send them.
+//! Requests as different Kafka clients and their older versions send them.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const LINKED_LZ4: &[u8] = include_bytes!("../../../crates/model/src/batch/fixtur
 /// One record in the format from before Kafka 0.11.
 const OLD_FORMAT: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\0\x16\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\xff\xff\xff\xff\0\0\0\0";
 
-/// A single node, and the way to it.
+/// A single node and a connection to it.
 struct Node {
     cluster: Cluster,
     connection: Connection,
@@ -66,7 +66,7 @@ impl Node {
         Batch::parse(partition.records.expect("there are records")).expect("one batch")
     }
 
-    /// The answer to a commit of the topic's first partition, once the group has a coordinator.
+    /// The error code of a commit for the topic's first partition, once the group has a coordinator.
     fn commit(&mut self, version: i16, group: &str, offset: i64, metadata: &str) -> i16 {
         let find = FindCoordinatorRequest { key: group.to_owned(), ..FindCoordinatorRequest::default() };
         let partition = OffsetCommitRequestPartition {
@@ -125,7 +125,7 @@ fn records(keys: &[Option<&[u8]>]) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_stored_can_be_read_by_every_client() {
+fn stored_batches_are_readable_by_every_client() {
     let mut node = Node::start();
     create(&node.cluster, TOPIC, 1, 1, &[]);
     assert_eq!(node.produce(TOPIC, LINKED_LZ4).error_code, 0);
@@ -136,7 +136,7 @@ fn what_is_stored_can_be_read_by_every_client() {
 }
 
 #[test]
-fn what_will_never_be_taken_is_refused_for_good() {
+fn invalid_batches_get_errors_that_are_not_retried() {
     let mut node = Node::start();
     create(&node.cluster, TOPIC, 1, 1, &[]);
     for (what, sent) in [
@@ -154,7 +154,7 @@ fn what_will_never_be_taken_is_refused_for_good() {
 }
 
 #[test]
-fn the_records_are_named_that_a_batch_is_refused_for() {
+fn a_refused_batch_names_its_invalid_records() {
     let mut node = Node::start();
     create(&node.cluster, TOPIC, 1, 1, &["cleanup.policy=compact"]);
     let answer = node.produce(TOPIC, &records(&[Some(&b"a"[..]), None, Some(b"b"), None]));
@@ -207,7 +207,7 @@ fn administrators_with_old_clients_are_served() {
 }
 
 #[test]
-fn a_program_that_is_too_old_is_named_once_with_the_way_out() {
+fn a_client_that_is_too_old_is_logged_once_with_advice() {
     let node = Node::start();
     let connect = || Connection::open(node.cluster.nodes[0].kafka[0]).expect("it listens");
     for _ in 0..3 {

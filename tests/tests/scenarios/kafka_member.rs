@@ -1,4 +1,4 @@
-//! A consumer of Kafka's newer group protocol (KIP-848), in a thread of its own: it reads what it is assigned, and commits.
+//! A consumer of Kafka's newer group protocol (KIP-848) that reads its assigned partitions and commits.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,10 +10,11 @@ use vltava_load::member::{Member, Protocol};
 use vltava_load::{RequestError, Topic};
 use vltava_model::{ErrorCode, Offset};
 
-/// How long a leader may wait for records, and how long the member rests after something failed.
+/// The poll timeout, and the backoff after an error.
 const WAIT: Duration = Duration::from_millis(100);
 
-/// Reads a topic as a member of a group until it is to end; then it leaves. Each record is committed once `on_record` has seen it.
+/// Reads a topic as a group member until `ends` is set, then leaves. Each record is committed after
+/// `on_record` has seen it.
 pub fn run(
     servers: &str,
     group: &str,
@@ -27,9 +28,9 @@ pub fn run(
         (Member::new(cluster(), Protocol::Consumer, group, None), Consumer::new(cluster()));
     runtime.block_on(async {
         while !ends.load(Ordering::Relaxed) {
-            let ended = take_part(&mut member, &mut consumer, topic, ends, &mut on_record).await;
-            // A rebalance; or somebody died, and others say who does its work now.
-            if ended.is_err_and(|trouble| trouble != RequestError::Refused(ErrorCode::RebalanceInProgress)) {
+            let ended = join_and_read(&mut member, &mut consumer, topic, ends, &mut on_record).await;
+            // Rejoin at once after a rebalance; after any other error, give the failover some time.
+            if ended.is_err_and(|error| error != RequestError::Refused(ErrorCode::RebalanceInProgress)) {
                 tokio::time::sleep(WAIT).await;
             }
         }
@@ -38,7 +39,7 @@ pub fn run(
 }
 
 /// Joins, and reads the assigned partitions until the next rebalance.
-async fn take_part(
+async fn join_and_read(
     member: &mut Member,
     consumer: &mut Consumer,
     topic: &Topic,

@@ -1,4 +1,4 @@
-//! `kill -9` of anything, in a loop, under load: the reason for all the rest.
+//! `kill -9` of any node, repeatedly, under load: nothing acknowledged may be lost.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use crate::support::{assert_replicas_agree, conclude, create, number, progress, 
 
 const TOPIC: &str = "kills";
 const PARTITIONS: u32 = 4;
-/// Acks that show that a cluster works.
+/// Enough acks to show that a cluster makes progress.
 const SOME: u64 = 200;
 
 /// Whom to kill.
@@ -39,7 +39,7 @@ fn victims(cluster: &Cluster, victim: Victim, rng: &mut StdRng) -> Vec<u32> {
     }
 }
 
-/// Kills, sees that the rest goes on where it can, starts again.
+/// Kills the victims, checks progress if a quorum is left, and restarts them.
 fn round(cluster: &mut Cluster, load: &Load, victim: Victim, rng: &mut StdRng) -> usize {
     let victims = victims(cluster, victim, rng);
     let began = Instant::now();
@@ -65,7 +65,7 @@ fn round(cluster: &mut Cluster, load: &Load, victim: Victim, rng: &mut StdRng) -
 #[test]
 fn nothing_acknowledged_is_lost_to_kill_9_in_a_loop() {
     let mut rng = rng("kill loop");
-    // Small files, so that journals are recycled and segments begun while nodes die.
+    // Small files, so that journals are recycled and segments rolled while nodes die.
     let mut cluster = three("leader.imbalance.check.interval.seconds = 2\nlog.journal.file.bytes = \"1MiB\"");
     create(&cluster, TOPIC, PARTITIONS, 3, &["segment.bytes=262144"]);
     let size = [60, 300, 2_000].choose(&mut rng).copied().expect("there are sizes");
@@ -88,7 +88,7 @@ fn nothing_acknowledged_is_lost_to_kill_9_in_a_loop() {
     assert_replicas_agree(&mut cluster, "kill loop", TOPIC, PARTITIONS);
 }
 
-/// Kills and starts at random moments, also in the midst of starts and recoveries. Nothing is waited for until it is over.
+/// Kills and starts nodes at random moments, also during startup and recovery, without waiting in between.
 #[test]
 fn nothing_acknowledged_is_lost_in_a_storm_of_kills() {
     let mut rng = rng("storm");
@@ -107,7 +107,7 @@ fn nothing_acknowledged_is_lost_in_a_storm_of_kills() {
         } else {
             cluster.spawn(id);
         }
-        // The moment of the next fault is part of the fault, not a wait for anything.
+        // This sleep chooses the moment of the next fault; it waits for no condition.
         std::thread::sleep(Duration::from_millis(rng.random_range(0..700)));
     }
     for id in ids {
@@ -158,8 +158,8 @@ fn a_killed_leader_is_replaced_within_a_moment() {
     progress(&cluster, &load, SOME);
     let gap = load.longest_gap();
     eprintln!("a leader was killed: no acks for {gap:?} (controller {controller}, leader {leader})");
-    // Closed connections tell of a dead process long before its session of three seconds is over. The bound is wide for
-    // machines that are busy with other things.
+    // Closed connections reveal a dead process long before its session of three seconds expires. The bound is
+    // generous for busy machines.
     assert!(gap < Duration::from_secs(3), "{gap:?} without an ack\n{}", cluster.logs());
     cluster.wait_isr(TOPIC, 0, 2);
     cluster.spawn(leader);

@@ -1,4 +1,4 @@
-//! The lag of groups in topics with transactions, and what keeps groups from reading on.
+//! The lag of groups in topics with transactions, and the reason reported for it.
 
 use serde_json::{Value, json};
 use vltava_tests::cluster::http_get;
@@ -25,7 +25,7 @@ fn markers_and_aborted_records_are_no_lag_and_a_real_one_has_its_reason() {
     let mut producer = Producer::begin(&cluster, Protocol::V2, "pay", TOPIC);
     producer.write(&cluster, 1, "committed");
     producer.end(&cluster, true);
-    // Behind the only record are a marker, an aborted record and its marker.
+    // After the only record come a marker, an aborted record and its marker.
     let mut member = Member::join(&cluster, GROUP, TOPIC, 1);
     member.commit(TOPIC, 0, 1);
     assert_eq!(lag(&cluster), (json!(0), Value::Null));

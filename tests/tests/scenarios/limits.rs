@@ -1,4 +1,4 @@
-//! Limits that a config file sets, and that others have to follow.
+//! A large `message.max.bytes`, which the limits of both protocols and of replication have to follow.
 
 use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use vltava_proto::v1::{ProduceRequest, produce_request};
@@ -11,11 +11,11 @@ use crate::support::{create, three, wait_in_sync};
 
 const TOPIC: &str = "limits";
 
-/// What Sentry's instructions for Kafka set.
+/// The value that Sentry's instructions for Kafka set.
 const LARGEST: usize = 50_000_000;
 
 #[test]
-fn a_batch_of_message_max_bytes_is_taken_by_both_fronts_replicated_and_read() {
+fn a_batch_of_message_max_bytes_is_accepted_by_both_protocols_replicated_and_read() {
     let mut cluster = three(&format!("message.max.bytes = {LARGEST}"));
     create(&cluster, TOPIC, 1, 3, &[]);
     wait_in_sync(&cluster, TOPIC, 1, 3);
@@ -36,7 +36,7 @@ fn a_batch_of_message_max_bytes_is_taken_by_both_fronts_replicated_and_read() {
     assert_eq!(appended.base_offset, Some(1));
 
     for offset in 0..2 {
-        // A batch is read whole, however little is asked for.
+        // A batch is returned whole, even if it exceeds the fetch size.
         let partition = FetchPartition {
             fetch_offset: offset,
             partition_max_bytes: 1 << 20,

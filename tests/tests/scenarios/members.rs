@@ -29,10 +29,10 @@ use crate::support::{RECOVERY, create, three};
 
 const GROUP: &str = "billing";
 const TOPIC: &str = "orders";
-/// Kafka's number for groups among what has configs.
+/// Kafka's config resource type for groups.
 const GROUPS: i8 = 32;
 
-/// The group's coordinator, once it answers.
+/// A connection to the group's coordinator.
 struct Coordinator {
     node: u32,
     connection: Connection,
@@ -113,14 +113,15 @@ fn describe() -> ConsumerGroupDescribeRequest {
     ConsumerGroupDescribeRequest { group_ids: vec![GROUP.to_owned()], ..Default::default() }
 }
 
-/// The partitions that an answer assigns.
+/// The partitions that a response assigns.
 fn assigned(answer: &ConsumerGroupHeartbeatResponse) -> Vec<i32> {
     assert_eq!(answer.error_code, 0, "{answer:?}");
     let topics = &answer.assignment.as_ref().expect("it has an assignment").topic_partitions;
     topics.iter().flat_map(|topic| topic.partitions.clone()).collect()
 }
 
-/// Two members share a topic. Their coordinator is killed, and they go on where they were with the next one.
+/// Two members share a topic. Their coordinator is killed, and they keep their assignments and offsets with
+/// the next one.
 #[test]
 fn members_keep_their_partitions_when_their_coordinator_dies() {
     let mut cluster = three("group.consumer.assignment.interval.ms = 0\n");
@@ -161,7 +162,7 @@ fn members_keep_their_partitions_when_their_coordinator_dies() {
     cluster.assert_healthy();
 }
 
-/// What is set for a group holds for its members, and can be asked for.
+/// A group's configs apply to its members and can be described.
 #[test]
 fn a_group_has_configs_of_its_own() {
     let mut cluster = three("group.consumer.min.heartbeat.interval.ms = 100\n");
@@ -218,7 +219,8 @@ fn a_group_has_configs_of_its_own() {
     cluster.assert_healthy();
 }
 
-/// A write fails while the followers stand still. Their coordinator takes commits again as soon as they go on.
+/// A write fails while the followers are paused. The coordinator accepts commits again as soon as they
+/// resume.
 #[test]
 fn commits_go_on_after_a_write_that_failed() {
     let mut cluster = three("offsets.commit.timeout.ms = 1000\n");

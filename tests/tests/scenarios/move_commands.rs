@@ -10,7 +10,7 @@ use crate::support::{RECOVERY, create, three, wait_in_sync};
 
 const TOPIC: &str = "orders";
 
-/// What a command answers as JSON.
+/// A command's JSON output.
 fn ask(cluster: &Cluster, command: &str) -> Value {
     let args: Vec<&str> = command.split(' ').chain(["--output", "json"]).collect();
     cluster.cli(&args).json()
@@ -36,7 +36,7 @@ fn leaders(cluster: &Cluster) -> (Vec<Value>, Vec<Value>) {
     partitions.iter().map(|it| (it["replicas"][0].clone(), it["leader"].clone())).unzip()
 }
 
-/// A cluster of three nodes, with a topic, and a fourth broker that has nothing.
+/// A cluster of three nodes with a topic, and a fourth, empty broker.
 fn grown(records: usize) -> (Cluster, u32) {
     let mut cluster = three("");
     create(&cluster, TOPIC, 6, 3, &[]);
@@ -56,7 +56,8 @@ fn a_new_broker_is_filled_and_an_old_one_leaves() {
     let of_new = plan["brokers"].as_array().expect("it is a list").iter().find(|it| it["id"] == new);
     let of_new = of_new.expect("it is named");
     assert_eq!(of_new["before"]["replicas"], 0, "{plan}");
-    // By bytes, of which partitions have different numbers: 18 replicas on four brokers are 4 or 5 for each, one more or less.
+    // The plan balances bytes, and partitions differ in size: 18 replicas on four brokers are 4 or 5 each,
+    // give or take one.
     let share = of_new["after"]["replicas"].clone();
     assert!((3..=6).contains(&share.as_u64().expect("it is a number")), "{plan}");
     let replicas = |partitions: &Value| {
@@ -83,7 +84,7 @@ fn a_new_broker_is_filled_and_an_old_one_leaves() {
     let drained = broker(&cluster, new).expect("it is there");
     assert_eq!((&drained["leaders"], &drained["replicas"]), (&json!(0), &share), "{drained}");
 
-    // It runs while it leaves, and can be taken back.
+    // The broker keeps running while it is decommissioned, and can be taken back.
     let left = ask(&cluster, &format!("brokers decommission {new}"));
     assert_eq!((&left["unregistered"], &left["done"]), (&json!(true), &json!(true)), "{left}");
     assert!(broker(&cluster, new).is_none());
@@ -145,9 +146,9 @@ fn an_interrupted_move_goes_on_by_itself_until_it_is_cancelled() {
     assert_eq!(cancelled, json!({"cancelled": 6, "done": true}));
     assert_eq!(under_way()["partitions"], json!([]));
     wait_in_sync(&cluster, TOPIC, 6, 3);
-    // Whoever waits with a bound removes it.
+    // Waiting with `--throttle` removes the throttle afterwards.
     ask(&cluster, "topics reassign --list --wait --throttle 1");
-    // A command's bound takes the place of an administrator's only as long as it runs.
+    // A command's throttle overrides a configured one only while the command runs.
     let bound = "leader.replication.throttled.rate=1000000000";
     cluster.cli(&["configs", "alter", "--cluster", "--add-config", bound]).ok();
     let moved = ask(&cluster, "topics alter orders --replication-factor 4 --throttle 2000000000");

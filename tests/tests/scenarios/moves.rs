@@ -1,10 +1,10 @@
-//! Replicas that move to other brokers under load, by the commands that administrators have, while nodes are killed.
+//! Reassignments under load, started by the administrator's commands, while nodes are killed.
 
 use std::process::Child;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use vltava_tests::cli::{self, Ran};
+use vltava_tests::cli::{self, CommandOutput};
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, Role, wait};
 
@@ -12,10 +12,10 @@ use crate::support::{RECOVERY, assert_replicas_agree, conclude, create, progress
 
 const TOPIC: &str = "moves";
 const PARTITIONS: u32 = 6;
-/// Acks that show that a cluster works.
+/// Enough acks to show that a cluster makes progress.
 const SOME: u64 = 200;
 
-/// Begins a command, and returns when replicas are on their way.
+/// Starts a command, and returns once reassignments are in progress or it has finished.
 fn begin(cluster: &Cluster, args: &[&str]) -> Child {
     let mut command = cli::command(&cluster.servers(), args).spawn().expect("it runs");
     let begun = wait::until("replicas to be on their way", RECOVERY, || {
@@ -32,19 +32,19 @@ fn begin(cluster: &Cluster, args: &[&str]) -> Child {
     command
 }
 
-/// Begins it when all nodes are back: replicas are planned only for brokers that are there.
+/// Waits for all nodes first: replicas are planned only for live brokers.
 fn decommission(cluster: &mut Cluster, id: u32) -> Child {
     cluster.wait_ready();
     begin(cluster, &["brokers", "decommission", &id.to_string()])
 }
 
-/// Waits until a command ends, which it must do well.
+/// Waits for a command, which must succeed.
 fn finish(cluster: &Cluster, command: Child) {
-    let ran = Ran::from(command.wait_with_output().expect("it ends"));
+    let ran = CommandOutput::from(command.wait_with_output().expect("it ends"));
     assert_eq!(ran.code, Some(0), "{}\n{}\n{}", ran.out, ran.err, cluster.logs());
 }
 
-/// Kills a node, sees that the others go on, and starts it again.
+/// Kills a node, checks that the load continues, and restarts it.
 fn kill(cluster: &mut Cluster, load: &Load, id: u32) {
     let began = Instant::now();
     cluster.kill(id);
@@ -53,15 +53,15 @@ fn kill(cluster: &mut Cluster, load: &Load, id: u32) {
     eprintln!("  node {id} was killed while replicas moved: {SOME} acks after {:.1?}", began.elapsed());
 }
 
-/// How many replicas of a topic lie on a node's disk.
+/// The number of a topic's replicas on a node's disk.
 fn held(cluster: &Cluster, id: u32, topic_id: &str) -> usize {
     let names = cluster.log_dirs(id).into_iter().flat_map(|dir| dir.read_dir().expect("it is there"));
     let names = names.map(|name| name.expect("it can be read").file_name());
     names.filter(|name| name.to_string_lossy().starts_with(topic_id)).count()
 }
 
-/// Three nodes are both controller and broker. Two brokers join them, get their share, and leave again. Each node is killed once
-/// meanwhile, and one of the commands.
+/// Three nodes are both controller and broker. Two brokers join, get their share, and leave again. Meanwhile
+/// each node is killed once, and so is one of the commands.
 #[test]
 fn a_cluster_grows_and_shrinks_under_load_while_each_node_is_killed_once() {
     let mut cluster = three("");
@@ -82,7 +82,7 @@ fn a_cluster_grows_and_shrinks_under_load_while_each_node_is_killed_once() {
     finish(&cluster, rebalance);
     assert!(new.iter().all(|id| held(&cluster, *id, &topic_id) > 0), "new brokers have their share");
 
-    // Killed in the middle, the command is run again, and ends what is left.
+    // The command is killed midway; a second run finishes the rest.
     let mut command = decommission(&mut cluster, new[0]);
     kill(&mut cluster, &load, 2);
     command.kill().expect("it can be killed");
@@ -95,7 +95,7 @@ fn a_cluster_grows_and_shrinks_under_load_while_each_node_is_killed_once() {
     kill(&mut cluster, &load, 3);
     finish(&cluster, command);
 
-    // One that has left may not have heard of its last replicas. Taken back, it deletes them.
+    // A decommissioned broker may have missed the removal of its last replicas. Taken back, it deletes them.
     for id in new {
         cluster.cli(&["brokers", "decommission", &id.to_string(), "--cancel"]).ok();
         let emptied =

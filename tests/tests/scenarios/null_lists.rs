@@ -1,4 +1,4 @@
-//! In Kafka's protocol a list may be null or empty, and these are two things: mostly null means all, and an empty list none.
+//! Kafka's protocol distinguishes a null list from an empty one: mostly null means all, and empty means none.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -64,7 +64,7 @@ fn ask<R: Call>(cluster: &Cluster, request: &R) -> R::Response {
     ask_node(cluster, node, request)
 }
 
-/// Asks one node after the other, until the coordinator of a group answers.
+/// Sends a request to each node in turn until the group's coordinator responds.
 fn ask_coordinator<R: Call>(
     cluster: &Cluster,
     request: &R,
@@ -84,13 +84,13 @@ fn ask_coordinator<R: Call>(
     answered.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()))
 }
 
-/// Asks twice: with null, and with an empty list.
+/// Sends a request twice: with null, and with an empty list.
 fn both<R: Call, T>(cluster: &Cluster, request: impl Fn(Option<Vec<T>>) -> R) -> [R::Response; 2] {
     [ask(cluster, &request(None)), ask(cluster, &request(Some(Vec::new())))]
 }
 
 #[test]
-fn null_and_an_empty_list_are_two_things_in_every_request() {
+fn null_and_empty_lists_are_handled_as_in_kafka_in_every_request() {
     let mut cluster = three("min.insync.replicas = 1");
     create(&cluster, TOPIC, 1, 2, &[]);
     // So that each node has something in its directory.
@@ -110,7 +110,7 @@ fn null_and_an_empty_list_are_two_things_in_every_request() {
     assert!(all.results.iter().any(|directory| !directory.topics.is_empty()), "{all:?}");
     assert!(none.results.iter().all(|directory| directory.topics.is_empty()), "{none:?}");
 
-    // Here Kafka takes both for all.
+    // Here Kafka treats both as all.
     lists("DescribeConfigs.ConfigurationKeys");
     let [all, none] = both(&cluster, |configuration_keys| DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {

@@ -1,4 +1,4 @@
-//! SIGSTOP: a process that neither answers nor dies, and wakes up in a world that went on without it.
+//! SIGSTOP: a process that neither responds nor dies, and resumes after the cluster has moved on.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,8 @@ fn a_stopped_leader_is_replaced_and_acknowledges_nothing_when_it_wakes_up() {
         cluster.pause(leader);
         progress(&cluster, &load, SOME);
         eprintln!("leader {leader} was stopped: no acks for {:?}", load.longest_gap());
-        // Appends of producers that still believe in it lie in its socket: it must not acknowledge them as leader.
+        // Appends from producers with stale metadata wait in its socket: it must not acknowledge them as
+        // leader.
         cluster.resume(leader);
         let other = cluster.wait_partition(TOPIC, 0, "another leader", |partition| {
             partition["leader"].as_u64().filter(|id| *id != u64::from(leader))
@@ -54,8 +55,8 @@ fn a_stopped_follower_leaves_the_isr_and_comes_back() {
     progress(&cluster, &load, SOME);
     let gap = load.longest_gap();
     eprintln!("a follower was stopped: out of the ISR after {out:?}, no acks for {gap:?}");
-    // Losing a follower must not stall acks longer than losing a leader: a session of three seconds, and something for
-    // a busy machine.
+    // Losing a follower must not stall acks longer than losing a leader: a session of three seconds, plus a
+    // margin for a busy machine.
     assert!(gap < Duration::from_secs(8), "{gap:?} without an ack\n{}", cluster.logs());
     cluster.resume(follower);
     wait_in_sync(&cluster, TOPIC, 1, 3);

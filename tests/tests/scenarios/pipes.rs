@@ -1,5 +1,5 @@
-//! `vltava produce` and `vltava consume` as people use them: in pipes, with files from anywhere, ended by signals, and beside
-//! partitions that can't be read.
+//! `vltava produce` and `vltava consume` as people use them: in pipes, with files in various encodings, ended
+//! by signals, and with partitions that can't be read.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Stdio};
@@ -14,7 +14,7 @@ fn single() -> Cluster {
     Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() })
 }
 
-/// All records of a topic as JSON, without where they lie.
+/// All records of a topic as JSON, without topic, partition and offset.
 fn records(cluster: &Cluster, topic: &str) -> Vec<Value> {
     let read = ["--output", "json", "consume", topic, "--from-beginning", "--to-end"];
     let lines = cluster.cli(&read).ok();
@@ -65,7 +65,7 @@ fn one_pipe_copies_a_topic() {
 }
 
 #[test]
-fn files_are_read_however_they_were_saved() {
+fn files_are_read_in_common_encodings_and_line_endings() {
     let mut cluster = single();
     let text = "klíč:první\nключ:второй\n";
     let utf16: Vec<u8> = text.replace('\n', "\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -94,7 +94,7 @@ fn signal(child: &Child, signal: Signal) {
 }
 
 #[test]
-fn signals_end_commands_when_what_was_read_is_written() {
+fn a_signal_ends_a_command_after_it_has_flushed() {
     let mut cluster = single();
     create(&cluster, "t", 1, 1, &[]);
     for (round, asked) in [Signal::TERM, Signal::INT].into_iter().enumerate() {
@@ -132,7 +132,7 @@ fn signals_end_commands_when_what_was_read_is_written() {
 }
 
 #[test]
-fn a_partition_without_a_leader_keeps_nobody_from_the_others() {
+fn a_partition_without_a_leader_does_not_block_the_others() {
     let nodes = vec![Role::Both, Role::Broker];
     let mut cluster = Cluster::with(ClusterOptions { nodes, ..ClusterOptions::default() });
     cluster.cli(&["topics", "create", "t", "--replica-assignment", "1,2"]).ok();
@@ -146,7 +146,7 @@ fn a_partition_without_a_leader_keeps_nobody_from_the_others() {
     let ran = cluster.cli(&read);
     assert!(ran.code == Some(5) && ran.out == "in 0\n" && ran.err.contains("t-1"), "{ran:?}");
 
-    // One that is added while it is read, and the one whose leader comes back.
+    // The consumer picks up a partition that is added meanwhile, and the one whose leader returns.
     let args = ["consume", "t", "--from-beginning", "--max-messages", "3"];
     let consume = cli::command(&cluster.servers(), &args).spawn().expect("it runs");
     cluster.cli(&["topics", "alter", "t", "--partitions", "3"]).ok();

@@ -23,7 +23,7 @@ fn describe(cluster: &Cluster) -> Result<Value, String> {
     serde_json::from_str(&ran.out).map_err(|error| error.to_string())
 }
 
-/// Waits until the quorum is as `look` wants it.
+/// Waits until `look` accepts the quorum's description.
 fn wait_quorum(cluster: &Cluster, what: &str, mut look: impl FnMut(&Value) -> bool) -> Value {
     let found = wait::until(what, RECOVERY, || {
         let quorum = describe(cluster)?;
@@ -58,7 +58,7 @@ fn five_controllers_lose_two_and_then_a_third() {
     let next = cluster.controller();
     assert_ne!(next, active);
     cluster.kill(next);
-    // Two of five decide nothing.
+    // Two of five are no majority.
     let refused =
         cluster.cli(&["topics", "create", "without-three", "--partitions", "1", "--replication-factor", "1"]);
     assert_ne!(refused.code, Some(0), "two controllers of five decided: {}", refused.out);
@@ -83,7 +83,7 @@ fn a_controller_is_added_and_another_removed_under_load() {
     cluster.cli(&["quorum", "add", &voter]).ok();
     wait_quorum(&cluster, "four voters", |quorum| voters(quorum) == [1, 2, 3, 4]);
     progress(&cluster, &load, SOME);
-    // The active one of all: it hands over by removing itself.
+    // Remove the active controller itself, which has to hand over.
     let active = cluster.controller();
     cluster.cli(&["quorum", "remove", &active.to_string()]).ok();
     let rest: Vec<u64> = (1..=4).filter(|id| *id != u64::from(active)).collect();
@@ -94,7 +94,7 @@ fn a_controller_is_added_and_another_removed_under_load() {
     // Without a vote it goes on as an observer, and its broker with it.
     cluster.wait_ready_node(active);
     progress(&cluster, &load, SOME);
-    // The quorum is now one of three with the new one: it lives without one of the old ones.
+    // The new voter counts: the quorum of three survives the loss of an old one.
     let old = cluster.ids().into_iter().find(|id| *id != active && *id != new).expect("one is left");
     cluster.kill(old);
     create(&cluster, "after", 1, 1, &[]);
@@ -105,7 +105,7 @@ fn a_controller_is_added_and_another_removed_under_load() {
     conclude(&mut cluster, load, "voters", TOPIC, 3);
 }
 
-/// A controller whose disk was replaced has forgotten its votes: it must not vote as the one that it was.
+/// A controller whose disk was replaced has lost its votes, so it must not vote under its old identity.
 #[test]
 fn a_controller_with_a_replaced_disk_votes_only_after_it_was_removed_and_added() {
     let nodes = vec![Role::Controller, Role::Controller, Role::Controller, Role::Broker];
@@ -127,7 +127,7 @@ fn a_controller_with_a_replaced_disk_votes_only_after_it_was_removed_and_added()
     });
     let said = said.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
     assert!(said.contains(&format!("vltava quorum remove {wiped} --directory-id {old}")), "{said}");
-    // With one of the two others away, nothing can be decided: its vote does not count.
+    // With one of the two others down there is no majority: its vote does not count.
     cluster.kill(other);
     let refused = cluster.cli(&[
         "topics",
@@ -141,7 +141,7 @@ fn a_controller_with_a_replaced_disk_votes_only_after_it_was_removed_and_added()
     assert_ne!(refused.code, Some(0), "a wiped controller voted: {}\n{}", refused.out, cluster.logs());
     cluster.spawn(other);
     wait_quorum(&cluster, "a leader", |quorum| quorum["leader_id"].is_u64());
-    // What it says to run is what helps.
+    // The commands that it suggests work.
     cluster.cli(&["quorum", "remove", &wiped.to_string(), "--directory-id", &old]).ok();
     let voter = format!("{wiped}@127.0.0.1:{}", cluster.node(wiped).controller);
     cluster.cli(&["quorum", "add", &voter]).ok();
@@ -168,7 +168,7 @@ fn a_cluster_comes_back_when_its_addresses_changed() {
     for id in cluster.ids() {
         cluster.move_node(id);
     }
-    // Alone, a controller and a broker say what they miss.
+    // Alone, a controller and a broker log whom they cannot reach.
     cluster.spawn(1);
     cluster.spawn(4);
     for (id, what) in [(1, "no leader of the controller quorum"), (4, "no active controller")] {
@@ -184,8 +184,8 @@ fn a_cluster_comes_back_when_its_addresses_changed() {
     cluster.spawn(3);
     cluster.wait_ready();
     wait_in_sync(&cluster, TOPIC, 4, 4);
-    // Now one after the other, while records flow. Who writes has to do with node 4 alone, which moves last: all others are where
-    // nobody told it by then, unless it keeps itself informed.
+    // Now one after the other, under load. The producers talk only to node 4, which moves last: by then all
+    // others have new addresses, which clients know only if they refresh their metadata.
     cluster.cli(&["topics", "elect-leaders", TOPIC]).ok();
     let load = Load::start(&cluster.servers(), &LoadOptions::new(TOPIC, 4));
     for id in cluster.ids() {
@@ -232,10 +232,11 @@ fn metadata_survives_snapshots_and_restarts_of_all() {
     cluster.assert_healthy();
 }
 
-/// How many topics' configuration is changed at the same time.
+/// The number of topics whose configs are changed concurrently.
 const CHANGED: u64 = 64;
 
-/// A metadata log that has seen much is short all the same, and starts quickly. `VLTAVA_CHANGES=1000000` makes it a million.
+/// The metadata log stays small and starts quickly after many changes. Set `VLTAVA_CHANGES=1000000` for a
+/// million.
 #[test]
 fn a_metadata_log_of_many_changes_starts_in_seconds() {
     let changes = number("VLTAVA_CHANGES", 6_000);
@@ -264,7 +265,7 @@ fn a_metadata_log_of_many_changes_starts_in_seconds() {
         rounds * CHANGED
     );
     assert!(ready < Duration::from_secs(20), "ready after {ready:?}\n{}", cluster.logs());
-    // A snapshot, the entries since, and files that are made ahead: nothing that grows with the past.
+    // A snapshot, the entries since, and preallocated files: nothing that grows with the history.
     assert!(bytes < 64 << 20, "{bytes} bytes of metadata");
     for topic in [0, CHANGED - 1] {
         let described = cluster.describe(&format!("changed-{topic}")).expect("it is there");

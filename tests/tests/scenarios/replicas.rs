@@ -11,8 +11,8 @@ use crate::support::{conclude, create, number, progress, three, wait_in_sync};
 const TOPIC: &str = "replicas";
 const SOME: u64 = 200;
 
-/// Two brokers of three are away. Their controllers too, so the third one is told of nothing: it may not acknowledge what
-/// it alone has.
+/// Two of three nodes are down. Without a controller quorum the third gets no metadata changes, and must not
+/// acknowledge records that only it has.
 #[test]
 fn one_broker_of_three_acknowledges_nothing_and_goes_on_when_another_is_back() {
     let mut cluster = three("");
@@ -35,9 +35,9 @@ fn one_broker_of_three_acknowledges_nothing_and_goes_on_when_another_is_back() {
     conclude(&mut cluster, load, "one of three", TOPIC, 1);
 }
 
-/// The same with controllers that live: the ISR shrinks to one, and the refusal has a name.
+/// With live controllers the ISR shrinks to one, and appends fail with `NOT_ENOUGH_REPLICAS`.
 #[test]
-fn too_few_in_sync_replicas_refuse_by_name_and_recover() {
+fn too_few_in_sync_replicas_refuse_appends_and_recover() {
     use vltava_tests::{Cluster, ClusterOptions, Role};
     let nodes = vec![Role::Controller, Role::Broker, Role::Broker, Role::Broker];
     let mut cluster = Cluster::with(ClusterOptions { nodes, ..ClusterOptions::default() });
@@ -55,7 +55,7 @@ fn too_few_in_sync_replicas_refuse_by_name_and_recover() {
     let refused = api.append(append(TOPIC, 0, b"too few"));
     assert_eq!(refused.map_err(|error| error.code()), Err(ErrorCode::NotEnoughReplicas));
     let before = load.acked();
-    // Who asks for less gets it; the load, which asks for all, got nothing meanwhile.
+    // Only `acks=all` is refused, so the load got no acks meanwhile.
     cluster.spawn(others[1]);
     progress(&cluster, &load, SOME);
     assert!(load.acked() > before);
@@ -64,9 +64,9 @@ fn too_few_in_sync_replicas_refuse_by_name_and_recover() {
     conclude(&mut cluster, load, "too few", TOPIC, 1);
 }
 
-/// A follower that was away is given all that it missed at full speed, while acks go on.
+/// A follower that was down catches up at full speed, while acks continue.
 #[test]
-fn a_follower_catches_up_with_much_while_acks_go_on() {
+fn a_follower_catches_up_on_a_large_backlog_while_acks_continue() {
     let megabytes = number("VLTAVA_CATCH_UP_MB", 200);
     let mut cluster = three("leader.imbalance.check.interval.seconds = 600");
     create(&cluster, TOPIC, 1, 3, &[]);
@@ -96,7 +96,7 @@ fn a_follower_catches_up_with_much_while_acks_go_on() {
     eprintln!("{megabytes} MB were caught up with in {took:?}; {acked} acks meanwhile, longest gap {gap:?}");
     assert!(acked > 0 && gap < Duration::from_secs(5), "acks stalled for {gap:?}\n{}", cluster.logs());
     wait_in_sync(&cluster, TOPIC, 1, 3);
-    // It has everything: let it lead, alone in the end.
+    // It has everything now, so the leader can be killed.
     cluster.kill(leader);
     let count = (megabytes * 1024).to_string();
     let read = cluster

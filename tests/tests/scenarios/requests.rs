@@ -1,4 +1,4 @@
-//! A request of each API that Kafka's clients are served, in each version, as frames.
+//! An encoded request for each version of each Kafka API that brokers serve.
 
 use bytes::Bytes;
 use vltava_kafka::ApiKey;
@@ -77,18 +77,18 @@ use vltava_kafka::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
 
-/// A broker that there is not.
+/// The id of a broker that does not exist.
 const NOBODY: i32 = 99;
 
-/// The type of topics among resources that have configs.
+/// Kafka's config resource type for topics.
 const TOPIC: i8 = 2;
 
-/// A frame that is right, with its length, and whether bytes are an answer to it.
+/// A valid request with its length prefix, and a check that bytes decode as its response.
 pub struct Frame {
     pub key: ApiKey,
     pub version: i16,
     pub bytes: Vec<u8>,
-    pub is_answer: fn(i16, Bytes) -> bool,
+    pub is_response: fn(i16, Bytes) -> bool,
 }
 
 /// A request to append a batch to one partition.
@@ -98,7 +98,8 @@ pub fn produce(topic: &str, id: [u8; 16], index: i32, batch: Bytes) -> ProduceRe
     ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 30_000, topic_data: vec![topic] }
 }
 
-/// One of each, about the first partition of a topic. What lasts is done to a topic that does not exist, or only validated.
+/// All requests, about the first partition of a topic. Lasting changes name a topic that does not exist, or
+/// are only validated.
 pub fn all(topic: &str, id: [u8; 16], batch: &Bytes) -> Vec<Frame> {
     let mut all = Vec::new();
     let name = || topic.to_owned();
@@ -167,7 +168,7 @@ pub fn all(topic: &str, id: [u8; 16], batch: &Bytes) -> Vec<Frame> {
     all
 }
 
-/// About a group without members.
+/// Requests about a group without members.
 fn groups(all: &mut Vec<Frame>, group: &str) {
     let group_id = || group.to_owned();
     every(all, &OffsetCommitRequest { group_id: group_id(), ..Default::default() });
@@ -186,7 +187,7 @@ fn groups(all: &mut Vec<Frame>, group: &str) {
     every(all, &ConsumerGroupDescribeRequest { group_ids: vec![group_id()], ..Default::default() });
 }
 
-/// About logins, rights and quotas, of which nothing is changed.
+/// Requests about logins, ACLs and quotas that change nothing.
 fn access(all: &mut Vec<Frame>) {
     every(all, &SaslHandshakeRequest { mechanism: "PLAIN".to_owned() });
     every(all, &SaslAuthenticateRequest::default());
@@ -200,7 +201,7 @@ fn access(all: &mut Vec<Frame>) {
     every(all, &AlterUserScramCredentialsRequest { deletions, ..Default::default() });
 }
 
-/// About a transactional id that nobody has.
+/// Requests about an unknown transactional id.
 fn transactions(all: &mut Vec<Frame>, topic: &str) {
     let id = || "nobody".to_owned();
     let topics = || vec![AddPartitionsToTxnTopic { name: topic.to_owned(), partitions: vec![0] }];
@@ -275,7 +276,7 @@ fn configs_of(all: &mut Vec<Frame>, topic: &str) {
 fn every<R: Call>(all: &mut Vec<Frame>, request: &R) {
     for version in R::KEY.versions() {
         let bytes = frame_request(version, 1, Some("tests"), request).into_vec().concat();
-        let is_answer = |version, answer| decode_response::<R>(version, answer).is_ok();
-        all.push(Frame { key: R::KEY, version, bytes, is_answer });
+        let is_response = |version, answer| decode_response::<R>(version, answer).is_ok();
+        all.push(Frame { key: R::KEY, version, bytes, is_response });
     }
 }

@@ -1,4 +1,4 @@
-//! Nodes that end in order, whole clusters that start again, disks that were replaced.
+//! Clean shutdowns, restarts of whole clusters, and replaced disks.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -32,7 +32,7 @@ fn a_rolling_restart_hands_over_and_loses_nothing() {
         let gap = load.longest_gap();
         progress(&cluster, &load, SOME);
         eprintln!("node {id} ended in order: no acks for {gap:?}");
-        // Nothing had to be noticed or waited for: less than a session.
+        // A handover waits for no timeout, so the gap is shorter than a session.
         assert!(gap < Duration::from_secs(3), "{gap:?} without an ack\n{}", cluster.logs());
         cluster.spawn(id);
         cluster.wait_ready();
@@ -42,7 +42,7 @@ fn a_rolling_restart_hands_over_and_loses_nothing() {
 }
 
 #[test]
-fn a_cluster_that_was_ended_in_order_starts_again_with_everything() {
+fn a_cluster_keeps_everything_across_a_clean_shutdown() {
     let mut cluster = three("");
     create(&cluster, TOPIC, 1, 3, &[]);
     let lines: String = (0..5_000).map(|line| format!("line {line}\n")).collect();
@@ -68,8 +68,7 @@ fn wipe(dirs: &[std::path::PathBuf]) {
     }
 }
 
-/// Kills a broker and empties its log directories: it comes back with nothing, is given everything, and counts for
-/// nothing until then.
+/// Kills a broker and empties its log directories: it copies everything again, and is not in sync until then.
 #[test]
 fn a_replaced_disk_of_a_leader_loses_nothing() {
     let (mut cluster, load) = under_load("leader.imbalance.check.interval.seconds = 2");
@@ -87,8 +86,8 @@ fn a_replaced_disk_of_a_leader_loses_nothing() {
     assert_replicas_agree(&mut cluster, "replaced disk", TOPIC, PARTITIONS);
 }
 
-/// Records were deleted up to the midst of a batch. Who lost its disk gets the whole batch, since nobody can have half of one,
-/// and everything behind it.
+/// The log start offset lies within a batch. A replica that lost its disk copies that whole batch and
+/// everything after it.
 #[test]
 fn a_replaced_disk_is_filled_from_a_log_that_begins_within_a_batch() {
     let mut cluster = three("");
@@ -113,7 +112,8 @@ fn a_replaced_disk_is_filled_from_a_log_that_begins_within_a_batch() {
     assert_replicas_agree(&mut cluster, "log start within a batch", TOPIC, 1);
 }
 
-/// A broker whose disk was replaced comes back while the rest of the cluster is away: it must not lead with its empty log.
+/// A broker whose disk was replaced returns while the rest of the cluster is down: it must not lead with its
+/// empty log.
 #[test]
 fn an_empty_disk_never_leads_over_those_that_have_the_records() {
     let mut cluster = three("leader.imbalance.check.interval.seconds = 1");
@@ -138,7 +138,7 @@ fn an_empty_disk_never_leads_over_those_that_have_the_records() {
 }
 
 #[test]
-fn brokers_and_controllers_apart_survive_the_same() {
+fn separate_brokers_and_controllers_survive_kills() {
     let nodes =
         vec![Role::Controller, Role::Controller, Role::Controller, Role::Broker, Role::Broker, Role::Broker];
     let mut cluster = Cluster::with(ClusterOptions { nodes, ..ClusterOptions::default() });
@@ -168,8 +168,8 @@ fn brokers_and_controllers_apart_survive_the_same() {
     conclude(&mut cluster, load, "apart", TOPIC, PARTITIONS);
 }
 
-/// The last replica in sync comes back with an empty disk. The others lack records that it acknowledged alone, and it
-/// lacks all: nobody may lead until an operator decides what to lose.
+/// The last in-sync replica returns with an empty disk. The others lack records that it acknowledged alone,
+/// and it lacks all: no replica may lead until an operator decides what to lose.
 #[test]
 fn the_last_replica_in_sync_does_not_lead_with_an_empty_disk() {
     let nodes = vec![Role::Controller, Role::Broker, Role::Broker];
@@ -206,7 +206,8 @@ fn the_last_replica_in_sync_does_not_lead_with_an_empty_disk() {
     cluster.assert_healthy();
 }
 
-/// Whoever restarts node after node goes by this page: a node whose broker still reads its journal must not be passed for ready.
+/// Rolling restarts rely on `/health/ready`: a node whose broker still replays its journal must not report
+/// ready.
 #[test]
 fn a_node_is_not_ready_before_its_broker_has_started() {
     let mut cluster = three("");

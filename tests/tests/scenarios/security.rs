@@ -1,4 +1,5 @@
-//! Encryption, logins and rights: what users get, what strangers are told, and how a running cluster is closed.
+//! Encryption, logins and ACLs: what users may do, what unauthenticated clients are told, and how a running
+//! cluster is secured.
 
 use std::fs;
 use std::io::Write;
@@ -12,7 +13,7 @@ use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_load::connection::Connection;
 use vltava_load::{RequestError, Security};
 use vltava_model::ErrorCode;
-use vltava_tests::cli::Ran;
+use vltava_tests::cli::CommandOutput;
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
 
@@ -23,7 +24,7 @@ use crate::support::{RECOVERY, conclude, create, progress, wait_in_sync};
 const TOPIC: &str = "orders";
 const PASSWORD: &str = "Moldau-430";
 
-/// Three nodes whose listeners are all closed, with a topic and a user who may do nothing yet.
+/// Three nodes whose listeners are all secured, with a topic and a user without ACLs.
 fn closed(extra: &str) -> Cluster {
     let cluster =
         Cluster::with(ClusterOptions { closed: true, extra: extra.to_owned(), ..ClusterOptions::default() });
@@ -32,28 +33,28 @@ fn closed(extra: &str) -> Cluster {
     cluster
 }
 
-/// Runs a command that asks one node and no other. What fails must do so at once.
-fn ask(cluster: &Cluster, id: u32, login: Option<&Path>, args: &[&str]) -> Ran {
+/// Runs a command against one node only, with a short timeout.
+fn ask(cluster: &Cluster, id: u32, login: Option<&Path>, args: &[&str]) -> CommandOutput {
     let server = format!("127.0.0.1:{}", cluster.node(id).grpc);
     cluster.cli_as(login, &[&["--server", &server, "--timeout", "10s"], args].concat(), b"")
 }
 
-/// The file for commands of the administrator.
+/// The administrator's command config.
 fn admin(cluster: &Cluster) -> PathBuf {
     cluster.scratch().join("admin.properties")
 }
 
 #[track_caller]
-fn fails(cluster: &Cluster, ran: &Ran, words: &[&str]) {
+fn fails(cluster: &Cluster, ran: &CommandOutput, words: &[&str]) {
     assert_ne!(ran.code, Some(0), "{ran:?}\n{}", cluster.logs());
     for word in words {
         assert!(ran.err.contains(word), "it does not say '{word}': {ran:?}\n{}", cluster.logs());
     }
 }
 
-/// Waits until one of the nodes has a line with all these words: the active controller writes down what was changed.
+/// Waits until any node logs a line with all these words: changes are logged by the active controller.
 #[track_caller]
-fn one_logs(cluster: &Cluster, words: &[&str]) {
+fn wait_any_log_line(cluster: &Cluster, words: &[&str]) {
     let found = wait::until("a line of a log", Duration::from_secs(10), || {
         let has =
             |id: &u32| cluster.log(*id).lines().any(|line| words.iter().all(|word| line.contains(word)));
@@ -73,7 +74,7 @@ fn logs(cluster: &Cluster, id: u32, words: &[&str]) {
     found.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
 }
 
-/// A client of Kafka's protocol at one node.
+/// A Kafka protocol connection to one node.
 struct Kafka {
     runtime: tokio::runtime::Runtime,
     connection: Connection,
@@ -92,19 +93,19 @@ impl Kafka {
         self.runtime.block_on(answer).unwrap_or_else(|trouble| panic!("{}: {trouble}", R::KEY.name()))
     }
 
-    /// Whether its connection was closed: it asks for the topics, which anybody may.
+    /// Whether the connection was closed, probed with a Metadata request, which needs no rights.
     fn is_closed(&self) -> bool {
         let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
         self.runtime.block_on(self.connection.call(12, &request)).is_err()
     }
 
-    /// The names of all topics that it is shown.
+    /// The names of all topics that the user may see.
     fn topics(&self) -> Vec<String> {
         let answer = self.ask(12, &MetadataRequest { topics: None, ..MetadataRequest::default() });
         answer.topics.into_iter().filter_map(|topic| topic.name).collect()
     }
 
-    /// Appends a batch; returns the error code, and for how long the client has to wait.
+    /// Appends a batch; returns the error code and the throttle time.
     fn produce(&self, topic: &str, batch: Bytes) -> (i16, Duration) {
         let answer = self.ask(9, &requests::produce(topic, [0; 16], 0, batch));
         let throttled = Duration::from_millis(u64::try_from(answer.throttle_time_ms).unwrap_or_default());
@@ -113,7 +114,7 @@ impl Kafka {
 }
 
 #[test]
-fn users_do_what_they_may_see_no_more_and_are_slowed_down_by_quotas() {
+fn users_are_limited_by_acls_and_quotas() {
     let mut cluster = closed("quota.window.num = 2\n");
     create(&cluster, "secrets", 1, 3, &[]);
     let alice = cluster.login("alice", PASSWORD);
@@ -157,7 +158,7 @@ fn users_do_what_they_may_see_no_more_and_are_slowed_down_by_quotas() {
         run(&["consume", TOPIC, "--group", "billing", "--from-beginning", "--max-messages", "2"], b"").ok();
     assert_eq!(read, "by gRPC\nby Kafka's protocol\n");
 
-    // A quota: what is too much is written, and the next request is served later.
+    // A request over the quota is written, and the next one is delayed.
     let slowed = wait::until("the quota to be exceeded", RECOVERY, || {
         let (code, wait) = kafka.produce(TOPIC, encoded(&[b'x'; 50 << 10]));
         if code == 0 && !wait.is_zero() { Ok(wait) } else { Err(format!("error {code}, {wait:?}")) }
@@ -166,16 +167,16 @@ fn users_do_what_they_may_see_no_more_and_are_slowed_down_by_quotas() {
     kafka.topics();
     assert!(began.elapsed() >= slowed / 2, "it had to wait {slowed:?} and did for {:?}", began.elapsed());
 
-    // Strangers see whether a node is well, and nothing else.
+    // Clients without credentials get neither data nor metrics.
     fails(&cluster, &ask(&cluster, 1, None, &["topics", "list"]), &["speaks TLS, and this client does not"]);
     let metrics = cluster.page(1, "/metrics").expect("it answers");
     assert!(metrics.starts_with("HTTP/1.1 401"), "{metrics}");
-    a_deleted_user_is_sent_away(&cluster);
+    a_deleted_user_is_disconnected(&cluster);
     cluster.assert_healthy();
 }
 
-/// Alice has a connection to each broker, an entry and a quota.
-fn a_deleted_user_is_sent_away(cluster: &Cluster) {
+/// Expects that alice has an ACL and a quota, and connects her to each broker.
+fn a_deleted_user_is_disconnected(cluster: &Cluster) {
     let security = cluster.kafka_security("alice", PASSWORD);
     let open =
         |id| Kafka::open(cluster.node(id).kafka[0], &security).unwrap_or_else(|trouble| panic!("{trouble}"));
@@ -191,18 +192,21 @@ fn a_deleted_user_is_sent_away(cluster: &Cluster) {
         if open == 0 { Ok(()) } else { Err(format!("{open} are open")) }
     });
     closed.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    one_logs(cluster, &["vltava_audit", "changed", "User:CN=admin", "user alice", "password removed"]);
-    one_logs(cluster, &["vltava_audit", "changed", "topic secrets", "created, partitions: 1"]);
+    wait_any_log_line(
+        cluster,
+        &["vltava_audit", "changed", "User:CN=admin", "user alice", "password removed"],
+    );
+    wait_any_log_line(cluster, &["vltava_audit", "changed", "topic secrets", "created, partitions: 1"]);
 }
 
 #[test]
-fn strangers_are_told_why_they_are_refused_and_hold_up_nobody() {
+fn unauthenticated_clients_get_a_reason_and_block_nobody() {
     let mut cluster = closed("");
     let dir = cluster.scratch().display().to_string();
-    // Nodes look at their files now and then: meanwhile the rest is tried.
+    // Nodes reload their certificates periodically; the other checks run meanwhile.
     cluster.cli(&["security", "renew", "127.0.0.1", "--days", "30", "--dir", &dir]).ok();
 
-    // Whether there is such a user can't be told from the answers.
+    // The responses do not reveal whether a user exists.
     let refused = |user: &str| {
         let ran = ask(&cluster, 1, Some(&cluster.login(user, "wrong")), &["topics", "list"]);
         fails(&cluster, &ran, &["SASL_AUTHENTICATION_FAILED", user]);
@@ -221,14 +225,15 @@ fn strangers_are_told_why_they_are_refused_and_hold_up_nobody() {
     for id in cluster.ids() {
         logs(&cluster, id, &["new certificates or authorities hold for"]);
     }
-    // All connections to it and from it are made anew.
+    // A restart renews all its connections.
     cluster.restart(2);
     cluster.wait_ready();
     wait_in_sync(&cluster, TOPIC, 1, 3);
     cluster.assert_healthy();
 }
 
-/// Those of clients and of nodes, each with another node: warnings about one address are few.
+/// Checks client and node certificates, each case at another node, because warnings about one address are
+/// rate-limited.
 fn certificates_are_checked(cluster: &Cluster) {
     let foreign = cluster.scratch().join("foreign");
     cluster.cli(&["security", "init", "--hosts", "127.0.0.1", "--dir", &foreign.display().to_string()]).ok();
@@ -253,7 +258,7 @@ fn certificates_are_checked(cluster: &Cluster) {
     logs(cluster, 1, &["refused a connection", "without TLS, which this listener requires"]);
 }
 
-/// Connections that say nothing, or begin a handshake and do not go on.
+/// Connections that send nothing, or only the start of a handshake.
 fn silence_harms_nobody(cluster: &Cluster) {
     const EACH: usize = 150;
     let security = cluster.kafka_security("alice", PASSWORD);
@@ -275,7 +280,7 @@ fn silence_harms_nobody(cluster: &Cluster) {
     for _ in 0..20 {
         inside.topics();
     }
-    // Where too many wait, one that is refused comes again, as Kafka's clients do.
+    // While too many handshakes are pending, a login may be refused: retry, as Kafka's clients do.
     let entered = wait::until("another login", RECOVERY, || {
         Kafka::open(kafka, &security).map(drop).map_err(|trouble| trouble.to_string())
     });
@@ -286,8 +291,8 @@ fn silence_harms_nobody(cluster: &Cluster) {
     assert!(took < Duration::from_secs(8), "it took {took:?}, as long as handshakes may\n{}", cluster.logs());
 }
 
-/// The lines for a config file that docs/security.md shows, and that have this property.
-fn shown(property: &str) -> String {
+/// The config block of docs/security.md that contains this property.
+fn documented_config(property: &str) -> String {
     let page = include_str!("../../../docs/security.md").replace("10.0.0.1", "127.0.0.1");
     let blocks = page.split("```toml\n").skip(1).filter_map(|rest| Some(rest.split_once("```")?.0));
     let mut found = blocks.filter(|block| block.contains(property));
@@ -295,7 +300,7 @@ fn shown(property: &str) -> String {
     lines.to_owned()
 }
 
-/// Restarts node after node with other lines in its config file, under load.
+/// A rolling restart under load, with new lines in each config file.
 fn roll(cluster: &mut Cluster, step: &str, lines: &str, loads: &[(&str, &Load)]) {
     for id in cluster.ids() {
         assert_eq!(cluster.terminate(id), Some(0), "{step}: node {id}\n{}", cluster.logs());
@@ -311,7 +316,7 @@ fn roll(cluster: &mut Cluster, step: &str, lines: &str, loads: &[(&str, &Load)])
 }
 
 #[test]
-fn a_running_cluster_is_closed_by_three_rolling_restarts() {
+fn a_running_cluster_is_secured_by_three_rolling_restarts() {
     let options = ClusterOptions { kafka: &["KAFKA", "SECURE"], ..ClusterOptions::default() };
     let mut cluster = Cluster::with(options);
     let closed = cluster.certify();
@@ -325,17 +330,17 @@ fn a_running_cluster_is_closed_by_three_rolling_restarts() {
     logs(&cluster, 1, &["refused a connection", "it speaks TLS, which this listener does not"]);
 
     const PLAIN: &str = "security.inter.broker.protocol";
-    let first = shown(PLAIN);
+    let first = documented_config(PLAIN);
     roll(&mut cluster, "listeners take both", &first, &[("before", &before)]);
     cluster.command_as(Some("admin.properties"));
     let encrypted = LoadOptions { security: cluster.security(), ..options("after") };
     let after = Load::start(&cluster.servers(), &encrypted);
 
     let kept = first.lines().filter(|line| !line.starts_with(PLAIN)).collect::<Vec<_>>().join("\n");
-    let second = format!("{kept}\n{}", shown("allow.everyone.if.no.acl.found"));
+    let second = format!("{kept}\n{}", documented_config("allow.everyone.if.no.acl.found"));
     roll(&mut cluster, "nodes use TLS", &second, &[("before", &before), ("after", &after)]);
     conclude(&mut cluster, before, "without TLS", "before", 1);
-    // Users exist before they need it.
+    // Users are created before logins are required.
     cluster.cli_with(&["users", "create", "alice"], PASSWORD.as_bytes()).ok();
     let login = cluster.kafka_security("alice", PASSWORD);
     let entered = wait::until("a login", RECOVERY, || {
@@ -359,7 +364,7 @@ fn a_running_cluster_is_closed_by_three_rolling_restarts() {
 }
 
 #[test]
-fn a_certificate_of_no_use_keeps_a_node_from_starting_and_is_named() {
+fn an_unusable_certificate_stops_startup_and_is_named() {
     let options = ClusterOptions { nodes: vec![Role::Both], closed: true, ..ClusterOptions::default() };
     let cluster = Cluster::prepare(options);
     let misspelt = cluster.scratch().join("nod-127.0.0.1.pem");

@@ -1,4 +1,4 @@
-//! Which brokers serve clients: none before it is a part of its cluster, and none that has left it; all others, also without controllers.
+//! A broker serves clients only while it is a member of its cluster, but then also without controllers.
 
 use std::net::TcpStream;
 
@@ -26,21 +26,21 @@ use crate::support::{RECOVERY, create, number, three};
 const TOPIC: &str = "served";
 const PASSWORD: &str = "Moldau-430";
 
-/// What clients try again when they ask for a producer id.
-const PASSING: [ErrorCode; 4] = [
+/// The errors of InitProducerId that clients retry.
+const RETRIABLE_ERRORS: [ErrorCode; 4] = [
     ErrorCode::CoordinatorLoadInProgress,
     ErrorCode::CoordinatorNotAvailable,
     ErrorCode::NotCoordinator,
     ErrorCode::ConcurrentTransactions,
 ];
 
-/// Waits until somebody accepts connections.
+/// Waits until a port accepts connections.
 fn wait_open(port: u16) {
     let open = || TcpStream::connect(("127.0.0.1", port)).map(drop).map_err(|error| error.to_string());
     wait::until("the broker to listen", RECOVERY, open).expect("it listens");
 }
 
-/// The brokers that a new client of Kafka's protocol is told of.
+/// The broker ids in a Metadata response on a new connection.
 fn brokers(port: u16) -> Result<Vec<i32>, String> {
     let mut connection = Connection::open(port).map_err(|error| error.to_string())?;
     let answer = connection.call(12, &MetadataRequest::default()).map_err(|error| error.to_string())?;
@@ -49,7 +49,7 @@ fn brokers(port: u16) -> Result<Vec<i32>, String> {
     Ok(brokers)
 }
 
-/// Holds that clients of Kafka's protocol get no answer at all, whatever they begin with.
+/// Asserts that clients of Kafka's protocol get no response, whichever request they begin with.
 #[track_caller]
 pub fn assert_closed(port: u16) {
     let open = || Connection::open(port).expect("it listens");
@@ -173,7 +173,7 @@ fn without_a_quorum_brokers_go_on_and_let_new_clients_in() {
     cluster.assert_healthy();
 }
 
-/// Begins as a transactional producer by both protocols at one broker.
+/// Initializes a transactional producer at one broker, by both protocols.
 fn begin(grpc: u16, kafka: u16) -> Result<(), String> {
     let api = Api::new(grpc);
     let request = InitTransactionsRequest { transactional_id: "payer".to_owned(), transaction_timeout_ms: 0 };
@@ -192,17 +192,17 @@ fn begin(grpc: u16, kafka: u16) -> Result<(), String> {
     let answer = connection.call(4, &request).map_err(|error| error.to_string())?;
     match ErrorCode::from_number(answer.error_code) {
         None => Ok(()),
-        // The other broker coordinates it: this one is well.
+        // Another broker is the coordinator, so this one is serving.
         Some(ErrorCode::NotCoordinator) => Ok(()),
         Some(code) => {
-            assert!(PASSING.contains(&code), "a producer of Kafka's gives up: {code}");
+            assert!(RETRIABLE_ERRORS.contains(&code), "a producer of Kafka's gives up: {code}");
             Err(code.to_string())
         }
     }
 }
 
 #[test]
-fn a_broker_that_restarts_ends_no_transactional_producer() {
+fn a_restarting_broker_gives_transactional_producers_only_retriable_errors() {
     let mut cluster = three("");
     let (grpc, kafka) = (cluster.node(1).grpc, cluster.node(1).kafka[0]);
     let wait_begun = |cluster: &Cluster| {

@@ -1,4 +1,5 @@
-//! Records and streams that would fill somebody's memory: large when unpacked, read slowly, sent without waiting.
+//! Records and streams that could exhaust memory: large when decompressed, read slowly, or sent without
+//! waiting.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +28,7 @@ fn single() -> Cluster {
     Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() })
 }
 
-/// Records of text that repeats itself, in one batch of few bytes.
+/// Records of repetitive text, which compress into one small batch.
 fn repetitive(records: usize, bytes: usize) -> ProduceRequest {
     let text = "all work and no play ".repeat(bytes / 21);
     let record = Record { value: Some(text.into()), ..Record::default() };
@@ -36,7 +37,7 @@ fn repetitive(records: usize, bytes: usize) -> ProduceRequest {
     ProduceRequest { payload: Some(produce_request::Payload::Records(records)), ..append(TOPIC, 0, b"") }
 }
 
-/// So many requests of one small record each, every one by itself on the wire, as clients send them that do not wait.
+/// `count` requests of one small record each, sent separately and without waiting for responses.
 fn small(count: u64, sent: Arc<AtomicU64>) -> impl Stream<Item = ProduceRequest> {
     let (sender, requests) = tokio::sync::mpsc::channel(1);
     tokio::spawn(async move {
@@ -53,11 +54,11 @@ fn small(count: u64, sent: Arc<AtomicU64>) -> impl Stream<Item = ProduceRequest>
 }
 
 #[test]
-fn a_producer_that_does_not_wait_is_slowed_down_and_cuts_nobody_off() {
+fn a_pipelining_producer_gets_backpressure_without_blocking_other_calls() {
     const RECORDS: u64 = 200_000;
-    // Calls on the same connection that see no progress of the producer.
+    // Consecutive calls on the same connection during which the producer must make no progress.
     const CALLS: u32 = 200;
-    // Nobody gives up a follower that is paused.
+    // Long timeouts keep the paused follower in the ISR.
     let patient = ["broker.session.timeout.ms", "replica.lag.time.max.ms", "replica.stall.time.max.ms"];
     let mut cluster = three(&patient.map(|name| format!("{name} = 120000")).join("\n"));
     create(&cluster, TOPIC, 1, 3, &[]);
@@ -166,7 +167,7 @@ fn a_fetch_that_waits_for_many_bytes_reads_them_once() {
 }
 
 #[test]
-fn answers_are_bounded_whatever_records_unpack_to() {
+fn responses_are_bounded_whatever_records_decompress_to() {
     const BATCHES: usize = 3;
     const RECORDS: usize = 10;
     const RECORD: usize = 3_000_000;
@@ -187,7 +188,7 @@ fn answers_are_bounded_whatever_records_unpack_to() {
     let larger = FetchRequest { max_bytes: 7_000_000, topic: TOPIC.to_owned(), ..FetchRequest::default() };
     let answer = api.call(LogClient::new(api.channel()).max_decoding_message_size(8 << 20).fetch(larger));
     assert_eq!(answer.map(|answer| answer.records.len()), Ok(2));
-    // A stream on which as much is granted as was read.
+    // A stream whose client grants as many bytes as it has read.
     let read = api.run(async {
         let (grants, requests) = tokio::sync::mpsc::unbounded_channel();
         let start = FetchRequest { topic: TOPIC.to_owned(), ..FetchRequest::default() };
@@ -206,7 +207,7 @@ fn answers_are_bounded_whatever_records_unpack_to() {
         read
     });
     assert_eq!(read, total);
-    // Our own client unpacks by itself.
+    // The Rust client decompresses by itself.
     let servers = cluster.servers();
     let most = api.run(async {
         let client = Client::connect(&servers).expect("the server is there");
@@ -226,7 +227,7 @@ fn answers_are_bounded_whatever_records_unpack_to() {
     cluster.assert_healthy();
 }
 
-/// More than one connection has room for: each partition is written and read over a stream of its own.
+/// More streams than one connection allows: each partition is written and read over its own.
 #[test]
 fn one_client_writes_and_reads_thousands_of_partitions() {
     const PARTITIONS: u32 = 5_000;

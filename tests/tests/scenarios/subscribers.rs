@@ -1,4 +1,4 @@
-//! Members of consumer groups, by gRPC and by Kafka's protocol, share partitions while things happen to them and to their coordinator.
+//! Group members, by gRPC and by Kafka's protocol, share partitions while members and coordinators fail.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -33,7 +33,7 @@ use crate::support::{RECOVERY, create, three};
 
 const TOPIC: &str = "shared";
 const PARTITIONS: u32 = 6;
-/// Partition 39 of `__consumer_offsets` has it.
+/// It maps to partition 39 of `__consumer_offsets`.
 const GROUP: &str = "billing";
 const GROUP_PARTITION: usize = 39;
 
@@ -42,18 +42,18 @@ fn single() -> Cluster {
 }
 
 /// How often each record was read, by partition and offset.
-type Seen = Arc<Mutex<BTreeMap<(u32, u64), u32>>>;
+type ReadCounts = Arc<Mutex<BTreeMap<(u32, u64), u32>>>;
 
 /// `vltava consume --group` in a process of its own.
 struct Member {
     process: Child,
-    /// What it says of its partitions.
+    /// The partitions that it last reported on stderr.
     reads: Arc<Mutex<String>>,
     readers: Vec<JoinHandle<()>>,
 }
 
 impl Member {
-    fn start(cluster: &Cluster, seen: &Seen) -> Self {
+    fn start(cluster: &Cluster, seen: &ReadCounts) -> Self {
         let args = ["consume", TOPIC, "--group", GROUP, "--from-beginning", "--format", "%p:%o\\n"];
         let mut process = cli::command(&cluster.servers(), &args).spawn().expect("it runs");
         let (out, seen) = (process.stdout.take().expect("it is piped"), seen.clone());
@@ -92,7 +92,7 @@ impl Member {
     }
 }
 
-/// Writes so many records to all partitions in turn.
+/// Writes `count` records, evenly over all partitions.
 fn write(cluster: &Cluster, count: u32) {
     for partition in 0..PARTITIONS {
         let lines = "x\n".repeat((count / PARTITIONS) as usize);
@@ -101,7 +101,7 @@ fn write(cluster: &Cluster, count: u32) {
 }
 
 /// Waits until all records were read, and returns how many were read more than once.
-fn wait_read(cluster: &Cluster, seen: &Seen, count: u32) -> usize {
+fn wait_read(cluster: &Cluster, seen: &ReadCounts, count: u32) -> usize {
     let all = wait::until("all records to be read", RECOVERY, || {
         let seen = seen.lock().expect("nobody panics with it");
         if seen.len() == count as usize { Ok(()) } else { Err(format!("{} of {count}", seen.len())) }
@@ -129,7 +129,7 @@ fn members_of_both_protocols_lose_nothing_when_one_of_them_or_the_coordinator_di
     let mut cluster = three("");
     create(&cluster, TOPIC, PARTITIONS, 3, &[]);
     write(&cluster, 600);
-    let seen = Seen::default();
+    let seen = ReadCounts::default();
     let mut members: Vec<_> = (0..3).map(|_| Member::start(&cluster, &seen)).collect();
     wait_balanced(&members, 2);
     wait_read(&cluster, &seen, 600);
@@ -140,7 +140,7 @@ fn members_of_both_protocols_lose_nothing_when_one_of_them_or_the_coordinator_di
     let took = wait_balanced(&members, 3);
     // Its session is over after 3 s, and machines that run tests are slow.
     assert!(took < Duration::from_secs(20), "nobody had the partitions of a killed member for {took:?}");
-    // What comes last is read when everything that the killed member had not committed has been read again.
+    // These records are read only after everything that the killed member had not committed was read again.
     write(&cluster, 6);
     let repeated = wait_read(&cluster, &seen, 1206);
 
@@ -175,7 +175,7 @@ fn members_of_both_protocols_lose_nothing_when_one_of_them_or_the_coordinator_di
     wait_read(&cluster, &seen, 2406);
     cluster.spawn(coordinator);
     cluster.wait_ready();
-    // The next one goes in order, though members have streams there.
+    // The next coordinator shuts down cleanly, although members have streams open to it.
     let (next, began) = (cluster.leader("__consumer_offsets", GROUP_PARTITION), Instant::now());
     assert_eq!(cluster.terminate(next), Some(0));
     eprintln!("a coordinator ended after {:?}", began.elapsed());
@@ -190,7 +190,7 @@ fn members_of_both_protocols_lose_nothing_when_one_of_them_or_the_coordinator_di
     for member in members {
         assert_eq!(member.end(Signal::TERM), Some(0));
     }
-    // Everything is committed: whoever comes reads only what is new.
+    // Everything is committed: a new member reads only new records.
     write(&cluster, 6);
     let read = ["consume", TOPIC, "--group", GROUP, "--format", "%o ", "--max-messages", "6"];
     assert_eq!(cluster.cli(&read).ok(), "501 ".repeat(6));
@@ -212,15 +212,15 @@ fn only_what_was_printed_is_committed() {
     assert_eq!(read("all", &["--from-beginning", "--max-messages", "4"]), "0 1 2 3 ");
     assert_eq!(read("all", &["--max-messages", "3"]), "4 5 6 ", "it goes on where it has committed");
     assert_eq!(read("all", &["--from-beginning", "--timeout-ms", "1s"]), "7 8 9 ");
-    // A group that begins with what is written from now on has begun, also when nothing came.
+    // A group that starts at the log end commits that position, even if it reads nothing.
     assert_eq!(read("new", &["--timeout-ms", "1s"]), "");
     cluster.cli_with(&["produce", "t"], b"10\n").ok();
     assert_eq!(read("new", &["--from-beginning", "--max-messages", "1"]), "10 ");
     cluster.assert_healthy();
 }
 
-/// What a consumer's callback was told.
-type Told = Arc<Mutex<Vec<String>>>;
+/// The events that a rebalance callback received.
+type RebalanceEvents = Arc<Mutex<Vec<String>>>;
 
 fn text(record: ConsumedRecord) -> String {
     String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned()
@@ -237,7 +237,7 @@ async fn poll_values(consumer: &mut Consumer, count: usize) -> Vec<String> {
 }
 
 #[test]
-fn a_program_commits_by_itself_and_is_told_of_its_partitions() {
+fn manual_commits_and_rebalance_callbacks_work() {
     let mut cluster = single();
     create(&cluster, "t", 2, 1, &[]);
     for partition in ["0", "1"] {
@@ -247,7 +247,7 @@ fn a_program_commits_by_itself_and_is_told_of_its_partitions() {
     let servers = cluster.servers();
     api.run(async {
         let client = Client::connect(&servers).expect("it is an address");
-        let told = Told::default();
+        let told = RebalanceEvents::default();
         let consumer = |name: &'static str| {
             let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
             let told = told.clone();
@@ -286,7 +286,8 @@ fn a_program_commits_by_itself_and_is_told_of_its_partitions() {
         first.resume("t", 1);
         assert_eq!(poll_values(&mut first, 3).await, ["a", "b", "c"]);
 
-        // An assignment holds for a second at least; then the next one takes as long as members need to follow it.
+        // An assignment lasts at least a second; after that, the next one takes only as long as members need
+        // to reconcile.
         tokio::time::sleep(Duration::from_secs(1)).await;
         let (began, mut second) = (Instant::now(), consumer("second"));
         let mut values = Vec::new();
@@ -317,7 +318,7 @@ fn a_program_commits_by_itself_and_is_told_of_its_partitions() {
     cluster.assert_healthy();
 }
 
-/// Polls all consumers until their partitions are as `look` wants them.
+/// Polls all consumers until `look` accepts their assignments.
 async fn poll_until(consumers: &mut [Consumer], what: &str, look: impl Fn(&[Vec<TopicPartition>]) -> bool) {
     let deadline = Instant::now() + RECOVERY;
     loop {
@@ -333,7 +334,7 @@ async fn poll_until(consumers: &mut [Consumer], what: &str, look: impl Fn(&[Vec<
 }
 
 #[test]
-fn a_member_with_a_name_gets_its_partitions_back() {
+fn a_static_member_gets_its_partitions_back() {
     let mut cluster = single();
     create(&cluster, "orders-a", 1, 1, &[]);
     create(&cluster, "orders-b", 1, 1, &[]);
@@ -352,7 +353,7 @@ fn a_member_with_a_name_gets_its_partitions_back() {
         poll_until(&mut members, "each has one", |all| all.iter().all(|has| has.len() == 1)).await;
         let before = members[0].subscribed();
         members.remove(0).close().await.expect("nothing is to be committed");
-        // Not for long enough that the other one gets it.
+        // Absent too briefly for the other member to get its partition.
         let away = Instant::now();
         while away.elapsed() < Duration::from_secs(1) {
             members[0].poll(Duration::from_millis(50)).await.expect("it can be read");
@@ -374,7 +375,7 @@ fn a_member_with_a_name_gets_its_partitions_back() {
 }
 
 #[test]
-fn a_member_that_is_not_polled_loses_its_partitions_and_hears_of_it() {
+fn a_member_that_is_not_polled_loses_its_partitions_and_is_notified() {
     let mut cluster = single();
     create(&cluster, "t", 2, 1, &[]);
     let (api, servers) = (Api::new(cluster.node(1).grpc), cluster.servers());
@@ -406,8 +407,8 @@ fn a_member_that_is_not_polled_loses_its_partitions_and_hears_of_it() {
     cluster.assert_healthy();
 }
 
-/// Commits of a client that does not read the answers: three times as many as fit into the buffers of a connection, with a topic of so long
-/// a name.
+/// Commits of a client that does not read the responses. With this long a topic name, they are three times
+/// what a connection's buffers hold.
 const UNREAD: u64 = 40_000;
 const LONG_NAME: usize = 200;
 
@@ -425,7 +426,7 @@ fn a_client_that_does_not_read_its_stream_is_slowed_down() {
             say(Action::Commit(CommitOffsets { correlation_id, partitions: vec![offset] }))
         };
         let mut group = ConsumerGroupClient::new(api.channel());
-        // The first attempts find no coordinator: the group's topic is made for them.
+        // The first attempts find no coordinator, and cause the offsets topic to be created.
         let (mut responses, requests) = loop {
             let (requests, sent) = mpsc::unbounded_channel();
             requests.send(say(Action::Join(join.clone()))).expect("it is open");
@@ -438,7 +439,7 @@ fn a_client_that_does_not_read_its_stream_is_slowed_down() {
         assert!(matches!(next().await, Some(Event::Joined(_))));
         assert!(matches!(next().await, Some(Event::Assigned(_))));
         (0..UNREAD).for_each(|id| requests.send(commit(id)).expect("it is open"));
-        // The connection serves others meanwhile, for longer than a member may be silent.
+        // The connection serves other calls meanwhile, for longer than a member's session timeout.
         for _ in 0..40 {
             let mut log = LogClient::new(api.channel());
             log.metadata(MetadataRequest::default()).await.expect("the connection lives");

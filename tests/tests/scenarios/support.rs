@@ -1,4 +1,4 @@
-//! What scenarios share.
+//! Helpers that all scenarios share.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use vltava_tests::load::{Counts, Load};
 use vltava_tests::{Cluster, ClusterOptions, replicas};
 
-/// How long a cluster may go without an ack after anything that leaves it a quorum, on a slow and busy machine.
+/// The timeout for recovery from any fault that leaves a quorum, on a slow and busy machine.
 pub const RECOVERY: Duration = Duration::from_secs(60);
 
 /// A number from the environment.
@@ -22,12 +22,11 @@ pub fn rng(scenario: &str) -> StdRng {
     StdRng::seed_from_u64(seed)
 }
 
-/// Three nodes that are both, with lines for their config files.
+/// Starts three nodes, each broker and controller, with extra lines in their config files.
 pub fn three(extra: &str) -> Cluster {
     Cluster::with(ClusterOptions { extra: extra.to_owned(), ..ClusterOptions::default() })
 }
 
-/// Creates a topic.
 pub fn create(cluster: &Cluster, topic: &str, partitions: u32, replicas: u32, configs: &[&str]) {
     let (partitions, replicas) = (partitions.to_string(), replicas.to_string());
     let mut args =
@@ -45,14 +44,14 @@ pub fn wait_in_sync(cluster: &Cluster, topic: &str, partitions: u32, replicas: u
     }
 }
 
-/// Waits for so many acks.
+/// Waits for `more` further acks.
 pub fn progress(cluster: &Cluster, load: &Load, more: u64) {
     if let Err(error) = load.progress(more, RECOVERY) {
         panic!("{error}\n{}", cluster.logs());
     }
 }
 
-/// Ends a load, reads everything back, and holds it against what the producers were told.
+/// Stops a load, reads everything back, and checks it against the producers' acks.
 pub fn conclude(cluster: &mut Cluster, load: Load, scenario: &str, topic: &str, partitions: u32) -> Counts {
     let finished = load.finish();
     cluster.assert_healthy();
@@ -62,7 +61,7 @@ pub fn conclude(cluster: &mut Cluster, load: Load, scenario: &str, topic: &str, 
     counts
 }
 
-/// Ends all nodes in order, and holds that their replicas agree batch by batch.
+/// Shuts all nodes down cleanly, and asserts that their replicas agree batch by batch.
 pub fn assert_replicas_agree(cluster: &mut Cluster, scenario: &str, topic: &str, partitions: u32) {
     let described = cluster.describe(topic).expect("the topic is there");
     let topic_id = described["topic_id"].as_str().expect("it has an id").to_owned();

@@ -36,7 +36,7 @@ fn start_of(cluster: &Cluster, topic: &str) -> u64 {
 }
 
 #[test]
-fn a_topic_that_is_made_anew_has_nothing_of_the_old_one() {
+fn a_recreated_topic_has_no_records_of_the_old_one() {
     let mut cluster = three("");
     for round in 0..3 {
         create(&cluster, TOPIC, 2, 3, &[]);
@@ -45,7 +45,7 @@ fn a_topic_that_is_made_anew_has_nothing_of_the_old_one() {
         let args = ["consume", TOPIC, "--from-beginning", "--max-messages", "500", "--timeout-ms", "10000"];
         let read = cluster.cli(&args).ok();
         assert!(read == lines, "round {round}: {read}\n{}", cluster.logs());
-        // The middle one is deleted while a node is away, which learns of it later.
+        // In the second round it is deleted while a node is down, which learns of it later.
         if round == 1 {
             cluster.kill(3);
         }
@@ -78,7 +78,7 @@ async fn send(producer: &Producer, record: Record) -> Result<Offset, ClientError
     Ok(written.offset.expect("it is told where"))
 }
 
-/// Reads until so many records were read, or something is the matter.
+/// Reads until `count` records have arrived, an error occurs, or the time is up.
 async fn read(consumer: &mut Consumer, count: usize) -> Result<Vec<String>, ClientError> {
     let deadline = Instant::now() + RECOVERY;
     let mut read = Vec::new();
@@ -90,9 +90,9 @@ async fn read(consumer: &mut Consumer, count: usize) -> Result<Vec<String>, Clie
     Ok(read)
 }
 
-/// Clients know topics by name. One that knew the old topic must not go on in the new one as if it were the same.
+/// Clients address topics by name. One that used a deleted topic must not continue in a new one of that name.
 #[test]
-fn clients_of_a_topic_do_not_go_on_in_another_one_of_its_name() {
+fn clients_do_not_continue_in_a_recreated_topic() {
     let mut cluster = three("");
     create(&cluster, TOPIC, 1, 3, &[]);
     let old = id_of(&cluster, TOPIC);
@@ -114,7 +114,7 @@ fn clients_of_a_topic_do_not_go_on_in_another_one_of_its_name() {
     cluster.cli(&["topics", "delete", TOPIC]).ok();
     create(&cluster, TOPIC, 1, 3, &[]);
     let new = id_of(&cluster, TOPIC);
-    // So many that every position in the old one is one in the new one, too.
+    // Enough records that every offset of the old topic is valid in the new one.
     let lines: String = (0..40).map(|line| format!("new {line}\n")).collect();
     cluster.cli_with(&["produce", TOPIC], lines.as_bytes()).ok();
     runtime.block_on(async {
@@ -144,7 +144,7 @@ fn clients_of_a_topic_do_not_go_on_in_another_one_of_its_name() {
     cluster.assert_healthy();
 }
 
-/// What another language's client may count on.
+/// The guarantees of the gRPC API itself, for clients in other languages.
 fn requests_with_an_id_reach_no_other_topic(cluster: &Cluster, old: TopicId, new: TopicId) {
     let api = Api::new(cluster.node(cluster.leader(TOPIC, 0)).grpc);
     let outcomes = |id: TopicId, name: &str| {
@@ -236,7 +236,7 @@ fn retention_by_size_and_by_age_deletes_whole_segments_and_keeps_the_rest() {
     let args = ["consume", "by-size", "--from-beginning", "--max-messages", &rest, "--timeout-ms", "10000"];
     let read = cluster.cli(&args).ok();
     assert!(read.lines().count() as u64 >= 131, "{} lines", read.lines().count());
-    // A partition of which everything is old goes on at the offset where it was.
+    // A partition whose records have all expired continues at its old end offset.
     let end = cluster.cli_with(&["produce", "by-age"], b"after\n");
     end.ok();
     let described = cluster.describe("by-age").expect("it is there");
@@ -268,8 +268,8 @@ fn partitions_are_added_and_leaders_moved_under_load() {
     conclude(&mut cluster, load, "moved leaders", TOPIC, 3);
 }
 
-/// Deleting many partitions that are being written must end writers with an error that says why, free the space, and cost
-/// another topic's writers nothing.
+/// Deleting partitions that are being written must stop their writers with a clear error, free the space, and
+/// not affect another topic's writers.
 #[test]
 fn topics_are_deleted_while_they_are_written() {
     const DOOMED: [&str; 2] = ["doomed-a", "doomed-b"];
@@ -305,7 +305,7 @@ fn topics_are_deleted_while_they_are_written() {
             }
             for writer in writers {
                 let ended = writer.join().expect("the command line ran");
-                // It ends by itself, long before the time that a record may take is over.
+                // It exits by itself, long before the delivery timeout.
                 assert!(ended.code.is_some_and(|code| code != 0), "{ended:?}");
                 assert!(ended.err.contains("doomed"), "which topic is gone? {}", ended.err);
             }

@@ -1,4 +1,5 @@
-//! Transactions as administrators see and abort them: one of a producer that is gone, and one that no coordinator knows of.
+//! Transactions as administrators see and abort them: one whose producer is gone, and a hanging one that no
+//! coordinator knows.
 
 use serde_json::{Value, json};
 use vltava_tests::{Cluster, ClusterOptions, Role};
@@ -7,15 +8,15 @@ use crate::support::create;
 use crate::transactional_producer::{Producer, Protocol, committed};
 use crate::transactions::{part, write};
 
-/// A producer that no broker has ever given out.
-const STRANGER: u64 = 1 << 40;
+/// A producer id that no broker has allocated.
+const UNKNOWN_PRODUCER: u64 = 1 << 40;
 
 fn ask(cluster: &Cluster, args: &[&str]) -> Value {
     cluster.cli(&[&["transactions"][..], args, &["--output", "json"]].concat()).json()
 }
 
 #[test]
-fn who_holds_up_readers_is_shown_and_ended() {
+fn transactions_that_block_readers_are_shown_and_aborted() {
     let mut cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
     assert_eq!(ask(&cluster, &["list"]), json!({"transactions": []}), "nobody has had any");
     let none = cluster.cli(&["transactions", "describe", "billing"]);
@@ -23,7 +24,7 @@ fn who_holds_up_readers_is_shown_and_ended() {
 
     create(&cluster, "orders", 1, 1, &[]);
     cluster.cli_with(&["produce", "orders"], b"first\n").ok();
-    write(&mut cluster, &[part(STRANGER, 0, "hangs")]);
+    write(&mut cluster, &[part(UNKNOWN_PRODUCER, 0, "hangs")]);
     cluster.cli_with(&["produce", "orders"], b"behind it\n").ok();
     create(&cluster, "payments", 1, 1, &[]);
     let mut billing = Producer::begin(&cluster, Protocol::V2, "billing", "payments");
@@ -31,7 +32,7 @@ fn who_holds_up_readers_is_shown_and_ended() {
     let producer = billing.identity.0;
     cluster.cli_with(&["produce", "payments"], b"behind it\n").ok();
 
-    // Who has what open, and for how long.
+    // Open transactions and their ages.
     let listed = ask(&cluster, &["list", "--open-for", "0"]);
     let listed = listed["transactions"].as_array().expect("it is a list");
     assert_eq!(listed.len(), 1, "{listed:?}");
@@ -47,7 +48,7 @@ fn who_holds_up_readers_is_shown_and_ended() {
     });
     assert_eq!(described["transactions"][0]["partitions"], json!([partition]));
 
-    // Who holds up the readers of a topic.
+    // The transactions that block a topic's readers.
     let held = ask(&cluster, &["describe", "--topic", "orders", "--topic", "payments"]);
     let (orders, payments) = (&held["partitions"][0], &held["partitions"][1]);
     assert_eq!((&orders["last_stable_offset"], &orders["high_watermark"]), (&json!(1), &json!(3)));
@@ -55,10 +56,10 @@ fn who_holds_up_readers_is_shown_and_ended() {
         let open = &partition["transactions"][0];
         (open["transactional_id"].clone(), open["producer_id"].clone(), open["hanging"].clone())
     };
-    assert_eq!(holder(orders), (Value::Null, json!(STRANGER), json!(true)), "{held}");
+    assert_eq!(holder(orders), (Value::Null, json!(UNKNOWN_PRODUCER), json!(true)), "{held}");
     assert_eq!(holder(payments), (json!("billing"), json!(producer), json!(false)), "{held}");
 
-    // A transaction that its coordinator may still commit is not torn apart.
+    // A transaction that its coordinator may still commit can't be aborted in a single partition.
     let producer_id = producer.to_string();
     let refused =
         cluster.cli(&["transactions", "abort", "--topic", "payments:0", "--producer-id", &producer_id]);
@@ -73,7 +74,7 @@ fn who_holds_up_readers_is_shown_and_ended() {
     assert_eq!(again.code, Some(1), "{again:?}");
     assert!(again.err.contains("no open transaction"), "{again:?}");
 
-    let stranger = STRANGER.to_string();
+    let stranger = UNKNOWN_PRODUCER.to_string();
     let hanging = ["transactions", "abort", "--topic", "orders", "--producer-id", &stranger];
     assert!(cluster.cli(&hanging).ok().contains("orders-0, from offset 1 on"));
     assert_eq!(committed(&cluster, "orders"), ["first", "behind it"]);

@@ -1,4 +1,4 @@
-//! Transactional producers, request by request, while the brokers that coordinate their transactions are killed.
+//! Transactional producers, request by request, while their coordinators are killed.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -9,15 +9,16 @@ use vltava_tests::kafka::Connection;
 
 use crate::support::{RECOVERY, create, three, wait_in_sync};
 use crate::transactional_producer::{
-    Producer, Protocol, TRANSACTION, coordinator, count_committed, is_passing,
+    Producer, Protocol, TRANSACTION, coordinator, count_committed, is_retriable,
 };
 
 const TOPIC: &str = "payments";
 const PARTITIONS: i32 = 2;
 
-/// The coordinator is killed between the records and the end of a transaction, and right after its end was decided.
+/// The coordinator is killed between the records and the end of a transaction, and right after its end was
+/// decided.
 #[test]
-fn transactions_end_as_a_whole_when_their_coordinator_dies() {
+fn transactions_stay_atomic_when_their_coordinator_dies() {
     let mut cluster = three("");
     create(&cluster, TOPIC, PARTITIONS as u32, 3, &[]);
     wait_in_sync(&cluster, TOPIC, PARTITIONS as u32, 3);
@@ -46,7 +47,7 @@ fn transactions_end_as_a_whole_when_their_coordinator_dies() {
         cluster.spawn(node);
         cluster.wait_ready();
 
-        // A newer producer ends what an older one has left open, and the older one can do nothing more.
+        // A newer producer aborts the older one's open transaction and fences it.
         let mut older = Producer::begin(&cluster, protocol, &id, TOPIC);
         older.write(&cluster, PARTITIONS, &value("left open"));
         let mut newer = Producer::begin(&cluster, protocol, &id, TOPIC);
@@ -86,8 +87,8 @@ fn transactions_end_as_a_whole_when_their_coordinator_dies() {
     cluster.assert_healthy();
 }
 
-/// A producer of Kafka's second protocol begins its next transaction as soon as the end of the last one is decided, while its markers are
-/// still on their way.
+/// With Kafka's transaction protocol version 2, a producer begins its next transaction as soon as the last
+/// one is decided, while its markers are still in flight.
 #[test]
 fn a_transaction_follows_another_at_once() {
     let cluster = three("");
@@ -107,7 +108,7 @@ fn a_transaction_follows_another_at_once() {
             let code = loop {
                 let answer = leader.call(12, &request).expect("it answers");
                 match answer.responses[0].partition_responses[0].error_code {
-                    passing if is_passing(passing) && Instant::now() < deadline => {}
+                    passing if is_retriable(passing) && Instant::now() < deadline => {}
                     code => break code,
                 }
             };

@@ -1,4 +1,5 @@
-//! Programs that read, process and write, and commit in each transaction how far they have read, while their groups' coordinators are killed.
+//! Read-process-write programs that commit their offsets in transactions, while their groups' coordinators
+//! are killed.
 
 use vltava_kafka::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use vltava_kafka::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
@@ -19,7 +20,7 @@ use crate::transactional_producer::{
 
 const INPUT: &str = "orders";
 const OUTPUT: &str = "invoices";
-/// What groups and transactions are coordinated by, each with few partitions.
+/// The internal topics of groups and transactions, each with few partitions.
 const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 const INTERNAL_PARTITIONS: u32 = 2;
 const CONFIG: &str = "offsets.topic.num.partitions = 2\ntransaction.state.log.num.partitions = 2\n\
@@ -28,7 +29,7 @@ const CONFIG: &str = "offsets.topic.num.partitions = 2\ntransaction.state.log.nu
 /// A member of a group as requests name it: its id, and its generation or epoch.
 type Member<'a> = (&'a str, i32);
 
-/// A client without a group's membership, as old ones are in transactions.
+/// No membership, as old clients send it in transactions.
 const NOBODY: Member<'static> = ("", -1);
 
 /// A program with a producer and a group of its own, both named after it.
@@ -45,7 +46,7 @@ impl Program {
         self.producer.end(cluster, committed);
     }
 
-    /// Commits in the transaction that the group has read up to an offset, and returns the error.
+    /// Commits the group's offset in the transaction, and returns the error code.
     fn try_commit(&self, cluster: &Cluster, (member, generation): Member<'_>, offset: i64) -> i16 {
         let Producer { protocol, id, identity: (producer_id, producer_epoch), .. } = &self.producer;
         if *protocol == Protocol::V1 {
@@ -87,7 +88,7 @@ impl Program {
         assert_eq!(self.try_commit(cluster, NOBODY, offset), 0, "{}", cluster.logs());
     }
 
-    /// How far the group has read (-1: nowhere), or why that is not told.
+    /// The group's committed offset (-1 if none), or the error code.
     fn read_to(&self, cluster: &Cluster, require_stable: bool) -> Result<i64, i16> {
         let topic = OffsetFetchRequestTopic { name: INPUT.to_owned(), partition_indexes: vec![0] };
         let request = OffsetFetchRequest {
@@ -103,9 +104,10 @@ impl Program {
         if partition.error_code == 0 { Ok(partition.committed_offset) } else { Err(partition.error_code) }
     }
 
-    /// Processes the next record in a transaction that stays open, and returns where it has begun and will go on.
+    /// Processes the next record in a transaction that stays open. Returns the committed and the pending
+    /// offset.
     fn process(&mut self, cluster: &Cluster, input: &[String]) -> (i64, i64) {
-        let before = self.read_to_at_last(cluster);
+        let before = self.wait_stable_offset(cluster);
         let next = before.max(0);
         let value = format!("{} for {}", self.producer.id, input[next as usize]);
         self.producer.write(cluster, 1, &value);
@@ -120,9 +122,10 @@ impl Program {
         assert_eq!(self.read_to(cluster, false), Ok(before), "{}", cluster.logs());
     }
 
-    /// How far the group has read once no transaction is open. The end of one is answered when it is decided, as in Kafka: its offsets are
-    /// unstable until the group's coordinator has the marker, and a former one is never told meanwhile.
-    fn read_to_at_last(&self, cluster: &Cluster) -> i64 {
+    /// The committed offset once no transaction is open. As in Kafka, EndTxn is acknowledged when the outcome
+    /// is decided: the offsets stay unstable until the group's coordinator has the marker, and no older
+    /// offset is returned meanwhile.
+    fn wait_stable_offset(&self, cluster: &Cluster) -> i64 {
         let unstable = ErrorCode::UnstableOffsetCommit.number();
         let settled = wait::until("a stable offset", RECOVERY, || match self.read_to(cluster, true) {
             Err(code) if code == unstable => Err("a transaction is open".to_owned()),
@@ -132,11 +135,11 @@ impl Program {
     }
 
     fn assert_read_to(&self, cluster: &Cluster, offset: i64) {
-        assert_eq!(self.read_to_at_last(cluster), offset, "{}", cluster.logs());
+        assert_eq!(self.wait_stable_offset(cluster), offset, "{}", cluster.logs());
     }
 }
 
-/// Kills the coordinator of a group; returns it.
+/// Kills the coordinator of a group and returns its node id.
 fn kill_coordinator(cluster: &mut Cluster, group: &str) -> u32 {
     for topic in INTERNAL {
         wait_in_sync(cluster, topic, INTERNAL_PARTITIONS, 3);
@@ -152,9 +155,9 @@ fn revive(cluster: &mut Cluster, node: u32) {
     cluster.wait_ready();
 }
 
-/// Each record is processed once, whatever becomes of the transactions and of the group's coordinator.
+/// Each record is processed exactly once, despite aborts and the loss of the group's coordinator.
 #[test]
-fn offsets_hold_if_and_only_if_their_transaction_is_committed() {
+fn offsets_are_committed_if_and_only_if_their_transaction_is() {
     let mut cluster = three(CONFIG);
     create(&cluster, INPUT, 1, 3, &[]);
     create(&cluster, OUTPUT, 1, 3, &[]);
@@ -170,7 +173,7 @@ fn offsets_hold_if_and_only_if_their_transaction_is_committed() {
             program.assert_read_to(&cluster, if commits { after } else { before });
         }
 
-        // The next coordinator knows what is pending, and takes more of the same transaction.
+        // The next coordinator knows the pending offsets, and accepts more in the same transaction.
         for commits in [false, true] {
             let (before, after) = program.process(&cluster, &input);
             let node = kill_coordinator(&mut cluster, &name);
@@ -181,7 +184,7 @@ fn offsets_hold_if_and_only_if_their_transaction_is_committed() {
             revive(&mut cluster, node);
         }
 
-        // It dies as soon as the end is answered.
+        // The coordinator is killed right after the response to EndTxn.
         for commits in [true, false] {
             let (before, after) = program.process(&cluster, &input);
             program.end(&cluster, commits);
@@ -190,11 +193,11 @@ fn offsets_hold_if_and_only_if_their_transaction_is_committed() {
             revive(&mut cluster, node);
         }
 
-        // A newer producer of the same name ends what an older one has left open.
+        // A newer producer with the same id aborts the older one's open transaction.
         let (before, _) = program.process(&cluster, &input);
         let mut program = Program::begin(&cluster, protocol, &name);
         program.assert_read_to(&cluster, before);
-        while program.read_to_at_last(&cluster) < input.len() as i64 {
+        while program.wait_stable_offset(&cluster) < input.len() as i64 {
             program.process(&cluster, &input);
             program.end(&cluster, true);
         }
@@ -209,7 +212,7 @@ fn offsets_hold_if_and_only_if_their_transaction_is_committed() {
     cluster.assert_healthy();
 }
 
-/// Joins a group as its only member, by the older protocol: its id and generation.
+/// Joins a group as its only member with the classic protocol. Returns its id and generation.
 fn join_classic(cluster: &Cluster, group: &str) -> (String, i32) {
     let find = || coordinator(cluster, GROUP, group);
     let protocol = JoinGroupRequestProtocol { name: "range".to_owned(), ..Default::default() };
@@ -230,7 +233,7 @@ fn join_classic(cluster: &Cluster, group: &str) -> (String, i32) {
     (joined.member_id, joined.generation_id)
 }
 
-/// Joins a group as its only member, by the newer protocol: its id and epoch.
+/// Joins a group as its only member with the protocol of KIP-848. Returns its id and epoch.
 fn join_consumer(cluster: &Cluster, group: &str) -> (String, i32) {
     let request = ConsumerGroupHeartbeatRequest {
         group_id: group.to_owned(),
@@ -276,7 +279,7 @@ fn offsets_of_former_members_are_refused_in_transactions() {
     cluster.assert_healthy();
 }
 
-/// A member by gRPC that is assigned a partition begins behind the records that an open transaction has processed.
+/// A gRPC member waits for an open transaction's offsets, and starts after the records that it processed.
 #[test]
 fn members_by_grpc_wait_for_offsets_of_open_transactions() {
     let mut cluster = three(CONFIG);

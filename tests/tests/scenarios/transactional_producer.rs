@@ -1,4 +1,5 @@
-//! A transactional producer that repeats each request until it is answered, as Kafka's clients do, and what readers get of it.
+//! A transactional producer that retries each request as Kafka's clients do, and helpers that read its
+//! committed records.
 
 use std::collections::BTreeMap;
 
@@ -19,11 +20,11 @@ use vltava_tests::{Cluster, wait};
 
 use crate::support::RECOVERY;
 
-/// Kafka's numbers for what has coordinators.
+/// The key types of FindCoordinator.
 pub const GROUP: i8 = 0;
 pub const TRANSACTION: i8 = 1;
 
-/// The versions of the protocol of transactions.
+/// The versions of Kafka's transaction protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
     /// Partitions and groups are added by requests of their own, and the epoch stays.
@@ -32,8 +33,8 @@ pub enum Protocol {
     V2,
 }
 
-/// Whether a client sends the same request again after this error.
-pub fn is_passing(code: i16) -> bool {
+/// Whether a client retries after this error.
+pub fn is_retriable(code: i16) -> bool {
     [
         ErrorCode::CoordinatorLoadInProgress,
         ErrorCode::CoordinatorNotAvailable,
@@ -65,7 +66,7 @@ pub fn coordinator(cluster: &Cluster, key_type: i8, key: &str) -> Result<u32, St
     }
 }
 
-/// Asks whoever `find` names until it answers with an error that does not pass, or with none.
+/// Sends a request to the node that `find` returns, retrying while the error is retriable.
 pub fn ask<R: Call>(
     cluster: &Cluster,
     find: impl Fn() -> Result<u32, String>,
@@ -78,7 +79,7 @@ pub fn ask<R: Call>(
         let answer = connection.and_then(|mut connection| connection.call(version, request));
         let answer = answer.map_err(|error| error.to_string())?;
         match code(&answer) {
-            passing if is_passing(passing) => {
+            passing if is_retriable(passing) => {
                 Err(format!("{} is answered by error {passing}", R::KEY.name()))
             }
             _ => Ok(answer),
@@ -87,7 +88,7 @@ pub fn ask<R: Call>(
     answered.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()))
 }
 
-/// See the module. It writes to one topic.
+/// A transactional producer of one topic.
 pub struct Producer {
     pub protocol: Protocol,
     /// Its transactional id.
@@ -100,7 +101,7 @@ pub struct Producer {
 }
 
 impl Producer {
-    /// Takes the place of all others with this transactional id.
+    /// Initializes the producer, which fences all others with this transactional id.
     pub fn begin(cluster: &Cluster, protocol: Protocol, id: &str, topic: &'static str) -> Self {
         let request = InitProducerIdRequest {
             transactional_id: Some(id.to_owned()),
@@ -116,7 +117,7 @@ impl Producer {
         Self { protocol, id: id.to_owned(), identity, topic, sequences: BTreeMap::new() }
     }
 
-    /// The one of two versions of a request that clients of its protocol send.
+    /// Chooses the request version that clients of its protocol send.
     pub fn version(&self, (v1, v2): (i16, i16)) -> i16 {
         match self.protocol {
             Protocol::V1 => v1,
@@ -124,7 +125,7 @@ impl Producer {
         }
     }
 
-    /// Asks the coordinator of its transactions.
+    /// Sends a request to its transaction coordinator.
     pub fn ask<R: Call>(
         &self,
         cluster: &Cluster,
@@ -135,7 +136,7 @@ impl Producer {
         ask(cluster, || coordinator(cluster, TRANSACTION, &self.id), version, request, code)
     }
 
-    /// Writes a record to each of so many partitions, and returns the first error.
+    /// Writes a record to each of the first `partitions` partitions, and returns the first error code.
     pub fn try_write(&mut self, cluster: &Cluster, partitions: i32, value: &str) -> i16 {
         if self.protocol == Protocol::V1 {
             let (name, partitions) = (self.topic.to_owned(), (0..partitions).collect());
@@ -173,7 +174,7 @@ impl Producer {
         assert_eq!(self.try_write(cluster, partitions, value), 0, "{value}\n{}", cluster.logs());
     }
 
-    /// What writes one record in the present transaction.
+    /// A Produce request for one record in the current transaction.
     pub fn request(&self, partition: i32, sequence: u32, value: &str) -> ProduceRequest {
         let stamp = ProducerStamp {
             id: ProducerId::new(self.identity.0 as u64),
@@ -196,7 +197,7 @@ impl Producer {
         }
     }
 
-    /// What ends the present transaction.
+    /// The EndTxn request for the current transaction.
     pub fn end_request(&self, committed: bool) -> EndTxnRequest {
         EndTxnRequest {
             transactional_id: self.id.clone(),
@@ -228,7 +229,7 @@ pub fn committed(cluster: &Cluster, topic: &str) -> Vec<String> {
     cluster.cli(&args).ok().lines().map(str::to_owned).collect()
 }
 
-/// The same, each with how often it is there.
+/// Like [`committed`], with the number of occurrences of each value.
 pub fn count_committed(cluster: &Cluster, topic: &str) -> BTreeMap<String, usize> {
     let mut values = BTreeMap::new();
     for value in committed(cluster, topic) {

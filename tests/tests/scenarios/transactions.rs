@@ -1,5 +1,5 @@
-//! Transactions as readers see them. These are put into the log of a node that is down, as if a crash had come before they were synced, so that
-//! several are open at once.
+//! Transactions as readers see them. Their batches are written into the log of a stopped node, as if it had
+//! crashed before a sync, so that several are open at once.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -62,7 +62,7 @@ fn segment(cluster: &Cluster) -> PathBuf {
     found.pop().expect("the partition has a segment")
 }
 
-/// Stops the node, has its log go on with these batches, and starts it again.
+/// Stops the node, appends these batches to its log, and restarts it.
 pub fn write(cluster: &mut Cluster, batches: &[Batch]) {
     assert_eq!(cluster.terminate(1), Some(0), "{}", cluster.logs());
     let path = segment(cluster);
@@ -87,7 +87,7 @@ fn consume(cluster: &Cluster, isolation: &str) -> Vec<String> {
     cluster.cli(&flags).ok().lines().map(str::to_owned).collect()
 }
 
-/// What Kafka's protocol gives from the beginning on.
+/// Fetches from offset 0 by Kafka's protocol.
 fn fetch(connection: &mut Connection, isolation_level: i8) -> PartitionData {
     let partition = FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() };
     let topic = FetchTopic { topic: TOPIC.to_owned(), partitions: vec![partition], ..FetchTopic::default() };
@@ -96,7 +96,7 @@ fn fetch(connection: &mut Connection, isolation_level: i8) -> PartitionData {
     answer.responses.remove(0).partitions.remove(0)
 }
 
-/// The offset of the latest record and one more.
+/// The latest offset according to ListOffsets.
 fn latest(connection: &mut Connection, isolation_level: i8) -> i64 {
     let partition = ListOffsetsPartition { timestamp: -1, current_leader_epoch: -1, ..Default::default() };
     let topic = ListOffsetsTopic { name: TOPIC.to_owned(), partitions: vec![partition] };
@@ -143,7 +143,7 @@ fn readers_of_committed_records_get_whole_transactions_only() {
     let producers =
         connection.call(0, &DescribeProducersRequest { topics: vec![topic] }).expect("it answers");
     let active = producers.topics[0].partitions[0].active_producers.iter();
-    // That of `vltava produce` has had no transactions.
+    // The producer of `vltava produce` has had no transactions.
     let active = active.filter(|it| it.coordinator_epoch >= 0);
     let active = active.map(|it| (it.producer_id, it.coordinator_epoch, it.current_txn_start_offset));
     assert_eq!(active.collect::<Vec<_>>(), [(7, 5, -1), (8, 5, 7)]);

@@ -1,4 +1,5 @@
-//! The feature level of a cluster, and the topics that it allows. What nodes of two releases make of it: `.ci/finalize`.
+//! A cluster's feature level, and the internal topics that it allows. `.ci/finalize` tests nodes of two
+//! releases.
 
 use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::controller_client::ControllerClient;
@@ -21,7 +22,7 @@ fn a_node_that_is_away_does_not_matter_to_a_cluster_at_the_highest_level() {
 }
 
 #[test]
-fn clients_read_internal_topics_and_nothing_else() {
+fn internal_topics_are_read_only_for_clients() {
     let mut cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
     let name = "__consumer_offsets";
     let broker = Api::new(cluster.node(1).grpc);

@@ -1,4 +1,4 @@
-//! A new leader that has yet to learn how far its log is committed.
+//! A new leader that does not know its high watermark yet.
 
 use vltava_kafka::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -15,7 +15,7 @@ const LATEST: i64 = -1;
 const MAX_TIMESTAMP: i64 = -3;
 const SINCE_1970: i64 = 0;
 
-/// Error and offset, from the partition's leader.
+/// The error code and offset of ListOffsets at the partition's leader.
 fn offset(connection: &mut Connection, timestamp: i64) -> (i16, i64) {
     let partition = ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() };
     let topic = ListOffsetsTopic { name: TOPIC.to_owned(), partitions: vec![partition] };
@@ -25,7 +25,7 @@ fn offset(connection: &mut Connection, timestamp: i64) -> (i16, i64) {
 }
 
 #[test]
-fn a_new_leader_denies_no_record_that_may_be_committed() {
+fn a_new_leader_lists_no_offset_before_it_knows_its_high_watermark() {
     let patient = "broker.session.timeout.ms = 60000\nreplica.lag.time.max.ms = 60000\nreplica.stall.time.max.ms = 60000\n\
                    leader.imbalance.check.interval.seconds = 600";
     let mut cluster = Cluster::with(ClusterOptions {

@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use vltava_cluster::free_port;
-use vltava_tests::proxy::{self, End, Processes, Rules};
+use vltava_tests::proxy::{self, Peer, Processes, Rules};
 
 use super::{Addresses, Endpoint, NetworkBackend, Throttle};
 use crate::Fallible;
@@ -25,16 +25,16 @@ struct LinkRules {
     throttles: BTreeMap<Endpoint, Throttle>,
 }
 
-fn endpoint(end: End) -> Endpoint {
+fn endpoint(end: Peer) -> Endpoint {
     end.map_or(Endpoint::Clients, Endpoint::Node)
 }
 
 impl Rules for LinkRules {
-    fn carries(&self, from: End, to: End) -> bool {
+    fn is_open(&self, from: Peer, to: Peer) -> bool {
         !self.cut.contains(&(endpoint(from), endpoint(to)))
     }
 
-    fn delay(&self, from: End, to: End, bytes: usize) -> Duration {
+    fn delay(&self, from: Peer, to: Peer, bytes: usize) -> Duration {
         let Some(throttle) =
             self.throttles.get(&endpoint(from)).or_else(|| self.throttles.get(&endpoint(to)))
         else {
@@ -70,7 +70,12 @@ impl Proxies {
                 let bound = free_port();
                 let _guard = runtime.enter();
                 let listener = TcpListener::from_std(listener)?;
-                runtime.spawn(proxy::stand(listener, (node, bound), processes.clone(), rules.subscribe()));
+                runtime.spawn(proxy::accept_loop(
+                    listener,
+                    (node, bound),
+                    processes.clone(),
+                    rules.subscribe(),
+                ));
                 Ok((local(bound), local(advertised)))
             };
             let addresses_of =

@@ -1,4 +1,5 @@
-//! The walk that the README promises: a topic, lines, a leader that is killed, nothing missing, nothing twice.
+//! The README's quick start: create a topic, produce lines, kill the leader; nothing is missing or
+//! duplicated.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -21,17 +22,17 @@ fn consume(cluster: &Cluster, count: u64) -> String {
 }
 
 #[test]
-fn the_walk_of_the_readme() {
-    walk(number("VLTAVA_LINES", 100_000));
+fn the_readme_quick_start_works() {
+    quick_start(number("VLTAVA_LINES", 100_000));
 }
 
 #[test]
 #[ignore = "a million lines take a while in the dev profile; run with --ignored"]
-fn the_walk_of_the_readme_with_a_million_lines() {
-    walk(1_000_000);
+fn the_readme_quick_start_works_with_a_million_lines() {
+    quick_start(1_000_000);
 }
 
-fn walk(count: u64) {
+fn quick_start(count: u64) {
     let mut cluster = three("leader.imbalance.check.interval.seconds = 1");
     let created =
         cluster.cli(&["topics", "create", TOPIC, "--partitions", "1", "--replication-factor", "3"]).ok();
@@ -49,7 +50,7 @@ fn walk(count: u64) {
     cluster.cli_with(&["produce", TOPIC, "--batch-size", "262144"], file.as_bytes()).ok();
     assert_eq!(consume(&cluster, 2 + count), format!("{hello}{file}"));
 
-    // The leader dies in the midst of a producer's lines.
+    // The leader dies while a producer is writing.
     let more: Vec<String> = (0..400).map(|line| format!("line {line}\n")).collect();
     let mut producer =
         cli::command(&cluster.servers(), &["produce", TOPIC]).stdin(Stdio::piped()).spawn().expect("it runs");
@@ -64,7 +65,7 @@ fn walk(count: u64) {
         stdin.write_all(line.as_bytes()).expect("the producer reads");
     }
     drop(stdin);
-    let produced = cli::Ran::from(producer.wait_with_output().expect("it ends"));
+    let produced = cli::CommandOutput::from(producer.wait_with_output().expect("it ends"));
     produced.ok();
 
     let other = cluster.leader(TOPIC, 0);
@@ -73,7 +74,7 @@ fn walk(count: u64) {
     let all = format!("{hello}{file}{}", more.concat());
     let read = consume(&cluster, 2 + count + 400);
     assert!(read == all, "{} bytes were read, {} were written\n{}", read.len(), all.len(), cluster.logs());
-    // And nothing behind it.
+    // No record follows.
     let offset = (2 + count + 400).to_string();
     let behind = ["consume", TOPIC, "--partition", "0", "--offset", &offset, "--timeout-ms", "300"];
     assert_eq!(cluster.cli(&behind).ok(), "");

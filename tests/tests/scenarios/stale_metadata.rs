@@ -1,4 +1,5 @@
-//! Brokers without current metadata: they answer with a retryable error instead of "unknown topic", and clients ask the next server.
+//! Brokers without current metadata: they respond with a retriable error instead of "unknown topic", and
+//! clients try the next server.
 
 use std::fs;
 
@@ -21,7 +22,7 @@ fn metadata(api: &Api, topic: &str) -> Result<MetadataResponse, ClientError> {
     api.call(LogClient::new(api.channel()).metadata(request))
 }
 
-/// What the three requests to a partition's leader are refused with.
+/// The errors of an append, a fetch and an offset query.
 fn refusals(api: &Api, topic: &str) -> [Option<ErrorCode>; 3] {
     let code = |error: ClientError| error.code();
     let fetch = FetchRequest { topic: topic.to_owned(), ..FetchRequest::default() };
@@ -42,7 +43,7 @@ fn refusals(api: &Api, topic: &str) -> [Option<ErrorCode>; 3] {
 }
 
 #[test]
-fn a_broker_without_metadata_denies_nothing_and_clients_ask_the_next_server() {
+fn a_broker_without_metadata_returns_retriable_errors_and_clients_try_the_next() {
     let mut cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
     create(&cluster, TOPIC, 1, 1, &[]);
     // A second broker, which looks for its controller where nobody listens.
@@ -91,7 +92,7 @@ fn a_broker_without_metadata_denies_nothing_and_clients_ask_the_next_server() {
 }
 
 #[test]
-fn a_broker_that_lost_its_session_serves_what_it_has_and_denies_nothing() {
+fn a_broker_without_a_session_serves_known_topics_and_reports_none_as_missing() {
     let nodes = vec![Role::Controller, Role::Broker];
     let mut cluster = Cluster::with(ClusterOptions { nodes, ..ClusterOptions::default() });
     create(&cluster, TOPIC, 1, 1, &[]);
@@ -116,7 +117,7 @@ fn a_broker_that_lost_its_session_serves_what_it_has_and_denies_nothing() {
     cluster.cli(&["topics", "describe", TOPIC]).ok();
     assert_eq!(cluster.cli(&["topics", "describe", "missing"]).code, UNAVAILABLE);
     assert_eq!(cluster.cli(&["brokers", "describe", "9"]).code, UNAVAILABLE);
-    // People see what was known last; scripts see that it may be old.
+    // The last known state is printed; the exit code tells scripts that it may be stale.
     for (command, known) in [(["topics", "list"], TOPIC), (["brokers", "list"], "active")] {
         let ran = cluster.cli(&command);
         assert_eq!(ran.code, UNAVAILABLE, "{command:?}: {}", ran.err);
@@ -125,7 +126,7 @@ fn a_broker_that_lost_its_session_serves_what_it_has_and_denies_nothing() {
 
     cluster.spawn(1);
     cluster.wait_ready();
-    // Anew: a client that did not run meanwhile has answered no keep-alive.
+    // Reconnect: the old client's runtime was idle and has not responded to keep-alives.
     let api = Api::new(cluster.node(2).grpc);
     assert_eq!(refusals(&api, "missing"), [Some(ErrorCode::UnknownTopicOrPartition); 3]);
     assert_eq!(cluster.cli(&["brokers", "describe", "9"]).code, NOT_FOUND);

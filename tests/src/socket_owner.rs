@@ -1,16 +1,17 @@
-//! Who has made a connection: the kernel's tables say it, which any user may read of their own processes.
+//! Finds the process that opened a TCP connection, from tables in `/proc` that users may read for their own
+//! processes.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 
-/// How often a socket is looked for in the kernel's table, which may skip one while others come and go.
-const LOOKS: u32 = 10;
+/// Attempts to find a socket: a read of the kernel's table may skip one while others are opened and closed.
+const LOOKUP_ATTEMPTS: u32 = 10;
 
-/// Which node's process, of those in `processes`, made a connection from `peer` to `near`; `Some(None)` when somebody else did, and
-/// `None` when the connection is gone.
+/// The node in `processes` that connected from `peer` to `near`. `Some(None)` if another process did, and
+/// `None` if the connection is gone.
 pub fn find(peer: SocketAddr, near: SocketAddr, processes: &BTreeMap<u32, u32>) -> Option<Option<u32>> {
-    let socket = (0..LOOKS).find_map(|_| socket_of(peer, near))?;
+    let socket = (0..LOOKUP_ATTEMPTS).find_map(|_| socket_of(peer, near))?;
     Some(owner(&format!("socket:[{socket}]"), processes))
 }
 
@@ -25,17 +26,18 @@ fn owner(socket: &str, processes: &BTreeMap<u32, u32>) -> Option<u32> {
     processes.iter().find(|(_, process)| has(process)).map(|(node, _)| *node)
 }
 
-/// The number of the socket at the other end of a connection: from `peer` to `near`. Neither end alone tells it: the same port
-/// serves for connections to others, some of which are long over and nobody's.
+/// The inode of the socket that is connected from `peer` to `near`. Both addresses are needed: the same port
+/// is used for other connections, some of them closed and without an owner.
 fn socket_of(peer: SocketAddr, near: SocketAddr) -> Option<String> {
-    let (from, to) = (in_table(peer)?, in_table(near)?);
+    let from = table_address(peer)?;
+    let to = table_address(near)?;
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
     let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     lines.find(|line| line.len() > 9 && line[1] == from && line[2] == to).map(|line| line[9].to_owned())
 }
 
-/// An address as the kernel's table has it.
-fn in_table(address: SocketAddr) -> Option<String> {
+/// An address in the format of `/proc/net/tcp`.
+fn table_address(address: SocketAddr) -> Option<String> {
     let SocketAddr::V4(address) = address else { return None };
     Some(format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port()))
 }
@@ -47,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_is_told_from_others_of_the_same_port() {
+    fn a_connection_is_distinguished_from_others_on_the_same_port() {
         let [one, other] = [2, 3].map(|host| TcpListener::bind((Ipv4Addr::new(127, 0, 0, host), 0)).unwrap());
         let near = one.local_addr().unwrap();
         let made = TcpStream::connect(near).unwrap();

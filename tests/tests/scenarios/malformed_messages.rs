@@ -1,8 +1,8 @@
-//! Bytes that nobody sends who means well: random ones, and messages of every method that were bent. Whatever is answered is
-//! right, as long as the nodes live, go on with their work, and nothing that was acknowledged is lost.
+//! Random bytes and mutated messages for every gRPC method. Any response is acceptable, as long as the nodes
+//! stay up, keep working, and lose nothing that was acknowledged.
 //!
-//! Left out: messages that are right and lie. Whoever can talk to the listener of brokers and controllers among themselves, and
-//! knows the cluster's id, is believed.
+//! Well-formed but false messages are out of scope: a peer that reaches the internal listener and knows the
+//! cluster's id is trusted.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{Read, Write};
@@ -21,27 +21,27 @@ use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::{DescribeClusterRequest, DescribeTopicsRequest};
 use vltava_tests::Cluster;
 use vltava_tests::load::{Load, LoadOptions};
-use vltava_tests::messages::{self, Grammar, Method, Shape, Words};
+use vltava_tests::messages::{self, CallKind, FieldValues, Grammar, Method};
 
 use crate::api::Api;
 use crate::inputs::encoded;
 use crate::support::{conclude, create, number, progress, rng, three, wait_in_sync};
 
 pub const TOPIC: &str = "noise";
-/// Is read and written all the time, and nobody's noise names it.
+/// The topic under load, which no generated message names.
 pub const BESIDE: &str = "beside";
-/// A node that there is not.
+/// The id of a node that does not exist.
 const NOBODY: u64 = 99;
-/// Calls at once on a connection: others keep theirs.
+/// The limit of concurrent calls, which leaves room for other clients.
 const CALLS_MAX: usize = 24;
-/// Every call that does not stream is answered by then, on a busy machine: a fetch may wait for 60 s by itself.
-const ANSWERED: Duration = Duration::from_secs(120);
+/// The timeout of unary calls on a busy machine; a fetch alone may wait for 60 s.
+const UNARY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Messages as bytes, whatever they are.
+/// A codec that passes raw bytes.
 #[derive(Clone, Copy, Default)]
-struct Raw;
+struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -56,7 +56,7 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -66,7 +66,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -87,10 +87,10 @@ const GRPC: &[&str] = &[
 ];
 const CONTROLLER: &[&str] =
     &["vltava.v1.Controller", "vltava.v1.Raft", "vltava.v1.Admin", "vltava.v1.Access"];
-/// What is right is obeyed, so those that take brokers and voters away or slow clients down are left out.
-const OBEYED: &[&str] = &["UnregisterBroker", "AddVoter", "RemoveVoter", "AlterQuotas"];
+/// Methods that are skipped, because a valid request would remove brokers or voters, or throttle clients.
+const DISRUPTIVE_METHODS: &[&str] = &["UnregisterBroker", "AddVoter", "RemoveVoter", "AlterQuotas"];
 
-/// Bytes that look like a message: fields with small numbers, of all kinds, with lengths that may be wrong.
+/// Bytes that resemble protobuf: small field numbers, several wire types, and lengths that may be wrong.
 fn garbage(rng: &mut StdRng, depth: u32) -> Vec<u8> {
     let mut bytes = Vec::new();
     if rng.random_bool(0.2) {
@@ -130,16 +130,16 @@ fn garbage(rng: &mut StdRng, depth: u32) -> Vec<u8> {
     bytes
 }
 
-/// Sends messages to a method; says how it ended, if it did in time.
-async fn shout(channel: Channel, method: Method, messages: Vec<Bytes>) -> Option<Code> {
+/// Sends messages to a method. Returns the call's status code, or `None` on a timeout.
+async fn call_raw(channel: Channel, method: Method, messages: Vec<Bytes>) -> Option<Code> {
     let mut grpc = Grpc::new(channel);
     grpc.ready().await.ok()?;
-    let patience = match method.shape {
-        Shape::Unary => ANSWERED,
-        Shape::Streaming => Duration::from_millis(200),
+    let patience = match method.kind {
+        CallKind::Unary => UNARY_TIMEOUT,
+        CallKind::Streaming => Duration::from_millis(200),
     };
     let path = method.path.parse().expect("it is a path");
-    let call = grpc.streaming(Request::new(tokio_stream(messages)), path, Raw);
+    let call = grpc.streaming(Request::new(tokio_stream(messages)), path, RawCodec);
     let answers = async {
         let mut answers = call.await?.into_inner();
         while answers.message().await?.is_some() {}
@@ -149,13 +149,12 @@ async fn shout(channel: Channel, method: Method, messages: Vec<Bytes>) -> Option
     Some(ended.map_or_else(|status: Status| status.code(), |()| Code::Ok))
 }
 
-/// The messages, one after the other.
 fn tokio_stream(messages: Vec<Bytes>) -> impl tonic::codegen::tokio_stream::Stream<Item = Bytes> {
     tonic::codegen::tokio_stream::iter(messages)
 }
 
-/// Bytes that are no HTTP at all.
-fn noise(port: u16, rng: &mut StdRng) {
+/// Sends random bytes that are not even HTTP.
+fn send_random_bytes(port: u16, rng: &mut StdRng) {
     let bytes: Vec<u8> = (0..rng.random_range(1..2_000)).map(|_| rng.random()).collect();
     let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) else { panic!("nobody listens on {port}") };
     // The other side may hang up at the first byte.
@@ -164,7 +163,8 @@ fn noise(port: u16, rng: &mut StdRng) {
     let _ = stream.read(&mut [0; 64]);
 }
 
-/// Three nodes with a topic to make noise about, and one under load that has all that a cluster's defaults could change set.
+/// Creates the target topic, and a topic under load that overrides every cluster default that a generated
+/// request could change.
 pub fn under_load(cluster: Cluster) -> (Cluster, Load) {
     let own = ["retention.ms=-1", "max.message.bytes=1048588", "segment.bytes=16777216"];
     create(&cluster, BESIDE, 1, 3, &own);
@@ -175,18 +175,18 @@ pub fn under_load(cluster: Cluster) -> (Cluster, Load) {
     (cluster, load)
 }
 
-/// How many calls ended how, for each method; `None` are those that did not end.
-type Answers = BTreeMap<String, HashMap<Option<Code>, u64>>;
+/// The number of calls per method and status code; `None` counts timeouts.
+type StatusCounts = BTreeMap<String, HashMap<Option<Code>, u64>>;
 
-/// Sends to every method of a listener, at once, what is made for it.
-fn shout_at(
+/// Calls every method of the services concurrently, with the messages from `make`.
+fn call_all_methods(
     port: u16,
     services: &[&str],
     grammar: &Grammar,
     rounds: u64,
     mut make: impl FnMut(&Method) -> Vec<Bytes>,
-) -> Answers {
-    let mut all = Answers::new();
+) -> StatusCounts {
+    let mut all = StatusCounts::new();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("it starts");
     runtime.block_on(async {
         let channel =
@@ -194,12 +194,12 @@ fn shout_at(
         let mut calls = tokio::task::JoinSet::new();
         let mut note = |answer: Result<(Method, Option<Code>), JoinError>| {
             let (method, code) = answer.expect("a call does not panic");
-            let answered = code.is_some() || method.shape == Shape::Streaming;
+            let answered = code.is_some() || method.kind == CallKind::Streaming;
             assert!(answered, "{} was not answered", method.path);
             *all.entry(method.path).or_default().entry(code).or_default() += 1;
         };
         for method in services.iter().flat_map(|service| grammar.methods(service)) {
-            if OBEYED.iter().any(|obeyed| method.path.ends_with(obeyed)) {
+            if DISRUPTIVE_METHODS.iter().any(|obeyed| method.path.ends_with(obeyed)) {
                 continue;
             }
             for _ in 0..rounds {
@@ -207,7 +207,7 @@ fn shout_at(
                     calls.join_next().await.into_iter().for_each(&mut note);
                 }
                 let (channel, method, messages) = (channel.clone(), method.clone(), make(method));
-                calls.spawn(async move { (method.clone(), shout(channel, method, messages).await) });
+                calls.spawn(async move { (method.clone(), call_raw(channel, method, messages).await) });
             }
         }
         while let Some(answer) = calls.join_next().await {
@@ -229,13 +229,13 @@ fn random_bytes_harm_nobody() {
             (node.grpc, node.controller, node.http)
         };
         for (port, services) in [(grpc, GRPC), (controller, CONTROLLER)] {
-            shout_at(port, services, &grammar, rounds, |_| {
+            call_all_methods(port, services, &grammar, rounds, |_| {
                 (0..rng.random_range(1..4)).map(|_| garbage(&mut rng, 0).into()).collect()
             });
         }
         for port in [grpc, controller, http] {
             for _ in 0..rounds {
-                noise(port, &mut rng);
+                send_random_bytes(port, &mut rng);
             }
         }
         cluster.assert_healthy();
@@ -246,8 +246,8 @@ fn random_bytes_harm_nobody() {
     conclude(&mut cluster, load, "random bytes", BESIDE, 1);
 }
 
-/// What is true of this cluster, and numbers at the edges.
-fn words(cluster: &Cluster) -> Words {
+/// Field values that are valid in this cluster, and boundary numbers.
+fn words(cluster: &Cluster) -> FieldValues {
     let api = Api::new(cluster.node(1).grpc);
     let mut admin = AdminClient::new(api.channel());
     let described = api.call(admin.describe_cluster(DescribeClusterRequest {})).expect("the cluster answers");
@@ -258,7 +258,7 @@ fn words(cluster: &Cluster) -> Words {
         *last ^= 1;
     }
     let strings = [TOPIC, "noise-2", "", "segment.bytes", "retention.ms", "1000", "-1", "\u{fffd}"];
-    Words {
+    FieldValues {
         strings: strings.map(str::to_owned).to_vec(),
         bytes: vec![encoded(b"whole"), damaged.into(), Bytes::new(), vec![0xff; 300].into()],
         numbers: vec![0, 1, 2, 3, NOBODY, 1 << 31, u64::from(u32::MAX), 1 << 63, u64::MAX],
@@ -266,13 +266,13 @@ fn words(cluster: &Cluster) -> Words {
     }
 }
 
-/// The same for services that believe what they are told: from a node that there is not.
-fn strangers(words: &Words) -> Words {
-    Words { numbers: vec![0, NOBODY, 1 << 31, u64::from(u32::MAX), 1 << 63, u64::MAX], ..words.clone() }
+/// The same without ids of real nodes, for services that trust their callers.
+fn strangers(words: &FieldValues) -> FieldValues {
+    FieldValues { numbers: vec![0, NOBODY, 1 << 31, u64::from(u32::MAX), 1 << 63, u64::MAX], ..words.clone() }
 }
 
 #[test]
-fn bent_messages_harm_nobody() {
+fn mutated_messages_harm_nobody() {
     let mut rng = rng("bent messages");
     let grammar = Grammar::new(vltava_proto::DESCRIPTORS);
     let (mut cluster, load) = under_load(three(""));
@@ -280,21 +280,22 @@ fn bent_messages_harm_nobody() {
     let words = words(&cluster);
     let strangers = strangers(&words);
     let fixed = HashMap::from([("cluster_id", Bytes::from_static(&[0x42; 16]))]);
-    let foreigners = Words { fixed, ..strangers.clone() };
-    let mut made = |method: &Method, words: &Words| -> Vec<Bytes> {
-        // The topic is to last, so another one is deleted.
-        let others = Words { strings: vec![format!("{TOPIC}-2")], fixed: HashMap::new(), ..words.clone() };
+    let foreigners = FieldValues { fixed, ..strangers.clone() };
+    let mut made = |method: &Method, words: &FieldValues| -> Vec<Bytes> {
+        // The target topic must survive, so deletions name another one.
+        let others =
+            FieldValues { strings: vec![format!("{TOPIC}-2")], fixed: HashMap::new(), ..words.clone() };
         let words = if method.path.ends_with("/DeleteTopics") { &others } else { words };
         let mut message = || {
             let mut bytes = grammar.message(&method.input, words, &mut rng);
             if rng.random_bool(0.6) {
-                messages::bend(&mut bytes, &mut rng);
+                messages::mutate(&mut bytes, &mut rng);
             }
             bytes.into()
         };
-        match method.shape {
-            Shape::Unary => vec![message()],
-            Shape::Streaming => vec![message(), message(), message()],
+        match method.kind {
+            CallKind::Unary => vec![message()],
+            CallKind::Streaming => vec![message(), message(), message()],
         }
     };
     for id in cluster.ids() {
@@ -303,11 +304,15 @@ fn bent_messages_harm_nobody() {
             (node.grpc, node.controller)
         };
         let for_clients = ["vltava.v1.Log", "vltava.v1.ConsumerGroup", "vltava.v1.Admin", "vltava.v1.Access"];
-        let answers = shout_at(grpc, &for_clients, &grammar, rounds, |method| made(method, &words));
-        shout_at(grpc, &["vltava.v1.Replica"], &grammar, rounds * 8, |method| made(method, &strangers));
+        let answers = call_all_methods(grpc, &for_clients, &grammar, rounds, |method| made(method, &words));
+        call_all_methods(grpc, &["vltava.v1.Replica"], &grammar, rounds * 8, |method| {
+            made(method, &strangers)
+        });
         let of_controllers = ["vltava.v1.Controller", "vltava.v1.Admin", "vltava.v1.Access"];
-        shout_at(controller, &of_controllers, &grammar, rounds, |method| made(method, &strangers));
-        shout_at(controller, &["vltava.v1.Raft"], &grammar, rounds, |method| made(method, &foreigners));
+        call_all_methods(controller, &of_controllers, &grammar, rounds, |method| made(method, &strangers));
+        call_all_methods(controller, &["vltava.v1.Raft"], &grammar, rounds, |method| {
+            made(method, &foreigners)
+        });
         answers.iter().for_each(|(path, codes)| eprintln!("{path} {codes:?}"));
         let obeyed: u64 = answers.values().filter_map(|codes| codes.get(&Some(Code::Ok))).sum();
         let all: u64 = answers.values().flat_map(HashMap::values).sum();

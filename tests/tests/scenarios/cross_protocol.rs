@@ -1,4 +1,5 @@
-//! Two fronts, one log: what is written by gRPC or by Kafka's protocol is read by the other, byte for byte.
+//! Two protocols, one log: records written by gRPC or by Kafka's protocol are read by the other, byte for
+//! byte.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -78,7 +79,7 @@ fn as_sent(batch: &[u8]) -> (&[u8], &[u8]) {
     (&batch[8..12], &batch[16..])
 }
 
-/// What Kafka's protocol gives from an offset on.
+/// Fetches from an offset by Kafka's protocol.
 fn fetch(connection: &mut Connection, offset: u64) -> Bytes {
     let partition = FetchPartition {
         fetch_offset: offset as i64,
@@ -94,7 +95,7 @@ fn fetch(connection: &mut Connection, offset: u64) -> Bytes {
 }
 
 #[test]
-fn one_front_reads_what_the_other_wrote() {
+fn each_protocol_reads_what_the_other_wrote() {
     let mut rng = rng("fronts");
     let mut cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
     create(&cluster, TOPIC, 1, 1, &[]);
