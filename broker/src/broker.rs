@@ -204,10 +204,11 @@ fn start_shards(
     let mut handles = Vec::new();
     let mut threads = Vec::new();
     for index in 0..state.options.shards.max(1) {
-        let bell = Notifier::new();
-        let (sender, commands) = queue::bounded(&bell, state.options.shard_queue.max(1));
+        let notifier = Notifier::new();
+        let (sender, commands) = queue::bounded(&notifier, state.options.shard_queue.max(1));
         let handle = ShardHandle::new(sender);
-        let worker = Worker::new(state.clone(), handle.clone(), proposals.clone(), (bell, commands), origin);
+        let worker =
+            Worker::new(state.clone(), handle.clone(), proposals.clone(), (notifier, commands), origin);
         let own = state.clone();
         let run = move || {
             own.shard_calls.attend();

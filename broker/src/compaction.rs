@@ -34,7 +34,7 @@ struct Candidate {
     handle: PartitionHandle,
     reader: LogReader,
     config: Arc<TopicConfig>,
-    dirt: DirtyStats,
+    stats: DirtyStats,
     /// `None` while the cluster's time is uncertain.
     now_ms: Option<i64>,
 }
@@ -91,13 +91,13 @@ impl Cleaner {
                 candidates.extend(candidate(&self.state, handle).await);
             }
         }
-        let with_old_tombstones = candidates.iter().filter(|log| has_old_tombstones(&log.dirt, log.now_ms));
+        let with_old_tombstones = candidates.iter().filter(|log| has_old_tombstones(&log.stats, log.now_ms));
         let with_old_tombstones = with_old_tombstones.map(|log| log.handle.partition()).collect();
         self.tombstones.survey(&self.state, with_old_tombstones).await;
         let mut due: Vec<_> = candidates
             .into_iter()
             .filter(|log| self.is_due(log))
-            .map(|log| (log.dirt.dirty_ppm(), log.handle))
+            .map(|log| (log.stats.dirty_ppm(), log.handle))
             .collect();
         // The dirtiest first.
         due.sort_by_key(|(dirty_ppm, _)| std::cmp::Reverse(*dirty_ppm));
@@ -112,12 +112,12 @@ impl Cleaner {
     }
 
     fn is_due(&self, log: &Candidate) -> bool {
-        is_due(&log.dirt, &log.config, log.now_ms, self.tombstones.has_removable(log.handle.partition()))
+        is_due(&log.stats, &log.config, log.now_ms, self.tombstones.has_removable(log.handle.partition()))
     }
 
     /// Compacts one log. A failure is harmless: the next round retries.
     async fn compact(&mut self, log: Candidate) {
-        let Candidate { handle, reader, config, dirt, .. } = log;
+        let Candidate { handle, reader, config, stats, .. } = log;
         let settings = CompactionSettings {
             now_ms: self.state.clock.certain_ms().ok(),
             delete_retention: Duration::from_millis(config.delete_retention_ms),
@@ -125,11 +125,11 @@ impl Cleaner {
             tombstones_below: self.tombstones.removable_below(handle.partition()),
         };
         let (sender, made) = oneshot::channel();
-        let look = Box::new(move |log: &vltava_commitlog::log::Log| {
+        let callback = Box::new(move |log: &vltava_commitlog::log::Log| {
             // The receiver is gone when the broker stops.
-            let _ = sender.send(log.compactor(dirt.end, settings));
+            let _ = sender.send(log.compactor(stats.end, settings));
         });
-        handle.send_waiting(Command::Inspect { partition: handle.partition(), callback: look }).await;
+        handle.send_waiting(Command::Inspect { partition: handle.partition(), callback }).await;
         let Ok(mut compactor) = made.await else { return };
         let directories = self.state.directories.clone();
         let directory = self.directory;
@@ -224,9 +224,9 @@ async fn candidate(state: &BrokerState, handle: &PartitionHandle) -> Option<Cand
         (_, None) => return None,
     };
     let own = reader.clone();
-    let looked = vltava_threads::offload(move || own.dirty_stats(limit, appended_before)).await;
-    match looked.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic())) {
-        Ok(dirt) => Some(Candidate { handle: handle.clone(), reader, config, dirt, now_ms }),
+    let measured = vltava_threads::offload(move || own.dirty_stats(limit, appended_before)).await;
+    match measured.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic())) {
+        Ok(stats) => Some(Candidate { handle: handle.clone(), reader, config, stats, now_ms }),
         Err(error) => {
             scrubber::handle_read_error(state, shared, &reader, &error);
             None
@@ -239,15 +239,20 @@ fn has_elapsed(now_ms: Option<i64>, since: i64, duration_ms: u64) -> bool {
 }
 
 /// Whether a log has tombstones that consumers had time to see.
-fn has_old_tombstones(dirt: &DirtyStats, now_ms: Option<i64>) -> bool {
-    dirt.clean_bytes > 0 && has_elapsed(now_ms, dirt.tombstones_due_ms, 0)
+fn has_old_tombstones(stats: &DirtyStats, now_ms: Option<i64>) -> bool {
+    stats.clean_bytes > 0 && has_elapsed(now_ms, stats.tombstones_due_ms, 0)
 }
 
 /// Whether a log should be compacted now. `can_remove_tombstones` is set if no other replica needs them.
-fn is_due(dirt: &DirtyStats, config: &TopicConfig, now_ms: Option<i64>, can_remove_tombstones: bool) -> bool {
-    let is_dirty = dirt.dirty_ppm() > config.min_cleanable_dirty_ppm
-        || dirt.oldest_ms.is_some_and(|oldest| has_elapsed(now_ms, oldest, config.max_compaction_lag_ms));
-    (dirt.dirty_bytes > 0 && is_dirty) || (can_remove_tombstones && has_old_tombstones(dirt, now_ms))
+fn is_due(
+    stats: &DirtyStats,
+    config: &TopicConfig,
+    now_ms: Option<i64>,
+    can_remove_tombstones: bool,
+) -> bool {
+    let is_dirty = stats.dirty_ppm() > config.min_cleanable_dirty_ppm
+        || stats.oldest_ms.is_some_and(|oldest| has_elapsed(now_ms, oldest, config.max_compaction_lag_ms));
+    (stats.dirty_bytes > 0 && is_dirty) || (can_remove_tombstones && has_old_tombstones(stats, now_ms))
 }
 
 /// Runs one step on the blocking pool. After its last step the compactor is dropped there too, since that
@@ -277,7 +282,7 @@ mod tests {
 
     use super::*;
 
-    fn dirt(clean_bytes: u64, dirty_bytes: u64) -> DirtyStats {
+    fn dirty_stats(clean_bytes: u64, dirty_bytes: u64) -> DirtyStats {
         let oldest_ms = (dirty_bytes > 0).then_some(1_000);
         DirtyStats { end: Offset::new(9), clean_bytes, dirty_bytes, oldest_ms, tombstones_due_ms: i64::MAX }
     }
@@ -285,23 +290,26 @@ mod tests {
     #[test]
     fn a_log_is_due_above_the_dirty_ratio() {
         let config = TopicConfig::default();
-        let due = |clean, dirty| is_due(&dirt(clean, dirty), &config, Some(2_000), false);
+        let due = |clean, dirty| is_due(&dirty_stats(clean, dirty), &config, Some(2_000), false);
         assert!(!due(0, 0) && !due(100, 0) && !due(100, 100) && due(100, 101) && due(0, 1));
         let eager = TopicConfig { min_cleanable_dirty_ppm: 0, ..config };
-        assert!(is_due(&dirt(1_000, 1), &eager, None, false) && !is_due(&dirt(1_000, 0), &eager, None, true));
+        assert!(
+            is_due(&dirty_stats(1_000, 1), &eager, None, false)
+                && !is_due(&dirty_stats(1_000, 0), &eager, None, true)
+        );
     }
 
     #[test]
     fn the_max_compaction_lag_applies_if_the_time_is_certain() {
         let config = TopicConfig { max_compaction_lag_ms: 500, ..TopicConfig::default() };
-        let due = |now| is_due(&dirt(1_000, 1), &config, now, false);
+        let due = |now| is_due(&dirty_stats(1_000, 1), &config, now, false);
         assert!(!due(Some(1_499)) && due(Some(1_500)) && !due(None));
     }
 
     #[test]
     fn expired_tombstones_make_an_idle_log_due() {
         let config = TopicConfig::default();
-        let kept = DirtyStats { tombstones_due_ms: 5_000, ..dirt(1_000, 0) };
+        let kept = DirtyStats { tombstones_due_ms: 5_000, ..dirty_stats(1_000, 0) };
         let due = |now| is_due(&kept, &config, now, true);
         assert!(!due(Some(4_999)) && due(Some(5_000)) && !due(None));
         assert!(!is_due(&kept, &config, Some(5_000), false), "other replicas need them");

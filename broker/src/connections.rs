@@ -15,12 +15,12 @@ pub fn listener_limits(all: &ConnectionLimits, listener: &str) -> ConnectionLimi
 pub fn samples(connection_limits: &ConnectionLimits) -> Vec<Sample> {
     const LABELS: &[&str] = &["listener"];
     let mut open = Vec::new();
-    let mut most = Vec::new();
+    let mut max = Vec::new();
     let mut refused = Vec::new();
     for usage in connection_limits.usage() {
         let label = || vec![usage.listener.clone()];
         open.push((label(), usage.open as f64));
-        most.push((label(), usage.most as f64));
+        max.push((label(), usage.max as f64));
         refused.push((label(), usage.refused as f64));
     }
     vec![
@@ -32,7 +32,7 @@ pub fn samples(connection_limits: &ConnectionLimits) -> Vec<Sample> {
         Sample {
             name: "vltava_connections_max",
             help: "Connections that may be open at once.",
-            value: MetricValue::Gauges { labels: LABELS, values: most },
+            value: MetricValue::Gauges { labels: LABELS, values: max },
         },
         Sample {
             name: "vltava_connections_refused_total",

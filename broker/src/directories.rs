@@ -37,14 +37,14 @@ use recovery_points::RecoveryPoints;
 use replay::ReplayProgress;
 pub use space::Usage;
 pub use startup::{OpenError, OpenInput};
-use synced_offsets::Synced;
+use synced_offsets::SyncedOffsets;
 
 struct Directory {
     path: PathBuf,
     storage: Arc<dyn Storage>,
     handle: Mutex<LogDirectory>,
     journal: Mutex<Option<Arc<Journal>>>,
-    synced: Arc<Synced>,
+    synced: Arc<SyncedOffsets>,
     points: Mutex<RecoveryPoints>,
     appends: Mutex<LastAppends>,
     /// The broker epoch of the previous process, if it shut down cleanly.

@@ -1,32 +1,32 @@
 //! A broker: hosts partitions, serves clients, replicates from and to its peers, and follows the metadata log.
 //!
-//! | module | holds |
+//! | module | contents |
 //! |---|---|
-//! | [`broker`] | start, controlled shutdown, end |
+//! | [`broker`] | assembly, start and shutdown |
 //! | [`state`] | state that all parts share |
 //! | [`admission`] | whether clients are served |
 //! | [`registration`] | identity and addresses, as registered with the controller |
 //! | [`shard`] | the threads that own partitions |
 //! | [`damage_tracker`] | damaged replicas |
 //! | [`directories`] | log directories with their journals |
-//! | [`replication`], [`replication_window`] | streams between brokers, and how much may be under way on them |
+//! | [`replication`], [`replication_window`] | replication streams, and the limit of their bytes in flight |
 //! | [`controller_client`] | calls to the active controller |
 //! | [`quorum`] | the session with the active controller, the metadata follower, ISR changes |
 //! | [`coordinators`] | what all kinds of coordinators have in common |
 //! | [`groups`] | the consumer groups that this broker coordinates |
-//! | [`transactions`] | the transactions that this broker coordinates, and their ends in partitions |
+//! | [`transactions`] | the transactions that this broker coordinates, and their end markers |
 //! | [`requests`] | requests of clients, independent of the protocol |
 //! | [`services`] | the state and the coordinators, for both protocols |
-//! | [`grpc`], [`kafka`] | the fronts: gRPC, and Kafka's wire protocol |
+//! | [`grpc`], [`kafka`] | the protocols: gRPC, and Kafka's wire protocol |
 //! | [`listener`] | the gRPC port |
-//! | [`compaction`] | compaction of the logs of topics that want it |
-//! | [`peers`] | questions to other brokers |
-//! | [`scrubber`] | background scrubber |
+//! | [`compaction`] | log compaction |
+//! | [`peers`] | requests to other brokers |
+//! | [`scrubber`] | the background search for damage in logs |
 //! | [`cluster_time`], [`clock`] | the time that retention uses |
-//! | [`shard_calls`] | detection of hanging disks |
+//! | [`shard_calls`] | detection of shards that wait for a hanging disk |
 //! | [`configs`], [`options`], [`metrics`] | effective configs, start options, metrics |
-//! | [`connections`] | the limit of clients' connections |
-//! | [`channel`], [`wake_set`] | connections to other brokers, wake-ups of waiting tasks |
+//! | [`connections`], [`request_memory`] | the limits on client connections and on the memory for their requests |
+//! | [`channel`], [`wake_set`] | gRPC channels to other brokers, wake-ups of waiting tasks |
 //!
 //! Knows nothing of controllers' code, config files or command lines.
 

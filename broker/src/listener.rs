@@ -49,7 +49,7 @@ pub async fn serve(
 ) -> Result<(), tonic::transport::Error> {
     let state = services.state.clone();
     let connection_limits = connections::listener_limits(&state.connection_limits, GRPC);
-    let gate = AuthenticationLayer::new(state.options.listener_access.clone());
+    let authentication = AuthenticationLayer::new(state.options.listener_access.clone());
     Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
         .http2_keepalive_timeout(Some(KEEPALIVE))
@@ -59,7 +59,7 @@ pub async fn serve(
         .max_concurrent_streams(STREAMS_MAX)
         .tcp_keepalive(Some(Duration::from_secs(30)))
         .layer(AdmissionLayer::new(state))
-        .layer(gate)
+        .layer(authentication)
         .add_routes(routes(services, health))
         .serve_with_incoming_shutdown(listener.incoming(connection_limits), stop)
         .await

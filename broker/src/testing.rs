@@ -164,11 +164,11 @@ pub async fn lead_internal(storage: &MemoryStorage, topic: &str) -> (Arc<BrokerS
 
 /// Has the broker lead a partition that is [`single_replica`], on a shard that runs until [`Command::Close`].
 pub async fn lead(state: &Arc<BrokerState>, partition: TopicPartition, topic: &str) -> PartitionHandle {
-    let bell = Notifier::new();
-    let (sender, commands) = queue::bounded(&bell, 64);
+    let notifier = Notifier::new();
+    let (sender, commands) = queue::bounded(&notifier, 64);
     let (proposals, proposed) = tokio::sync::mpsc::unbounded_channel();
     let shard = ShardHandle::new(sender);
-    let worker = Worker::new(state.clone(), shard.clone(), proposals, (bell, commands), Instant::now());
+    let worker = Worker::new(state.clone(), shard.clone(), proposals, (notifier, commands), Instant::now());
     let runtime = tokio::runtime::Handle::current();
     std::thread::spawn(move || {
         let _entered = runtime.enter();

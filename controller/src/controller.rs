@@ -389,11 +389,11 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 async fn watch_failure(mut failure: vltava_raft_store::FailureWatch, fatal: FatalHook) {
-    let mut standstill = HangDetector::new(DISK_TIMEOUT);
+    let mut hang_detector = HangDetector::new(DISK_TIMEOUT);
     let why = loop {
         match tokio::time::timeout(DISK_CHECK_INTERVAL, failure.wait()).await {
             Ok(why) => break why,
-            Err(_) if standstill.check(failure.current_disk_call()) == DiskStatus::Stands => {
+            Err(_) if hang_detector.check(failure.current_disk_call()) == DiskStatus::Hung => {
                 break format!("its disk has not answered for {DISK_TIMEOUT:?}");
             }
             Err(_) => {}

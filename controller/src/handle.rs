@@ -71,7 +71,7 @@ pub struct ControllerMetrics {
     /// Partitions with fewer in-sync replicas than replicas, without new ones that have not been in sync yet.
     pub under_replicated_partitions: usize,
     /// Partitions with a reassignment in progress.
-    pub reassigned_partitions: usize,
+    pub reassigning_partitions: usize,
 }
 
 /// A snapshot of a controller's Raft state.
@@ -158,7 +158,7 @@ impl ControllerHandle {
                 .under_replicated_partitions()
                 .filter(is_under_replicated)
                 .count(),
-            reassigned_partitions: image.reassigning_partitions().count(),
+            reassigning_partitions: image.reassigning_partitions().count(),
         }
     }
 

@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
-use vltava_storage::{Storage, TEMPORARY, create_dir_durably, read_file, replace_file, replace_file_if_room};
+use vltava_storage::{
+    Storage, TEMPORARY, create_dir_durably, read_file, replace_file, replace_file_without_reserve,
+};
 
 use crate::error::OpenError;
 use crate::types::{Position, RaftSnapshotMeta};
@@ -124,7 +126,7 @@ impl SnapshotStore {
         head.extend_from_slice(&meta_json);
         let crc = crc32c::crc32c_append(crc32c::crc32c(&head), data);
         let path = self.directory.join(name.file());
-        let replace = if data.len() <= SMALL_BYTES { replace_file } else { replace_file_if_room };
+        let replace = if data.len() <= SMALL_BYTES { replace_file } else { replace_file_without_reserve };
         replace(&*self.storage, &path, &[&head, data, &crc.to_le_bytes()])?;
         *newest = Some(name);
         self.durable.send_replace(meta.last_log_id.map(|id| id.index));

@@ -65,7 +65,7 @@ fn open_error(error: LogError) -> OpenLogError {
         LogError::Corrupt(damage) => OpenLogError::Damaged(damage.to_string()),
         LogError::Io(error) if NewerFormat::of(&error).is_some() => OpenLogError::Newer(error.to_string()),
         LogError::Io(error) => OpenLogError::Io(error),
-        LogError::DiskFull => OpenLogError::NoRoom,
+        LogError::DiskFull => OpenLogError::DiskFull,
         LogError::FailedBefore => OpenLogError::Io(std::io::Error::other(error)),
     }
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use vltava_commitlog::log::LastAppend;
 use vltava_model::{DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use vltava_storage::Storage;
-use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint, write_checkpoint_if_room};
+use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint, write_checkpoint_without_reserve};
 use vltava_threads::lock;
 
 use super::Directories;
@@ -81,7 +81,7 @@ impl Directories {
             let path = directory.path.join(FILE);
             let storage = &*directory.storage;
             let payload = saved.encode();
-            if let Err(error) = write_checkpoint_if_room(storage, &path, KIND, VERSION, &payload) {
+            if let Err(error) = write_checkpoint_without_reserve(storage, &path, KIND, VERSION, &payload) {
                 tracing::warn!(directory = %directory.path.display(), %error, "cannot save last appends: idle topics are kept longer");
             }
         }

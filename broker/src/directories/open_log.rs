@@ -23,14 +23,14 @@ pub enum OpenLogError {
     Newer(String),
     /// The disk has no space for what recovery has to write. May be retried.
     #[error("there is no room on the disk")]
-    NoRoom,
+    DiskFull,
     #[error(transparent)]
     Io(std::io::Error),
 }
 
 impl From<std::io::Error> for OpenLogError {
     fn from(error: std::io::Error) -> Self {
-        if is_full(&error) { Self::NoRoom } else { Self::Io(error) }
+        if is_full(&error) { Self::DiskFull } else { Self::Io(error) }
     }
 }
 
@@ -62,7 +62,7 @@ impl Directories {
     ) -> Result<Log, OpenLogError> {
         let frames = lock(&self.frames).remove(&partition).unwrap_or_default();
         let opened = self.open_with(id, partition, topic_name, settings, &frames, now_ms);
-        if let Err(OpenLogError::NoRoom) = opened {
+        if let Err(OpenLogError::DiskFull) = opened {
             self.postpone(id, partition, frames);
         }
         opened
@@ -85,7 +85,7 @@ impl Directories {
             return Err(OpenLogError::Damaged(what));
         }
         let dir = lock(&directory.handle).create_partition(partition)?;
-        let place = LogContext {
+        let context = LogContext {
             files: self.files.clone(),
             dir,
             partition,
@@ -99,7 +99,7 @@ impl Directories {
             scan,
             now_ms,
         };
-        let opened = Log::open(place, config, input);
+        let opened = Log::open(context, config, input);
         let opened = opened.map_err(OpenLogError::from);
         if let Err(OpenLogError::Damaged(_) | OpenLogError::Newer(_)) = &opened {
             self.keep_frames(id, partition, frames)?;

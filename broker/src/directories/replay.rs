@@ -19,8 +19,8 @@ pub(super) struct ReplayProgress {
 }
 
 impl Directories {
-    /// All recovered frames were applied, and synced or left to the journal ([`Self::secure`]), except those
-    /// of logs that wait for disk space.
+    /// All recovered frames were applied, and synced or left to the journal ([`Self::ensure_durable`]),
+    /// except those of logs that wait for disk space.
     pub fn replay_done(&self) {
         let mut waiting = BTreeSet::new();
         for directory in self.all.values() {

@@ -16,7 +16,7 @@ use vltava_threads::lock;
 use super::damage::discard_journal;
 use super::last_appends::LastAppends;
 use super::recovery_points::RecoveryPoints;
-use super::synced_offsets::{DirectoryObserver, Synced};
+use super::synced_offsets::{DirectoryObserver, SyncedOffsets};
 use super::{Directories, Directory};
 
 /// Why a broker can't use its directories.
@@ -108,7 +108,7 @@ impl Directories {
         };
         let frames = std::mem::take(&mut recovered.partitions);
         let partitions = handle.partitions().map_err(disk("list"))?;
-        let synced = Arc::new(Synced::default());
+        let synced = Arc::new(SyncedOffsets::default());
         let observer =
             DirectoryObserver { directory: id, synced: synced.clone(), failed: self.failed.clone() };
         let options = JournalOptions {

@@ -14,13 +14,13 @@ use super::recovery_points::CheckpointSource;
 
 /// The offsets up to which the journal has synced segments, until the logs' shards take them.
 #[derive(Default)]
-pub(super) struct Synced {
+pub(super) struct SyncedOffsets {
     pub(super) ends: Mutex<BTreeMap<TopicPartition, Offset>>,
 }
 
 pub(super) struct DirectoryObserver {
     pub(super) directory: DirectoryId,
-    pub(super) synced: Arc<Synced>,
+    pub(super) synced: Arc<SyncedOffsets>,
     pub(super) failed: watch::Sender<BTreeSet<DirectoryId>>,
 }
 

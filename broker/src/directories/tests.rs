@@ -350,7 +350,12 @@ async fn a_registration_does_not_block_the_runtime_while_a_shard_uses_the_direct
     assert_eq!(shard.join().unwrap(), Ok(()), "the runtime waited for the directory");
 }
 
-fn secure(directories: &Directories, log: &mut Log, index: u32, journaling: Journaling) -> Option<Offset> {
+fn ensure_durable(
+    directories: &Directories,
+    log: &mut Log,
+    index: u32,
+    journaling: Journaling,
+) -> Option<Offset> {
     let id = directories.of(partition(index)).unwrap();
     directories.ensure_durable(id, partition(index), log, journaling).unwrap()
 }
@@ -369,7 +374,7 @@ fn startup_defers_the_sync_of_journaled_records() {
     let again = open(&disk);
     let mut log = open_log(&again, 0).unwrap();
     let paused = disk.pause_syncs(".log");
-    assert_eq!(secure(&again, &mut log, 0, Journaling::Each), None);
+    assert_eq!(ensure_durable(&again, &mut log, 0, Journaling::Each), None);
     assert_eq!((log.recovery_point(), log.log_end()), (Offset::ZERO, Offset::new(6)));
     append(&again, &mut log, 0, 3);
     for mode in CrashMode::ALL {
@@ -415,7 +420,7 @@ fn startup_syncs_records_that_the_journal_lacks() {
     for (disk, journaling, end) in cases {
         let again = open(&disk);
         let mut log = open_log(&again, 0).unwrap();
-        assert_eq!(secure(&again, &mut log, 0, journaling), Some(Offset::new(end)));
+        assert_eq!(ensure_durable(&again, &mut log, 0, journaling), Some(Offset::new(end)));
         let disk = survivor(&disk, 1, CrashMode::LoseUnsynced);
         assert!(disk.open(&log_path(&again)).unwrap().len().unwrap() > 0);
         assert_eq!(log.log_end(), Offset::new(end));

@@ -62,7 +62,7 @@ impl ConsumedOffsetsFetcher {
         waiting: &BTreeMap<TopicId, RetainedTopic>,
     ) -> ConsumedOffsets {
         let state = &coordinators.state;
-        let asked_at = Instant::now();
+        let requested_at = Instant::now();
         let known = fetch_commits(coordinators, waiting).await;
         let mut consumed = ConsumedOffsets::new();
         let mut blocked = BTreeSet::new();
@@ -85,7 +85,7 @@ impl ConsumedOffsetsFetcher {
                     read.into_iter().collect::<Option<Vec<_>>>().and_then(|all| all.into_iter().min())
                 {
                     let groups = config.retention_until_consumed.clone();
-                    consumed.insert(*partition, ConsumedOffset { groups, lowest, requested_at: asked_at });
+                    consumed.insert(*partition, ConsumedOffset { groups, lowest, requested_at });
                 }
             }
         }

@@ -73,7 +73,7 @@ impl Reader {
             LagReason::OpenTransaction
         } else if backlog.is_throttled {
             LagReason::Throttled
-        } else if backlog.not_fetched >= FETCH_IDLE_LIMIT {
+        } else if backlog.time_since_fetch >= FETCH_IDLE_LIMIT {
             LagReason::NotFetched
         } else {
             LagReason::None
@@ -95,7 +95,7 @@ pub(super) mod tests {
             invisible: 0,
             last_stable: None,
             is_throttled: false,
-            not_fetched: Duration::ZERO,
+            time_since_fetch: Duration::ZERO,
         }
     }
 
@@ -111,7 +111,7 @@ pub(super) mod tests {
         assert_eq!(reason(&member, 5, open), LagReason::Throttled, "there is a record before it");
         let marker = Backlog { first_record: Some(Offset::new(6)), invisible: 1, ..open };
         assert_eq!(reason(&member, 5, marker), LagReason::OpenTransaction, "it waits behind the marker");
-        let paused = Backlog { not_fetched: FETCH_IDLE_LIMIT, ..backlog(10) };
+        let paused = Backlog { time_since_fetch: FETCH_IDLE_LIMIT, ..backlog(10) };
         assert_eq!(reason(&member, 4, paused), LagReason::NotFetched);
         assert_eq!(
             reason(&member, 9, Backlog { invisible: 1, ..paused }),

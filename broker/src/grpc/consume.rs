@@ -121,7 +121,7 @@ async fn run(
     let mut not_before: Option<Instant> = None;
     let mut logged_out = std::pin::pin!(login::end(&caller));
     loop {
-        let moved = shared.changed();
+        let changed = shared.changed();
         // Read grants even while there is more to send: unread messages could exhaust the connection's
         // window.
         while !is_input_closed && let Some(received) = try_receive(&mut inbound).await {
@@ -173,7 +173,7 @@ async fn run(
                 Some(message) => grant.add(message.grant_bytes),
                 None => is_input_closed = true,
             },
-            () = moved, if grant.is_open() && pause.is_none() => {}
+            () = changed, if grant.is_open() && pause.is_none() => {}
             () = tokio::time::sleep_until(pause.unwrap_or_else(Instant::now)), if pause.is_some() => {}
             status = &mut logged_out => return Err(status),
         }

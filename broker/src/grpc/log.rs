@@ -41,9 +41,9 @@ impl LogService {
 }
 
 /// A response whose messages hold memory permits until they are sent.
-fn with_holds<T>(holds: ResponseGuards, message: T) -> Response<T> {
+fn with_guards<T>(guards: ResponseGuards, message: T) -> Response<T> {
     let mut response = Response::new(message);
-    response.extensions_mut().insert(holds);
+    response.extensions_mut().insert(guards);
     response
 }
 
@@ -86,9 +86,9 @@ impl Log for LogService {
             .await;
         let (fetched, permit) =
             fetch::fetch(&self.state, &caller, request).await.map_err(status::from_refusal)?;
-        let holds = ResponseGuards::default();
-        holds.hold(permit);
-        Ok(with_holds(holds, fetched))
+        let guards = ResponseGuards::default();
+        guards.attach(permit);
+        Ok(with_guards(guards, fetched))
     }
 
     async fn consume(
@@ -97,14 +97,14 @@ impl Log for LogService {
     ) -> Result<Response<Self::ConsumeStream>, Status> {
         let caller = caller_of(&request);
         let responses = consume::serve(self.state.clone(), caller, request.into_inner()).await?;
-        let holds = ResponseGuards::default();
-        let held = holds.clone();
+        let guards = ResponseGuards::default();
+        let stream_guards = guards.clone();
         let responses = ReceiverStream::new(responses).map(move |budgeted| {
             let (response, permit) = budgeted?;
-            held.hold(permit);
+            stream_guards.attach(permit);
             Ok(response)
         });
-        Ok(with_holds(holds, Box::pin(responses) as Self::ConsumeStream))
+        Ok(with_guards(guards, Box::pin(responses) as Self::ConsumeStream))
     }
 
     async fn list_offsets(

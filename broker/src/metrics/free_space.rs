@@ -27,10 +27,10 @@ pub struct FreeSpace {
 
 impl FreeSpace {
     /// Records how many bytes can be written before the disk is full.
-    pub fn measure(&mut self, room: u64, now: Time) {
-        self.last = Some((now, room));
+    pub fn measure(&mut self, free_bytes: u64, now: Time) {
+        self.last = Some((now, free_bytes));
         if self.samples.back().is_none_or(|(at, _)| now.since(*at) >= SAMPLE_INTERVAL) {
-            self.samples.push_back((now, room));
+            self.samples.push_back((now, free_bytes));
         }
         // Keep one sample older than the window, so that the window is always covered.
         while self.samples.get(1).is_some_and(|(at, _)| now.since(*at) >= WINDOW) {
@@ -42,10 +42,10 @@ impl FreeSpace {
     /// slowly for a forecast.
     pub fn full_in(&self) -> Option<Duration> {
         let (began, before) = *self.samples.front()?;
-        let (now, room) = self.last?;
+        let (now, free_bytes) = self.last?;
         let passed = now.since(began);
-        let used = before.checked_sub(room).filter(|used| *used > 0)?;
-        let seconds = passed.as_secs_f64() * room as f64 / used as f64;
+        let used = before.checked_sub(free_bytes).filter(|used| *used > 0)?;
+        let seconds = passed.as_secs_f64() * free_bytes as f64 / used as f64;
         let full_in = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
         (passed >= HISTORY_MIN && full_in <= EXTRAPOLATION_MAX * passed).then_some(full_in)
     }

@@ -179,14 +179,14 @@ mod tests {
     fn the_time_since_the_last_fetch_is_measured() {
         let traffic = Traffic::of("t".into());
         let at = |seconds| Time::new(Duration::from_secs(seconds));
-        let not_fetched = |seconds| {
+        let time_since_fetch = |seconds| {
             traffic.measure(true, at(seconds));
             traffic.time_since_fetch().as_secs()
         };
-        assert_eq!((not_fetched(10), not_fetched(25)), (0, 15));
+        assert_eq!((time_since_fetch(10), time_since_fetch(25)), (0, 15));
         // An empty fetch also shows that a consumer is there.
         traffic.fetched(0, 0);
-        assert_eq!((not_fetched(30), not_fetched(70)), (0, 40));
+        assert_eq!((time_since_fetch(30), time_since_fetch(70)), (0, 40));
         traffic.measure(false, at(80));
         assert_eq!(traffic.time_since_fetch(), Duration::ZERO);
     }

@@ -57,16 +57,16 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
     let mut backoff = BACKOFF_MIN;
     let max_term = AtomicU64::new(0);
     let mut reported = None;
-    let mut standstill = HangDetector::new(stall_max(&state));
+    let mut hang_detector = HangDetector::new(stall_max(&state));
     loop {
-        wait_while_disk_hangs(&state, &mut standstill).await;
+        wait_while_disk_hangs(&state, &mut hang_detector).await;
         if let Some(located) = locator
             .locate(state.known_cluster_id())
             .await
             .filter(|found| found.term >= max_term.load(Ordering::Relaxed))
         {
             let started = Instant::now();
-            let ended = session(&state, &located, &feed, &mut control, &max_term, &mut standstill).await;
+            let ended = session(&state, &located, &feed, &mut control, &max_term, &mut hang_detector).await;
             state.controller.set(None);
             match ended {
                 Ok(()) => return,
@@ -102,9 +102,9 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
 
 /// Waits while a shard is stuck in a disk call. Without a session the controller fences this broker, and
 /// others lead.
-async fn wait_while_disk_hangs(state: &BrokerState, standstill: &mut HangDetector) {
+async fn wait_while_disk_hangs(state: &BrokerState, hang_detector: &mut HangDetector) {
     let mut is_logged = false;
-    while look(state, standstill) == DiskStatus::Stands {
+    while check_disk(state, hang_detector) == DiskStatus::Hung {
         if !is_logged {
             let waited = state.shard_calls.longest().unwrap_or_default();
             tracing::error!(
@@ -137,9 +137,9 @@ fn fatal_error(status: &Status) -> Option<(FatalReason, String)> {
     }
 }
 
-fn look(state: &BrokerState, standstill: &mut HangDetector) -> DiskStatus {
-    standstill.set_limit(stall_max(state));
-    standstill.check(state.shard_calls.longest())
+fn check_disk(state: &BrokerState, hang_detector: &mut HangDetector) -> DiskStatus {
+    hang_detector.set_limit(stall_max(state));
+    hang_detector.check(state.shard_calls.longest())
 }
 
 fn stall_max(state: &BrokerState) -> Duration {
@@ -166,7 +166,7 @@ async fn session(
     feed: &mpsc::Sender<FeedEvent>,
     control: &mut SessionControl,
     max_term: &AtomicU64,
-    standstill: &mut HangDetector,
+    hang_detector: &mut HangDetector,
 ) -> Result<(), Status> {
     let lazy = || {
         let channel = channel::lazy(&state.options.dialer, &located.address);
@@ -220,7 +220,7 @@ async fn session(
                 handle_message(state, feed, control, message)?;
             }
             _ = beat.tick() => {
-                if look(state, standstill) == DiskStatus::Stands {
+                if check_disk(state, hang_detector) == DiskStatus::Hung {
                     return Err(Status::unavailable("a disk does not answer this broker"));
                 }
                 if last_message.elapsed() > timing.timeout {

@@ -112,11 +112,11 @@ struct StreamReader {
     credit: Arc<Credit>,
     in_flight: Arc<InFlightCopies>,
     joins: mpsc::Sender<SenderCommand>,
-    slots: BTreeMap<u32, Accepted>,
+    slots: BTreeMap<u32, AcceptedSubscription>,
 }
 
 /// An accepted subscription, as the receiving task knows it.
-struct Accepted {
+struct AcceptedSubscription {
     handle: PartitionHandle,
     epoch: LeaderEpoch,
     follower: ReplicaIdentity,
@@ -235,7 +235,7 @@ impl StreamReader {
         }
         let outcome = match self.subscribe(&follow).await {
             Ok(NewSubscription { handle, follower, subscription, watermark }) => {
-                self.slots.insert(slot, Accepted { handle, epoch: subscription.epoch, follower });
+                self.slots.insert(slot, AcceptedSubscription { handle, epoch: subscription.epoch, follower });
                 // The sender must know the slot before its reply and its data go out.
                 self.send_to_sender(SenderCommand::Join(slot, *subscription)).await?;
                 self.wake.mark(slot);

@@ -51,7 +51,7 @@ pub struct Backlog {
     /// Whether the query's client is throttled by its quotas.
     pub is_throttled: bool,
     /// The time since the last fetch by any client.
-    pub not_fetched: Duration,
+    pub time_since_fetch: Duration,
 }
 
 impl Backlog {
@@ -193,7 +193,7 @@ fn leader_backlog(handle: &PartitionHandle) -> Option<(Backlog, LogReader)> {
         invisible: 0,
         last_stable,
         is_throttled: false,
-        not_fetched: shared.traffic().time_since_fetch(),
+        time_since_fetch: shared.traffic().time_since_fetch(),
     };
     (end >= epoch_start).then_some((backlog, reader))
 }
@@ -240,7 +240,7 @@ impl Backlog {
             invisible: backlog.invisible,
             last_stable_offset: backlog.last_stable.map(Offset::get),
             is_throttled: backlog.is_throttled,
-            not_fetched_ms: u64::try_from(backlog.not_fetched.as_millis()).unwrap_or(u64::MAX),
+            not_fetched_ms: u64::try_from(backlog.time_since_fetch.as_millis()).unwrap_or(u64::MAX),
             first_record_offset: backlog.first_record.map(Offset::get),
         })
     }
@@ -253,7 +253,7 @@ impl Backlog {
             invisible: sent.invisible,
             last_stable: sent.last_stable_offset.map(Offset::new),
             is_throttled: sent.is_throttled,
-            not_fetched: Duration::from_millis(sent.not_fetched_ms),
+            time_since_fetch: Duration::from_millis(sent.not_fetched_ms),
             first_record: sent.first_record_offset.map(Offset::new),
         })
     }
@@ -274,7 +274,7 @@ mod tests {
             invisible: 0,
             last_stable: None,
             is_throttled: false,
-            not_fetched: Duration::ZERO,
+            time_since_fetch: Duration::ZERO,
         };
         assert_eq!([0, 10, 12, 30, 31].map(|from| backlog.records(at(from))), [20, 20, 18, 0, 0]);
         assert_eq!(backlog.age_ms(at(12), 1_500), Some(500));

@@ -94,8 +94,8 @@ pub async fn watch(state: Arc<BrokerState>) {
             let now = Time::new(started_at.elapsed());
             let mut known = task_state.metrics.free_space.lock().unwrap_or_else(PoisonError::into_inner);
             for (_, usage) in usage {
-                let room = usage.free.saturating_sub(task_state.options.min_free_bytes);
-                known.entry(usage.path).or_default().measure(room, now);
+                let free_bytes = usage.free.saturating_sub(task_state.options.min_free_bytes);
+                known.entry(usage.path).or_default().measure(free_bytes, now);
             }
         });
         // An error means that the runtime is shutting down.

@@ -10,20 +10,21 @@ use crate::shard::command::Command;
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 
-/// Runs `look` on a partition's log, on its shard. It must be quick: the shard does nothing else meanwhile.
+/// Runs `callback` on a partition's log, on its shard. It must be quick: the shard does nothing else
+/// meanwhile.
 ///
 /// # Errors
 /// When the partition is not open here, or the shard's queue is full.
 pub async fn log<T: Send + 'static>(
     state: &BrokerState,
     handle: &PartitionHandle,
-    look: impl FnOnce(&Log) -> T + Send + 'static,
+    callback: impl FnOnce(&Log) -> T + Send + 'static,
 ) -> Result<T, Refusal> {
     let explain = |code| explain(state, handle.partition(), code);
     let (reply, receiver) = oneshot::channel();
     // The requester may have gone away.
-    let look = Box::new(move |log: &Log| _ = reply.send(look(log)));
-    let command = Command::Inspect { partition: handle.partition(), callback: look };
+    let callback = Box::new(move |log: &Log| _ = reply.send(callback(log)));
+    let command = Command::Inspect { partition: handle.partition(), callback };
     handle.send(command).map_err(|_| explain(ErrorCode::ThrottlingQuotaExceeded))?;
     receiver.await.map_err(|_| explain(ErrorCode::NotLeaderOrFollower))
 }
@@ -38,6 +39,6 @@ pub async fn epoch_end(
     wanted: LeaderEpoch,
 ) -> Result<Option<EpochEnd>, Refusal> {
     handle.shared().check_leader(expected).map_err(|code| explain(state, handle.partition(), code))?;
-    let look = move |log: &Log| log.epochs().end_for_reader(wanted, log.log_end());
-    self::log(state, handle, look).await
+    let callback = move |log: &Log| log.epochs().end_for_reader(wanted, log.log_end());
+    self::log(state, handle, callback).await
 }

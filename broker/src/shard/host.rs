@@ -16,7 +16,7 @@ use vltava_model::batch::Batch;
 use vltava_model::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
 use vltava_partition::{
     AppendStatus, Effect, Event, FollowerProgress, FollowerSubscribe, LeaderData, Partition, ReplicaIdentity,
-    ReplicaRole as Role, RequestToken, Time,
+    ReplicaRole, RequestToken, Time,
 };
 
 use self::flush::{EpochSaveState, FlushState};
@@ -33,7 +33,7 @@ enum PendingRequest {
     Produce {
         reply: oneshot::Sender<Result<ProduceAck, ProduceFailure>>,
         /// The batch's base offset; `None` if the state machine assigned none.
-        place: Option<Offset>,
+        appended_at: Option<Offset>,
     },
     Subscribe(Box<Subscribe>),
     Delete(oneshot::Sender<Result<Offset, ErrorCode>>),
@@ -159,8 +159,8 @@ impl Host {
     /// The newest leader epoch that this replica has seen.
     pub fn newest_epoch(&self) -> LeaderEpoch {
         let acted_in = match self.machine.role() {
-            Role::Leading { epoch, .. } | Role::Following { epoch, .. } => Some(epoch),
-            Role::Idle | Role::Failed => None,
+            ReplicaRole::Leading { epoch, .. } | ReplicaRole::Following { epoch, .. } => Some(epoch),
+            ReplicaRole::Idle | ReplicaRole::Failed => None,
         };
         acted_in.max(Some(self.epoch())).unwrap_or_default()
     }
@@ -202,7 +202,7 @@ impl Host {
     }
 
     fn is_leader(&self) -> bool {
-        matches!(self.machine.role(), Role::Leading { .. })
+        matches!(self.machine.role(), ReplicaRole::Leading { .. })
     }
 
     /// Applies committed metadata.
@@ -311,7 +311,7 @@ impl Host {
 
     /// Reports this replica's progress to the leader.
     fn report(&self, turn: &mut Turn<'_>) {
-        if let Role::Following { leader, epoch } = self.machine.role() {
+        if let ReplicaRole::Following { leader, epoch } = self.machine.role() {
             let offsets = self.machine.offsets();
             let report = ProgressReport {
                 epoch,
@@ -381,10 +381,10 @@ impl Host {
 
     /// A follower's subscription ended.
     pub fn follower_gone(&mut self, turn: &mut Turn<'_>, slot: u32, wake: &Arc<WakeSet>) {
-        let place =
+        let index =
             self.subscribers.iter().position(|known| known.slot == slot && Arc::ptr_eq(&known.wake, wake));
-        if let Some(place) = place {
-            let Subscriber { follower, subscription, .. } = self.subscribers.swap_remove(place);
+        if let Some(index) = index {
+            let Subscriber { follower, subscription, .. } = self.subscribers.swap_remove(index);
             self.step(turn, Event::FollowerGone { follower, subscription }, Payload::default());
         }
     }

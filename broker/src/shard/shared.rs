@@ -62,7 +62,7 @@ pub fn is_missing(error: &io::Error) -> bool {
 pub struct PartitionShared {
     partition: TopicPartition,
     traffic: Traffic,
-    standing: ArcSwap<ReplicaRole>,
+    role: ArcSwap<ReplicaRole>,
     log_start: AtomicU64,
     high_watermark: AtomicU64,
     first_unstable: AtomicU64,
@@ -78,7 +78,7 @@ impl PartitionShared {
         Self {
             partition,
             traffic: Traffic::of(topic),
-            standing: ArcSwap::from_pointee(ReplicaRole::Offline),
+            role: ArcSwap::from_pointee(ReplicaRole::Offline),
             log_start: AtomicU64::new(0),
             high_watermark: AtomicU64::new(0),
             first_unstable: AtomicU64::new(STABLE),
@@ -108,12 +108,12 @@ impl PartitionShared {
     }
 
     pub fn role(&self) -> Arc<ReplicaRole> {
-        self.standing.load_full()
+        self.role.load_full()
     }
 
     /// The log's reader in any role; `None` if the replica is offline.
     pub fn reader(&self) -> Option<LogReader> {
-        match &**self.standing.load() {
+        match &**self.role.load() {
             ReplicaRole::Leading { reader, .. } | ReplicaRole::Following { reader, .. } => {
                 Some(reader.clone())
             }
@@ -123,7 +123,7 @@ impl PartitionShared {
 
     /// The epoch in which this broker leads, if it does.
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
-        match **self.standing.load() {
+        match **self.role.load() {
             ReplicaRole::Leading { epoch, .. } => Some(epoch),
             ReplicaRole::Following { .. } | ReplicaRole::Offline => None,
         }
@@ -190,8 +190,8 @@ impl PartitionShared {
     }
 
     /// Called by the shard.
-    pub fn set_role(&self, standing: ReplicaRole) {
-        self.standing.store(Arc::new(standing));
+    pub fn set_role(&self, role: ReplicaRole) {
+        self.role.store(Arc::new(role));
         self.moved.notify_waiters();
     }
 
@@ -223,7 +223,7 @@ impl PartitionShared {
         &self,
         expected: Option<LeaderEpoch>,
     ) -> Result<(LeaderEpoch, Offset, LogReader), ErrorCode> {
-        match &**self.standing.load() {
+        match &**self.role.load() {
             ReplicaRole::Leading { epoch, epoch_start, reader } => match expected {
                 Some(asked) if asked < *epoch => Err(ErrorCode::FencedLeaderEpoch),
                 Some(asked) if asked > *epoch => Err(ErrorCode::UnknownLeaderEpoch),

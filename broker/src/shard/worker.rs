@@ -34,8 +34,8 @@ pub struct Worker {
     state: Arc<BrokerState>,
     shard: ShardHandle,
     proposals: Proposals,
-    /// Rings for commands and for completions.
-    bell: Notifier,
+    /// Notified for commands and for completions.
+    notifier: Notifier,
     commands: Receiver<Command>,
     resources: TurnResources,
     hosts: HashMap<TopicPartition, Host>,
@@ -62,11 +62,11 @@ impl Worker {
         state: Arc<BrokerState>,
         shard: ShardHandle,
         proposals: Proposals,
-        (bell, commands): (Notifier, Receiver<Command>),
+        (notifier, commands): (Notifier, Receiver<Command>),
         origin: Instant,
     ) -> Self {
         // Bounded by the groups that the journals accept.
-        let (done, completions) = queue::unbounded(&bell);
+        let (done, completions) = queue::unbounded(&notifier);
         let resources = TurnResources {
             origin,
             tokens: 0,
@@ -84,7 +84,7 @@ impl Worker {
             state,
             shard,
             proposals,
-            bell,
+            notifier,
             commands,
             resources,
             hosts: HashMap::new(),
@@ -117,7 +117,7 @@ impl Worker {
         let wait = if is_blocked { RESUBMIT_DELAY } else { due.saturating_duration_since(Instant::now()) };
         let completions = &self.resources.completions;
         let commands = &self.commands;
-        self.bell.wait(|| completions.is_ready() || (!is_blocked && commands.is_ready()), Some(wait));
+        self.notifier.wait(|| completions.is_ready() || (!is_blocked && commands.is_ready()), Some(wait));
         let mut was_idle = true;
         for _ in 0..TURN_COMMANDS_MAX {
             let mut idle = true;
@@ -312,10 +312,10 @@ impl Worker {
                     self.with_host(partition, |host, turn| host.delete_records(turn, before, reply));
                 }
             }
-            Command::Inspect { partition, callback: look } => {
+            Command::Inspect { partition, callback } => {
                 // If the partition is gone, the callback is dropped, and with it the channel on which the
                 // caller waits.
-                self.with_host(partition, |host, _| look(host.log()));
+                self.with_host(partition, |host, _| callback(host.log()));
             }
             Command::Install { partition, reader, compacted, reply } => {
                 let mut is_installed = false;

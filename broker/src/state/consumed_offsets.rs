@@ -42,10 +42,11 @@ mod tests {
     #[test]
     fn an_offset_is_valid_only_for_its_groups_and_expires() {
         let groups = |names: &[&str]| names.iter().map(|name| (*name).into()).collect::<Arc<[Arc<str>]>>();
-        let asked_at = Instant::now();
+        let requested_at = Instant::now();
         let lowest = Offset::new(7);
-        let answer = ConsumedOffset { groups: groups(&["audit", "billing"]), lowest, requested_at: asked_at };
-        let allowed = |names: &[&str], later| answer.deletable_below(&groups(names), asked_at + later).get();
+        let answer = ConsumedOffset { groups: groups(&["audit", "billing"]), lowest, requested_at };
+        let allowed =
+            |names: &[&str], later| answer.deletable_below(&groups(names), requested_at + later).get();
         assert_eq!(allowed(&["billing", "audit"], Duration::ZERO), 7);
         assert_eq!(allowed(&["billing"], Duration::ZERO), 7);
         assert_eq!(allowed(&["audit", "billing", "new"], Duration::ZERO), 0);

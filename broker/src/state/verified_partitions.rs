@@ -25,7 +25,7 @@ pub struct VerifiedPartitions(Mutex<HashMap<(TopicPartition, ProducerId), Verifi
 struct Verification {
     producer: ProducerEpoch,
     /// Where the log ended when the coordinator was asked.
-    asked_at: LogEnd,
+    requested_at: LogEnd,
     is_confirmed: bool,
 }
 
@@ -39,28 +39,29 @@ impl VerifiedPartitions {
     ) -> Option<LogEnd> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = all.get(&(partition, producer.id))?;
-        let holds = entry.is_confirmed && entry.producer == producer.epoch && entry.asked_at.epoch == epoch;
-        holds.then_some(entry.asked_at)
+        let is_valid =
+            entry.is_confirmed && entry.producer == producer.epoch && entry.requested_at.epoch == epoch;
+        is_valid.then_some(entry.requested_at)
     }
 
     /// Call before sending the verification request.
-    pub fn begin_verification(&self, partition: TopicPartition, producer: Producer, asked_at: LogEnd) {
+    pub fn begin_verification(&self, partition: TopicPartition, producer: Producer, requested_at: LogEnd) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= ENTRIES_MAX {
             all.clear();
         }
         all.insert(
             (partition, producer.id),
-            Verification { producer: producer.epoch, asked_at, is_confirmed: false },
+            Verification { producer: producer.epoch, requested_at, is_confirmed: false },
         );
     }
 
     /// Records the coordinator's confirmation. Returns whether it is valid, which it is unless a marker was
     /// written meanwhile.
-    pub fn confirm(&self, partition: TopicPartition, producer: Producer, asked_at: LogEnd) -> bool {
+    pub fn confirm(&self, partition: TopicPartition, producer: Producer, requested_at: LogEnd) -> bool {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = all.get_mut(&(partition, producer.id));
-        let entry = entry.filter(|it| it.producer == producer.epoch && it.asked_at == asked_at);
+        let entry = entry.filter(|it| it.producer == producer.epoch && it.requested_at == requested_at);
         entry.is_some_and(|entry| {
             entry.is_confirmed = true;
             true

@@ -91,12 +91,12 @@ pub fn write(
     marker: Marker,
     written: &mpsc::Sender<MarkerOutcomes>,
 ) -> Option<MarkerOutcomes> {
-    let Marker { id, number, producer, is_commit: commits, version, partitions } = marker;
+    let Marker { id, number, producer, is_commit, version, partitions } = marker;
     let end = MarkerSpec {
         marker: EndMarker {
             producer: producer.id,
             epoch: producer.epoch,
-            result: if commits { TransactionResult::Commit } else { TransactionResult::Abort },
+            result: if is_commit { TransactionResult::Commit } else { TransactionResult::Abort },
             coordinator_epoch: epoch,
         },
         rule: match version {

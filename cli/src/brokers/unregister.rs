@@ -49,10 +49,10 @@ pub async fn run(args: UnregisterArgs, context: &Context) -> CliResult {
 fn check_is_empty(id: u32, metadata: &MetadataResponse) -> CliResult {
     const NAMES_MAX: usize = 5;
     let is_stopped = |broker: &BrokerMetadata| broker.node_id == id && broker.state() == BrokerState::Fenced;
-    let holds =
+    let has_replica =
         |topic: &&TopicMetadata| topic.partitions.iter().any(|partition| partition.replicas.contains(&id));
     let mut topics: Vec<&str> =
-        metadata.topics.iter().filter(holds).map(|topic| topic.name.as_str()).collect();
+        metadata.topics.iter().filter(has_replica).map(|topic| topic.name.as_str()).collect();
     if topics.is_empty() || !metadata.brokers.iter().any(is_stopped) {
         return Ok(());
     }

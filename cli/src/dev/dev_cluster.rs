@@ -108,9 +108,9 @@ fn config(dir: &Path, cluster: DevCluster, i: u16, memory: Option<u64>) -> Resul
         ("num.io.threads".to_owned(), Setting::from(i64::try_from(threads).unwrap_or(1))),
         ("log.journal.file.bytes".to_owned(), Setting::from("16MiB")),
     ];
-    let surroundings = Environment { memory, variables: Vec::new() };
+    let environment = Environment { memory, variables: Vec::new() };
     let origin = format!("node {} of vltava dev", i + 1);
-    let mut config = Config::from_settings(&origin, dir, settings, &surroundings)?;
+    let mut config = Config::from_settings(&origin, dir, settings, &environment)?;
     // Kafka itself may use the port on this machine.
     config.needs_kafka_port = false;
     Ok(config)

@@ -170,23 +170,23 @@ impl PlannerInput {
     }
 
     /// The planner's error with the name of the topic, and what to do about it.
-    pub fn refusal(&self, impossible: &PlanError) -> CliError {
-        let PlanError::Partition { of, why: obstacle } = impossible else {
-            return CliError::failed(impossible);
+    pub fn refusal(&self, error: &PlanError) -> CliError {
+        let PlanError::Partition { of, why: obstacle } = error else {
+            return CliError::failed(error);
         };
         let (topic, partition) = self.partition_name(*of);
         let shown = |bytes: u64| disk_usage::size_text(Some(bytes));
         let (why, remedy) = match obstacle {
-            Obstacle::NoRoom { bytes, room } => (
+            Obstacle::NoSpace { bytes, free_bytes } => (
                 format!(
                     "takes {}, and no broker that could have it has room for more than {}",
                     shown(*bytes),
-                    shown(*room)
+                    shown(*free_bytes)
                 ),
                 "add a broker or a disk, or make room: `vltava brokers list` shows what is free".to_owned(),
             ),
-            Obstacle::Full { node, bytes, room } => (
-                format!("takes {}, and broker {node} has room for {}", shown(*bytes), shown(*room)),
+            Obstacle::Full { node, bytes, free_bytes } => (
+                format!("takes {}, and broker {node} has room for {}", shown(*bytes), shown(*free_bytes)),
                 "name another broker: `vltava brokers list` shows what is free".to_owned(),
             ),
             Obstacle::TooFewBrokers { .. } => (
@@ -246,10 +246,10 @@ pub fn new_replicas(it: &Reassignment) -> impl Iterator<Item = u32> {
 
 fn planner_broker(broker: BrokerMetadata, directories: &[LogDir], expected: u64) -> Broker {
     let used: Vec<&LogDir> = directories.iter().filter(|directory| !directory.has_failed).collect();
-    let room = |directory: &&LogDir| directory.free_bytes.saturating_sub(directory.min_free_bytes);
+    let usable = |directory: &&LogDir| directory.free_bytes.saturating_sub(directory.min_free_bytes);
     // A broker gives each directory the same number of replicas, however full it is: so the fullest one sets
     // the limit.
-    let room = used.iter().map(room).min().unwrap_or(0).saturating_mul(used.len() as u64);
+    let free_bytes = used.iter().map(usable).min().unwrap_or(0).saturating_mul(used.len() as u64);
     Broker {
         node: NodeId::new(broker.node_id),
         is_active: broker.state() == BrokerState::Active,
@@ -257,7 +257,7 @@ fn planner_broker(broker: BrokerMetadata, directories: &[LogDir], expected: u64)
         is_drained: broker.is_drained,
         rack: broker.rack,
         capacity: used.iter().map(|directory| directory.total_bytes).sum(),
-        free_bytes: room.saturating_sub(expected),
+        free_bytes: free_bytes.saturating_sub(expected),
     }
 }
 
@@ -314,9 +314,9 @@ mod tests {
     #[test]
     fn room_excludes_the_reserve_of_each_directory_and_pending_copies() {
         let input = example();
-        let room: Vec<_> =
+        let free_bytes: Vec<_> =
             input.cluster.brokers.iter().map(|broker| (broker.capacity, broker.free_bytes)).collect();
-        assert_eq!(room, [(2000, 100), (1000, 400 - 70), (0, 0)]);
+        assert_eq!(free_bytes, [(2000, 100), (1000, 400 - 70), (0, 0)]);
         let error = input.check_disks_for(&Goal::Balance).unwrap_err();
         assert!(error.to_string().contains("broker 3 does not say"), "{error}");
         assert!(input.check_disks_for(&Goal::Leaders).is_ok());
@@ -325,7 +325,7 @@ mod tests {
     #[test]
     fn refusals_name_the_partition() {
         let of = TopicPartition::new(TopicId::new(7), PartitionIndex::new(0));
-        let why = Obstacle::NoRoom { bytes: 2048, room: 1024 };
+        let why = Obstacle::NoSpace { bytes: 2048, free_bytes: 1024 };
         let error = example().refusal(&PlanError::Partition { of, why }).to_string();
         assert!(error.starts_with("t-0 takes 2.00KiB, and no broker"), "{error}");
     }

@@ -86,7 +86,7 @@ pub async fn watch(context: &Context, admin: &Admin, job: &CopyJob) -> CliResult
     };
     let mut responded_at = watcher.begun_at;
     loop {
-        let asked_at = Instant::now();
+        let requested_at = Instant::now();
         match watcher.update().await {
             Ok(true) => return Ok(()),
             Ok(false) => responded_at = Instant::now(),
@@ -98,7 +98,7 @@ pub async fn watch(context: &Context, admin: &Admin, job: &CopyJob) -> CliResult
             }
         }
         let pause = (watcher.begun_at.elapsed() / 4).clamp(MIN_PAUSE, MAX_PAUSE);
-        tokio::time::sleep(pause.max(asked_at.elapsed() * PAUSE_FACTOR)).await;
+        tokio::time::sleep(pause.max(requested_at.elapsed() * PAUSE_FACTOR)).await;
     }
 }
 
@@ -127,7 +127,7 @@ impl MoveWatcher<'_> {
         let done = self.job.copied(&under_way, |place, broker| self.copied.of(place, broker).unwrap_or(0));
         let at = self.begun_at.elapsed();
         self.rate.record(at, done.bytes);
-        if self.throttles.0.is_none_or(|asked_at| asked_at.elapsed() >= THROTTLE_INTERVAL) {
+        if self.throttles.0.is_none_or(|requested_at| requested_at.elapsed() >= THROTTLE_INTERVAL) {
             let senders: BTreeSet<u32> = moves.iter().flat_map(|it| it.replicas.iter().copied()).collect();
             let senders: Vec<u32> = senders.into_iter().collect();
             self.throttles = (Some(Instant::now()), Throttles::ask(self.admin, &senders).await?);

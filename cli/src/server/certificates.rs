@@ -39,7 +39,7 @@ pub struct CertificateError {
 /// A listener whose certificate other nodes would refuse.
 #[derive(Debug, thiserror::Error)]
 #[error("{name} at {address}: {cause}")]
-pub struct Unreachable {
+pub struct UnreachableListener {
     name: ListenerName,
     address: String,
     #[source]
@@ -88,14 +88,18 @@ impl Certificates {
 
     /// Performs TLS handshakes in memory between this node and its own listeners, by their advertised names.
     /// Other nodes have the same settings and authorities, so their handshakes have the same result.
-    pub fn rehearse(&self, advertised: &Listeners) -> Result<(), Unreachable> {
+    pub fn test_handshakes(&self, advertised: &Listeners) -> Result<(), UnreachableListener> {
         let Some(dialing) = &self.dialing else { return Ok(()) };
         for name in [ListenerName::Grpc, ListenerName::Controller] {
             let (Some(tls), Some(address)) = (self.listeners.get(&name), advertised.get(&name)) else {
                 continue;
             };
             let address = address.to_string();
-            test_handshake(dialing, tls, &address).map_err(|cause| Unreachable { name, address, cause })?;
+            test_handshake(dialing, tls, &address).map_err(|cause| UnreachableListener {
+                name,
+                address,
+                cause,
+            })?;
         }
         Ok(())
     }

@@ -56,7 +56,7 @@ pub fn controller(controller: &ControllerHandle) -> Vec<Sample> {
         count(
             "vltava_controller_reassigned_partitions",
             "Partitions that are on the way to other replicas.",
-            metrics.reassigned_partitions,
+            metrics.reassigning_partitions,
         ),
     ]
 }
@@ -68,19 +68,19 @@ pub fn broker(broker: &BrokerHandle) -> Vec<Sample> {
 /// Logins and authorisation, as the sum of controller and broker.
 pub fn access(rules: &[Arc<Access>]) -> Vec<Sample> {
     let sum =
-        |figure: fn(AccessCounters) -> u64| rules.iter().map(|access| figure(access.samples())).sum::<u64>();
+        |figure: fn(AccessCounters) -> u64| rules.iter().map(|access| figure(access.counters())).sum::<u64>();
     let counter = |name, help, count: u64| Sample { name, help, value: MetricValue::Counter(count as f64) };
     vec![
-        counter("vltava_logins_total", "Logins that succeeded.", sum(|samples| samples.logins)),
+        counter("vltava_logins_total", "Logins that succeeded.", sum(|counters| counters.logins)),
         counter(
             "vltava_refused_logins_total",
             "Logins that were refused.",
-            sum(|samples| samples.refused_logins),
+            sum(|counters| counters.refused_logins),
         ),
         counter(
             "vltava_refused_requests_total",
             "Requests that were refused because the client may not make them.",
-            sum(|samples| samples.refused_requests),
+            sum(|counters| counters.refused_requests),
         ),
     ]
 }

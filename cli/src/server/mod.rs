@@ -81,9 +81,9 @@ impl From<LogFormat> for telemetry::LogFormat {
 
 pub fn run(args: ServerArgs) -> CliResult {
     let overrides = args.overrides.iter().map(|(name, value)| (name.clone(), Setting::from_text(value)));
-    let surroundings = Environment::of_process();
+    let environment = Environment::of_process();
     let config =
-        Config::load_with(&args.config, overrides.collect(), &surroundings).map_err(CliError::usage)?;
+        Config::load_with(&args.config, overrides.collect(), &environment).map_err(CliError::usage)?;
     if args.check {
         let security = Security::check(&config).map_err(|error| config_error(&config, &error))?;
         let ending = security.certificates.warning(SystemTime::now());

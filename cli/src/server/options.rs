@@ -73,7 +73,7 @@ fn settings(config: &Config) -> ControllerSettings {
         feed_bytes,
     } = config.controller;
     ControllerSettings {
-        heartbeat_interval: heartbeat_interval,
+        heartbeat_interval,
         election_timeout,
         request_timeout,
         records_between_snapshots: changes_between_snapshots,

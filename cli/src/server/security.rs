@@ -19,7 +19,7 @@ use vltava_security::quotas::Windows;
 use vltava_security::sasl::scram::{self, ScramCredentialError};
 use vltava_security::sasl::{LoginFailure, MalformedMessage, Mechanism};
 
-use super::certificates::{CertificateError, Certificates, Unreachable};
+use super::certificates::{CertificateError, Certificates, UnreachableListener};
 
 /// An error that is found only when the files and values of a valid config are used.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ pub enum SecurityError {
     NoSuperUser(String),
     /// TLS connections between nodes with the same settings would fail.
     #[error("nodes could not reach each other: {0}")]
-    Unreachable(#[from] Unreachable),
+    Unreachable(#[from] UnreachableListener),
     #[error("the console: {0}")]
     Console(#[from] vltava_client::SecurityError),
     #[error("`sasl.oauthbearer.jwks.endpoint.url`: {0}")]
@@ -56,7 +56,7 @@ impl Security {
     /// As [`Self::open`], but it is an error if nodes with these certificates can't connect to each other.
     pub fn check(config: &Config) -> Result<Self, SecurityError> {
         let security = Self::open(config)?;
-        security.certificates.rehearse(&config.advertised)?;
+        security.certificates.test_handshakes(&config.advertised)?;
         Ok(security)
     }
 
@@ -76,7 +76,7 @@ impl Security {
         };
         warnings.extend(Certificates::unusable_authorities(&security)?);
         warnings.extend(certificates.misnamed(&config.advertised));
-        let unreachable = certificates.rehearse(&config.advertised).err();
+        let unreachable = certificates.test_handshakes(&config.advertised).err();
         warnings.extend(unreachable.map(|error| SecurityError::from(error).to_string()));
         let first_user = security.first_user.as_ref().filter(|_| config.roles.controller());
         Ok(Self {
@@ -143,10 +143,10 @@ async fn log_in(
     };
     match login {
         Ok(login) => Ok(Principal::user(&login.name)),
-        Err(LoginFailure::Busy) => Err(AccessDenial::NotNow),
+        Err(LoginFailure::Busy) => Err(AccessDenial::Unavailable),
         Err(refusal) => {
             listener_access.audit_login(host, mechanism, Err(&refusal));
-            Err(AccessDenial::Unknown)
+            Err(AccessDenial::Unauthenticated)
         }
     }
 }
@@ -161,9 +161,9 @@ async fn authorise_metrics(
     let principal = match (authorization, &peer.certificate) {
         (Some(authorization), _) => log_in(listener_access, host, authorization).await?,
         (None, Some(subject)) => {
-            listener_access.principal_of(Some(subject)).map_err(|_| AccessDenial::Unknown)?
+            listener_access.principal_of(Some(subject)).map_err(|_| AccessDenial::Unauthenticated)?
         }
-        (None, None) => return Err(AccessDenial::Unknown),
+        (None, None) => return Err(AccessDenial::Unauthenticated),
     };
     let caller = Caller {
         principal,
@@ -178,7 +178,7 @@ async fn authorise_metrics(
     authorise(&caller, Operation::Describe, &Resource::Cluster).map_err(|refusal| match refusal.code {
         ErrorCode::ClusterAuthorizationFailed => AccessDenial::Forbidden,
         // The node has no metadata yet.
-        _ => AccessDenial::NotNow,
+        _ => AccessDenial::Unavailable,
     })
 }
 

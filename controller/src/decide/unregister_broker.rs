@@ -30,13 +30,13 @@ pub fn decide(
     let is_cordoned = view.image.is_cordoned(node);
     let replicas = view.image.replica_count(node);
     if broker.state != BrokerState::Fenced && (!is_cordoned || replicas > 0) {
-        let holds = match replicas {
+        let replica_note = match replicas {
             0 => String::new(),
             1 => " and holds a replica".to_owned(),
             many => format!(" and holds {many} replicas"),
         };
         let what = format!(
-            "broker {node} is running{holds}: stop it first, or run `vltava brokers decommission {node}`, which moves all that it holds \
+            "broker {node} is running{replica_note}: stop it first, or run `vltava brokers decommission {node}`, which moves all that it holds \
              to others"
         );
         return Err(Refusal::new(ErrorCode::InvalidRequest, what));

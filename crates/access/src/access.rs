@@ -18,7 +18,7 @@ use crate::keys::{Keys, TokenSettings};
 use crate::logins::Logins;
 use crate::quotas::Usage;
 use crate::sessions::Sessions;
-use crate::unauthenticated::Strangers;
+use crate::unauthenticated::UnauthenticatedCounts;
 use crate::{Caller, Operation, Resource};
 
 /// The configuration of access control. By default there is no security.
@@ -40,21 +40,21 @@ pub struct AccessSettings {
 pub struct Access {
     pub(crate) settings: AccessSettings,
     /// Whether the callers with these rules are this node itself.
-    is_of_node: bool,
+    is_node: bool,
     rules: ArcSwap<Rules>,
     pub(crate) audit: Arc<Audit>,
     pub(crate) logins: Logins,
     pub(crate) sessions: Sessions,
     pub(crate) keys: Option<Keys>,
     pub(crate) usage: Usage,
-    pub(crate) strangers: Strangers,
+    pub(crate) unauthenticated: UnauthenticatedCounts,
 }
 
 /// The metadata's part of the rules, prepared for lookups. Replaced as a whole.
 pub(crate) struct Rules {
     /// Whether any metadata has arrived. Until then no refusal may be final, or a restart of the node would
     /// make clients give up.
-    pub is_known: bool,
+    pub has_metadata: bool,
     pub image: Arc<AccessImage>,
     pub authorizer: Arc<Authorizer>,
     pub passwords: Arc<PasswordVerifier>,
@@ -66,7 +66,6 @@ pub(crate) struct Rules {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExplainedDecision {
     pub allowed: bool,
-    /// In words.
     pub reason: String,
     /// The access control entry that decided, if there is one.
     pub acl: Option<Acl>,
@@ -83,8 +82,8 @@ pub struct AccessCounters {
 }
 
 impl Access {
-    /// Until the first call of [`Self::follow`], only super users and users with tokens are admitted. All
-    /// others are told to try again.
+    /// Until the first call of [`Self::apply_metadata`], only super users and users with tokens are admitted.
+    /// All others are told to try again.
     ///
     /// # Panics
     /// Outside of a runtime, if tokens are accepted: a task reads their keys.
@@ -98,7 +97,7 @@ impl Access {
     }
 
     /// The rules for [`Caller::node`]. Nobody logs in with them, so their key is no secret.
-    pub(crate) fn of_node() -> Arc<Self> {
+    pub(crate) fn for_node() -> Arc<Self> {
         Self::build(AccessSettings::default(), [0; 32], true)
     }
 
@@ -110,26 +109,26 @@ impl Access {
         access
     }
 
-    fn build(settings: AccessSettings, process_key: [u8; 32], is_of_node: bool) -> Arc<Self> {
+    fn build(settings: AccessSettings, process_key: [u8; 32], is_node: bool) -> Arc<Self> {
         let logins = Logins::new(process_key);
         // Entries may exist although none is known yet.
         let acls = acls::AuthorizerSettings { allow_if_no_acl: false, ..settings.acls.clone() };
         let rules = Rules {
-            is_known: false,
+            has_metadata: false,
             image: Arc::default(),
             authorizer: Arc::new(Authorizer::new(acls, [])),
             passwords: Arc::new(logins.passwords(None)),
             limits: None,
         };
         Arc::new(Self {
-            is_of_node,
+            is_node,
             rules: ArcSwap::from_pointee(rules),
             audit: Arc::new(Audit::new(settings.audit_allowed)),
             logins,
             sessions: Sessions::default(),
             keys: settings.tokens.clone().map(Keys::new),
             usage: Usage::new(settings.quota_windows),
-            strangers: Strangers::default(),
+            unauthenticated: UnauthenticatedCounts::default(),
             settings,
         })
     }
@@ -138,12 +137,12 @@ impl Access {
     /// milliseconds for 10,000 entries. Only one task may call it.
     pub fn apply_metadata(&self, image: &Arc<AccessImage>) {
         let before = self.rules.load();
-        if before.is_known && Arc::ptr_eq(&before.image, image) {
+        if before.has_metadata && Arc::ptr_eq(&before.image, image) {
             return;
         }
         // Users and quotas change more often than entries, and comparing entries is cheaper than sorting
         // them.
-        let authorizer = if before.is_known && before.image.acls().eq(image.acls()) {
+        let authorizer = if before.has_metadata && before.image.acls().eq(image.acls()) {
             before.authorizer.clone()
         } else {
             Arc::new(Authorizer::new(self.settings.acls.clone(), image.acls().cloned()))
@@ -156,13 +155,13 @@ impl Access {
         let mut quotas = image.quotas().map(|(entity, key, limit)| (entity.clone(), key, limit)).peekable();
         let limits = quotas.peek().is_some().then(|| quotas.collect());
         self.rules.store(Arc::new(Rules {
-            is_known: true,
+            has_metadata: true,
             image: image.clone(),
             authorizer,
             passwords,
             limits,
         }));
-        self.sessions.follow(image);
+        self.sessions.apply_metadata(image);
     }
 
     /// Whether there is an authorizer. Without one, everybody may do everything.
@@ -189,17 +188,17 @@ impl Access {
     }
 
     /// The counters for `/metrics`.
-    pub fn samples(&self) -> AccessCounters {
+    pub fn counters(&self) -> AccessCounters {
         let (logins, refused_logins) = self.logins.counts();
-        AccessCounters { logins, refused_logins, refused_requests: self.audit.refused() }
+        AccessCounters { logins, refused_logins, refused_requests: self.audit.refused_count() }
     }
 
     pub(crate) fn rules(&self) -> Guard<Arc<Rules>> {
         self.rules.load()
     }
 
-    pub(crate) fn is_of_node(&self) -> bool {
-        self.is_of_node
+    pub(crate) fn is_node(&self) -> bool {
+        self.is_node
     }
 }
 
@@ -222,12 +221,12 @@ mod tests {
     use vltava_model::access::ResourceType;
 
     use super::*;
-    use crate::caller::NOWHERE;
+    use crate::caller::UNKNOWN_HOST;
     use crate::testing::{access, allow, caller, image};
     use crate::{authorise, may};
 
     #[test]
-    fn a_new_image_holds_at_once() {
+    fn a_new_image_applies_at_once() {
         let entry = allow("User:alice", Operation::Read, ResourceType::Topic, "orders");
         let (orders, access) = (Resource::Topic("orders"), access(&[]));
         let alice = caller(&access, "alice");
@@ -236,24 +235,24 @@ mod tests {
         assert_eq!(authorise(&alice, Operation::Read, &orders), Ok(()));
         access.apply_metadata(&image(&[], &[], &[]));
         assert!(!may(&alice, Operation::Read, &orders));
-        assert_eq!(access.samples().refused_requests, 1, "lists refuse nothing");
+        assert_eq!(access.counters().refused_requests, 1, "lists refuse nothing");
     }
 
     #[test]
-    fn a_node_that_has_just_started_refuses_nobody_for_good() {
+    fn refusals_are_retriable_until_metadata_arrives() {
         let super_users = [Principal::user("root")].into();
         let acls = acls::AuthorizerSettings { enabled: true, super_users, allow_if_no_acl: true };
         let access = Access::new(AccessSettings { acls, ..AccessSettings::default() });
         let resources = [Resource::Topic("orders"), Resource::Group("workers"), Resource::Cluster];
-        let ask = |name, resource| authorise(&caller(&access, name), Operation::Read, &resource);
+        let check = |name, resource| authorise(&caller(&access, name), Operation::Read, &resource);
         for resource in resources {
-            let refusal = ask("alice", resource).unwrap_err();
+            let refusal = check("alice", resource).unwrap_err();
             assert_ne!(refusal.code.class(), ErrorClass::GiveUp, "{refusal}");
-            assert_eq!(ask("root", resource), Ok(()));
+            assert_eq!(check("root", resource), Ok(()));
         }
-        assert_eq!(access.samples().refused_requests, 0);
+        assert_eq!(access.counters().refused_requests, 0);
         access.apply_metadata(&image(&[], &[], &[]));
-        assert!(resources.into_iter().all(|resource| ask("alice", resource).is_ok()));
+        assert!(resources.into_iter().all(|resource| check("alice", resource).is_ok()));
     }
 
     #[test]
@@ -261,7 +260,7 @@ mod tests {
         let entry = allow("User:alice", Operation::Read, ResourceType::Topic, "orders");
         let access = access(std::slice::from_ref(&entry));
         let explain = |name: &str, resource| {
-            access.explain(&Principal::user(name), NOWHERE, Operation::Describe, &resource)
+            access.explain(&Principal::user(name), UNKNOWN_HOST, Operation::Describe, &resource)
         };
         let reason = "Allow User:alice Read on Topic orders (Literal) from *".into();
         let by_entry = ExplainedDecision { allowed: true, reason, acl: Some(entry) };

@@ -17,7 +17,7 @@ use vltava_security::principal::Principal;
 use vltava_security::sasl::token::TokenError;
 use vltava_security::sasl::{LoginFailure, Mechanism};
 
-use crate::series::Series;
+use crate::series::ChangeSeries;
 use crate::{Caller, Operation};
 
 const TARGET: &str = "vltava_audit";
@@ -27,14 +27,14 @@ const PERIOD: Duration = Duration::from_secs(60);
 /// The maximum number of kinds per period. Clients choose names, so they could cause any number of kinds.
 const KINDS_MAX: usize = 1000;
 /// The maximum for one sender, so that it does not hide others.
-const KINDS_OF_ONE_MAX: usize = 50;
+const KINDS_PER_SENDER_MAX: usize = 50;
 
 /// Writes the audit log.
 pub(crate) struct Audit {
-    shows_allowed: bool,
+    logs_allowed: bool,
     refused: AtomicU64,
     period: Mutex<Period>,
-    series: Series,
+    series: ChangeSeries,
 }
 
 /// The caller whose request is refused.
@@ -51,28 +51,28 @@ struct Period {
 }
 
 impl Audit {
-    pub fn new(shows_allowed: bool) -> Self {
+    pub fn new(logs_allowed: bool) -> Self {
         Self {
-            shows_allowed,
+            logs_allowed,
             refused: AtomicU64::new(0),
             period: Mutex::default(),
-            series: Series::default(),
+            series: ChangeSeries::default(),
         }
     }
 
-    pub fn refused(&self) -> u64 {
+    pub fn refused_count(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }
 
     /// Logs a decision about a request, if it has to be logged.
-    pub fn decided(
+    pub fn log_decision(
         self: &Arc<Self>,
         caller: &Caller,
         operation: Operation,
         resource: &dyn fmt::Display,
         decision: &Decision<'_>,
     ) {
-        if decision.allowed && (!self.shows_allowed || decision.reason == DecisionReason::Disabled) {
+        if decision.allowed && (!self.logs_allowed || decision.reason == DecisionReason::Disabled) {
             return;
         }
         let (resource, reason) = (resource.to_string(), decision.reason.to_string());
@@ -106,7 +106,7 @@ impl Audit {
     }
 
     /// Logs the result of a login, if it has to be logged.
-    pub fn login(
+    pub fn log_login(
         self: &Arc<Self>,
         listener: &str,
         host: IpAddr,
@@ -115,7 +115,7 @@ impl Audit {
     ) {
         let mechanism = mechanism.name();
         match login {
-            Ok(user) if self.shows_allowed => {
+            Ok(user) if self.logs_allowed => {
                 tracing::info!(target: TARGET, user, %host, listener, mechanism, "logged in");
             }
             Ok(_) => {}
@@ -195,7 +195,7 @@ impl Caller {
     pub fn log_change_of_series(&self, request: &str, resource: &str, change: &str) {
         if !self.is_node() && self.access.is_enabled() {
             let sender = (self.principal.clone(), self.host);
-            if self.access.audit.series.begins(sender, format!("{request} {resource}")) {
+            if self.access.audit.series.begins_series(sender, format!("{request} {resource}")) {
                 self.log_change(request, resource, change);
             }
         }
@@ -205,12 +205,12 @@ impl Caller {
 impl Period {
     fn is_new(&mut self, sender: Sender, kind: String) -> bool {
         let kinds = self.senders.get_mut(&sender);
-        let of_sender = kinds.as_ref().map_or(0, |kinds| kinds.len());
+        let sender_kinds = kinds.as_ref().map_or(0, |kinds| kinds.len());
         if let Some(times) = kinds.and_then(|kinds| kinds.get_mut(&kind)) {
             *times += 1;
             return false;
         }
-        if self.kinds >= KINDS_MAX || of_sender >= KINDS_OF_ONE_MAX {
+        if self.kinds >= KINDS_MAX || sender_kinds >= KINDS_PER_SENDER_MAX {
             self.others += 1;
             return false;
         }
@@ -256,17 +256,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_invents_names_neither_floods_the_log_nor_hides_others() {
+    async fn one_sender_neither_floods_the_log_nor_hides_others() {
         let (access, log) = (audited(false), Log::capture());
         let (bob, eve) = (caller(&access, "bob"), caller(&access, "eve"));
         for number in 0..10_000 {
             assert!(authorise(&eve, Operation::Read, &Resource::Topic(&number.to_string())).is_err());
         }
         assert!(authorise(&bob, Operation::Read, &Resource::Topic("orders")).is_err());
-        assert_eq!(log.lines().len(), KINDS_OF_ONE_MAX + 1);
+        assert_eq!(log.lines().len(), KINDS_PER_SENDER_MAX + 1);
         tokio::time::sleep(PERIOD * 2).await;
         let others = log.lines().pop().unwrap();
-        assert!(others.ends_with(&format!("times={}", 10_000 - KINDS_OF_ONE_MAX)), "{others}");
+        assert!(others.ends_with(&format!("times={}", 10_000 - KINDS_PER_SENDER_MAX)), "{others}");
     }
 
     #[tokio::test]
@@ -289,13 +289,13 @@ mod tests {
         let (access, log) = (audited(false), Log::capture());
         for seconds in 1..10 {
             let refusal = LoginFailure::Token(TokenError::Expired(seconds));
-            access.audit.login("KAFKA", [10, 0, 0, 1].into(), Mechanism::OAuthBearer, Err(&refusal));
+            access.audit.log_login("KAFKA", [10, 0, 0, 1].into(), Mechanism::OAuthBearer, Err(&refusal));
         }
         assert_eq!(log.lines().len(), 1);
     }
 
     #[tokio::test]
-    async fn what_is_allowed_is_logged_only_if_that_is_wanted() {
+    async fn allowed_requests_are_logged_only_if_configured() {
         for (audit_allowed, lines) in [(false, 0), (true, 1)] {
             let (access, log) = (audited(audit_allowed), Log::capture());
             assert_eq!(

@@ -16,7 +16,7 @@ use crate::access::Rules;
 use crate::{Access, Operation, Session};
 
 /// The host of callers without an address.
-pub(crate) const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+pub(crate) const UNKNOWN_HOST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 
 /// The sender of a request.
 #[derive(Clone, Debug)]
@@ -44,11 +44,11 @@ static NODE: LazyLock<Caller> = LazyLock::new(|| Caller {
     principal: "Node:itself".parse().expect("it has a type and a name"),
     client_id: None,
     listener: "".into(),
-    host: NOWHERE,
+    host: UNKNOWN_HOST,
     connection: 0,
     expires: None,
     session: None,
-    access: Access::of_node(),
+    access: Access::for_node(),
 });
 
 impl Caller {
@@ -58,7 +58,7 @@ impl Caller {
     }
 
     pub fn is_node(&self) -> bool {
-        self.access.is_of_node()
+        self.access.is_node()
     }
 
     /// A number for a new connection, unique in this process.
@@ -115,24 +115,24 @@ impl Resource<'_> {
 impl fmt::Display for Resource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Topic(name) => write!(f, "topic {}", Shown(name)),
-            Self::Group(id) => write!(f, "group {}", Shown(id)),
-            Self::TransactionalId(id) => write!(f, "transactional id {}", Shown(id)),
+            Self::Topic(name) => write!(f, "topic {}", SafeName(name)),
+            Self::Group(id) => write!(f, "group {}", SafeName(id)),
+            Self::TransactionalId(id) => write!(f, "transactional id {}", SafeName(id)),
             Self::Cluster => f.write_str("the cluster"),
-            Self::User(principal) => write!(f, "user {}", Shown(principal)),
+            Self::User(principal) => write!(f, "user {}", SafeName(principal)),
         }
     }
 }
 
 /// How many characters of a name are shown. A topic's name has 249 at most.
-const SHOWN_MAX: usize = 300;
+const NAME_CHARS_MAX: usize = 300;
 
 /// Displays a name that a client has sent: without control characters, and not too long.
-struct Shown<'a>(&'a str);
+struct SafeName<'a>(&'a str);
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for SafeName<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for character in self.0.chars().take(SHOWN_MAX) {
+        for character in self.0.chars().take(NAME_CHARS_MAX) {
             if character.is_control() {
                 write!(f, "{}", character.escape_default())?;
             } else {
@@ -186,23 +186,23 @@ fn enforce(
     error: ErrorCode,
     decision: &Decision<'_>,
 ) -> Result<(), Refusal> {
-    if !decision.allowed && !rules.is_known {
+    if !decision.allowed && !rules.has_metadata {
         return Err(Refusal::new(
-            error_to_retry(error),
+            retriable_error(error),
             "this node has not received the cluster's metadata yet",
         ));
     }
-    caller.access.audit.decided(caller, operation, resource, decision);
+    caller.access.audit.log_decision(caller, operation, resource, decision);
     if decision.allowed {
         return Ok(());
     }
     let to = if operation == Operation::Write { "to" } else { "on" };
-    let principal = Shown(caller.principal.as_str());
+    let principal = SafeName(caller.principal.as_str());
     Err(Refusal::new(error, format!("{principal} may not {operation} {to} {resource}")))
 }
 
 /// The error after which clients try again, if they know it for this kind of request.
-const fn error_to_retry(error: ErrorCode) -> ErrorCode {
+const fn retriable_error(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::TopicAuthorizationFailed => ErrorCode::LeaderNotAvailable,
         ErrorCode::GroupAuthorizationFailed | ErrorCode::TransactionalIdAuthorizationFailed => {
@@ -265,8 +265,8 @@ mod tests {
             assert!(!may(&anybody, Operation::ClusterAction, &resource) && !anybody.is_node());
         }
         assert_eq!(authorise_any_topic(&node, Operation::Write), Ok(()));
-        let pretender = Caller { principal: node.principal, ..anybody };
-        assert!(!pretender.is_node() && !may(&pretender, Operation::Read, &Resource::Topic("orders")));
+        let impostor = Caller { principal: node.principal, ..anybody };
+        assert!(!impostor.is_node() && !may(&impostor, Operation::Read, &Resource::Topic("orders")));
     }
 
     #[test]

@@ -27,7 +27,7 @@ use vltava_security::principal::Principal;
 use vltava_security::sasl::{self, Mechanism};
 use vltava_transport::PeerInfo;
 
-use crate::caller::NOWHERE;
+use crate::caller::UNKNOWN_HOST;
 use crate::listener_access::anonymous;
 use crate::logins::mechanism_of;
 use crate::{Access, AuthenticatedUser, Caller, ListenerAccess, Operation, Resource, authorise};
@@ -65,7 +65,7 @@ impl<S> Layer<S> for AuthenticationLayer {
     }
 }
 
-/// The services behind a [`AuthenticationLayer`].
+/// The services behind an [`AuthenticationLayer`].
 #[derive(Clone, Debug)]
 pub struct AuthenticationService<S> {
     listener_access: Arc<ListenerAccess>,
@@ -93,13 +93,15 @@ where
             return Box::pin(self.inner.call(request));
         }
         let peer = request.extensions().get::<PeerInfo>();
-        let host = peer.and_then(PeerInfo::address).map_or(NOWHERE, |address| address.ip().to_canonical());
+        let host =
+            peer.and_then(PeerInfo::address).map_or(UNKNOWN_HOST, |address| address.ip().to_canonical());
         let certificate = peer.and_then(PeerInfo::certificate);
         // Removed so that no service can leak it. If nobody has to log in and nothing is refused, it is
         // ignored, as in release 0.1.0.
-        let shown = request.headers_mut().remove(AUTHORIZATION).filter(|_| self.listener_access.matters());
-        let Some(authorization) = shown else {
-            return match self.listener_access.without_login(certificate.as_deref()) {
+        let authorization =
+            request.headers_mut().remove(AUTHORIZATION).filter(|_| self.listener_access.needs_identity());
+        let Some(authorization) = authorization else {
+            return match self.listener_access.principal_without_login(certificate.as_deref()) {
                 Ok(principal) => {
                     request.extensions_mut().insert(self.listener_access.caller(principal, host, None));
                     Box::pin(self.inner.call(request))
@@ -125,26 +127,26 @@ where
 
 impl ListenerAccess {
     /// Whether the identity of callers makes a difference.
-    fn matters(&self) -> bool {
+    fn needs_identity(&self) -> bool {
         self.needs_login() || self.access.is_enabled()
     }
 
     fn caller(&self, principal: Principal, host: IpAddr, expires: Option<SystemTime>) -> Caller {
-        let left = |end: SystemTime| end.duration_since(SystemTime::now()).unwrap_or_default();
+        let remaining = |end: SystemTime| end.duration_since(SystemTime::now()).unwrap_or_default();
         Caller {
             principal,
             client_id: None,
             listener: self.listener.clone(),
             host,
             connection: 0,
-            expires: expires.and_then(|end| Instant::now().checked_add(left(end))),
+            expires: expires.and_then(|end| Instant::now().checked_add(remaining(end))),
             session: None,
             access: self.access.clone(),
         }
     }
 
     /// The principal of a call without credentials.
-    fn without_login(&self, certificate: Option<&str>) -> Result<Principal, Status> {
+    fn principal_without_login(&self, certificate: Option<&str>) -> Result<Principal, Status> {
         if certificate.is_none() && self.needs_login() {
             return Err(Status::unauthenticated(format!(
                 "listener {} wants to know who calls: send the metadata `authorization` with a user's name and password (Basic) or a \
@@ -184,13 +186,13 @@ impl ListenerAccess {
     }
 }
 
-/// The caller of a gRPC call. One that did not pass a [`AuthenticationLayer`] may do nothing.
+/// The caller of a gRPC call. One that did not pass an [`AuthenticationLayer`] may do nothing.
 pub fn caller_of<T>(request: &Request<T>) -> Caller {
     static NOBODY: LazyLock<Caller> = LazyLock::new(|| Caller {
         principal: anonymous(),
         client_id: None,
         listener: "".into(),
-        host: NOWHERE,
+        host: UNKNOWN_HOST,
         connection: 0,
         expires: None,
         session: None,

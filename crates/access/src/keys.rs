@@ -14,12 +14,13 @@ use vltava_transport::Pem;
 use crate::KeySource;
 
 /// The minimum time between two reads, even if tokens name unknown keys: anybody can send such a token.
-const PAUSE: Duration = Duration::from_secs(5);
+const READ_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// The time before another attempt after a failed read.
-const RETRY: Duration = Duration::from_secs(30);
-/// How long a login waits for newer keys. A read may have to wait for `PAUSE`, and takes some time itself.
+const RETRY_BACKOFF: Duration = Duration::from_secs(30);
+/// How long a login waits for newer keys. A read may have to wait for `READ_INTERVAL_MIN`, and takes some
+/// time itself.
 /// Kafka listeners end a login after 10 s.
-const PATIENCE: Duration = Duration::from_secs(8);
+const RENEW_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How tokens are checked.
 #[derive(Clone, Debug)]
@@ -37,16 +38,16 @@ pub struct TokenSettings {
 
 /// The keys for tokens. The task that reads them ends when this is dropped.
 pub(crate) struct Keys {
-    shared: Arc<Shared>,
-    _reading: JoinSet<()>,
+    state: Arc<KeyState>,
+    _reader: JoinSet<()>,
 }
 
-struct Shared {
+struct KeyState {
     settings: TokenSettings,
     /// From the latest successful read.
     tokens: ArcSwapOption<TokenVerifier>,
     /// Notified when newer keys are needed.
-    wanted: Notify,
+    read_request: Notify,
     /// Notified after each read, even a failed one.
     reads: watch::Sender<()>,
 }
@@ -54,45 +55,45 @@ struct Shared {
 impl Keys {
     /// Starts the task that reads the keys.
     pub fn new(settings: TokenSettings) -> Self {
-        let (tokens, wanted, reads) = (ArcSwapOption::empty(), Notify::new(), watch::Sender::new(()));
-        let shared = Arc::new(Shared { settings, tokens, wanted, reads });
-        let mut reading = JoinSet::new();
-        reading.spawn(keep_reading(shared.clone()));
-        Self { shared, _reading: reading }
+        let (tokens, read_request, reads) = (ArcSwapOption::empty(), Notify::new(), watch::Sender::new(()));
+        let state = Arc::new(KeyState { settings, tokens, read_request, reads });
+        let mut reader = JoinSet::new();
+        reader.spawn(read_loop(state.clone()));
+        Self { state, _reader: reader }
     }
 
     /// The current keys, with the requirements.
     pub fn tokens(&self) -> Option<Arc<TokenVerifier>> {
-        self.shared.tokens.load_full()
+        self.state.tokens.load_full()
     }
 
     /// Requests another read, and waits for it for a limited time.
     pub async fn renew(&self) {
-        let mut reads = self.shared.reads.subscribe();
-        self.shared.wanted.notify_one();
+        let mut reads = self.state.reads.subscribe();
+        self.state.read_request.notify_one();
         // After a timeout the key is still missing, and the login is refused for that.
-        let _ = timeout(PATIENCE, reads.changed()).await;
+        let _ = timeout(RENEW_TIMEOUT, reads.changed()).await;
     }
 }
 
-async fn keep_reading(shared: Arc<Shared>) {
-    let TokenSettings { source, truststore, refresh, rules } = &shared.settings;
+async fn read_loop(state: Arc<KeyState>) {
+    let TokenSettings { source, truststore, refresh, rules } = &state.settings;
     loop {
         let next = match source.read(truststore.as_ref()).await {
             Ok(keys) => {
                 tracing::debug!(%source, ?keys, "read the keys of tokens");
-                shared.tokens.store(Some(Arc::new(TokenVerifier { keys, rules: rules.clone() })));
+                state.tokens.store(Some(Arc::new(TokenVerifier { keys, rules: rules.clone() })));
                 *refresh
             }
             Err(error) => {
-                let kept = shared.tokens.load().is_some();
+                let kept = state.tokens.load().is_some();
                 tracing::warn!(%source, %error, kept, "cannot read the keys that tokens are checked with: trying again");
-                RETRY.min(*refresh)
+                RETRY_BACKOFF.min(*refresh)
             }
         };
-        shared.reads.send_replace(());
-        sleep(PAUSE).await;
-        let _ = timeout(next.saturating_sub(PAUSE), shared.wanted.notified()).await;
+        state.reads.send_replace(());
+        sleep(READ_INTERVAL_MIN).await;
+        let _ = timeout(next.saturating_sub(READ_INTERVAL_MIN), state.read_request.notified()).await;
     }
 }
 
@@ -105,7 +106,7 @@ mod tests {
     use crate::testing::{KEYS, token};
     use crate::{Access, AccessSettings, AuthenticatedUser};
 
-    /// Logs a token in whose keys lie in a file, and replaces the file meanwhile.
+    /// Logs in with a token while the file with the keys is replaced.
     #[tokio::test(start_paused = true)]
     async fn new_keys_are_read_when_a_token_needs_them_and_old_ones_stay_if_that_fails() {
         let directory = tempfile::tempdir().unwrap();

@@ -6,15 +6,15 @@
 //! |---|---|
 //! | `caller` | the sender of a request, and the functions that authorise it |
 //! | `access` | the rules of one broker or controller, which follow its metadata |
-//! | `listener_access` | what a listener asks of those who connect |
-//! | [`grpc`] | the layer that names the caller of each gRPC call |
+//! | `listener_access` | the login mechanisms and access rules of one listener |
+//! | [`grpc`] | the layer that identifies the caller of each gRPC call |
 //! | `logins` | logins by SASL and by the header `authorization` |
 //! | `sessions` | logins that outlast a request, and end when their user is deleted |
-//! | `keys`, `source` | the keys that tokens are signed with, and where they are read |
-//! | `unauthenticated` | a bound on connections that have not logged in |
-//! | `quotas` | what clients use, and how long they have to wait |
-//! | `throttled` | the clients that had to wait lately |
-//! | `audit`, `series` | the audit log, and what it has only once |
+//! | `keys`, `source` | the keys that verify tokens, and where they are read from |
+//! | `unauthenticated` | the limit on connections that have not logged in |
+//! | `quotas` | quota usage and throttle times |
+//! | `throttled` | recently throttled clients |
+//! | `audit`, `series` | the audit log, and the deduplication of repeated changes |
 
 mod access;
 mod audit;

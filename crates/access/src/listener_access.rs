@@ -43,7 +43,7 @@ impl ListenerAccess {
     /// Writes the result of a login into the audit log. To be called at the end of a login with
     /// [`Access::step`].
     pub fn audit_login(&self, host: IpAddr, mechanism: Mechanism, login: Result<&str, &LoginFailure>) {
-        self.access.audit.login(&self.listener, host, mechanism, login);
+        self.access.audit.log_login(&self.listener, host, mechanism, login);
     }
 }
 

@@ -23,16 +23,16 @@ use crate::Access;
 
 /// How many headers with passwords may wait to be checked, so that each is checked within seconds.
 /// Connections with SASL need no limit here, because the number of unauthenticated connections is limited.
-const WAITING_MAX: usize = 500;
+const QUEUED_CHECKS_MAX: usize = 500;
 
 /// State for logins in addition to the rules.
 pub(crate) struct Logins {
     /// A random key of this process, without which the remembered passwords are useless.
     process_key: [u8; 32],
     /// Permits to check a password.
-    turns: Arc<Semaphore>,
+    check_permits: Arc<Semaphore>,
     /// Permits for headers to wait for such a check.
-    places: Semaphore,
+    queue_permits: Semaphore,
     accepted: AtomicU64,
     refused: AtomicU64,
 }
@@ -59,8 +59,8 @@ impl Logins {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             process_key,
-            turns: Arc::new(Semaphore::new((processors / 2).max(1))),
-            places: Semaphore::new(WAITING_MAX),
+            check_permits: Arc::new(Semaphore::new((processors / 2).max(1))),
+            queue_permits: Semaphore::new(QUEUED_CHECKS_MAX),
             accepted: AtomicU64::new(0),
             refused: AtomicU64::new(0),
         }
@@ -113,7 +113,7 @@ impl Access {
     /// `Bearer` with a token (RFC 6750).
     ///
     /// # Errors
-    /// The reason, for the log. Clients must not learn it, except for [`Refusal::Busy`].
+    /// The reason, for the log. Clients must not learn it, except for [`LoginFailure::Busy`].
     pub async fn authenticate(
         self: &Arc<Self>,
         authorization: &str,
@@ -125,15 +125,15 @@ impl Access {
         };
         self.logins.count(&login);
         let mut login = login?;
-        let session_end = self.settings.session_max.and_then(|most| SystemTime::now().checked_add(most));
+        let session_end = self.settings.session_max.and_then(|max| SystemTime::now().checked_add(max));
         login.expires = login.expires.into_iter().chain(session_end).min();
         Ok(login)
     }
 
     async fn check_password(self: &Arc<Self>, message: Bytes) -> Result<AuthenticatedUser, LoginFailure> {
         let exchange = self.begin(Mechanism::Plain);
-        let _place = if self.is_slow(&exchange, &message) {
-            Some(self.logins.places.try_acquire().map_err(|_| LoginFailure::Busy)?)
+        let _queue_permit = if self.is_slow(&exchange, &message) {
+            Some(self.logins.queue_permits.try_acquire().map_err(|_| LoginFailure::Busy)?)
         } else {
             None
         };
@@ -162,20 +162,20 @@ impl Access {
 
     /// Processes a message, waiting for a permit if it is slow.
     async fn advance(self: &Arc<Self>, exchange: Exchange, message: &Bytes) -> ExchangeStep {
-        if exchange.needs_users() && !self.rules().is_known {
+        if exchange.needs_users() && !self.rules().has_metadata {
             return ExchangeStep::Refused(LoginFailure::Busy);
         }
         if !self.is_slow(&exchange, message) {
             return self.with_server(|server| exchange.step(message, server));
         }
-        let turn = self.logins.turns.clone().acquire_owned().await.expect("nobody closes it");
+        let permit = self.logins.check_permits.clone().acquire_owned().await.expect("nobody closes it");
         let (access, message) = (self.clone(), message.clone());
         // The permit stays with the work, which continues even if the client disconnects.
-        let checking = vltava_threads::offload(move || {
-            let _turn = turn;
+        let check = vltava_threads::offload(move || {
+            let _permit = permit;
             access.with_server(|server| exchange.step(&message, server))
         });
-        checking.await.unwrap_or_else(|ended| match ended.try_into_panic() {
+        check.await.unwrap_or_else(|error| match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             // The runtime is shutting down.
             Err(_) => ExchangeStep::Refused(LoginFailure::Busy),
@@ -186,10 +186,10 @@ impl Access {
         self.with_server(|server| exchange.is_slow(message, server))
     }
 
-    fn with_server<T>(&self, ask: impl FnOnce(&ServerContext<'_, Users<'_>>) -> T) -> T {
+    fn with_server<T>(&self, use_context: impl FnOnce(&ServerContext<'_, Users<'_>>) -> T) -> T {
         let rules = self.rules();
         let tokens = self.keys.as_ref().and_then(|keys| keys.tokens());
-        ask(&ServerContext {
+        use_context(&ServerContext {
             users: &Users(&rules.image),
             passwords: &rules.passwords,
             tokens: tokens.as_deref(),
@@ -261,10 +261,10 @@ mod tests {
             match access.step(exchange, message.into()).await {
                 ExchangeStep::Done { name, session_lifetime, .. } => return Ok((name, session_lifetime)),
                 ExchangeStep::Refused(refusal) => return Err(refusal),
-                ExchangeStep::Continue { exchange: goes_on, response } => {
+                ExchangeStep::Continue { exchange: next_exchange, response } => {
                     match client.step(&response).unwrap() {
-                        ClientStep::Continue { client: waits, message: answer } => {
-                            (client, message, exchange) = (waits, answer, goes_on);
+                        ClientStep::Continue { client: next_client, message: next_message } => {
+                            (client, message, exchange) = (next_client, next_message, next_exchange);
                         }
                         ClientStep::Done => panic!("the server waits for more"),
                     }
@@ -276,22 +276,25 @@ mod tests {
     #[tokio::test]
     async fn users_log_in_by_each_mechanism_with_passwords() {
         let access = access();
-        let ends = async |name: &str, password: &str| {
-            let mut ends = vec![log_in(&access, &Login::plain(name, password).unwrap()).await];
+        let results = async |name: &str, password: &str| {
+            let mut results = vec![log_in(&access, &Login::plain(name, password).unwrap()).await];
             for &mechanism in ScramMechanism::ALL {
-                ends.push(log_in(&access, &Login::scram(mechanism, name, password).unwrap()).await);
+                results.push(log_in(&access, &Login::scram(mechanism, name, password).unwrap()).await);
             }
-            ends
+            results
         };
         let alice = Ok(("alice".to_owned(), Some(Duration::from_secs(600))));
-        assert_eq!(ends("alice", "se:cret").await, vec![alice; 3]);
-        assert_eq!(ends("alice", "wrong").await, vec![Err(LoginFailure::WrongPassword("alice".into())); 3]);
-        assert_eq!(ends("eve", "wrong").await, vec![Err(LoginFailure::UnknownUser("eve".into())); 3]);
-        assert_eq!(access.samples(), AccessCounters { logins: 3, refused_logins: 6, refused_requests: 0 });
+        assert_eq!(results("alice", "se:cret").await, vec![alice; 3]);
+        assert_eq!(
+            results("alice", "wrong").await,
+            vec![Err(LoginFailure::WrongPassword("alice".into())); 3]
+        );
+        assert_eq!(results("eve", "wrong").await, vec![Err(LoginFailure::UnknownUser("eve".into())); 3]);
+        assert_eq!(access.counters(), AccessCounters { logins: 3, refused_logins: 6, refused_requests: 0 });
     }
 
     #[tokio::test]
-    async fn a_server_that_does_not_know_its_users_yet_has_them_come_again() {
+    async fn logins_are_retriable_until_metadata_arrives() {
         let access = access_with(AccessSettings::default());
         let scram = Login::scram(ScramMechanism::Sha256, "alice", "se:cret").unwrap();
         assert_eq!(log_in(&access, &scram).await, Err(LoginFailure::Busy));
@@ -323,35 +326,39 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn passwords_in_headers_wait_for_their_turn_in_a_bounded_number() {
+    async fn the_queue_of_password_checks_is_bounded() {
         let access = access();
         assert!(access.authenticate(&basic("alice", "se:cret")).await.is_ok());
-        let turns = access.logins.turns.available_permits();
-        let held: Vec<_> =
-            (0..turns).map(|_| access.logins.turns.clone().try_acquire_owned().unwrap()).collect();
-        let waiting: Vec<_> = (0..WAITING_MAX)
+        let check_permits = access.logins.check_permits.available_permits();
+        let held: Vec<_> = (0..check_permits)
+            .map(|_| access.logins.check_permits.clone().try_acquire_owned().unwrap())
+            .collect();
+        let waiting: Vec<_> = (0..QUEUED_CHECKS_MAX)
             .map(|number| {
                 let access = access.clone();
                 tokio::spawn(async move { access.authenticate(&basic("alice", &number.to_string())).await })
             })
             .collect();
-        while access.logins.places.available_permits() > 0 {
+        while access.logins.queue_permits.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
         assert_eq!(access.authenticate(&basic("alice", "wrong")).await, Err(LoginFailure::Busy));
         let scram = Login::scram(ScramMechanism::Sha256, "alice", "se:cret").unwrap();
         assert!(log_in(&access, &scram).await.is_ok(), "others log in meanwhile");
-        assert!(access.authenticate(&basic("alice", "se:cret")).await.is_ok(), "that was right lately");
+        assert!(
+            access.authenticate(&basic("alice", "se:cret")).await.is_ok(),
+            "a correct password is cached"
+        );
         waiting.iter().for_each(|task| task.abort());
         drop(held);
         for task in waiting {
-            assert!(task.await.is_err(), "it was given up");
+            assert!(task.await.is_err(), "it was aborted");
         }
         let wrong = access.authenticate(&basic("alice", "wrong")).await;
         assert_eq!(wrong, Err(LoginFailure::WrongPassword("alice".into())));
     }
 
-    /// A thousand logins have five seconds, on two processors that also do other things. Here each takes the client's work, too.
+    /// The limit is five seconds for a thousand logins on two busy processors, including the clients' work.
     #[tokio::test]
     async fn a_thousand_clients_log_in_by_scram_within_seconds() {
         let (access, began) = (access(), Instant::now());

@@ -10,7 +10,7 @@ use vltava_model::Time;
 use vltava_model::access::QuotaKey;
 use vltava_security::quotas::{ClientUsage, ConnectionUsage, MutationUsage, QuotaClient, Windows};
 
-use crate::throttled::Waits;
+use crate::throttled::ThrottleLog;
 use crate::{Access, Caller};
 
 /// The usage of all resources with quotas.
@@ -22,20 +22,20 @@ pub(crate) struct Usage {
     requests: Mutex<ClientUsage>,
     changes: Mutex<MutationUsage>,
     connections: Mutex<ConnectionUsage>,
-    pub waits: Waits,
+    pub waits: ThrottleLog,
 }
 
 impl Usage {
     pub fn new(windows: Windows) -> Self {
-        let of_clients = |key| Mutex::new(ClientUsage::new(key, windows));
+        let client_usage = |key| Mutex::new(ClientUsage::new(key, windows));
         Self {
             origin: OnceLock::new(),
-            produced: of_clients(QuotaKey::ProducerByteRate),
-            fetched: of_clients(QuotaKey::ConsumerByteRate),
-            requests: of_clients(QuotaKey::RequestPercentage),
+            produced: client_usage(QuotaKey::ProducerByteRate),
+            fetched: client_usage(QuotaKey::ConsumerByteRate),
+            requests: client_usage(QuotaKey::RequestPercentage),
             changes: Mutex::new(MutationUsage::new(windows)),
             connections: Mutex::new(ConnectionUsage::new(windows)),
-            waits: Waits::default(),
+            waits: ThrottleLog::default(),
         }
     }
 
@@ -45,7 +45,7 @@ impl Usage {
     }
 
     /// Usage in bytes or time; `None` for resources that are measured otherwise.
-    fn of_clients(&self, key: QuotaKey) -> Option<MutexGuard<'_, ClientUsage>> {
+    fn client_usage(&self, key: QuotaKey) -> Option<MutexGuard<'_, ClientUsage>> {
         match key {
             QuotaKey::ProducerByteRate => Some(lock(&self.produced)),
             QuotaKey::ConsumerByteRate => Some(lock(&self.fetched)),
@@ -73,11 +73,11 @@ impl Access {
         let rules = self.rules();
         let Some(limits) = &rules.limits else { return Duration::ZERO };
         let now = self.usage.now();
-        let usage = self.usage.of_clients(key);
+        let usage = self.usage.client_usage(key);
         let wait =
             usage.map_or(Duration::ZERO, |mut usage| usage.record(limits, client(caller), amount, now));
         if !wait.is_zero() {
-            self.usage.waits.note(client(caller), wait);
+            self.usage.waits.record(client(caller), wait);
         }
         wait
     }
@@ -86,7 +86,7 @@ impl Access {
     pub fn burst_limit(&self, key: QuotaKey, caller: &Caller) -> Option<f64> {
         let rules = self.rules();
         let limits = rules.limits.as_ref()?;
-        self.usage.of_clients(key)?.burst_limit(limits, client(caller))
+        self.usage.client_usage(key)?.burst_limit(limits, client(caller))
     }
 
     /// Counts partitions that a caller wants to create or delete, unless it has changed too many before.
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_uses_too_much_has_to_wait_until_time_has_made_up_for_it() {
+    async fn a_client_over_its_quota_is_throttled_until_the_window_passes() {
         let (access, key) = (Access::open(), QuotaKey::ProducerByteRate);
         let (alice, bob, quota) = (caller(&access, "alice"), caller(&access, "bob"), (alice(), key, 1000.0));
         assert_eq!(access.record_usage(key, &alice, 1e9), Duration::ZERO, "there is no quota");

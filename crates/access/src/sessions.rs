@@ -21,7 +21,7 @@ pub struct Session(Arc<watch::Receiver<()>>);
 
 impl Session {
     /// Whether the user was deleted since the login.
-    fn is_over(&self) -> bool {
+    fn has_ended(&self) -> bool {
         // The sender only closes the channel, and never sends anything.
         self.0.has_changed().is_err()
     }
@@ -48,7 +48,7 @@ impl Access {
 
 impl Sessions {
     /// Ends the sessions of deleted users.
-    pub fn follow(&self, image: &AccessImage) {
+    pub fn apply_metadata(&self, image: &AccessImage) {
         self.lock().retain(|user, _| !image.credentials(user).is_empty());
     }
 
@@ -60,7 +60,7 @@ impl Sessions {
 impl Caller {
     /// Whether the user with whose password the caller has logged in was deleted.
     pub fn is_user_deleted(&self) -> bool {
-        self.session.as_ref().is_some_and(Session::is_over)
+        self.session.as_ref().is_some_and(Session::has_ended)
     }
 
     /// Waits until the user with whose password the caller has logged in is deleted; for ever without such a
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_deleted_while_logging_in_has_no_session() {
+    fn a_user_deleted_during_the_login_has_no_session() {
         let access = testing::access(&[]);
         assert!(log_in(&access, "alice", Mechanism::Plain).is_user_deleted());
     }

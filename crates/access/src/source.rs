@@ -18,14 +18,14 @@ use vltava_security::sasl::jwks::{Jwks, JwksError, MAX_DOCUMENT};
 use vltava_transport::{ClientTls, Dialer, Pem, TlsError};
 
 /// The time limit for the issuer's response.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where the keys are: a file or a URL.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct KeySource(Place);
+pub struct KeySource(Location);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Place {
+enum Location {
     File(PathBuf),
     /// An `http` or `https` URL with a host, and without a user.
     Address(Uri, Authority),
@@ -51,8 +51,8 @@ pub(crate) enum ReadError {
     Status(StatusCode),
     #[error("the answer breaks off, or has more than {MAX_DOCUMENT} bytes: {0}")]
     Body(Box<dyn std::error::Error + Send + Sync>),
-    #[error("the server has not answered within {} s", ANSWER_MAX.as_secs())]
-    Late,
+    #[error("the server has not answered within {} s", RESPONSE_TIMEOUT.as_secs())]
+    Timeout,
     #[error(transparent)]
     Keys(#[from] JwksError),
 }
@@ -64,13 +64,17 @@ impl FromStr for KeySource {
     fn from_str(text: &str) -> Result<Self, InvalidKeySource> {
         let path = text.strip_prefix("file://").or_else(|| text.strip_prefix("file:"));
         if let Some(path) = path.or_else(|| (!text.contains("://")).then_some(text)) {
-            return if path.is_empty() { Err(InvalidKeySource) } else { Ok(Self(Place::File(path.into()))) };
+            return if path.is_empty() {
+                Err(InvalidKeySource)
+            } else {
+                Ok(Self(Location::File(path.into())))
+            };
         }
         let address: Uri = text.parse().map_err(|_| InvalidKeySource)?;
-        let is_known = [Some(&Scheme::HTTP), Some(&Scheme::HTTPS)].contains(&address.scheme());
+        let is_supported = [Some(&Scheme::HTTP), Some(&Scheme::HTTPS)].contains(&address.scheme());
         match address.authority().cloned() {
-            Some(server) if is_known && !server.as_str().contains('@') => {
-                Ok(Self(Place::Address(address, server)))
+            Some(server) if is_supported && !server.as_str().contains('@') => {
+                Ok(Self(Location::Address(address, server)))
             }
             _ => Err(InvalidKeySource),
         }
@@ -80,8 +84,8 @@ impl FromStr for KeySource {
 impl fmt::Display for KeySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Place::File(path) => path.display().fmt(f),
-            Place::Address(address, _) => address.fmt(f),
+            Location::File(path) => path.display().fmt(f),
+            Location::Address(address, _) => address.fmt(f),
         }
     }
 }
@@ -91,11 +95,11 @@ impl KeySource {
     /// the truststore.
     pub(crate) async fn read(&self, truststore: Option<&Pem>) -> Result<Jwks, ReadError> {
         let document = match &self.0 {
-            Place::File(path) => {
+            Location::File(path) => {
                 let path = path.clone();
                 vltava_threads::offload(move || read_file(&path)).await.map_err(io::Error::other)??
             }
-            Place::Address(address, server) => {
+            Location::Address(address, server) => {
                 let dialer = if address.scheme() == Some(&Scheme::HTTPS) {
                     // Created for each read, so that it uses the current authorities.
                     let truststore = truststore.cloned();
@@ -104,8 +108,8 @@ impl KeySource {
                 } else {
                     Dialer::default()
                 };
-                let answer = tokio::time::timeout(ANSWER_MAX, get(&dialer, address, server)).await;
-                answer.map_err(|_| ReadError::Late)??
+                let response = tokio::time::timeout(RESPONSE_TIMEOUT, get(&dialer, address, server)).await;
+                response.map_err(|_| ReadError::Timeout)??
             }
         };
         let text =
@@ -131,21 +135,21 @@ async fn get(dialer: &Dialer, address: &Uri, server: &Authority) -> Result<Vec<u
         .header(header::ACCEPT, "application/json")
         .body(Empty::<Bytes>::new())
         .expect("its parts were read from a URL");
-    let answering = async {
-        let answer = sender.send_request(request).await?;
-        if answer.status() != StatusCode::OK {
-            return Err(ReadError::Status(answer.status()));
+    let responding = async {
+        let response = sender.send_request(request).await?;
+        if response.status() != StatusCode::OK {
+            return Err(ReadError::Status(response.status()));
         }
-        let body = Limited::new(answer.into_body(), MAX_DOCUMENT).collect().await;
+        let body = Limited::new(response.into_body(), MAX_DOCUMENT).collect().await;
         Ok(body.map_err(ReadError::Body)?.to_bytes().into())
     };
-    let (mut answering, mut connection) = (pin!(answering), pin!(connection));
+    let (mut responding, mut connection) = (pin!(responding), pin!(connection));
     tokio::select! {
-        answer = &mut answering => answer,
+        response = &mut responding => response,
         ended = &mut connection => {
             ended?;
             // The server may have sent the whole response before it closed the connection.
-            answering.await
+            responding.await
         }
     }
 }
@@ -157,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_source_is_a_path_or_a_url() {
-        let file = |path: &str| Ok(KeySource(Place::File(path.into())));
+        let file = |path: &str| Ok(KeySource(Location::File(path.into())));
         assert_eq!("file:///etc/keys.json".parse(), file("/etc/keys.json"));
         assert_eq!("file:/etc/keys.json".parse(), file("/etc/keys.json"));
         assert_eq!("/etc/keys.json".parse(), file("/etc/keys.json"));
@@ -170,14 +174,14 @@ mod tests {
         }
     }
 
-    async fn read(answer: impl Into<Vec<u8>>) -> Result<String, String> {
-        let (address, _server) = serve(answer.into(), None).await;
+    async fn read(response: impl Into<Vec<u8>>) -> Result<String, String> {
+        let (address, _server) = serve(response.into(), None).await;
         let source: KeySource = format!("http://{address}/keys").parse().unwrap();
         source.read(None).await.map(|keys| format!("{keys:?}")).map_err(|error| error.to_string())
     }
 
     #[tokio::test]
-    async fn keys_are_read_from_a_server_whose_answer_is_bounded() {
+    async fn keys_are_read_from_a_response_of_limited_size() {
         let good = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{KEYS}", KEYS.len());
         assert_eq!(read(good).await, Ok(r#"["1"]"#.into()));
         assert_eq!(read(format!("HTTP/1.1 200 OK\r\n\r\n{KEYS}")).await, Ok(r#"["1"]"#.into()));
@@ -196,20 +200,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_server_with_a_good_certificate_is_believed() {
+    async fn only_a_server_with_a_valid_certificate_is_trusted() {
         let [server, client, other] = ["server", "client", "other"].map(Identity::new);
-        let answer = format!("HTTP/1.1 200 OK\r\n\r\n{KEYS}");
-        let (address, _server) = serve(answer.into(), Some(server.server(&client))).await;
+        let response = format!("HTTP/1.1 200 OK\r\n\r\n{KEYS}");
+        let (address, _server) = serve(response.into(), Some(server.server(&client))).await;
         let source: KeySource = format!("https://{address}/keys").parse().unwrap();
-        let Place::Address(address, authority) = &source.0 else { panic!("{source}") };
-        let read = async |believed: &Identity| {
-            get(&Dialer::tls(client.client(believed)), address, authority)
+        let Location::Address(address, authority) = &source.0 else { panic!("{source}") };
+        let read = async |trusted: &Identity| {
+            get(&Dialer::tls(client.client(trusted)), address, authority)
                 .await
                 .map_err(|error| error.to_string())
         };
         assert_eq!(read(&server).await, Ok(KEYS.into()));
         assert!(read(&other).await.is_err());
-        // As a token's keys are read behind a company's own authority.
+        // As with an issuer whose certificate is from a company's own authority.
         let known = source.read(Some(&server.truststore())).await.map(|keys| format!("{keys:?}"));
         assert_eq!(known.map_err(|error| error.to_string()), Ok(r#"["1"]"#.into()));
         let unknown = source.read(Some(&other.truststore())).await.unwrap_err().to_string();
@@ -217,7 +221,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_server_that_does_not_answer_is_not_waited_for_without_end() {
+    async fn a_read_from_an_unresponsive_server_times_out() {
         let error = read("").await.unwrap_err();
         assert_eq!(error, "the server has not answered within 10 s");
     }

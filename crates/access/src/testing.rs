@@ -150,7 +150,7 @@ pub async fn listen(tls: Option<ServerTls>) -> (SocketAddr, Listener) {
 
 /// Responds to each request with these bytes and closes the connection; without any bytes, never responds.
 /// Ends when the second value is dropped.
-pub async fn serve(answer: Vec<u8>, tls: Option<ServerTls>) -> (SocketAddr, JoinSet<()>) {
+pub async fn serve(response: Vec<u8>, tls: Option<ServerTls>) -> (SocketAddr, JoinSet<()>) {
     let (address, listener) = listen(tls).await;
     let mut server = JoinSet::new();
     server.spawn(async move {
@@ -160,11 +160,11 @@ pub async fn serve(answer: Vec<u8>, tls: Option<ServerTls>) -> (SocketAddr, Join
             while !request.ends_with(b"\r\n\r\n")
                 && connection.read_buf(&mut request).await.is_ok_and(|read| read > 0)
             {}
-            if answer.is_empty() {
+            if response.is_empty() {
                 std::future::pending::<()>().await;
             }
             // The client may have disconnected.
-            let _ = connection.write_all(&answer).await;
+            let _ = connection.write_all(&response).await;
             let _ = connection.shutdown().await;
         }
     });

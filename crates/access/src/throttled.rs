@@ -11,7 +11,7 @@ use vltava_security::quotas::QuotaClient;
 use crate::Access;
 
 /// How long a client stays in the list after it had to wait.
-const MEMORY: Duration = Duration::from_secs(60);
+const RETENTION: Duration = Duration::from_secs(60);
 
 /// The maximum number of clients in the list.
 const CLIENTS_MAX: usize = 100;
@@ -27,11 +27,11 @@ pub struct ThrottledClient {
 
 /// The time and length of each client's latest wait, by user and `client.id`.
 #[derive(Default)]
-pub(crate) struct Waits(Mutex<BTreeMap<(String, String), (Instant, Duration)>>);
+pub(crate) struct ThrottleLog(Mutex<BTreeMap<(String, String), (Instant, Duration)>>);
 
-impl Waits {
-    /// Notes a wait. If there are too many clients, the one with the oldest wait is removed.
-    pub fn note(&self, client: QuotaClient<'_>, wait: Duration) {
+impl ThrottleLog {
+    /// Records a wait. If there are too many clients, the one with the oldest wait is removed.
+    pub fn record(&self, client: QuotaClient<'_>, wait: Duration) {
         let (key, now) = ((client.user.to_owned(), client.id.to_owned()), Instant::now());
         let mut waits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if waits.len() == CLIENTS_MAX && !waits.contains_key(&key) {
@@ -43,7 +43,7 @@ impl Waits {
 
     fn recent(&self) -> Vec<ThrottledClient> {
         let mut waits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        waits.retain(|_, (at, wait)| at.elapsed() < MEMORY.max(*wait));
+        waits.retain(|_, (at, wait)| at.elapsed() < RETENTION.max(*wait));
         let client = |((user, client_id), (_, wait)): (&(String, String), &(Instant, Duration))| {
             ThrottledClient { user: user.clone(), client_id: client_id.clone(), wait: *wait }
         };
@@ -63,26 +63,26 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn waits_are_remembered_for_a_minute_and_of_few_clients() {
-        let waits = Waits::default();
-        let note = |id: &str, seconds| {
-            waits.note(QuotaClient { user: "alice", id }, Duration::from_secs(seconds));
+    async fn a_limited_number_of_throttled_clients_is_kept_for_a_minute() {
+        let waits = ThrottleLog::default();
+        let record = |id: &str, seconds| {
+            waits.record(QuotaClient { user: "alice", id }, Duration::from_secs(seconds));
         };
-        note("long", 90);
-        note("app", 1);
-        note("app", 2);
-        let known =
+        record("long", 90);
+        record("app", 1);
+        record("app", 2);
+        let recent =
             || waits.recent().into_iter().map(|it| (it.client_id, it.wait.as_secs())).collect::<Vec<_>>();
-        assert_eq!(known(), [("app".to_owned(), 2), ("long".to_owned(), 90)]);
+        assert_eq!(recent(), [("app".to_owned(), 2), ("long".to_owned(), 90)]);
         tokio::time::sleep(Duration::from_secs(61)).await;
-        assert_eq!(known(), [("long".to_owned(), 90)], "it still waits");
+        assert_eq!(recent(), [("long".to_owned(), 90)], "it still waits");
         for number in 0..2 * CLIENTS_MAX {
             tokio::time::sleep(Duration::from_millis(1)).await;
-            note(&format!("client-{number}"), 1);
+            record(&format!("client-{number}"), 1);
         }
-        assert_eq!(known().len(), CLIENTS_MAX);
+        assert_eq!(recent().len(), CLIENTS_MAX);
         assert!(
-            known().iter().any(|(id, _)| id == "client-199") && !known().iter().any(|(id, _)| id == "long")
+            recent().iter().any(|(id, _)| id == "client-199") && !recent().iter().any(|(id, _)| id == "long")
         );
     }
 }

@@ -12,15 +12,15 @@ use vltava_model::{ClusterId, Level};
 use vltava_security::acls;
 use vltava_security::principal::Principal;
 
-struct Counting;
+struct CountingAllocator;
 
 static ALLOCATIONS: AtomicUsize = AtomicUsize::new(0);
 
-// SAFETY: every call goes on to the system's allocator as it came.
-unsafe impl GlobalAlloc for Counting {
+// SAFETY: every call is forwarded unchanged to the system's allocator.
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.fetch_add(1, Relaxed);
-        // SAFETY: the caller's promises are those that the system's allocator asks for.
+        // SAFETY: the caller meets the requirements of the system's allocator.
         unsafe { System.alloc(layout) }
     }
 
@@ -31,15 +31,15 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const ENTRIES: usize = 10_000;
 const DECISIONS: u32 = 1000;
 
-/// Optimised code has what brokers promise; other code shows that nothing grows with the number of entries.
-const MOST: Duration = Duration::from_micros(if cfg!(debug_assertions) { 100 } else { 2 });
+/// Release builds check the promised time; debug builds, that it does not grow with the number of entries.
+const DECISION_TIME_MAX: Duration = Duration::from_micros(if cfg!(debug_assertions) { 100 } else { 2 });
 
-/// A hundred users with a hundred entries each: half of them for topics by their name, half by its beginning.
+/// A hundred users with a hundred entries each: half of them literal, half prefixed.
 fn entry(number: usize) -> Acl {
     let (user, topic) = (number % 100, number / 100);
     Acl {
@@ -53,7 +53,7 @@ fn entry(number: usize) -> Acl {
     }
 }
 
-// One test: others at the same time would be counted too.
+// The only test here: the allocations of concurrent tests would be counted too.
 #[test]
 fn a_decision_among_ten_thousand_entries_allocates_nothing_and_takes_two_microseconds() {
     let acls = acls::AuthorizerSettings { enabled: true, ..acls::AuthorizerSettings::default() };
@@ -75,7 +75,7 @@ fn a_decision_among_ten_thousand_entries_allocates_nothing_and_takes_two_microse
     // The best of many, as the machine may do other things.
     let (time, allocations) = (0..50).map(|_| round()).min().expect("there are rounds");
     println!("{time:?} for a decision among {ENTRIES} entries");
-    assert!(time <= MOST, "{time:?}");
+    assert!(time <= DECISION_TIME_MAX, "{time:?}");
     assert_eq!(allocations, 0);
     assert!(authorise(&caller, Operation::Write, &Resource::Topic("team-43.topic-50")).is_err());
 }

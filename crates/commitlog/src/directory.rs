@@ -73,7 +73,7 @@ pub struct LogDirectory {
     path: PathBuf,
     storage: Arc<dyn Storage>,
     identity: DirectoryIdentity,
-    last_end: LastShutdown,
+    last_shutdown: LastShutdown,
     offline: OnceLock<String>,
     _lock: Box<dyn StorageLock>,
 }
@@ -97,7 +97,7 @@ impl LogDirectory {
             return Err(DirectoryError::InUse { path: path.to_owned() });
         };
         let identity = identity::load_or_create(&*storage, path, node, cluster, fresh)?;
-        let last_end = take_clean_mark(&*storage, path).map_err(disk("read"))?;
+        let last_shutdown = take_clean_mark(&*storage, path).map_err(disk("read"))?;
         for name in storage.list(path).map_err(disk("list"))? {
             if name.strip_suffix(DELETED).and_then(parse_partition).is_some() {
                 remove_if_exists(&*storage, &path.join(name)).map_err(disk("finish a deletion in"))?;
@@ -106,7 +106,8 @@ impl LogDirectory {
         // An earlier process may have created names that it did not sync.
         storage.sync_dir(path).map_err(disk("sync"))?;
         let path = path.to_owned();
-        let directory = Self { path, storage, identity, last_end, offline: OnceLock::new(), _lock: lock };
+        let directory =
+            Self { path, storage, identity, last_shutdown, offline: OnceLock::new(), _lock: lock };
         directory.create_reserve().map_err(disk("set room aside in"))?;
         Ok(directory)
     }
@@ -139,14 +140,14 @@ impl LogDirectory {
     /// The broker epoch of the previous process if it shut down cleanly, which proves that nothing was lost
     /// since. This holds for one start only.
     pub fn clean_shutdown_epoch(&self) -> Option<BrokerEpoch> {
-        match self.last_end {
+        match self.last_shutdown {
             LastShutdown::Clean(epoch) | LastShutdown::CleanButOpen(epoch) => Some(epoch),
             LastShutdown::Unknown | LastShutdown::Damaged => None,
         }
     }
 
     pub fn last_shutdown(&self) -> LastShutdown {
-        self.last_end
+        self.last_shutdown
     }
 
     /// Binds the directory to its cluster, durably. Fails if it is bound to another.

@@ -141,10 +141,10 @@ impl Coordinator {
     }
 
     /// Applies an end marker: the pending offsets of the producer's transaction are committed or dropped.
-    pub fn end_transaction(&mut self, producer: ProducerId, commits: bool) {
+    pub fn end_transaction(&mut self, producer: ProducerId, is_commit: bool) {
         for id in self.transactions.end(producer) {
             if let Some(group) = self.groups.get_mut(&id) {
-                group.offsets.end(producer, commits);
+                group.offsets.end(producer, is_commit);
             }
             self.remove_if_vacant(&id);
         }

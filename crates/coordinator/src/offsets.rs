@@ -93,7 +93,7 @@ impl Offsets {
     }
 
     /// Ends a producer's transaction.
-    pub fn end(&mut self, producer: ProducerId, commits: bool) {
+    pub fn end(&mut self, producer: ProducerId, is_commit: bool) {
         let position_in = |pending: &[(Producer, OffsetAndMetadata)]| {
             pending.iter().position(|(other, _)| other.id == producer)
         };
@@ -103,7 +103,7 @@ impl Offsets {
             let Some(pending) = self.pending.get_mut(&key) else { continue };
             let Some(position) = position_in(pending) else { continue };
             let (_, value) = pending.remove(position);
-            if commits {
+            if is_commit {
                 // Earlier pending offsets are superseded, whether their transactions commit or not.
                 pending.drain(..position);
                 self.committed.insert(key.clone(), value);

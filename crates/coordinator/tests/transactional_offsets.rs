@@ -32,7 +32,7 @@ enum LogEntry {
     /// An end marker.
     End {
         producer: ProducerId,
-        commits: bool,
+        is_commit: bool,
     },
 }
 
@@ -90,10 +90,10 @@ impl Fixture {
     }
 
     /// Appends and applies an end marker.
-    fn end(&mut self, id: u64, commits: bool) {
+    fn end(&mut self, id: u64, is_commit: bool) {
         let producer = ProducerId::new(id);
-        self.log.push(LogEntry::End { producer, commits });
-        self.groups.end_transaction(producer, commits);
+        self.log.push(LogEntry::End { producer, is_commit });
+        self.groups.end_transaction(producer, is_commit);
     }
 
     fn offset(&self, partition: u32) -> Option<u64> {
@@ -106,7 +106,7 @@ fn replayed(log: &[LogEntry]) -> Coordinator {
     for entry in log {
         match entry {
             LogEntry::Record(record) => groups.replay(record.clone()),
-            LogEntry::End { producer, commits } => groups.end_transaction(*producer, *commits),
+            LogEntry::End { producer, is_commit } => groups.end_transaction(*producer, *is_commit),
         }
     }
     groups.begin(Time::new(Duration::from_secs(1)));
@@ -115,7 +115,7 @@ fn replayed(log: &[LogEntry]) -> Coordinator {
 
 #[test]
 fn offsets_take_effect_when_their_transaction_commits() {
-    for commits in [true, false] {
+    for is_commit in [true, false] {
         let mut fixture = Fixture::new();
         fixture.commit(None, 0, 3).expect("the group is empty");
         fixture.commit_in(producer(1, 0), 0, 7);
@@ -129,12 +129,12 @@ fn offsets_take_effect_when_their_transaction_commits() {
                 fixture.groups.is_pending(&group(), &key(0)) && !fixture.groups.is_pending(&group(), &key(2))
             );
         }
-        fixture.end(1, commits);
+        fixture.end(1, is_commit);
         for fails_over in [false, true] {
             if fails_over {
                 fixture.groups = replayed(&fixture.log);
             }
-            let expected = if commits { (Some(7), Some(8)) } else { (Some(3), None) };
+            let expected = if is_commit { (Some(7), Some(8)) } else { (Some(3), None) };
             assert_eq!((fixture.offset(0), fixture.offset(1)), expected);
             assert!(!fixture.groups.is_pending(&group(), &key(0)));
         }
@@ -221,7 +221,7 @@ fn expected(log: &[LogEntry]) -> BTreeMap<OffsetKey, OffsetAndMetadata> {
 /// How the transaction of a record ended.
 fn end_of(log: &[LogEntry], at: usize, by: Producer) -> Option<bool> {
     log[at..].iter().find_map(|entry| match entry {
-        LogEntry::End { producer, commits } if *producer == by.id => Some(*commits),
+        LogEntry::End { producer, is_commit } if *producer == by.id => Some(*is_commit),
         _ => None,
     })
 }

@@ -13,7 +13,7 @@ use crate::config::{Address, ListenerName};
 /// A process that was killed keeps its sockets until its last thread has ended. A new one waits so long for
 /// them.
 const ATTEMPTS: u32 = 20;
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The number of connections that may wait to be accepted: the same as for sockets that tokio opens itself.
 const BACKLOG: u32 = 1024;
@@ -44,7 +44,7 @@ pub async fn bind(name: &ListenerName, address: &Address) -> Result<TcpListener,
             Ok(listener) => return Ok(listener),
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && attempt < ATTEMPTS => {
                 attempt += 1;
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_BACKOFF).await;
             }
             Err(source) => {
                 let problem = explain(address, &source);
@@ -57,7 +57,7 @@ pub async fn bind(name: &ListenerName, address: &Address) -> Result<TcpListener,
 /// Opens a port on all addresses of the machine: by an IPv6 socket that also accepts IPv4, or by an IPv4
 /// socket if the system has no IPv6.
 async fn bind_all(port: u16) -> io::Result<TcpListener> {
-    let both = || {
+    let dual_stack = || {
         let socket = TcpSocket::new_v6()?;
         // Some systems are configured for separate sockets.
         set_ipv6_v6only(&socket, false)?;
@@ -65,7 +65,7 @@ async fn bind_all(port: u16) -> io::Result<TcpListener> {
         socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
         socket.listen(BACKLOG)
     };
-    match both() {
+    match dual_stack() {
         // IPv6 is turned off.
         Err(error)
             if error.kind() == io::ErrorKind::AddrNotAvailable
@@ -77,10 +77,10 @@ async fn bind_all(port: u16) -> io::Result<TcpListener> {
     }
 }
 
-/// The address of an open listener, with the port that the system chose if `asked` has port 0.
-pub fn bound_address(asked: &Address, listener: &TcpListener) -> Address {
-    let port = listener.local_addr().map_or(asked.port, |address| address.port());
-    Address::new(asked.host.clone(), port)
+/// The address of an open listener, with the port that the system chose if `configured` has port 0.
+pub fn bound_address(configured: &Address, listener: &TcpListener) -> Address {
+    let port = listener.local_addr().map_or(configured.port, |address| address.port());
+    Address::new(configured.host.clone(), port)
 }
 
 fn explain(address: &Address, error: &io::Error) -> String {

@@ -1,4 +1,5 @@
-//! Readiness of the node's parts, with a reason for each that is not ready. Each part defines its own readiness.
+//! Readiness of the node's parts, with a reason for each that is not ready. Each part defines its own
+//! readiness.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

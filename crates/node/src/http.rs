@@ -34,19 +34,19 @@ pub struct Pages {
 
 /// Decides about a client by its connection and the `authorization` header of its request.
 #[derive(Clone)]
-pub struct AccessCheck(Arc<dyn Fn(Peer, Option<String>) -> Checking + Send + Sync>);
+pub struct AccessCheck(Arc<dyn Fn(Peer, Option<String>) -> CheckFuture + Send + Sync>);
 
-type Checking = Pin<Box<dyn Future<Output = Result<(), AccessDenial>> + Send>>;
+type CheckFuture = Pin<Box<dyn Future<Output = Result<(), AccessDenial>> + Send>>;
 
 /// Why a client may not see a page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AccessDenial {
     /// The client is not authenticated, or its credentials are wrong.
-    Unknown,
+    Unauthenticated,
     /// The client is authenticated, but has no permission.
     Forbidden,
     /// This can't be decided at the moment: the client has to try again.
-    NotNow,
+    Unavailable,
 }
 
 impl AccessCheck {
@@ -61,7 +61,7 @@ impl AccessCheck {
 
 impl fmt::Debug for AccessCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Check")
+        f.write_str("AccessCheck")
     }
 }
 
@@ -81,7 +81,7 @@ fn router(mut pages: Pages) -> Router {
         .route("/health/live", get(live))
         .route("/health/ready", get(ready))
         .route("/metrics", get(metrics))
-        .fallback(missing)
+        .fallback(not_found)
         .with_state(pages)
         .merge(others)
 }
@@ -90,7 +90,7 @@ async fn index() -> Response {
     text(StatusCode::OK, INDEX.to_owned())
 }
 
-async fn missing() -> Response {
+async fn not_found() -> Response {
     text(StatusCode::NOT_FOUND, format!("no such page; {INDEX}"))
 }
 
@@ -122,7 +122,7 @@ async fn metrics(
         let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
         match check(peer, authorization.map(str::to_owned)).await {
             Ok(()) => {}
-            Err(AccessDenial::Unknown) => {
+            Err(AccessDenial::Unauthenticated) => {
                 let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"vltava\", charset=\"UTF-8\"")];
                 let advice = "log in with a user's name and password, a token, or a certificate\n".to_owned();
                 return (challenge, text(StatusCode::UNAUTHORIZED, advice)).into_response();
@@ -131,7 +131,7 @@ async fn metrics(
                 let advice = "this user may not describe the cluster\n".to_owned();
                 return text(StatusCode::FORBIDDEN, advice);
             }
-            Err(AccessDenial::NotNow) => {
+            Err(AccessDenial::Unavailable) => {
                 let advice = "logins can't be checked now: try again\n".to_owned();
                 return text(StatusCode::SERVICE_UNAVAILABLE, advice);
             }

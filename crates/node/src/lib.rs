@@ -4,17 +4,17 @@
 //! |---|---|
 //! | [`config`] | the config file: one table of properties, from which parsing, checking and the reference come |
 //! | [`telemetry`] | logs, for people or as JSON |
-//! | [`metrics`] | the registry behind `/metrics`, and the figures of the process itself |
+//! | [`metrics`] | the registry behind `/metrics`, and the metrics of the process |
 //! | [`health`] | which part of the node is ready, and why not |
 //! | [`limits`] | how many files the process may have open |
 //! | [`memory`] | how much memory the process may take |
 //! | [`http`] | `/health/live`, `/health/ready`, `/metrics` |
 //! | [`bind`] | listeners, with an error that says what to do about a port in use |
-//! | [`shutdown`] | SIGTERM and SIGINT, and an ordered end |
-//! | [`fatal`] | the named ways to die |
+//! | [`shutdown`] | SIGTERM and SIGINT, and graceful shutdown |
+//! | [`fatal`] | fatal failures and their exit codes |
 //! | [`notify`] | notifications to systemd |
-//! | [`outage`] | when the log mentions a failure that lasts |
-//! | [`watchdog`] | whether workers of the runtime are held up |
+//! | [`outage`] | rate-limited logging of a lasting failure |
+//! | [`watchdog`] | detection of blocked runtime workers |
 //!
 //! A daemon's `main` reads a [`config::Config`], starts [`telemetry`], binds, starts its parts with a
 //! [`health::Component`], a [`metrics::Metrics`] and a [`fatal::FatalHandler`] each, and runs

@@ -12,7 +12,7 @@ const UNLIMITED: u64 = 1 << 20;
 /// The number of file descriptors for everything except log files and client connections: journals, metadata,
 /// listeners, the runtime, connections to other nodes, removed files, and files that are open only for a
 /// moment.
-const OTHERS: usize = 192;
+const RESERVED: usize = 192;
 
 /// The maximum number of connections for which descriptors are reserved.
 const CONNECTIONS_MAX: usize = 50_000;
@@ -30,9 +30,9 @@ impl Descriptors {
     pub fn share(limit: Option<u64>, nodes: usize) -> Self {
         let limit = usize::try_from(limit.unwrap_or(UNLIMITED)).unwrap_or(usize::MAX) / nodes.max(1);
         // With a very low limit it takes half of it, and waits if that is not enough.
-        let left = limit.saturating_sub(OTHERS).max(limit / 2);
-        let connections = (left / 4).clamp(1, CONNECTIONS_MAX);
-        Self { files: left.saturating_sub(connections).max(2), connections }
+        let available = limit.saturating_sub(RESERVED).max(limit / 2);
+        let connections = (available / 4).clamp(1, CONNECTIONS_MAX);
+        Self { files: available.saturating_sub(connections).max(2), connections }
     }
 }
 
@@ -82,7 +82,7 @@ mod tests {
             let Descriptors { files, connections } = Descriptors::share(Some(limit), 1);
             assert!(files >= 2 && connections >= 1);
             let rest = limit as usize - files - connections;
-            assert!(rest >= OTHERS.min(limit as usize / 2), "{limit}");
+            assert!(rest >= RESERVED.min(limit as usize / 2), "{limit}");
         }
     }
 }

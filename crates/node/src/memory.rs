@@ -8,10 +8,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The files with limits in control groups of version 2. Above `high` the system slows a process down.
-const LIMITS: &[&str] = &["memory.max", "memory.high"];
+const V2_LIMIT_FILES: &[&str] = &["memory.max", "memory.high"];
 
 /// The files with limits in version 1.
-const OLD_LIMITS: &[&str] = &["memory.limit_in_bytes"];
+const V1_LIMIT_FILES: &[&str] = &["memory.limit_in_bytes"];
 
 /// The memory that this process may take, in bytes; `None` if the system does not say.
 pub fn limit() -> Option<u64> {
@@ -21,11 +21,11 @@ pub fn limit() -> Option<u64> {
 /// As [`limit`], with another root directory.
 fn limit_below(root: &Path) -> Option<u64> {
     let machine = fs::read_to_string(root.join("proc/meminfo")).ok().and_then(|text| total(&text));
-    let of_groups = group_folders(root).into_iter().flat_map(|(folder, files)| {
+    let group_limits = group_folders(root).into_iter().flat_map(|(folder, files)| {
         files.iter().filter_map(move |file| fs::read_to_string(folder.join(file)).ok()?.trim().parse().ok())
     });
     // In version 1 a huge number means that there is no limit.
-    machine.into_iter().chain(of_groups).min()
+    machine.into_iter().chain(group_limits).min()
 }
 
 /// The machine's memory, from `/proc/meminfo`.
@@ -44,12 +44,12 @@ fn group_folders(root: &Path) -> Vec<(PathBuf, &'static [&'static str])> {
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else { continue };
         let files = match controllers {
-            "" => LIMITS,
-            controllers if controllers.split(',').any(|name| name == "memory") => OLD_LIMITS,
+            "" => V2_LIMIT_FILES,
+            controllers if controllers.split(',').any(|name| name == "memory") => V1_LIMIT_FILES,
             _ => continue,
         };
         for mount in
-            mounts.lines().filter_map(Mount::parse).filter(|mount| mount.is_old == (files == OLD_LIMITS))
+            mounts.lines().filter_map(Mount::parse).filter(|mount| mount.is_v1 == (files == V1_LIMIT_FILES))
         {
             // A container may see its own group as the root, whatever its name is outside.
             let inner = Path::new(group).strip_prefix(mount.group).unwrap_or(Path::new(""));
@@ -69,22 +69,22 @@ struct Mount<'a> {
     group: &'a str,
     point: &'a str,
     /// Whether it is of version 1.
-    is_old: bool,
+    is_v1: bool,
 }
 
 impl<'a> Mount<'a> {
     /// Parses a line of `/proc/self/mountinfo`; `None` if it has no memory limits.
     fn parse(line: &'a str) -> Option<Self> {
-        let (place, kind) = line.split_once(" - ")?;
-        let mut place = place.split(' ').skip(3);
-        let (group, point) = (place.next()?, place.next()?);
+        let (mount_fields, kind) = line.split_once(" - ")?;
+        let mut mount_fields = mount_fields.split(' ').skip(3);
+        let (group, point) = (mount_fields.next()?, mount_fields.next()?);
         let mut kind = kind.split(' ');
-        let is_old = match kind.next()? {
+        let is_v1 = match kind.next()? {
             "cgroup2" => false,
             "cgroup" if kind.nth(1)?.split(',').any(|option| option == "memory") => true,
             _ => return None,
         };
-        Some(Self { group, point, is_old })
+        Some(Self { group, point, is_v1 })
     }
 }
 
@@ -95,8 +95,8 @@ mod tests {
     const MACHINE: &str = "MemTotal:        8000000 kB\nMemFree:          100 kB\n";
     const MIB: u64 = 1 << 20;
 
-    /// What is found on a system with these files.
-    fn found(files: &[(&str, &str)]) -> Option<u64> {
+    /// The limit on a system with these files.
+    fn limit_with(files: &[(&str, &str)]) -> Option<u64> {
         let root = tempfile::tempdir().unwrap();
         for (path, text) in files {
             let path = root.path().join(path);
@@ -108,8 +108,8 @@ mod tests {
 
     #[test]
     fn without_groups_it_is_the_machines_memory() {
-        assert_eq!(found(&[("proc/meminfo", MACHINE)]), Some(8_000_000 * 1024));
-        assert_eq!(found(&[]), None);
+        assert_eq!(limit_with(&[("proc/meminfo", MACHINE)]), Some(8_000_000 * 1024));
+        assert_eq!(limit_with(&[]), None);
         assert!(limit().is_some_and(|bytes| bytes > MIB));
     }
 
@@ -125,9 +125,9 @@ mod tests {
             ("sys/fs/cgroup/system.slice/memory.max", "268435456\n"),
             ("sys/fs/cgroup/other.slice/memory.max", "1048576\n"),
         ];
-        assert_eq!(found(&files), Some(256 * MIB));
-        assert_eq!(found(&files[..5]), Some(512 * MIB));
-        assert_eq!(found(&files[..3]), Some(8_000_000 * 1024));
+        assert_eq!(limit_with(&files), Some(256 * MIB));
+        assert_eq!(limit_with(&files[..5]), Some(512 * MIB));
+        assert_eq!(limit_with(&files[..3]), Some(8_000_000 * 1024));
     }
 
     #[test]
@@ -144,7 +144,7 @@ mod tests {
                 ("sys/fs/cgroup/memory/memory.limit_in_bytes", "268435456\n"),
                 ("sys/fs/cgroup/cpu/memory.limit_in_bytes", "1\n"),
             ];
-            assert_eq!(found(&files), Some(256 * MIB), "{group}");
+            assert_eq!(limit_with(&files), Some(256 * MIB), "{group}");
         }
         let unlimited = [
             ("proc/meminfo", MACHINE),
@@ -152,6 +152,6 @@ mod tests {
             ("proc/self/cgroup", "5:memory:/docker/c0ffee\n"),
             ("sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n"),
         ];
-        assert_eq!(found(&unlimited), Some(8_000_000 * 1024));
+        assert_eq!(limit_with(&unlimited), Some(8_000_000 * 1024));
     }
 }

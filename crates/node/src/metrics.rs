@@ -21,7 +21,7 @@ pub use prometheus::{
 pub struct Metrics {
     registry: Registry,
     process: Arc<process::ProcessMetrics>,
-    described: Arc<Mutex<Vec<Description>>>,
+    descriptions: Arc<Mutex<Vec<Description>>>,
     sources: Arc<Mutex<Vec<Source>>>,
 }
 
@@ -136,7 +136,7 @@ impl Metrics {
         let metrics = Self {
             registry: Registry::new(),
             process: Arc::new(process::ProcessMetrics::new()),
-            described: Arc::default(),
+            descriptions: Arc::default(),
             sources: Arc::default(),
         };
         metrics.process.register(&metrics);
@@ -194,9 +194,9 @@ impl Metrics {
 
     /// All metrics, sorted by name.
     pub fn descriptions(&self) -> Vec<Description> {
-        let mut described = lock(&self.described).clone();
+        let mut descriptions = lock(&self.descriptions).clone();
         let sources = lock(&self.sources);
-        described.extend(sources.iter().flat_map(|source| (source.0)()).map(|sample| Description {
+        descriptions.extend(sources.iter().flat_map(|source| (source.0)()).map(|sample| Description {
             name: sample.name.into(),
             kind: sample.value.kind(),
             labels: match sample.value {
@@ -207,8 +207,8 @@ impl Metrics {
             },
             help: sample.help.into(),
         }));
-        described.sort();
-        described
+        descriptions.sort();
+        descriptions
     }
 
     /// # Panics
@@ -226,7 +226,7 @@ impl Metrics {
         let collector = collector.unwrap_or_else(|error| panic!("{name}: {error}"));
         let registered = self.registry.register(Box::new(collector.clone()));
         registered.unwrap_or_else(|error| panic!("{name}: {error}"));
-        lock(&self.described).push(Description {
+        lock(&self.descriptions).push(Description {
             name: name.into(),
             kind,
             labels: labels.iter().map(|label| (*label).to_owned()).collect(),
@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_are_shown_and_described() {
+    fn metrics_are_rendered_and_described() {
         let metrics = Metrics::new();
         let appends = metrics.counters("vltava_appends_total", "Appends.", &["acks"]);
         appends.with_label_values(&["all"]).inc();
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn what_users_name_stays_text() {
+    fn label_values_are_escaped() {
         let values = vec![(vec!["a\"b\\c\nd".to_owned(), "7".to_owned()], 3.0)];
         let labels = &["directory", "n"];
         let gauges = MetricValue::Gauges { labels, values: values.clone() };
@@ -285,7 +285,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "vltava_twice")]
-    fn a_name_is_given_once() {
+    fn a_duplicate_name_panics() {
         let metrics = Metrics::new();
         metrics.gauge("vltava_twice", "One.");
         metrics.gauge("vltava_twice", "Two.");

@@ -6,11 +6,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Shorter failures are not logged: an election takes a second or two.
-const PATIENCE: Duration = Duration::from_secs(5);
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// The minimum time between two lines.
-const CHANGED: Duration = Duration::from_secs(10);
+const LOG_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// The time after which a line with the same reason is repeated.
-const SAME: Duration = Duration::from_secs(60);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A failure that may last.
 #[derive(Debug, Default)]
@@ -20,20 +20,22 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// Notes that there is no failure, or none any more.
+    /// Records that there is no failure, or none any more.
     pub fn reset(&mut self) {
         *self = Self::default();
     }
 
-    /// Notes a failure. Returns how long it has lasted if it should be logged.
+    /// Records a failure. Returns how long it has lasted if it should be logged.
     pub fn record_failure(&mut self, reason: &str) -> Option<Duration> {
         let now = Instant::now();
         let lasted = now.duration_since(*self.since.get_or_insert(now));
-        let due = match &self.logged {
-            None => lasted >= PATIENCE,
-            Some((at, before)) => now.duration_since(*at) >= if before == reason { SAME } else { CHANGED },
+        let is_due = match &self.logged {
+            None => lasted >= GRACE_PERIOD,
+            Some((at, before)) => {
+                now.duration_since(*at) >= if before == reason { REPEAT_INTERVAL } else { LOG_INTERVAL_MIN }
+            }
         };
-        due.then(|| {
+        is_due.then(|| {
             self.logged = Some((now, reason.to_owned()));
             lasted
         })

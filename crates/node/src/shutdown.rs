@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 /// The exit code after a second signal: the same as in shells after an interrupt.
-const IMPATIENT: i32 = 130;
+const FORCED_EXIT_CODE: i32 = 130;
 
 /// A request to stop. Clones share it.
 #[derive(Clone, Debug)]
@@ -70,7 +70,7 @@ impl Shutdown {
                 };
                 if shutdown.reason().is_some() {
                     tracing::warn!("{name} while stopping: ending at once");
-                    std::process::exit(IMPATIENT);
+                    std::process::exit(FORCED_EXIT_CODE);
                 }
                 tracing::info!("{name}: stopping; a second signal ends the process at once");
                 shutdown.trigger(name);

@@ -31,7 +31,7 @@ pub enum TelemetryError {
     Filter { value: String, problem: String },
     /// Logging was initialized before.
     #[error("logs are set up already")]
-    Twice,
+    AlreadyInitialized,
 }
 
 /// Starts logging. `default_level` applies if `VLTAVA_LOG` is not set.
@@ -47,7 +47,7 @@ pub fn init(format: LogFormat, default_level: &str) -> Result<(), TelemetryError
         LogFormat::Human => builder.try_init(),
         LogFormat::Json => builder.json().flatten_event(true).with_span_list(false).try_init(),
     };
-    result.map_err(|_| TelemetryError::Twice)
+    result.map_err(|_| TelemetryError::AlreadyInitialized)
 }
 
 fn filter(set: Option<&str>, default_level: &str) -> Result<EnvFilter, TelemetryError> {

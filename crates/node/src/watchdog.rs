@@ -12,16 +12,16 @@ use tokio::runtime::{Handle, RuntimeMetrics};
 use crate::metrics::{MetricValue, Metrics, Sample};
 
 /// The interval between checks.
-const EVERY: Duration = Duration::from_millis(25);
+const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The interval between checks while all workers sleep, so that an idle node stays idle.
-const EVERY_IDLE: Duration = Duration::from_millis(100);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A worker that runs one task for longer than this is stalled: all other tasks of this worker wait.
-const STALL: Duration = Duration::from_millis(50);
+const STALL_THRESHOLD: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
-struct Seen {
+struct StallCounters {
     stalls: AtomicU64,
     longest_nanos: AtomicU64,
 }
@@ -43,23 +43,24 @@ impl Watchdog {
     /// # Errors
     /// If the thread can't be started.
     pub fn start(runtime: &Handle, metrics: &Metrics) -> std::io::Result<Self> {
-        let (stop, seen) = (Arc::new(AtomicBool::new(false)), Arc::new(Seen::default()));
-        let shown = seen.clone();
-        metrics.source(move || shown.samples());
+        let (stop, counters) = (Arc::new(AtomicBool::new(false)), Arc::new(StallCounters::default()));
+        let reported = counters.clone();
+        metrics.source(move || reported.samples());
         let (workers, stopped) = (runtime.metrics(), stop.clone());
         std::thread::Builder::new().name("watchdog".to_owned()).spawn(move || {
             let mut states = vec![Worker::default(); workers.num_workers()];
             let mut before = Instant::now();
-            let mut every = EVERY;
+            let mut interval = CHECK_INTERVAL;
             while !stopped.load(Ordering::Relaxed) {
-                std::thread::sleep(every);
+                std::thread::sleep(interval);
                 // If this thread got no processor time, the workers got none, either, and are not to blame.
-                let late = before.elapsed() > every + EVERY;
+                let is_late = before.elapsed() > interval + CHECK_INTERVAL;
                 before = Instant::now();
                 for (index, state) in states.iter_mut().enumerate() {
-                    state.look(now(&workers, index), before, late, &seen);
+                    state.check(progress_mark(&workers, index), before, is_late, &counters);
                 }
-                every = if states.iter().all(Worker::sleeps) { EVERY_IDLE } else { EVERY };
+                interval =
+                    if states.iter().all(Worker::is_parked) { IDLE_CHECK_INTERVAL } else { CHECK_INTERVAL };
             }
         })?;
         Ok(Self { stop })
@@ -67,7 +68,7 @@ impl Watchdog {
 }
 
 /// Values that change whenever a worker gets to its next task: how often it has slept, and its busy time.
-fn now(workers: &RuntimeMetrics, index: usize) -> (u64, Duration) {
+fn progress_mark(workers: &RuntimeMetrics, index: usize) -> (u64, Duration) {
     (workers.worker_park_unpark_count(index), workers.worker_total_busy_duration(index))
 }
 
@@ -77,35 +78,35 @@ struct Worker {
     mark: (u64, Duration),
     since: Option<Instant>,
     /// Whether the current stall was counted.
-    counted: bool,
+    is_counted: bool,
 }
 
 impl Worker {
     /// Whether the worker was asleep at the last check: then the count is odd.
-    fn sleeps(&self) -> bool {
+    fn is_parked(&self) -> bool {
         self.mark.0 % 2 == 1
     }
 
-    fn look(&mut self, mark: (u64, Duration), at: Instant, late: bool, seen: &Seen) {
-        let is_known = mark == self.mark && self.since.is_some();
-        if !is_known || late || self.sleeps() {
-            *self = Self { mark, since: Some(at), counted: false };
+    fn check(&mut self, mark: (u64, Duration), at: Instant, is_late: bool, counters: &StallCounters) {
+        let is_unchanged = mark == self.mark && self.since.is_some();
+        if !is_unchanged || is_late || self.is_parked() {
+            *self = Self { mark, since: Some(at), is_counted: false };
             return;
         }
-        let held = self.since.map_or(Duration::ZERO, |since| at - since);
-        if held >= STALL {
-            let nanos = u64::try_from(held.as_nanos()).unwrap_or(u64::MAX);
-            seen.longest_nanos.fetch_max(nanos, Ordering::Relaxed);
-            if !self.counted {
-                self.counted = true;
-                seen.stalls.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!("a worker of the runtime has been at one thing for {held:?}");
+        let stalled_for = self.since.map_or(Duration::ZERO, |since| at - since);
+        if stalled_for >= STALL_THRESHOLD {
+            let nanos = u64::try_from(stalled_for.as_nanos()).unwrap_or(u64::MAX);
+            counters.longest_nanos.fetch_max(nanos, Ordering::Relaxed);
+            if !self.is_counted {
+                self.is_counted = true;
+                counters.stalls.fetch_add(1, Ordering::Relaxed);
+                tracing::warn!("a worker of the runtime has been at one thing for {stalled_for:?}");
             }
         }
     }
 }
 
-impl Seen {
+impl StallCounters {
     fn samples(&self) -> Vec<Sample> {
         let longest = Duration::from_nanos(self.longest_nanos.load(Ordering::Relaxed));
         vec![
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_that_sleeps_in_a_task_is_seen_and_one_that_waits_is_not() {
+    fn a_blocked_worker_is_detected_and_an_idle_one_is_not() {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let metrics = Metrics::new();
@@ -143,7 +144,7 @@ mod tests {
         runtime.block_on(runtime.spawn(waits)).unwrap();
         assert_eq!(stalls(&metrics), 0.0);
         let deadline = Instant::now() + Duration::from_secs(20);
-        // A machine that gives the watchdog no time for the whole stall hides it; then it is made again.
+        // A stall is missed if the watchdog gets no processor time during it, so it is repeated.
         while stalls(&metrics) == 0.0 {
             assert!(Instant::now() < deadline, "no stall was seen");
             runtime

@@ -101,21 +101,21 @@ pub enum Obstacle {
     #[error("would have all replicas in one rack")]
     TooFewRacks,
     /// No broker has enough free space for a replica.
-    #[error("has {bytes} bytes, and no broker that could have it has room for more than {room}")]
-    NoRoom {
+    #[error("has {bytes} bytes, and no broker that could have it has room for more than {free_bytes}")]
+    NoSpace {
         /// The size of a replica.
         bytes: u64,
         /// The most free space on any candidate broker.
-        room: u64,
+        free_bytes: u64,
     },
     /// The requested broker has too little free space.
-    #[error("has {bytes} bytes, and broker {node} has room for {room}")]
+    #[error("has {bytes} bytes, and broker {node} has room for {free_bytes}")]
     Full {
         node: NodeId,
         /// The size of a replica.
         bytes: u64,
         /// The broker's free space.
-        room: u64,
+        free_bytes: u64,
     },
     /// No other replica can lead.
     #[error("is on no other active broker than {0}")]

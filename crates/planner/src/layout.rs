@@ -19,7 +19,7 @@ pub(crate) struct BrokerSlot {
     pub(crate) is_open: bool,
     pub(crate) capacity: u64,
     /// The remaining free space. A replica that moves away frees none, because it may be removed late.
-    pub(crate) room: u64,
+    pub(crate) free_bytes: u64,
     pub(crate) bytes: u64,
     pub(crate) replicas: u64,
     /// Partitions of which it is the preferred leader, and their load.
@@ -57,7 +57,7 @@ impl<'a> Layout<'a> {
             is_leading: false,
             is_open: false,
             capacity: 1,
-            room: 0,
+            free_bytes: 0,
             bytes: 0,
             replicas: 0,
             leaders: 0,
@@ -69,7 +69,7 @@ impl<'a> Layout<'a> {
             is_leading: it.is_active && !it.is_drained,
             is_open: it.is_active && !it.is_cordoned,
             capacity: it.capacity.max(1),
-            room: it.free_bytes,
+            free_bytes: it.free_bytes,
             ..unknown(it.node)
         });
         let mut brokers: Vec<BrokerSlot> = known.collect();
@@ -138,7 +138,7 @@ impl<'a> Layout<'a> {
             || replicas.iter().filter(|other| **other != from).map(|other| self.brokers[*other].rack);
         let shares_rack = |at: usize| others().any(|rack| rack == self.brokers[at].rack);
         broker.is_open
-            && broker.room >= self.partitions[partition].bytes
+            && broker.free_bytes >= self.partitions[partition].bytes
             && !replicas.contains(&to)
             && (!shares_rack(to)
                 || (shares_rack(from) && (!self.has_racks || others().any(|rack| rack != broker.rack))))
@@ -157,7 +157,7 @@ impl<'a> Layout<'a> {
         let rack = |at: usize| self.brokers[at].rack;
         let in_rack = |at: usize| others.iter().filter(|other| rack(**other) == rack(at)).count();
         let candidates = || self.open().filter(|at| !others.contains(at) && Some(*at) != excluded);
-        let Some(room) = candidates().map(|at| self.brokers[at].room).max() else {
+        let Some(free_bytes) = candidates().map(|at| self.brokers[at].free_bytes).max() else {
             let open = self.open().filter(|at| Some(*at) != excluded).count();
             return Err(impossible(Obstacle::TooFewBrokers { wanted: others.len() + 1, open }));
         };
@@ -165,18 +165,18 @@ impl<'a> Layout<'a> {
             let broker = &self.brokers[*at];
             (in_rack(*at), broker.relative(broker.bytes), broker.relative(broker.replicas), *at)
         };
-        let has_room = |at: &usize| self.brokers[*at].room >= bytes;
+        let has_space = |at: &usize| self.brokers[*at].free_bytes >= bytes;
         let best = candidates()
-            .filter(has_room)
+            .filter(has_space)
             .min_by_key(key)
-            .ok_or(impossible(Obstacle::NoRoom { bytes, room }))?;
+            .ok_or(impossible(Obstacle::NoSpace { bytes, free_bytes }))?;
         let is_elsewhere = |at: usize| rack(at) != rack(best);
         let known = || others.iter().copied().filter(|other| rack(*other).is_some());
         if known().next().is_none() || known().any(is_elsewhere) || !self.active().any(is_elsewhere) {
             return Ok(best);
         }
-        match candidates().filter(|at| is_elsewhere(*at)).map(|at| self.brokers[at].room).max() {
-            Some(room) => Err(impossible(Obstacle::NoRoom { bytes, room })),
+        match candidates().filter(|at| is_elsewhere(*at)).map(|at| self.brokers[at].free_bytes).max() {
+            Some(free_bytes) => Err(impossible(Obstacle::NoSpace { bytes, free_bytes })),
             None => Err(impossible(Obstacle::TooFewRacks)),
         }
     }
@@ -252,7 +252,7 @@ impl<'a> Layout<'a> {
         broker.bytes += bytes;
         broker.replicas += 1;
         if is_new {
-            broker.room -= bytes;
+            broker.free_bytes -= bytes;
             self.copied += bytes;
         }
     }
@@ -264,7 +264,7 @@ impl<'a> Layout<'a> {
         broker.bytes -= bytes;
         broker.replicas -= 1;
         if is_new {
-            broker.room += bytes;
+            broker.free_bytes += bytes;
             self.copied -= bytes;
         }
     }

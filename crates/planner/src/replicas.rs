@@ -73,12 +73,12 @@ pub(crate) fn assign(
         let brokers = nodes.iter().map(|node| layout.find(*node)).collect::<Result<Vec<_>, _>>()?;
         for (broker, node) in brokers.iter().zip(nodes) {
             let bytes = layout.partitions[partition].bytes;
-            let room = layout.brokers[*broker].room;
+            let free_bytes = layout.brokers[*broker].free_bytes;
             if layout.replicas(partition).contains(broker) {
                 continue;
             }
-            if room < bytes {
-                return Err(impossible(Obstacle::Full { node: *node, bytes, room }));
+            if free_bytes < bytes {
+                return Err(impossible(Obstacle::Full { node: *node, bytes, free_bytes }));
             }
             layout.add(partition, *broker);
         }

@@ -17,18 +17,18 @@ pub const TEMPORARY: &str = ".tmp";
 /// # Errors
 /// After an error the old content is still there, or the new one, but perhaps not durably.
 pub fn replace_file(storage: &dyn Storage, path: &Path, parts: &[&[u8]]) -> io::Result<()> {
-    with_reserve(storage, path, || put_in_place(storage, path, parts))?;
+    with_reserve(storage, path, || write_and_rename(storage, path, parts))?;
     storage.sync_dir(parent_of(path).ok_or(ErrorKind::InvalidInput)?)
 }
 
 /// As [`replace_file`], but without the reserved space: for files that can wait until there is space.
-pub fn replace_file_if_room(storage: &dyn Storage, path: &Path, parts: &[&[u8]]) -> io::Result<()> {
-    put_in_place(storage, path, parts)?;
+pub fn replace_file_without_reserve(storage: &dyn Storage, path: &Path, parts: &[&[u8]]) -> io::Result<()> {
+    write_and_rename(storage, path, parts)?;
     storage.sync_dir(parent_of(path).ok_or(ErrorKind::InvalidInput)?)
 }
 
 /// Replaces the file, without syncing the directory.
-fn put_in_place(storage: &dyn Storage, path: &Path, parts: &[&[u8]]) -> io::Result<()> {
+fn write_and_rename(storage: &dyn Storage, path: &Path, parts: &[&[u8]]) -> io::Result<()> {
     let temporary = temporary(path)?;
     let parts: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
     let replace = || {
@@ -44,13 +44,13 @@ fn put_in_place(storage: &dyn Storage, path: &Path, parts: &[&[u8]]) -> io::Resu
     })
 }
 
-/// Reads a file, at most `at_most` bytes and one more, by which the caller notices a longer file.
+/// Reads a file, at most `max_bytes` bytes and one more, by which the caller notices a longer file.
 ///
 /// # Errors
 /// [`ErrorKind::NotFound`] if there is no file.
-pub fn read_file(storage: &dyn Storage, path: &Path, at_most: u64) -> io::Result<Vec<u8>> {
+pub fn read_file(storage: &dyn Storage, path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     let file = storage.open(path)?;
-    let mut bytes = vec![0; file.len()?.min(at_most.saturating_add(1)) as usize];
+    let mut bytes = vec![0; file.len()?.min(max_bytes.saturating_add(1)) as usize];
     file.read_exact_at(0, &mut bytes)?;
     Ok(bytes)
 }

@@ -1,6 +1,7 @@
 //! Small files that are replaced whole: after any crash the old content or the new is there, never a mixture.
 //!
-//! Layout, big-endian: `VLTC`, kind (4), version (2), zero (2), payload length (4), payload, crc32c of all before.
+//! Layout, big-endian: `VLTC`, kind (4), version (2), zero (2), payload length (4), payload, crc32c of all
+//! before.
 //! Knows nothing of what a payload means.
 
 use std::io::{self, ErrorKind};
@@ -59,7 +60,7 @@ pub fn write_checkpoint(
 ///
 /// # Panics
 /// As [`write_checkpoint`].
-pub fn write_checkpoint_if_room(
+pub fn write_checkpoint_without_reserve(
     storage: &dyn Storage,
     path: &Path,
     kind: CheckpointKind,
@@ -67,7 +68,7 @@ pub fn write_checkpoint_if_room(
     payload: &[u8],
 ) -> io::Result<()> {
     assert!(payload.len() <= PAYLOAD_BYTES_MAX, "a checkpoint of {} bytes", payload.len());
-    crate::replace_file_if_room(storage, path, &[&encode(kind, version, payload)])
+    crate::replace_file_without_reserve(storage, path, &[&encode(kind, version, payload)])
 }
 
 /// Reads the checkpoint at `path`; `None` when there is none.
@@ -213,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_leaves_the_old_one_and_no_litter() {
+    fn a_full_disk_leaves_the_old_one_and_no_temporary_file() {
         let storage = storage();
         write_checkpoint(&storage, path(), KIND, 1, b"old").unwrap();
         storage.set_capacity(Some(storage.used() + 10));

@@ -1,4 +1,5 @@
-//! Tracks blocking disk calls of threads with their start times, so that other threads can detect one that hangs.
+//! Tracks blocking disk calls of threads with their start times, so that other threads can detect one that
+//! hangs.
 //!
 //! Only threads that called [`CallTimer::track_current_thread`] are tracked.
 
@@ -8,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 thread_local! {
-    static WATCH: RefCell<Option<Arc<CallTimer>>> = const { RefCell::new(None) };
+    static TIMER: RefCell<Option<Arc<CallTimer>>> = const { RefCell::new(None) };
 }
 
 /// Measures how long the current disk call of a thread has taken.
@@ -28,7 +29,7 @@ impl Default for CallTimer {
 impl CallTimer {
     /// Tracks the calls of the current thread until it ends.
     pub fn track_current_thread(self: &Arc<Self>) {
-        WATCH.with(|watch| *watch.borrow_mut() = Some(self.clone()));
+        TIMER.with(|timer| *timer.borrow_mut() = Some(self.clone()));
     }
 
     /// How long the thread has been in its current call; `None` between calls.
@@ -40,30 +41,30 @@ impl CallTimer {
 
 /// Makes a call that waits for a disk, directly or for a thread that does. Calls within it are part of it.
 pub fn tracked<R>(call: impl FnOnce() -> R) -> R {
-    let _noted = Noted::begin();
+    let _guard = CallGuard::begin();
     call()
 }
 
 /// Ends the call when dropped, also by a panic.
-struct Noted;
+struct CallGuard;
 
-impl Noted {
+impl CallGuard {
     fn begin() -> Option<Self> {
-        WATCH.with_borrow(|watch| {
-            let watch = watch.as_ref()?;
-            if watch.since.load(Ordering::Relaxed) != 0 {
+        TIMER.with_borrow(|timer| {
+            let timer = timer.as_ref()?;
+            if timer.since.load(Ordering::Relaxed) != 0 {
                 return None;
             }
-            let now = u64::try_from(watch.origin.elapsed().as_micros()).unwrap_or(u64::MAX - 1);
-            watch.since.store(now + 1, Ordering::Relaxed);
+            let now = u64::try_from(timer.origin.elapsed().as_micros()).unwrap_or(u64::MAX - 1);
+            timer.since.store(now + 1, Ordering::Relaxed);
             Some(Self)
         })
     }
 }
 
-impl Drop for Noted {
+impl Drop for CallGuard {
     fn drop(&mut self) {
-        WATCH.with_borrow(|watch| watch.iter().for_each(|watch| watch.since.store(0, Ordering::Relaxed)));
+        TIMER.with_borrow(|timer| timer.iter().for_each(|timer| timer.since.store(0, Ordering::Relaxed)));
     }
 }
 
@@ -71,36 +72,36 @@ impl Drop for Noted {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskStatus {
     /// No call hangs, as far as is known.
-    Moves,
+    Responsive,
     /// At least one call hangs.
-    Stands,
+    Hung,
 }
 
 /// Finds out whether a disk hangs, by repeated checks.
 ///
-/// It takes two checks in a row: after the process was stopped for a while, every call under way looks too
+/// It takes two checks in a row: after the process was stopped for a while, every call in flight looks too
 /// long, although it may be over already.
 #[derive(Debug)]
 pub struct HangDetector {
     limit: Duration,
-    overdue: bool,
+    was_overdue: bool,
 }
 
 impl HangDetector {
     /// A call that takes longer than `limit` hangs.
     pub fn new(limit: Duration) -> Self {
-        Self { limit, overdue: false }
+        Self { limit, was_overdue: false }
     }
 
     pub fn set_limit(&mut self, limit: Duration) {
         self.limit = limit;
     }
 
-    /// Checks the longest call that is under way.
+    /// Checks the longest call in flight.
     pub fn check(&mut self, longest: Option<Duration>) -> DiskStatus {
         let is_overdue = longest.is_some_and(|longest| longest > self.limit);
-        let was_overdue = std::mem::replace(&mut self.overdue, is_overdue);
-        if was_overdue && is_overdue { DiskStatus::Stands } else { DiskStatus::Moves }
+        let was_overdue = std::mem::replace(&mut self.was_overdue, is_overdue);
+        if was_overdue && is_overdue { DiskStatus::Hung } else { DiskStatus::Responsive }
     }
 }
 
@@ -111,50 +112,50 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_stands_still_when_a_second_look_finds_it_too() {
+    fn a_hang_takes_two_overdue_checks_in_a_row() {
         let ms = |ms| Some(Duration::from_millis(ms));
-        let mut standstill = HangDetector::new(Duration::from_secs(2));
-        let looks = [
-            (None, DiskStatus::Moves),
-            (ms(2_000), DiskStatus::Moves),
-            (ms(2_500), DiskStatus::Moves),
-            (ms(0), DiskStatus::Moves),
-            (ms(9_000), DiskStatus::Moves),
-            (ms(9_500), DiskStatus::Stands),
-            (ms(60_000), DiskStatus::Stands),
-            (None, DiskStatus::Moves),
-            (ms(2_001), DiskStatus::Moves),
+        let mut detector = HangDetector::new(Duration::from_secs(2));
+        let checks = [
+            (None, DiskStatus::Responsive),
+            (ms(2_000), DiskStatus::Responsive),
+            (ms(2_500), DiskStatus::Responsive),
+            (ms(0), DiskStatus::Responsive),
+            (ms(9_000), DiskStatus::Responsive),
+            (ms(9_500), DiskStatus::Hung),
+            (ms(60_000), DiskStatus::Hung),
+            (None, DiskStatus::Responsive),
+            (ms(2_001), DiskStatus::Responsive),
         ];
-        for (at, (longest, finding)) in looks.into_iter().enumerate() {
-            assert_eq!(standstill.check(longest), finding, "look {at}");
+        for (at, (longest, status)) in checks.into_iter().enumerate() {
+            assert_eq!(detector.check(longest), status, "check {at}");
         }
     }
 
     #[test]
-    fn only_an_attended_thread_is_seen_and_only_while_it_waits() {
-        let watch = Arc::new(CallTimer::default());
-        tracked(|| assert_eq!(watch.current_call_duration(), None, "nobody attends to this thread"));
-        let (hang_up, hangs) = mpsc::channel::<()>();
-        let (tell, told) = mpsc::channel();
-        let attended = watch.clone();
+    fn only_a_tracked_thread_is_timed_and_only_during_a_call() {
+        let timer = Arc::new(CallTimer::default());
+        tracked(|| assert_eq!(timer.current_call_duration(), None, "this thread is not tracked"));
+        let (release, released) = mpsc::channel::<()>();
+        let (sender, receiver) = mpsc::channel();
+        let thread_timer = timer.clone();
         let thread = std::thread::spawn(move || {
-            attended.track_current_thread();
+            thread_timer.track_current_thread();
             tracked(|| {
-                // Within another one: it is over when that is.
+                // A nested call does not end the outer one.
                 tracked(|| ());
-                tell.send(attended.current_call_duration().is_some()).unwrap();
-                let _ = hangs.recv();
+                sender.send(thread_timer.current_call_duration().is_some()).unwrap();
+                let _ = released.recv();
             });
-            attended.current_call_duration()
+            thread_timer.current_call_duration()
         });
-        assert_eq!(told.recv(), Ok(true));
-        let seen = watch.current_call_duration().expect("it hangs");
+        assert_eq!(receiver.recv(), Ok(true));
+        let seen = timer.current_call_duration().expect("it hangs");
         let deadline = Instant::now() + Duration::from_secs(20);
-        while watch.current_call_duration().is_some_and(|now| now < seen + Duration::from_millis(20)) {
+        while timer.current_call_duration().is_some_and(|now| now < seen + Duration::from_millis(20)) {
             assert!(Instant::now() < deadline, "its time does not pass");
             std::thread::yield_now();
         }
-        drop(hang_up);
+        drop(release);
         assert_eq!(thread.join().unwrap(), None);
     }
 }

@@ -1,6 +1,6 @@
 //! A disk as logs need it, as a narrow trait, so that tests and simulations can replace it by a lossy one;
 //! small files that are replaced atomically, even on a full disk ([`checkpoint`]); a [`FilePool`] for more
-//! files than may be open at once; and the detection of [`hang_detection`] that hang.
+//! files than may be open at once; and the detection of calls that hang ([`hang_detection`]).
 //!
 //! Knows nothing of logs, batches or journals.
 
@@ -12,7 +12,7 @@ mod pool;
 mod real;
 mod reserve;
 
-pub use atomic_file::{TEMPORARY, read_file, replace_file, replace_file_if_room};
+pub use atomic_file::{TEMPORARY, read_file, replace_file, replace_file_without_reserve};
 pub use memory::{CrashMode, Fault, FaultPoint, MemoryStorage, PausedSyncs, Rot};
 pub use pool::{FilePool, FilePoolMetrics, PooledFile, is_out_of_descriptors};
 pub use real::RealStorage;
@@ -24,8 +24,8 @@ use std::sync::Arc;
 
 /// A file system, as far as a log needs one.
 ///
-/// Nothing is durable before it is synced: bytes by [`StorageFile::sync_data`], names (creation, renaming, removal)
-/// by [`Storage::sync_dir`] of the directory that holds them.
+/// Nothing is durable before it is synced: bytes by [`StorageFile::sync_data`], names (creation, renaming,
+/// removal) by [`Storage::sync_dir`] of the directory that holds them.
 pub trait Storage: Send + Sync {
     /// Opens a file for reading and writing, creating it empty if it is not there.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn StorageFile>>;

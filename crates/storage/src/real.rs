@@ -45,15 +45,15 @@ impl RealStorage {
 
 struct RealFile {
     file: File,
-    /// The beginning of what may still have to be written out; [`NOTHING`] if everything is under way.
+    /// The beginning of what may still have to be written out; [`NONE_UNWRITTEN`] if everything is under way.
     unwritten: AtomicU64,
 }
 
-const NOTHING: u64 = u64::MAX;
+const NONE_UNWRITTEN: u64 = u64::MAX;
 
 impl RealFile {
     fn shared(file: File) -> Arc<dyn StorageFile> {
-        Arc::new(Self { file, unwritten: AtomicU64::new(NOTHING) })
+        Arc::new(Self { file, unwritten: AtomicU64::new(NONE_UNWRITTEN) })
     }
 }
 
@@ -177,7 +177,7 @@ impl StorageFile for RealFile {
         let from = self.unwritten.load(Ordering::Relaxed);
         let end = self.file.metadata().map_or(0, |metadata| metadata.len());
         let to = end.min(from.saturating_add(bytes));
-        let rest = if to < end { to } else { NOTHING };
+        let rest = if to < end { to } else { NONE_UNWRITTEN };
         // If an earlier part was written meanwhile, that remains to be written out.
         let _ = self.unwritten.compare_exchange(from, rest, Ordering::Relaxed, Ordering::Relaxed);
         let begun = to.saturating_sub(from);
@@ -189,7 +189,7 @@ impl StorageFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.unwritten.store(NOTHING, Ordering::Relaxed);
+        self.unwritten.store(NONE_UNWRITTEN, Ordering::Relaxed);
         tracked(|| self.file.sync_data()).map_err(failed_sync)
     }
 
@@ -199,11 +199,11 @@ impl StorageFile for RealFile {
             return Ok(());
         }
         if pos == 0 {
-            overwrite_in_place(&self.file);
+            disable_copy_on_write(&self.file);
         }
         // Allocates everything at once, so that a full disk is noticed before anything is written. The file
         // keeps its length until the zeroes are there.
-        claim_room(&self.file, pos, len)?;
+        preallocate(&self.file, pos, len)?;
         // Writes zeroes instead of only allocating: a write into a block that was merely allocated changes
         // metadata, which makes its sync slower.
         let zeroes = vec![0; ZERO_CHUNK_BYTES.min((len - pos) as usize)];
@@ -218,7 +218,7 @@ impl StorageFile for RealFile {
     fn reserve(&self, len: u64) -> io::Result<()> {
         let found = self.file.metadata()?;
         if len > found.len() {
-            return tracked(|| claim_room(&self.file, found.len(), len));
+            return tracked(|| preallocate(&self.file, found.len(), len));
         }
         // Allocated blocks include the file system's own indexes, and preallocation that it frees by itself.
         if found.blocks() * BLOCK_BYTES > found.len() + SURPLUS_BYTES {
@@ -229,7 +229,7 @@ impl StorageFile for RealFile {
 }
 
 /// Allocates space beyond the file's end, if the file system can.
-fn claim_room(file: &File, from: u64, to: u64) -> io::Result<()> {
+fn preallocate(file: &File, from: u64, to: u64) -> io::Result<()> {
     let allocate = || rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, from, to - from);
     match rustix::io::retry_on_intr(allocate) {
         Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => Ok(()),
@@ -240,7 +240,7 @@ fn claim_room(file: &File, from: u64, to: u64) -> io::Result<()> {
 /// Turns off copy-on-write for a new file on btrfs: there, overwriting a preallocated block would need a free
 /// one, which a full disk does not have.
 #[cfg(target_os = "linux")]
-fn overwrite_in_place(file: &File) {
+fn disable_copy_on_write(file: &File) {
     use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
     const BTRFS: u32 = 0x9123_683e;
     if fstatfs(file).is_ok_and(|found| found.f_type as u32 == BTRFS) {
@@ -252,7 +252,7 @@ fn overwrite_in_place(file: &File) {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn overwrite_in_place(_file: &File) {}
+fn disable_copy_on_write(_file: &File) {}
 
 /// Starts writing a range of the page cache to the disk, without waiting for it. Errors are still reported by
 /// the next sync.
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_room_behind_the_end_and_gives_it_back() {
+    fn preallocates_and_frees_space_beyond_the_end() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         let file = RealStorage.create(&path).unwrap();

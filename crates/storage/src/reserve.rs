@@ -57,14 +57,14 @@ pub fn create_reserve(storage: &dyn Storage, dir: &Path) -> io::Result<()> {
 pub fn with_reserve<T>(storage: &dyn Storage, path: &Path, act: impl Fn() -> io::Result<T>) -> io::Result<T> {
     loop {
         match act() {
-            Err(error) if is_full(&error) && give_room_back(storage, path) => {}
+            Err(error) if is_full(&error) && release_piece(storage, path) => {}
             done => return done,
         }
     }
 }
 
 /// Deletes a file of the reserve for the file at `path`; returns whether there was one.
-fn give_room_back(storage: &dyn Storage, path: &Path) -> bool {
+fn release_piece(storage: &dyn Storage, path: &Path) -> bool {
     let reserves = path.ancestors().skip(1).take(LEVELS).map(|dir| dir.join(RESERVE));
     let mut pieces =
         reserves.flat_map(|reserve| (0..PIECES).map(move |piece| reserve.join(piece.to_string())));
@@ -74,9 +74,9 @@ fn give_room_back(storage: &dyn Storage, path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{MemoryStorage, read_file, replace_file, replace_file_if_room};
+    use crate::{MemoryStorage, read_file, replace_file, replace_file_without_reserve};
 
-    /// A disk on which room was set aside in `/dir` before it became full.
+    /// A full disk with a reserve in `/dir`.
     fn full() -> MemoryStorage {
         let storage = MemoryStorage::new();
         storage.create_dir_all(Path::new("/dir/sub")).unwrap();
@@ -99,25 +99,25 @@ mod tests {
     }
 
     #[test]
-    fn what_can_wait_leaves_the_reserve_alone() {
+    fn optional_files_do_not_use_the_reserve() {
         let storage = full();
         let path = Path::new("/dir/file");
-        assert!(is_full(&replace_file_if_room(&storage, path, &[b"x"]).unwrap_err()));
+        assert!(is_full(&replace_file_without_reserve(&storage, path, &[b"x"]).unwrap_err()));
         assert_eq!(storage.list(&Path::new("/dir").join(RESERVE)).unwrap().len(), PIECES);
         assert_eq!(storage.list(Path::new("/dir")).unwrap(), ["reserve", "sub"]);
         storage.set_capacity(None);
-        replace_file_if_room(&storage, path, &[b"x"]).unwrap();
+        replace_file_without_reserve(&storage, path, &[b"x"]).unwrap();
         assert_eq!(read_file(&storage, path, 9).unwrap(), b"x");
     }
 
     #[test]
-    fn elsewhere_nothing_was_set_aside() {
+    fn other_directories_have_no_reserve() {
         let storage = full();
         assert!(replace_file(&storage, Path::new("/file"), &[b"x"]).is_err());
     }
 
     #[test]
-    fn what_was_taken_is_set_aside_again_when_there_is_room() {
+    fn the_reserve_is_refilled_when_there_is_space() {
         let storage = full();
         replace_file(&storage, Path::new("/dir/file"), &[b"x"]).unwrap();
         let used = storage.used();

@@ -13,27 +13,27 @@ use tonic::transport::server::Connected;
 
 use crate::ByteStream;
 use crate::client_log;
-use crate::connection_limits::{Counted, Place};
-use crate::tls::{Secured, ServerTls, Session, TLS};
+use crate::connection_limits::{AddressPermit, ConnectionPermit};
+use crate::tls::{ServerTls, ServerTlsStream, Session, TLS_HANDSHAKE_BYTE};
 
 /// An incoming connection. Dropping it makes room for another one.
 ///
 /// Written bytes may stay in memory until they are flushed, because TLS sends whole records.
 pub struct Connection {
-    bytes: Bytes,
+    socket: Socket,
     peer: PeerInfo,
-    _place: (Place, Counted),
+    _permits: (ConnectionPermit, AddressPermit),
 }
 
-pub(crate) enum Bytes {
+pub(crate) enum Socket {
     /// A socket from which nothing was read yet.
     NewTcp(TcpStream),
     Tcp(TcpStream),
     Other(Box<dyn ByteStream>),
-    Tls(Box<Secured>),
+    Tls(Box<ServerTlsStream>),
 }
 
-impl Bytes {
+impl Socket {
     /// Closes a connection from which nothing was read, by a reset.
     pub fn reset(self) {
         if let Self::NewTcp(stream) = &self
@@ -81,23 +81,23 @@ impl fmt::Debug for PeerInfo {
 
 impl Connection {
     pub(crate) fn new(
-        bytes: Bytes,
+        socket: Socket,
         address: Option<SocketAddr>,
         tls: Option<&ServerTls>,
-        place: (Place, Counted),
+        permits: (ConnectionPermit, AddressPermit),
     ) -> Self {
         let Some(tls) = tls else {
-            return Self { bytes, peer: PeerInfo { address, session: None }, _place: place };
+            return Self { socket, peer: PeerInfo { address, session: None }, _permits: permits };
         };
-        let stream: Box<dyn ByteStream> = match bytes {
-            Bytes::NewTcp(stream) | Bytes::Tcp(stream) => Box::new(stream),
-            Bytes::Other(stream) => stream,
-            Bytes::Tls(stream) => stream,
+        let stream: Box<dyn ByteStream> = match socket {
+            Socket::NewTcp(stream) | Socket::Tcp(stream) => Box::new(stream),
+            Socket::Other(stream) => stream,
+            Socket::Tls(stream) => stream,
         };
         let session = Arc::default();
-        let secured = Secured::new(tls.clone(), stream, address, Arc::clone(&session));
+        let tls_stream = ServerTlsStream::new(tls.clone(), stream, address, Arc::clone(&session));
         let peer = PeerInfo { address, session: Some(session) };
-        Self { bytes: Bytes::Tls(Box::new(secured)), peer, _place: place }
+        Self { socket: Socket::Tls(Box::new(tls_stream)), peer, _permits: permits }
     }
 
     /// `None` on a network without addresses.
@@ -111,9 +111,9 @@ impl Connection {
     /// # Errors
     /// If the client is refused, or does not finish the handshake in time. The cause is logged.
     pub async fn handshake(&mut self) -> io::Result<()> {
-        match &mut self.bytes {
-            Bytes::Tls(stream) => stream.handshake().await,
-            Bytes::NewTcp(_) | Bytes::Tcp(_) | Bytes::Other(_) => Ok(()),
+        match &mut self.socket {
+            Socket::Tls(stream) => stream.handshake().await,
+            Socket::NewTcp(_) | Socket::Tcp(_) | Socket::Other(_) => Ok(()),
         }
     }
 
@@ -131,18 +131,18 @@ impl Connection {
     /// The first read from a socket. Closes the connection if the client speaks TLS to a plaintext listener.
     fn poll_first(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        if let Bytes::NewTcp(stream) = &mut self.bytes {
+        if let Socket::NewTcp(stream) = &mut self.socket {
             ready!(Pin::new(stream).poll_read(context, buffer))?;
         }
-        let closed = Bytes::Other(Box::new(tokio::io::empty()));
-        let bytes = std::mem::replace(&mut self.bytes, closed);
-        if buffer.filled().get(before) == Some(&TLS) {
+        let closed = Socket::Other(Box::new(tokio::io::empty()));
+        let socket = std::mem::replace(&mut self.socket, closed);
+        if buffer.filled().get(before) == Some(&TLS_HANDSHAKE_BYTE) {
             let cause = "it speaks TLS, which this listener does not";
             client_log::refused(self.peer.address, &cause);
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, cause)));
         }
-        if let Bytes::NewTcp(stream) = bytes {
-            self.bytes = Bytes::Tcp(stream);
+        if let Socket::NewTcp(stream) = socket {
+            self.socket = Socket::Tcp(stream);
         }
         Poll::Ready(Ok(()))
     }
@@ -155,37 +155,37 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        match &mut this.bytes {
-            Bytes::Tcp(stream) => Pin::new(stream).poll_read(context, buffer),
-            Bytes::Other(stream) => Pin::new(stream).poll_read(context, buffer),
-            Bytes::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
-            Bytes::NewTcp(_) => this.poll_first(context, buffer),
+        match &mut this.socket {
+            Socket::Tcp(stream) => Pin::new(stream).poll_read(context, buffer),
+            Socket::Other(stream) => Pin::new(stream).poll_read(context, buffer),
+            Socket::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
+            Socket::NewTcp(_) => this.poll_first(context, buffer),
         }
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match &mut self.get_mut().bytes {
-            Bytes::NewTcp(stream) | Bytes::Tcp(stream) => Pin::new(stream).poll_write(context, bytes),
-            Bytes::Other(stream) => Pin::new(stream).poll_write(context, bytes),
-            Bytes::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
+        match &mut self.get_mut().socket {
+            Socket::NewTcp(stream) | Socket::Tcp(stream) => Pin::new(stream).poll_write(context, bytes),
+            Socket::Other(stream) => Pin::new(stream).poll_write(context, bytes),
+            Socket::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().bytes {
-            Bytes::NewTcp(stream) | Bytes::Tcp(stream) => Pin::new(stream).poll_flush(context),
-            Bytes::Other(stream) => Pin::new(stream).poll_flush(context),
-            Bytes::Tls(stream) => Pin::new(stream).poll_flush(context),
+        match &mut self.get_mut().socket {
+            Socket::NewTcp(stream) | Socket::Tcp(stream) => Pin::new(stream).poll_flush(context),
+            Socket::Other(stream) => Pin::new(stream).poll_flush(context),
+            Socket::Tls(stream) => Pin::new(stream).poll_flush(context),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.get_mut().bytes {
-            Bytes::NewTcp(stream) | Bytes::Tcp(stream) => Pin::new(stream).poll_shutdown(context),
-            Bytes::Other(stream) => Pin::new(stream).poll_shutdown(context),
-            Bytes::Tls(stream) => Pin::new(stream).poll_shutdown(context),
+        match &mut self.get_mut().socket {
+            Socket::NewTcp(stream) | Socket::Tcp(stream) => Pin::new(stream).poll_shutdown(context),
+            Socket::Other(stream) => Pin::new(stream).poll_shutdown(context),
+            Socket::Tls(stream) => Pin::new(stream).poll_shutdown(context),
         }
     }
 
@@ -194,20 +194,20 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.get_mut().bytes {
-            Bytes::NewTcp(stream) | Bytes::Tcp(stream) => {
+        match &mut self.get_mut().socket {
+            Socket::NewTcp(stream) | Socket::Tcp(stream) => {
                 Pin::new(stream).poll_write_vectored(context, parts)
             }
-            Bytes::Other(stream) => Pin::new(stream).poll_write_vectored(context, parts),
-            Bytes::Tls(stream) => Pin::new(stream).poll_write_vectored(context, parts),
+            Socket::Other(stream) => Pin::new(stream).poll_write_vectored(context, parts),
+            Socket::Tls(stream) => Pin::new(stream).poll_write_vectored(context, parts),
         }
     }
 
     fn is_write_vectored(&self) -> bool {
-        match &self.bytes {
-            Bytes::NewTcp(stream) | Bytes::Tcp(stream) => stream.is_write_vectored(),
-            Bytes::Other(stream) => stream.is_write_vectored(),
-            Bytes::Tls(stream) => stream.is_write_vectored(),
+        match &self.socket {
+            Socket::NewTcp(stream) | Socket::Tcp(stream) => stream.is_write_vectored(),
+            Socket::Other(stream) => stream.is_write_vectored(),
+            Socket::Tls(stream) => stream.is_write_vectored(),
         }
     }
 }

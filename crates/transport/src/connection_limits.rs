@@ -14,31 +14,31 @@ use crate::client_log;
 pub struct ConnectionLimits {
     all: Limit,
     /// A lower limit for some of the listeners.
-    some: Option<Limit>,
-    addresses: Option<Arc<Addresses>>,
+    subset: Option<Limit>,
+    addresses: Option<Arc<AddressCounts>>,
     /// Counters by the names of the listeners.
-    counts: Arc<Mutex<BTreeMap<String, Arc<Counts>>>>,
+    counts: Arc<Mutex<BTreeMap<String, Arc<ListenerCounts>>>>,
     /// The counters of the listener that these limits are for, and how to raise its limit.
-    listener: Option<(Arc<Counts>, &'static str)>,
+    listener: Option<(Arc<ListenerCounts>, &'static str)>,
 }
 
 /// A maximum, and the permits that are left.
 #[derive(Clone, Debug)]
 struct Limit {
-    most: usize,
+    max: usize,
     free: Arc<Semaphore>,
 }
 
 impl Limit {
-    fn new(most: usize) -> Self {
-        let most = most.min(Semaphore::MAX_PERMITS);
-        Self { most, free: Arc::new(Semaphore::new(most)) }
+    fn new(max: usize) -> Self {
+        let max = max.min(Semaphore::MAX_PERMITS);
+        Self { max, free: Arc::new(Semaphore::new(max)) }
     }
 }
 
 #[derive(Debug, Default)]
-struct Counts {
-    most: usize,
+struct ListenerCounts {
+    max: usize,
     open: AtomicUsize,
     refused: AtomicU64,
 }
@@ -49,46 +49,46 @@ pub struct ListenerUsage {
     pub listener: String,
     pub open: usize,
     /// The maximum number.
-    pub most: usize,
+    pub max: usize,
     /// Connections that were closed at once because of the maximum.
     pub refused: u64,
 }
 
 /// Counts as one open connection until it is dropped.
-pub(crate) struct Place {
-    _some: Option<OwnedSemaphorePermit>,
+pub(crate) struct ConnectionPermit {
+    _subset: Option<OwnedSemaphorePermit>,
     _all: OwnedSemaphorePermit,
-    counts: Option<Arc<Counts>>,
+    counts: Option<Arc<ListenerCounts>>,
 }
 
 /// The number of open connections of each address that has any.
 #[derive(Debug)]
-struct Addresses {
-    most: usize,
+struct AddressCounts {
+    max: usize,
     open: Mutex<BTreeMap<IpAddr, usize>>,
 }
 
 /// Counts as one connection of its address until it is dropped; `None` if addresses have no limit.
-pub(crate) struct Counted(Option<(Arc<Addresses>, IpAddr)>);
+pub(crate) struct AddressPermit(Option<(Arc<AddressCounts>, IpAddr)>);
 
 impl ConnectionLimits {
     pub fn new(connections_max: usize) -> Self {
         let all = Limit::new(connections_max);
-        Self { all, some: None, addresses: None, counts: Arc::default(), listener: None }
+        Self { all, subset: None, addresses: None, counts: Arc::default(), listener: None }
     }
 
     /// The same limits, with a lower maximum for the listeners that use the result: the rest is left to
     /// others.
     #[must_use]
     pub fn at_most(&self, connections_max: usize) -> Self {
-        Self { some: Some(Limit::new(connections_max)), ..self.clone() }
+        Self { subset: Some(Limit::new(connections_max)), ..self.clone() }
     }
 
     /// The same limits, with a maximum for each address. Further connections from there are closed at once.
     /// Clones count together.
     #[must_use]
-    pub fn per_address(self, most: usize) -> Self {
-        let addresses = (most < usize::MAX).then(|| Arc::new(Addresses { most, open: Mutex::default() }));
+    pub fn per_address(self, max: usize) -> Self {
+        let addresses = (max < usize::MAX).then(|| Arc::new(AddressCounts { max, open: Mutex::default() }));
         Self { addresses, ..self }
     }
 
@@ -96,82 +96,83 @@ impl ConnectionLimits {
     /// once, so that its client can go elsewhere, and logged with the `remedy`. Other listeners let it wait.
     #[must_use]
     pub fn for_listener(&self, name: &str, remedy: &'static str) -> Self {
-        let most = self.some.as_ref().map_or(self.all.most, |some| some.most.min(self.all.most));
+        let max = self.subset.as_ref().map_or(self.all.max, |subset| subset.max.min(self.all.max));
         let mut all = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let counts =
-            all.entry(name.to_owned()).or_insert_with(|| Arc::new(Counts { most, ..Counts::default() }));
+        let counts = all
+            .entry(name.to_owned())
+            .or_insert_with(|| Arc::new(ListenerCounts { max, ..ListenerCounts::default() }));
         Self { listener: Some((counts.clone(), remedy)), ..self.clone() }
     }
 
     /// The counters of all listeners that share these limits.
     pub fn usage(&self) -> Vec<ListenerUsage> {
         let all = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let usage = |(listener, counts): (&String, &Arc<Counts>)| ListenerUsage {
+        let usage = |(listener, counts): (&String, &Arc<ListenerCounts>)| ListenerUsage {
             listener: listener.clone(),
             open: counts.open.load(Ordering::Relaxed),
-            most: counts.most,
+            max: counts.max,
             refused: counts.refused.load(Ordering::Relaxed),
         };
         all.iter().map(usage).collect()
     }
 
     /// Counts a connection for its address; `None`, with a log line, if that has too many.
-    pub(crate) fn count(&self, peer: Option<SocketAddr>) -> Option<Counted> {
-        let (Some(addresses), Some(peer)) = (&self.addresses, peer) else { return Some(Counted(None)) };
-        let (address, most) = (peer.ip().to_canonical(), addresses.most);
+    pub(crate) fn admit_address(&self, peer: Option<SocketAddr>) -> Option<AddressPermit> {
+        let (Some(addresses), Some(peer)) = (&self.addresses, peer) else { return Some(AddressPermit(None)) };
+        let (address, max) = (peer.ip().to_canonical(), addresses.max);
         let mut all = addresses.open.lock().unwrap_or_else(PoisonError::into_inner);
         let open = all.get(&address).copied().unwrap_or_default();
-        if open >= most {
+        if open >= max {
             drop(all);
             client_log::refused(
                 Some(peer),
-                &format!("its address has {open} open already, of {most} that it may have"),
+                &format!("its address has {open} open already, of {max} that it may have"),
             );
             return None;
         }
         all.insert(address, open + 1);
-        Some(Counted(Some((addresses.clone(), address))))
+        Some(AddressPermit(Some((addresses.clone(), address))))
     }
 
-    pub(crate) fn try_take(&self) -> Option<Place> {
-        let take = |limit: &Limit| limit.free.clone().try_acquire_owned().ok();
-        let some = match &self.some {
-            Some(some) => Some(take(some)?),
+    pub(crate) fn try_acquire(&self) -> Option<ConnectionPermit> {
+        let acquire = |limit: &Limit| limit.free.clone().try_acquire_owned().ok();
+        let subset = match &self.subset {
+            Some(subset) => Some(acquire(subset)?),
             None => None,
         };
-        Some(self.place(some, take(&self.all)?))
+        Some(self.permit(subset, acquire(&self.all)?))
     }
 
     /// `None` never happens, because the semaphores are never closed.
-    pub(crate) async fn take(self) -> Option<Place> {
-        let some = match &self.some {
-            Some(some) => Some(some.free.clone().acquire_owned().await.ok()?),
+    pub(crate) async fn acquire(self) -> Option<ConnectionPermit> {
+        let subset = match &self.subset {
+            Some(subset) => Some(subset.free.clone().acquire_owned().await.ok()?),
             None => None,
         };
         let all = self.all.free.clone().acquire_owned().await.ok()?;
-        Some(self.place(some, all))
+        Some(self.permit(subset, all))
     }
 
-    fn place(&self, some: Option<OwnedSemaphorePermit>, all: OwnedSemaphorePermit) -> Place {
+    fn permit(&self, subset: Option<OwnedSemaphorePermit>, all: OwnedSemaphorePermit) -> ConnectionPermit {
         let counts = self.listener.as_ref().map(|(counts, _)| counts.clone());
         if let Some(counts) = &counts {
             counts.open.fetch_add(1, Ordering::Relaxed);
         }
-        Place { _some: some, _all: all, counts }
+        ConnectionPermit { _subset: subset, _all: all, counts }
     }
 
     /// Whether a connection beyond the maximum is to be closed. If so, counts and logs it.
     pub(crate) fn refuses(&self, peer: Option<SocketAddr>) -> bool {
         let Some((counts, remedy)) = &self.listener else { return false };
         counts.refused.fetch_add(1, Ordering::Relaxed);
-        let is_own = self.some.as_ref().is_some_and(|some| some.free.available_permits() == 0);
-        let most = if is_own { counts.most } else { self.all.most };
-        client_log::refused(peer, &format!("as many connections are open as may be, {most}: {remedy}"));
+        let is_own = self.subset.as_ref().is_some_and(|subset| subset.free.available_permits() == 0);
+        let max = if is_own { counts.max } else { self.all.max };
+        client_log::refused(peer, &format!("as many connections are open as may be, {max}: {remedy}"));
         true
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         if let Some(counts) = &self.counts {
             counts.open.fetch_sub(1, Ordering::Relaxed);
@@ -179,7 +180,7 @@ impl Drop for Place {
     }
 }
 
-impl Drop for Counted {
+impl Drop for AddressPermit {
     fn drop(&mut self) {
         let Some((addresses, address)) = &self.0 else { return };
         let mut all = addresses.open.lock().unwrap_or_else(PoisonError::into_inner);

@@ -26,7 +26,7 @@ pub trait Network: Send + Sync {
     fn dial(&self, address: &str) -> DialFuture;
 }
 
-static REPLACED: AtomicBool = AtomicBool::new(false);
+static HAS_NETWORK: AtomicBool = AtomicBool::new(false);
 static NETWORK: OnceLock<Box<dyn Network>> = OnceLock::new();
 
 /// Makes all connections of this process through `network`. It can't be removed.
@@ -35,7 +35,7 @@ static NETWORK: OnceLock<Box<dyn Network>> = OnceLock::new();
 /// If one was installed already.
 pub fn install(network: Box<dyn Network>) {
     assert!(NETWORK.set(network).is_ok(), "a process has one network");
-    REPLACED.store(true, Ordering::Release);
+    HAS_NETWORK.store(true, Ordering::Release);
 }
 
 /// A channel that connects when it is first used, through TCP or the installed network.
@@ -84,7 +84,7 @@ impl Dialer {
     /// As [`Self::connect_lazy`], for an address that came from somebody else: `origin` follows the address
     /// in the error of a failed connection.
     pub fn connect_lazy_from(&self, endpoint: &Endpoint, origin: &'static str) -> Channel {
-        if self.tls.is_some() || REPLACED.load(Ordering::Relaxed) {
+        if self.tls.is_some() || HAS_NETWORK.load(Ordering::Relaxed) {
             return endpoint.connect_with_connector_lazy(Connector { tls: self.tls.clone(), origin });
         }
         endpoint.connect_with_connector_lazy(TcpConnector::new(endpoint, origin))
@@ -140,13 +140,13 @@ impl Service<Uri> for TcpConnector {
         let (host, origin) = (address.authority().map(ToString::to_string), self.origin);
         let connecting = self.tcp.call(address);
         Box::pin(async move {
-            connecting.await.map_err(|error| unreachable(&host.unwrap_or_default(), origin, &error))
+            connecting.await.map_err(|error| connect_error(&host.unwrap_or_default(), origin, &error))
         })
     }
 }
 
 /// An error that names the address and the first cause.
-fn unreachable(address: &str, origin: &str, error: &(dyn Error + 'static)) -> io::Error {
+fn connect_error(address: &str, origin: &str, error: &(dyn Error + 'static)) -> io::Error {
     let mut cause = error;
     while let Some(source) = cause.source() {
         cause = source;
@@ -180,7 +180,7 @@ impl Service<Uri> for Connector {
                 ));
             };
             let stream = dial(authority.as_str()).await;
-            let stream = stream.map_err(|error| unreachable(authority.as_str(), origin, &error))?;
+            let stream = stream.map_err(|error| connect_error(authority.as_str(), origin, &error))?;
             Ok(TokioIo::new(match tls {
                 Some(tls) => tls.connect(stream, authority.as_str(), &[b"h2"]).await?,
                 None => stream,
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_knock_says_whether_anybody_listens() {
+    async fn a_probe_detects_a_listener() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         probe(&address).await.unwrap();

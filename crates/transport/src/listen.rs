@@ -12,8 +12,8 @@ use tokio::time::Sleep;
 use tokio_stream::Stream;
 
 use crate::ByteStream;
-use crate::connection::{Bytes, Connection};
-use crate::connection_limits::{ConnectionLimits, Counted, Place};
+use crate::connection::{Connection, Socket};
+use crate::connection_limits::{AddressPermit, ConnectionLimits, ConnectionPermit};
 use crate::tls::ServerTls;
 
 /// A source of connections other than a TCP socket.
@@ -56,19 +56,19 @@ impl Listener {
         }
     }
 
-    /// The connections as they come in. If there are as many as `places` allows, further ones wait until one
-    /// is closed, or are closed at once if the limits are [`for_listener`](ConnectionLimits::for_listener). Sockets
-    /// send without delay (`TCP_NODELAY`), because tonic does not set that on connections that it is given,
-    /// and responses would wait 40 ms for an acknowledgement.
-    pub fn incoming(self, places: ConnectionLimits) -> Incoming {
+    /// The connections as they come in. If there are as many as `limits` allows, further ones wait until one
+    /// is closed, or are closed at once if the limits are [`for_listener`](ConnectionLimits::for_listener).
+    /// Sockets send without delay (`TCP_NODELAY`), because tonic does not set that on connections that it is
+    /// given, and responses would wait 40 ms for an acknowledgement.
+    pub fn incoming(self, limits: ConnectionLimits) -> Incoming {
         let tls = match &self {
             Self::Tls(_, tls) => Some(tls.clone()),
             Self::Tcp(_) | Self::Other(_) => None,
         };
-        Incoming { listener: self, tls, places, resets: None, waiting: None, pause: None, failures: 0 }
+        Incoming { listener: self, tls, limits, resets: None, waiting: None, pause: None, failures: 0 }
     }
 
-    fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<io::Result<(Bytes, Option<SocketAddr>)>> {
+    fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<io::Result<(Socket, Option<SocketAddr>)>> {
         match self {
             Self::Tcp(listener) => listener.poll_accept(context).map_ok(|(connection, address)| {
                 if let Err(error) = connection.set_nodelay(true) {
@@ -76,10 +76,10 @@ impl Listener {
                 }
                 // A dual-stack socket reports a client's IPv4 address as an IPv6 address.
                 let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-                (Bytes::NewTcp(connection), Some(address))
+                (Socket::NewTcp(connection), Some(address))
             }),
             Self::Other(listener) => {
-                listener.poll_accept(context).map_ok(|stream| (Bytes::Other(stream), None))
+                listener.poll_accept(context).map_ok(|stream| (Socket::Other(stream), None))
             }
             Self::Tls(listener, _) => listener.poll_accept(context),
         }
@@ -87,17 +87,17 @@ impl Listener {
 }
 
 /// A connection that has no permit yet.
-struct Came {
-    bytes: Bytes,
+struct NewConnection {
+    socket: Socket,
     peer: Option<SocketAddr>,
-    counted: Counted,
+    address_permit: AddressPermit,
 }
 
 /// The pause after the system could not accept a connection.
-const PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// One warning is logged for so many failures in a row.
-const FAILURES_A_WARNING: u64 = 200;
+const FAILURES_PER_WARNING: u64 = 200;
 
 /// The connections of a [`Listener`]. It neither ends nor returns an error: a connection that was closed
 /// before it was accepted is ignored, and if the process has no file descriptor or memory left, it tries
@@ -105,20 +105,20 @@ const FAILURES_A_WARNING: u64 = 200;
 pub struct Incoming {
     listener: Listener,
     tls: Option<ServerTls>,
-    places: ConnectionLimits,
+    limits: ConnectionLimits,
     /// Whether new connections are reset at the moment.
     resets: Option<Box<dyn Fn() -> bool + Send>>,
     /// A connection that came when there was no permit. No permit is taken before there is a connection,
     /// because other listeners may have one.
-    waiting: Option<Waiting>,
+    waiting: Option<QueuedConnection>,
     pause: Option<Pin<Box<Sleep>>>,
     /// Since the last accepted connection.
     failures: u64,
 }
 
-struct Waiting {
-    came: Came,
-    place: Pin<Box<dyn Future<Output = Option<Place>> + Send>>,
+struct QueuedConnection {
+    accepted: NewConnection,
+    permit: Pin<Box<dyn Future<Output = Option<ConnectionPermit>> + Send>>,
 }
 
 impl Incoming {
@@ -129,33 +129,35 @@ impl Incoming {
         self
     }
 
-    fn connection(&self, came: Came, place: Place) -> Connection {
-        Connection::new(came.bytes, came.peer, self.tls.as_ref(), (place, came.counted))
+    fn connection(&self, accepted: NewConnection, permit: ConnectionPermit) -> Connection {
+        Connection::new(accepted.socket, accepted.peer, self.tls.as_ref(), (permit, accepted.address_permit))
     }
 
     /// The waiting connection, once it has a permit.
     fn poll_waiting(&mut self, context: &mut Context<'_>) -> Poll<Option<Connection>> {
-        let Some(Waiting { came, mut place }) = self.waiting.take() else { return Poll::Ready(None) };
-        match place.as_mut().poll(context) {
-            Poll::Ready(Some(place)) => Poll::Ready(Some(self.connection(came, place))),
+        let Some(QueuedConnection { accepted, mut permit }) = self.waiting.take() else {
+            return Poll::Ready(None);
+        };
+        match permit.as_mut().poll(context) {
+            Poll::Ready(Some(permit)) => Poll::Ready(Some(self.connection(accepted, permit))),
             Poll::Ready(None) | Poll::Pending => {
-                self.waiting = Some(Waiting { came, place });
+                self.waiting = Some(QueuedConnection { accepted, permit });
                 Poll::Pending
             }
         }
     }
 
     /// Decides after an error whether to go on at once, or after a pause.
-    fn failed(&mut self, error: &io::Error) {
+    fn on_accept_error(&mut self, error: &io::Error) {
         use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
         if matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted) {
             return;
         }
-        if self.failures.is_multiple_of(FAILURES_A_WARNING) {
+        if self.failures.is_multiple_of(FAILURES_PER_WARNING) {
             tracing::warn!(%error, "cannot take a connection: trying again");
         }
         self.failures += 1;
-        self.pause = Some(Box::pin(tokio::time::sleep(PAUSE)));
+        self.pause = Some(Box::pin(tokio::time::sleep(ACCEPT_BACKOFF)));
     }
 }
 
@@ -175,23 +177,24 @@ impl Stream for Incoming {
                 return Poll::Ready(Some(Ok(connection)));
             }
             match ready!(self.listener.poll_accept(context)) {
-                Ok((bytes, peer)) => {
+                Ok((socket, peer)) => {
                     self.failures = 0;
                     if self.resets.as_ref().is_some_and(|is_closed| is_closed()) {
-                        bytes.reset();
+                        socket.reset();
                         continue;
                     }
-                    let Some(counted) = self.places.count(peer) else { continue };
-                    let came = Came { bytes, peer, counted };
-                    if let Some(place) = self.places.try_take() {
-                        return Poll::Ready(Some(Ok(self.connection(came, place))));
+                    let Some(address_permit) = self.limits.admit_address(peer) else { continue };
+                    let accepted = NewConnection { socket, peer, address_permit };
+                    if let Some(permit) = self.limits.try_acquire() {
+                        return Poll::Ready(Some(Ok(self.connection(accepted, permit))));
                     }
-                    if self.places.refuses(peer) {
+                    if self.limits.refuses(peer) {
                         continue;
                     }
-                    self.waiting = Some(Waiting { came, place: Box::pin(self.places.clone().take()) });
+                    self.waiting =
+                        Some(QueuedConnection { accepted, permit: Box::pin(self.limits.clone().acquire()) });
                 }
-                Err(error) => self.failed(&error),
+                Err(error) => self.on_accept_error(&error),
             }
         }
     }
@@ -208,15 +211,15 @@ mod tests {
     use super::*;
     use crate::connection_limits::ListenerUsage;
 
-    /// A process without descriptors, so many times; then connections.
+    /// Fails `times` times as in a process without descriptors, then accepts connections.
     struct Exhausted {
         times: u32,
-        asked: Arc<std::sync::atomic::AtomicU32>,
+        polls: Arc<std::sync::atomic::AtomicU32>,
     }
 
     impl Accept for Exhausted {
         fn poll_accept(&mut self, _: &mut Context<'_>) -> Poll<io::Result<Box<dyn ByteStream>>> {
-            self.asked.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            self.polls.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             if self.times > 0 {
                 self.times -= 1;
                 // EMFILE.
@@ -227,19 +230,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_without_descriptors_asks_again_later_and_does_not_spin() {
-        let asked = Arc::default();
-        let exhausted = Exhausted { times: 5, asked: Arc::clone(&asked) };
+    async fn accept_backs_off_without_descriptors() {
+        let polls = Arc::default();
+        let exhausted = Exhausted { times: 5, polls: Arc::clone(&polls) };
         let began = tokio::time::Instant::now();
         let mut incoming = Listener::Other(Box::new(exhausted)).incoming(ConnectionLimits::new(10));
         assert!(incoming.next().await.unwrap().is_ok());
-        assert_eq!(asked.load(std::sync::atomic::Ordering::Relaxed), 6);
-        assert!(began.elapsed() >= 5 * PAUSE);
+        assert_eq!(polls.load(std::sync::atomic::Ordering::Relaxed), 6);
+        assert!(began.elapsed() >= 5 * ACCEPT_BACKOFF);
     }
 
     #[tokio::test]
     async fn connections_beyond_the_limit_wait_until_one_is_closed() {
-        let exhausted = Exhausted { times: 0, asked: Arc::default() };
+        let exhausted = Exhausted { times: 0, polls: Arc::default() };
         let mut incoming = Listener::Other(Box::new(exhausted)).incoming(ConnectionLimits::new(2));
         let first = incoming.next().await.unwrap().unwrap();
         let _second = incoming.next().await.unwrap().unwrap();
@@ -262,19 +265,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn listeners_that_share_places_leave_each_other_some() {
-        let listener = || Listener::Other(Box::new(Exhausted { times: 0, asked: Arc::default() }));
-        let places = ConnectionLimits::new(3);
-        let (mut modest, mut other) =
-            (listener().incoming(places.at_most(2)), listener().incoming(places.clone()));
-        let first = modest.next().await.unwrap().unwrap();
-        let _second = modest.next().await.unwrap().unwrap();
-        assert!(now(&mut modest).await.is_none(), "it took more than it may have");
+    async fn a_lower_limit_leaves_permits_to_other_listeners() {
+        let listener = || Listener::Other(Box::new(Exhausted { times: 0, polls: Arc::default() }));
+        let limits = ConnectionLimits::new(3);
+        let (mut limited, mut other) =
+            (listener().incoming(limits.at_most(2)), listener().incoming(limits.clone()));
+        let first = limited.next().await.unwrap().unwrap();
+        let _second = limited.next().await.unwrap().unwrap();
+        assert!(now(&mut limited).await.is_none(), "it took more than it may have");
         let _third = other.next().await.unwrap().unwrap();
         assert!(now(&mut other).await.is_none(), "more are open than may be");
         drop(first);
-        // Whichever asked first gets it; the other one goes on waiting.
-        let got = [now(&mut modest).await.is_some(), now(&mut other).await.is_some()];
+        // The first in the queue gets the permit; the other one keeps waiting.
+        let got = [now(&mut limited).await.is_some(), now(&mut other).await.is_some()];
         assert_eq!(got.iter().filter(|got| **got).count(), 1);
     }
 
@@ -283,10 +286,10 @@ mod tests {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         let is_closed = Arc::new(std::sync::atomic::AtomicBool::new(true));
-        let asked = is_closed.clone();
+        let flag = is_closed.clone();
         let mut incoming = Listener::from(socket)
             .incoming(ConnectionLimits::new(5))
-            .reset_while(move || asked.load(std::sync::atomic::Ordering::Relaxed));
+            .reset_while(move || flag.load(std::sync::atomic::Ordering::Relaxed));
         let mut early = TcpStream::connect(address).await.unwrap();
         let mut byte = [0];
         tokio::select! {
@@ -302,9 +305,9 @@ mod tests {
     async fn a_listener_that_counts_closes_connections_beyond_its_limit() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
-        let places = ConnectionLimits::new(5);
+        let limits = ConnectionLimits::new(5);
         let mut incoming =
-            Listener::from(socket).incoming(places.at_most(1).for_listener("KAFKA", "close some"));
+            Listener::from(socket).incoming(limits.at_most(1).for_listener("KAFKA", "close some"));
         let _first = TcpStream::connect(address).await.unwrap();
         let mut second = TcpStream::connect(address).await.unwrap();
         let open = incoming.next().await.unwrap().unwrap();
@@ -313,15 +316,15 @@ mod tests {
             read = second.read(&mut byte) => assert_eq!(read.unwrap(), 0),
             _ = incoming.next() => panic!("it was taken"),
         }
-        let usage = |open| vec![ListenerUsage { listener: "KAFKA".into(), open, most: 1, refused: 1 }];
-        assert_eq!(places.usage(), usage(1));
+        let usage = |open| vec![ListenerUsage { listener: "KAFKA".into(), open, max: 1, refused: 1 }];
+        assert_eq!(limits.usage(), usage(1));
         drop(open);
-        assert_eq!(places.usage(), usage(0));
+        assert_eq!(limits.usage(), usage(0));
         let _third = TcpStream::connect(address).await.unwrap();
-        assert!(incoming.next().await.unwrap().is_ok(), "there is a place again");
+        assert!(incoming.next().await.unwrap().is_ok(), "a permit is free again");
     }
 
-    /// Gives away one end of a pipe.
+    /// Accepts one connection: one end of a pipe.
     struct Once(Option<tokio::io::DuplexStream>);
 
     impl Accept for Once {
@@ -341,19 +344,19 @@ mod tests {
         connection.shutdown().await.unwrap();
     }
 
-    async fn ask(mut stream: impl ByteStream) {
+    async fn assert_echo(mut stream: impl ByteStream) {
         stream.write_all(b"abc").await.unwrap();
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await.unwrap();
-        assert_eq!(answer, b"abc");
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).await.unwrap();
+        assert_eq!(response, b"abc");
     }
 
     #[tokio::test]
-    async fn one_address_leaves_places_to_others() {
+    async fn one_address_leaves_permits_to_others() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
-        let places = ConnectionLimits::new(10).per_address(2);
-        let mut incoming = Listener::from(socket).incoming(places.at_most(5));
+        let limits = ConnectionLimits::new(10).per_address(2);
+        let mut incoming = Listener::from(socket).incoming(limits.at_most(5));
         let call = async |from: &str| {
             let socket = tokio::net::TcpSocket::new_v4().unwrap();
             socket.bind(from.parse().unwrap()).unwrap();
@@ -374,10 +377,10 @@ mod tests {
     #[tokio::test]
     async fn both_kinds_of_connection_carry_bytes() {
         let (here, there) = tokio::io::duplex(16);
-        tokio::join!(echo(Listener::Other(Box::new(Once(Some(there))))), ask(here));
+        tokio::join!(echo(Listener::Other(Box::new(Once(Some(there))))), assert_echo(here));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let dialing = async { ask(TcpStream::connect(address).await.unwrap()).await };
+        let dialing = async { assert_echo(TcpStream::connect(address).await.unwrap()).await };
         tokio::join!(echo(listener.into()), dialing);
     }
 }

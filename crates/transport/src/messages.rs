@@ -22,32 +22,32 @@ pub struct MessageSplitBody<B> {
     body: B,
     /// Received, but not passed on yet.
     rest: Bytes,
-    at: At,
+    position: Position,
 }
 
 /// The position of the next byte.
 #[derive(Debug)]
-enum At {
-    Prefix { seen: [u8; PREFIX_BYTES], len: usize },
+enum Position {
+    Prefix { prefix: [u8; PREFIX_BYTES], len: usize },
     Message { left: usize },
 }
 
-impl At {
-    const START: Self = Self::Prefix { seen: [0; PREFIX_BYTES], len: 0 };
+impl Position {
+    const START: Self = Self::Prefix { prefix: [0; PREFIX_BYTES], len: 0 };
 
     /// How many of `bytes` belong to the current piece, and the position after them.
-    fn pass(self, bytes: &[u8]) -> (usize, Self) {
+    fn advance(self, bytes: &[u8]) -> (usize, Self) {
         match self {
-            Self::Prefix { mut seen, len } => {
-                let many = bytes.len().min(PREFIX_BYTES - len);
-                seen[len..len + many].copy_from_slice(&bytes[..many]);
-                if len + many < PREFIX_BYTES {
-                    return (many, Self::Prefix { seen, len: len + many });
+            Self::Prefix { mut prefix, len } => {
+                let count = bytes.len().min(PREFIX_BYTES - len);
+                prefix[len..len + count].copy_from_slice(&bytes[..count]);
+                if len + count < PREFIX_BYTES {
+                    return (count, Self::Prefix { prefix, len: len + count });
                 }
-                let [_, length @ ..] = seen;
+                let [_, length @ ..] = prefix;
                 match u32::from_be_bytes(length) as usize {
-                    0 => (many, Self::START),
-                    left => (many, Self::Message { left }),
+                    0 => (count, Self::START),
+                    left => (count, Self::Message { left }),
                 }
             }
             Self::Message { left } if bytes.len() < left => {
@@ -60,13 +60,13 @@ impl At {
 
 impl<B> MessageSplitBody<B> {
     pub fn new(body: B) -> Self {
-        Self { body, rest: Bytes::new(), at: At::START }
+        Self { body, rest: Bytes::new(), position: Position::START }
     }
 
     fn piece(&mut self) -> Bytes {
-        let (many, at) = std::mem::replace(&mut self.at, At::START).pass(&self.rest);
-        self.at = at;
-        self.rest.split_to(many)
+        let (count, position) = std::mem::replace(&mut self.position, Position::START).advance(&self.rest);
+        self.position = position;
+        self.rest.split_to(count)
     }
 }
 
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_comes_at_once_is_passed_on_where_it_lies() {
+    fn a_whole_message_is_not_copied() {
         let bytes = Bytes::from(message(100));
         let (pieces, _) = read([Frame::data(bytes.clone())]);
         assert_eq!(pieces.len(), 2);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_comes_through_as_it_is() {
+    fn other_bodies_pass_unchanged() {
         let text = Bytes::from_static(b"502 Bad Gateway: nobody is there");
         let (pieces, _) = read([Frame::data(text.clone())]);
         assert_eq!(pieces.concat(), text);

@@ -13,31 +13,31 @@ use http_body::{Body, Frame, SizeHint};
 use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 
-type Held = Box<dyn Send>;
+type Guard = Box<dyn Send>;
 
 /// The guards of a response's messages that are not encoded yet. Belongs into the extensions of the response.
 #[derive(Clone, Default)]
-pub struct ResponseGuards(Arc<Mutex<Vec<Held>>>);
+pub struct ResponseGuards(Arc<Mutex<Vec<Guard>>>);
 
 impl ResponseGuards {
     /// Attaches a guard to the next message that is encoded. It is dropped when the bytes were sent, or never
     /// will be.
-    pub fn hold(&self, what: impl Send + 'static) {
-        self.lock().push(Box::new(what));
+    pub fn attach(&self, guard: impl Send + 'static) {
+        self.lock().push(Box::new(guard));
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Held>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<Guard>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Bytes with their guards.
-struct Holding {
+struct GuardedBytes {
     bytes: Bytes,
-    _held: Vec<Held>,
+    _guards: Vec<Guard>,
 }
 
-impl AsRef<[u8]> for Holding {
+impl AsRef<[u8]> for GuardedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -46,7 +46,7 @@ impl AsRef<[u8]> for Holding {
 /// The body of a response whose messages may have guards.
 pub struct GuardedBody<B> {
     body: B,
-    holds: Option<ResponseGuards>,
+    guards: Option<ResponseGuards>,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Body for GuardedBody<B> {
@@ -58,10 +58,10 @@ impl<B: Body<Data = Bytes> + Unpin> Body for GuardedBody<B> {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        let held = self.holds.as_ref().map(|holds| std::mem::take(&mut *holds.lock()));
-        Poll::Ready(match (frame, held) {
-            (Some(Ok(frame)), Some(held)) if !held.is_empty() => {
-                Some(Ok(frame.map_data(|bytes| Bytes::from_owner(Holding { bytes, _held: held }))))
+        let pending = self.guards.as_ref().map(|guards| std::mem::take(&mut *guards.lock()));
+        Poll::Ready(match (frame, pending) {
+            (Some(Ok(frame)), Some(pending)) if !pending.is_empty() => {
+                Some(Ok(frame.map_data(|bytes| Bytes::from_owner(GuardedBytes { bytes, _guards: pending }))))
             }
             (frame, _) => frame,
         })
@@ -101,8 +101,8 @@ where
         let response = self.0.call(request);
         Box::pin(async move {
             let mut response = response.await?;
-            let holds = response.extensions_mut().remove::<ResponseGuards>();
-            Ok(response.map(|body| GuardedBody { body, holds }))
+            let guards = response.extensions_mut().remove::<ResponseGuards>();
+            Ok(response.map(|body| GuardedBody { body, guards }))
         })
     }
 }
@@ -130,10 +130,10 @@ mod tests {
     }
 
     #[test]
-    fn what_a_message_holds_is_free_when_its_last_byte_is_gone() {
-        let (room, holds) = (Arc::new(()), ResponseGuards::default());
+    fn a_guard_is_dropped_with_the_last_byte_of_its_message() {
+        let (permit, guards) = (Arc::new(()), ResponseGuards::default());
         let mut body =
-            GuardedBody { body: Encoder([&b"first"[..], b"second"].into()), holds: Some(holds.clone()) };
+            GuardedBody { body: Encoder([&b"first"[..], b"second"].into()), guards: Some(guards.clone()) };
         let mut next = || {
             let mut context = Context::from_waker(std::task::Waker::noop());
             let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut body).poll_frame(&mut context) else {
@@ -141,14 +141,14 @@ mod tests {
             };
             frame.into_data().unwrap()
         };
-        holds.hold(room.clone());
+        guards.attach(permit.clone());
         let mut first = next();
         let second = next();
         assert_eq!((&first[..], &second[..]), (&b"first"[..], &b"second"[..]));
         let _sent = first.split_to(3);
         drop((second, _sent));
-        assert_eq!(Arc::strong_count(&room), 2, "some of it waits for the client");
+        assert_eq!(Arc::strong_count(&permit), 2, "some of it waits for the client");
         drop(first);
-        assert_eq!(Arc::strong_count(&room), 1);
+        assert_eq!(Arc::strong_count(&permit), 1);
     }
 }

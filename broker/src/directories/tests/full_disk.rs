@@ -29,7 +29,7 @@ fn a_start_on_a_full_disk_has_everything_and_can_delete_it() {
         let mut ends = Vec::new();
         for index in 0..3 {
             let mut log = open_log(&again, index).unwrap();
-            secure(&again, &mut log, index, Journaling::Each);
+            ensure_durable(&again, &mut log, index, Journaling::Each);
             ends.push(log.log_end().get());
         }
         again.replay_done();
@@ -54,7 +54,7 @@ fn the_frames_of_a_log_are_kept_until_there_is_space_to_open_it() {
     fill(&lost);
     let again = open(&lost);
     for _ in 0..2 {
-        assert!(matches!(open_log(&again, 0), Err(OpenLogError::NoRoom)));
+        assert!(matches!(open_log(&again, 0), Err(OpenLogError::DiskFull)));
     }
     again.replay_done();
     // Another log writes enough that the journal would reuse its files if it could.
@@ -66,7 +66,7 @@ fn the_frames_of_a_log_are_kept_until_there_is_space_to_open_it() {
     // With space available, the log opens.
     let mut log = open_log(&again, 0).unwrap();
     assert_eq!(log.log_end(), Offset::new(6));
-    secure(&again, &mut log, 0, Journaling::Each);
+    ensure_durable(&again, &mut log, 0, Journaling::Each);
     append(&again, &mut other, 1, 400);
     let last = open(&survivor(&lost, 3, CrashMode::LoseUnsynced));
     assert_eq!(open_log(&last, 0).unwrap().log_end(), Offset::new(6));

@@ -17,7 +17,7 @@ impl Broker {
     fn start(storage: &MemoryStorage) -> Self {
         let directories = open(storage);
         let mut log = open_log(&directories, 0).unwrap();
-        let moved = secure(&directories, &mut log, 0, Journaling::Each);
+        let moved = ensure_durable(&directories, &mut log, 0, Journaling::Each);
         let broker = Self { directories, log };
         if moved.is_some() {
             broker.save_point();

@@ -132,9 +132,9 @@ impl Member {
         let resumed = member.resume(&join.owned, &join.releasing).await?;
         let event = JoinedGroup { member_id: member.id.to_string(), resumed };
         member.send_event(Event::Joined(event));
-        let standing =
+        let status =
             if member.epoch > 0 { MemberStatus::Member(member.epoch) } else { MemberStatus::Joining };
-        member.heartbeat(standing, Some(subscription)).await?;
+        member.heartbeat(status, Some(subscription)).await?;
         Ok((member, lease))
     }
 
@@ -182,7 +182,7 @@ impl Member {
 
     async fn heartbeat(
         &mut self,
-        standing: MemberStatus,
+        status: MemberStatus,
         subscription: Option<Subscription>,
     ) -> Result<(), Refusal> {
         let (rebalance_timeout, topics, pattern) = match subscription {
@@ -193,7 +193,7 @@ impl Member {
         };
         let heartbeat = ConsumerHeartbeat {
             member: self.id.clone(),
-            status: standing,
+            status,
             instance: self.instance.clone(),
             rack: None,
             client: groups::client(&self.caller),
@@ -280,9 +280,9 @@ impl Member {
     /// Frees the partitions at once. Those of a static member are kept for the client that returns with its
     /// name.
     async fn leave(&mut self) {
-        let standing = if self.instance.is_some() { MemberStatus::Pausing } else { MemberStatus::Leaving };
+        let status = if self.instance.is_some() { MemberStatus::Pausing } else { MemberStatus::Leaving };
         (self.partitions, self.epoch) = (OwnedPartitions::default(), 0);
-        if let Err(refusal) = self.heartbeat(standing, None).await {
+        if let Err(refusal) = self.heartbeat(status, None).await {
             tracing::debug!(group = %self.group, member = %self.id, %refusal, "the heartbeat of a leaving member failed");
         }
     }

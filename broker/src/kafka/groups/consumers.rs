@@ -80,7 +80,7 @@ fn parse_heartbeat(
     context: &Context,
     request: ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerHeartbeat, Refusal> {
-    let standing = match request.member_epoch {
+    let status = match request.member_epoch {
         JOIN_EPOCH => MemberStatus::Joining,
         LEAVE_EPOCH => MemberStatus::Leaving,
         STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
@@ -93,14 +93,14 @@ fn parse_heartbeat(
     if request.instance_id.as_deref() == Some("") || request.rack_id.as_deref() == Some("") {
         return invalid("InstanceId and RackId may be null, but not empty");
     }
-    let member = match (request.member_id.is_empty(), standing) {
+    let member = match (request.member_id.is_empty(), status) {
         (false, _) => MemberId::from(request.member_id),
         (true, MemberStatus::Joining) if context.version < CLIENT_CHOOSES_ID => {
             MemberId::from(format!("{:032x}", rand::random::<u128>()))
         }
         (true, _) => return invalid("MemberId is empty"),
     };
-    if standing == MemberStatus::Joining {
+    if status == MemberStatus::Joining {
         if request.rebalance_timeout_ms < 0 {
             return invalid("a member that joins must set RebalanceTimeoutMs");
         }
@@ -120,7 +120,7 @@ fn parse_heartbeat(
     let rebalance_timeout = u64::try_from(request.rebalance_timeout_ms).ok().map(Duration::from_millis);
     Ok(ConsumerHeartbeat {
         member,
-        status: standing,
+        status,
         instance: instance(request.instance_id),
         rack: request.rack_id.map(Into::into),
         client: groups::client(&context.caller),

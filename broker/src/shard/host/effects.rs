@@ -7,7 +7,7 @@ use vltava_commitlog::durability::{EntryBody, JournalEntry};
 use vltava_commitlog::log::{AppendError, AppendedBatch, LogError};
 use vltava_model::batch::Batch;
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset};
-use vltava_partition::{Effect, Event, ReplicaRole as Role, RequestToken, SubscribeReply};
+use vltava_partition::{Effect, Event, ReplicaRole as MachineRole, RequestToken, SubscribeReply};
 
 use super::{
     DELETION_TIMEOUT, Deletion, FlushState, Host, Payload, PendingRequest, StepStatus, Subscriber, respond,
@@ -145,7 +145,7 @@ impl Host {
     /// written.
     fn refuse_unwritten(&mut self) {
         let end = self.log.log_end();
-        let is_unwritten = |reply: &PendingRequest| matches!(reply, PendingRequest::Produce { place: Some(at), .. } if *at >= end);
+        let is_unwritten = |reply: &PendingRequest| matches!(reply, PendingRequest::Produce { appended_at: Some(at), .. } if *at >= end);
         for (_, reply) in self.pending_requests.extract_if(.., |_, reply| is_unwritten(reply)) {
             if let PendingRequest::Produce { reply, .. } = reply {
                 respond(reply, Err(ProduceFailure::Refused(ErrorCode::KafkaStorageError)));
@@ -219,7 +219,7 @@ impl Host {
         }
     }
 
-    /// A journaled truncation or reset failed. After `NoRoom` the log is unchanged, and a replay must not
+    /// A journaled truncation or reset failed. After `DiskFull` the log is unchanged, and a replay must not
     /// apply the frame later, when the log may have grown.
     fn truncation_failed(&mut self, turn: &mut Turn<'_>, payload: &mut Payload, error: &LogError) {
         if let LogError::DiskFull = error {
@@ -281,8 +281,9 @@ impl Host {
         result: Result<vltava_partition::AckOffsets, ErrorCode>,
     ) {
         match self.pending_requests.remove(&token) {
-            Some(PendingRequest::Produce { reply, place }) => {
-                let why = if place.is_some() { ProduceFailure::InDoubt } else { ProduceFailure::Refused };
+            Some(PendingRequest::Produce { reply, appended_at }) => {
+                let why =
+                    if appended_at.is_some() { ProduceFailure::InDoubt } else { ProduceFailure::Refused };
                 respond(reply, result.map(produced).map_err(why));
             }
             Some(PendingRequest::Delete(reply)) => match result {
@@ -318,10 +319,10 @@ impl Host {
 
     /// Ends a follower's subscription.
     fn drop_subscriber(&mut self, subscription: RequestToken) {
-        let Some(place) = self.subscribers.iter().position(|known| known.subscription == subscription) else {
+        let Some(index) = self.subscribers.iter().position(|known| known.subscription == subscription) else {
             return;
         };
-        let Subscriber { wake, slot, .. } = self.subscribers.swap_remove(place);
+        let Subscriber { wake, slot, .. } = self.subscribers.swap_remove(index);
         // A follower learns of a new leader from metadata. Under the same leader it would wait forever for
         // data.
         if self.is_leader() {
@@ -340,18 +341,18 @@ impl Host {
         turn.state.followers.follow(leader, spec);
     }
 
-    fn publish_role(&mut self, turn: &mut Turn<'_>, role: Role) {
+    fn publish_role(&mut self, turn: &mut Turn<'_>, role: MachineRole) {
         let reader = self.reader.clone();
-        let standing = match role {
-            Role::Leading { epoch, epoch_start } => {
+        let published = match role {
+            MachineRole::Leading { epoch, epoch_start } => {
                 turn.state.metrics.promotions.add(1);
                 ReplicaRole::Leading { epoch, epoch_start, reader }
             }
-            Role::Following { leader, epoch } => {
+            MachineRole::Following { leader, epoch } => {
                 ReplicaRole::Following { epoch, leader: Some(leader), reader }
             }
-            Role::Idle => ReplicaRole::Following { epoch: self.epoch(), leader: None, reader },
-            Role::Failed => ReplicaRole::Offline,
+            MachineRole::Idle => ReplicaRole::Following { epoch: self.epoch(), leader: None, reader },
+            MachineRole::Failed => ReplicaRole::Offline,
         };
         self.configure_log();
         // Offsets first: a reader that sees the new role must not read the old role's watermarks.
@@ -361,7 +362,7 @@ impl Host {
         self.log.commit(offsets.high_watermark);
         self.shared.set_first_unstable(self.log.first_unstable());
         self.shared.set_offsets(offsets.log_start, offsets.high_watermark, offsets.log_end);
-        self.shared.set_role(standing);
+        self.shared.set_role(published);
         // Wake the streams, so that they see that their leader epoch has ended.
         for subscriber in self.subscribers.drain(..) {
             subscriber.wake.mark(subscriber.slot);

@@ -30,7 +30,7 @@ impl Host {
             && let Some(check) = self.check(&payload, next)
             && let Some(request) = requests.pop_front()
         {
-            self.place(turn, check, request, &mut effects, &mut payload);
+            self.assign_offset(turn, check, request, &mut effects, &mut payload);
         }
         self.run_effects(turn, effects, payload);
     }
@@ -56,7 +56,7 @@ impl Host {
     }
 
     /// Has the state machine assign a batch its offset, or wait for the original of a duplicate.
-    fn place(
+    fn assign_offset(
         &mut self,
         turn: &mut Turn<'_>,
         check: ProducerCheck,
@@ -67,7 +67,7 @@ impl Host {
         let Produce { batch, acks, expected_epoch, reply, .. } = request;
         let token = turn.token();
         let deadline = turn.at(request.deadline);
-        let (mut place, event) = match check {
+        let (mut appended_at, event) = match check {
             ProducerCheck::Append => {
                 let produce = vltava_partition::Produce {
                     token,
@@ -94,12 +94,12 @@ impl Host {
         let before = effects.len();
         self.machine.step(event, turn.now, effects);
         if let Some(Effect::Append { base_offset, leader_epoch, .. }) = effects.get(before) {
-            place = Some(*base_offset);
+            appended_at = Some(*base_offset);
             let batch = batch.with_position(*base_offset, *leader_epoch);
             self.shared.traffic().produced(batch.header().record_count, batch.bytes().len());
             payload.batches.push(batch);
         }
-        self.pending_requests.insert(token, PendingRequest::Produce { reply, place });
+        self.pending_requests.insert(token, PendingRequest::Produce { reply, appended_at });
     }
 }
 

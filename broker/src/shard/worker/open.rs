@@ -144,7 +144,7 @@ impl Worker {
                 }
                 return self.keep_offline(assign);
             }
-            Err(OpenLogError::NoRoom) => {
+            Err(OpenLogError::DiskFull) => {
                 tracing::warn!(
                     partition = assign.shared.name(),
                     "no room on the disk to open the replica: it stays offline until there is some"

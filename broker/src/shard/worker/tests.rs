@@ -56,11 +56,11 @@ impl Follower {
         let entered = runtime.enter();
         let state = state(&storage);
         drop(entered);
-        let bell = Notifier::new();
-        let (sender, commands) = queue::bounded(&bell, 64);
+        let notifier = Notifier::new();
+        let (sender, commands) = queue::bounded(&notifier, 64);
         let (proposals, proposed) = tokio::sync::mpsc::unbounded_channel();
         let shard = ShardHandle::new(sender);
-        let worker = Worker::new(state, shard, proposals, (bell, commands), Instant::now());
+        let worker = Worker::new(state, shard, proposals, (notifier, commands), Instant::now());
         Self {
             storage,
             worker,

@@ -97,8 +97,8 @@ fn what_a_node_cannot_start_with_is_named() {
     let missing = refused(&FILE.replace("node.pem", "none.pem"));
     let path = home.dir.path().join("none.pem");
     assert!(missing.contains(&format!("{}: there is no such file", path.display())), "{missing}");
-    let stranger = refused(&FILE.replace("User:CN=node", "User:CN=other"));
-    assert!(stranger.contains("by its certificate this one is User:CN=node at GRPC"), "{stranger}");
+    let unknown_node = refused(&FILE.replace("User:CN=node", "User:CN=other"));
+    assert!(unknown_node.contains("by its certificate this one is User:CN=node at GRPC"), "{unknown_node}");
     let later =
         format!("{}allow.everyone.if.no.acl.found = true\n", FILE.replace("User:CN=node", "User:CN=other"));
     let warnings = home.open(&later).unwrap().warnings;
@@ -193,8 +193,8 @@ async fn metrics_are_for_those_who_may_describe_the_cluster() {
     };
     assert_eq!(sees(None, Some("admin:secret")).await, Ok(()));
     assert_eq!(sees(None, Some("bob:secret")).await, Err(AccessDenial::Forbidden));
-    assert_eq!(sees(None, Some("admin:wrong")).await, Err(AccessDenial::Unknown));
-    assert_eq!(sees(None, None).await, Err(AccessDenial::Unknown));
+    assert_eq!(sees(None, Some("admin:wrong")).await, Err(AccessDenial::Unauthenticated));
+    assert_eq!(sees(None, None).await, Err(AccessDenial::Unauthenticated));
     assert_eq!(sees(Some("CN=prometheus"), None).await, Ok(()));
     assert_eq!(sees(Some("CN=other"), None).await, Err(AccessDenial::Forbidden));
     assert!(security.metrics_check(&access).is_some());
@@ -205,7 +205,7 @@ async fn metrics_are_for_those_who_may_describe_the_cluster() {
     let login = format!("Basic {}", BASE64.encode("admin:secret"));
     assert_eq!(
         authorise_metrics(&listener_access, &peer, Some(&login)).await,
-        Err(AccessDenial::Unknown),
+        Err(AccessDenial::Unauthenticated),
         "PLAIN is not enabled"
     );
 }

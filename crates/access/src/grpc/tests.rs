@@ -1,4 +1,4 @@
-//! Calls of a real client to a server behind a gate.
+//! Calls of a real client to a server behind the authentication layer.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -15,7 +15,7 @@ use super::*;
 use crate::testing::{Identity, access_with, allow, basic, image, listen};
 use crate::{AccessSettings, may};
 
-/// Answers each call with the principal of its caller, as a header.
+/// Responds to each call with the principal of its caller, as a header.
 #[derive(Clone)]
 struct Echo;
 
@@ -31,10 +31,10 @@ impl Service<http::Request<Body>> for Echo {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         assert!(!request.headers().contains_key(AUTHORIZATION));
         let caller = caller_of(&Request::from_http(request));
-        let mut answer = Status::ok("").into_http();
+        let mut response = Status::ok("").into_http();
         let principal = format!("{} from {}", caller.principal, caller.host);
-        answer.headers_mut().insert("principal", principal.parse().unwrap());
-        ready(Ok(answer))
+        response.headers_mut().insert("principal", principal.parse().unwrap());
+        ready(Ok(response))
     }
 }
 
@@ -63,7 +63,7 @@ impl Broker {
         Self { channel, _server: server }
     }
 
-    /// Who the server thinks it is.
+    /// Returns the caller as the server identifies it.
     async fn call(&self, path: &str, authorization: Option<&str>) -> Result<String, (Code, String)> {
         let mut request = http::Request::post(path).body(Body::empty()).unwrap();
         if let Some(text) = authorization {
@@ -71,10 +71,10 @@ impl Broker {
         }
         let mut channel = self.channel.clone();
         std::future::poll_fn(|context| channel.poll_ready(context)).await.unwrap();
-        let answer = channel.call(request).await.unwrap();
-        let status = Status::from_header_map(answer.headers()).expect("the answer is a status alone");
+        let response = channel.call(request).await.unwrap();
+        let status = Status::from_header_map(response.headers()).expect("the response has only a status");
         match status.code() {
-            Code::Ok => Ok(answer.headers()["principal"].to_str().unwrap().into()),
+            Code::Ok => Ok(response.headers()["principal"].to_str().unwrap().into()),
             code => Err((code, status.message().into())),
         }
     }
@@ -89,7 +89,7 @@ fn listener_access(mechanisms: &[Mechanism]) -> ListenerAccess {
 const CALL: &str = "/vltava.v1.Admin/CreateTopics";
 
 #[tokio::test]
-async fn a_call_is_its_users_or_nobodys() {
+async fn a_call_is_authenticated_or_anonymous() {
     let broker = Broker::start(listener_access(&[])).await;
     assert_eq!(broker.call(CALL, None).await, Ok("User:ANONYMOUS from 127.0.0.1".into()));
     let alice = basic("alice", "secret");
@@ -104,9 +104,9 @@ async fn a_call_is_its_users_or_nobodys() {
     assert_eq!(other.0, Code::Unauthenticated);
 }
 
-/// Release 0.1.0 did so, and programs that send something of the kind go on working.
+/// Release 0.1.0 ignored them, and clients that send some have to keep working.
 #[tokio::test]
-async fn credentials_are_not_looked_at_where_nothing_depends_on_them() {
+async fn credentials_are_ignored_without_security() {
     let broker = Broker::start(ListenerAccess::open("GRPC")).await;
     let anybody = Ok("User:ANONYMOUS from 127.0.0.1".into());
     assert_eq!(broker.call(CALL, Some(&basic("eve", "guess"))).await, anybody);
@@ -137,25 +137,25 @@ async fn a_certificate_names_the_caller_unless_somebody_logs_in() {
 }
 
 #[tokio::test]
-async fn a_caller_is_known_for_as_long_as_its_login_is_good() {
-    let caller = |end| listener_access(&[]).caller(anonymous(), NOWHERE, Some(end)).expires.unwrap();
+async fn a_caller_expires_with_its_login() {
+    let caller = |end| listener_access(&[]).caller(anonymous(), UNKNOWN_HOST, Some(end)).expires.unwrap();
     let (now, minute) = (SystemTime::now(), Duration::from_secs(60));
     assert!((minute / 2..=minute).contains(&(caller(now + minute) - Instant::now())));
     assert!(caller(now - minute) <= Instant::now());
 }
 
 #[test]
-fn a_call_through_no_gate_may_do_nothing() {
+fn a_call_that_bypasses_the_layer_may_do_nothing() {
     let nobody = caller_of(&Request::new(()));
     assert!(!may(&nobody, Operation::Describe, &Resource::Cluster));
 }
 
 #[test]
-fn a_controller_learns_for_whom_a_broker_asks() {
+fn a_forwarded_call_carries_the_original_caller() {
     let access = access_with(AccessSettings::default());
     let entry = allow("User:CN=broker", Operation::ClusterAction, ResourceType::Cluster, "kafka-cluster");
     access.apply_metadata(&image(&[entry], &[], &[]));
-    let asked_by = |user: &str, caller: &Caller| {
+    let forwarded_by = |user: &str, caller: &Caller| {
         let mut request = Request::new(());
         request.extensions_mut().insert(crate::testing::caller(&access, user));
         on_behalf(caller, &mut request);
@@ -166,9 +166,9 @@ fn a_controller_learns_for_whom_a_broker_asks() {
         client_id: Some("ä".repeat(1000).into()),
         ..crate::testing::caller(&access, "Алиса, \n")
     };
-    let heard = asked_by("CN=broker", &alice).unwrap();
-    assert_eq!((heard.principal, heard.host), (alice.principal.clone(), alice.host));
-    assert_eq!(heard.client_id, Some("ä".repeat(CLIENT_ID_MAX / 2).into()));
-    assert_eq!(asked_by("CN=broker", &Caller::node()).unwrap().principal.name(), "CN=broker");
-    assert_eq!(asked_by("eve", &alice).unwrap_err().code, ErrorCode::ClusterAuthorizationFailed);
+    let original = forwarded_by("CN=broker", &alice).unwrap();
+    assert_eq!((original.principal, original.host), (alice.principal.clone(), alice.host));
+    assert_eq!(original.client_id, Some("ä".repeat(CLIENT_ID_MAX / 2).into()));
+    assert_eq!(forwarded_by("CN=broker", &Caller::node()).unwrap().principal.name(), "CN=broker");
+    assert_eq!(forwarded_by("eve", &alice).unwrap_err().code, ErrorCode::ClusterAuthorizationFailed);
 }

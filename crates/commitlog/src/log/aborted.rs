@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use vltava_model::batch::{BatchHeader, TransactionResult};
 use vltava_model::fields::FieldReader;
 use vltava_model::{Offset, ProducerId, TopicPartition};
-use vltava_storage::replace_file_if_room;
+use vltava_storage::replace_file_without_reserve;
 
 use super::check::CheckSeed;
 use super::location::LogLocation;
@@ -262,7 +262,7 @@ impl UnsavedEntries {
         let path = path(location);
         let bytes = &self.bytes[..];
         let Some(position) = self.position else {
-            return replace_file_if_room(&*location.storage, &path, &[bytes]);
+            return replace_file_without_reserve(&*location.storage, &path, &[bytes]);
         };
         let file = location.storage.create(&path)?;
         file.write_at(position, bytes)?;
@@ -401,7 +401,7 @@ mod tests {
     use vltava_storage::{MemoryStorage, Storage};
 
     use super::*;
-    use crate::log::testing::place;
+    use crate::log::testing::log_context;
 
     fn at(offset: u64) -> Offset {
         Offset::new(offset)
@@ -427,7 +427,7 @@ mod tests {
 
     fn location() -> (MemoryStorage, LogLocation) {
         let storage = MemoryStorage::new();
-        let location = LogLocation::new(place(Arc::new(storage.clone())), 4096);
+        let location = LogLocation::new(log_context(Arc::new(storage.clone())), 4096);
         storage.create_dir_all(&location.dir).unwrap();
         (storage, location)
     }

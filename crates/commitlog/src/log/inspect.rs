@@ -196,20 +196,20 @@ mod tests {
     #[test]
     fn a_torn_end_is_distinguished_from_damage() {
         let partition = TopicPartition::new(TopicId::new(7), PartitionIndex::new(1));
-        let place = SegmentId { partition, base: Offset::new(100) };
-        let mut bytes = check::encode_header(partition, place.base, 5).to_vec();
-        bytes.extend(check::encode_truncations(place.seed(), &TruncationHistory::default()));
+        let segment_id = SegmentId { partition, base: Offset::new(100) };
+        let mut bytes = check::encode_header(partition, segment_id.base, 5).to_vec();
+        bytes.extend(check::encode_truncations(segment_id.seed(), &TruncationHistory::default()));
         for ordinal in 0..3 {
             let entry =
                 CheckEntry { last: ordinal, position: ordinal * 70, max_timestamp: 9, batch_sum: ordinal };
-            bytes.extend(entry.encode(place.seed(), ordinal));
+            bytes.extend(entry.encode(segment_id.seed(), ordinal));
         }
         let read = |bytes: &[u8]| {
-            let file = place.check_file(bytes).unwrap();
+            let file = segment_id.check_file(bytes).unwrap();
             (file.batches.len(), file.torn_from, file.damage)
         };
         assert_eq!(read(&bytes), (3, None, None));
-        assert_eq!(place.check_file(&bytes).unwrap().batches[2].last_offset, Offset::new(102));
+        assert_eq!(segment_id.check_file(&bytes).unwrap().batches[2].last_offset, Offset::new(102));
         assert_eq!(read(&bytes[..bytes.len() - 1]), (2, Some(2), None));
         let with_flip = |at: usize| {
             let mut bytes = bytes.clone();
@@ -220,11 +220,11 @@ mod tests {
         let (read_on, torn, damage) = read(&with_flip(second));
         assert!(read_on == 1 && torn.is_none() && damage.unwrap().contains("entry 1"));
         assert!(read(&with_flip(HEADER_BYTES)).2.unwrap().contains("cut"));
-        assert!(place.check_file(&with_flip(9)).is_err());
+        assert!(segment_id.check_file(&with_flip(9)).is_err());
         for garbage in [&b""[..], &[0; 200], b"VCHK"] {
-            assert!(place.check_file(garbage).is_err());
-            assert!(place.offset_index(garbage).is_none() && place.time_index(garbage).is_none());
-            assert!(place.producers(garbage).is_none());
+            assert!(segment_id.check_file(garbage).is_err());
+            assert!(segment_id.offset_index(garbage).is_none() && segment_id.time_index(garbage).is_none());
+            assert!(segment_id.producers(garbage).is_none());
         }
     }
 }

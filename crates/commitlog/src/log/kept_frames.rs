@@ -118,7 +118,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::log::testing::{batch_at, place};
+    use crate::log::testing::{batch_at, log_context};
     use crate::log::{Log, LogConfig, RecoveryInput, ScanMode};
     use vltava_storage::MemoryStorage;
 
@@ -159,8 +159,8 @@ mod tests {
     fn a_restored_log_gets_the_frames_that_were_kept_while_it_was_damaged() {
         let storage = MemoryStorage::new();
         let config = || LogConfig { segment_bytes: 200, ..LogConfig::default() };
-        let dir = place(Arc::new(storage.clone())).dir;
-        let open = |input| Log::open(place(Arc::new(storage.clone())), config(), input);
+        let dir = log_context(Arc::new(storage.clone())).dir;
+        let open = |input| Log::open(log_context(Arc::new(storage.clone())), config(), input);
         let mut log = open(RecoveryInput::default()).unwrap();
         for base in [0, 3, 6] {
             log.append(&batch_at(base, 1, 3), 5).unwrap();

@@ -85,8 +85,8 @@ pub(crate) struct LogLocation {
 }
 
 impl LogLocation {
-    pub(crate) fn new(place: LogContext, index_interval_bytes: u32) -> Self {
-        let LogContext { files, dir, partition, topic_name, tail_budget: _ } = place;
+    pub(crate) fn new(context: LogContext, index_interval_bytes: u32) -> Self {
+        let LogContext { files, dir, partition, topic_name, tail_budget: _ } = context;
         let topic_name = topic_name.into();
         Self {
             storage: files.storage(),

@@ -92,9 +92,9 @@ impl Log {
     /// Recovery syncs what it repairs, but not what it finds intact. So keep the journal's frames until a
     /// [`SyncPoint`] was synced, and append nothing before that unless [`Self::is_kept_by_journal`]. If the
     /// log is damaged and may be restored later, keep the frames beside it ([`super::keep_frames`]).
-    pub fn open(place: LogContext, config: LogConfig, input: RecoveryInput) -> Result<Self, RecoveryError> {
-        let tail = Tail::new(place.tail_budget.clone(), config.tail_bytes_max);
-        let location = Arc::new(LogLocation::new(place, config.index_interval_bytes));
+    pub fn open(context: LogContext, config: LogConfig, input: RecoveryInput) -> Result<Self, RecoveryError> {
+        let tail = Tail::new(context.tail_budget.clone(), config.tail_bytes_max);
+        let location = Arc::new(LogLocation::new(context, config.index_interval_bytes));
         let kept = kept_frames::load(&location)?;
         let has_kept_frames = !kept.is_empty();
         let recovered = recover(&location, &config, input.with_earlier_frames(kept))?;
@@ -144,9 +144,8 @@ impl Log {
     /// Whether everything is on stable storage, in the segments or in the journal, right after opening. The
     /// journal must then keep its frames until everything above the recovery point is synced.
     pub fn is_kept_by_journal(&self) -> bool {
-        let RecoveryReport { scanned_bytes: _, rewritten_bytes, unproven_bytes, torn_tail: cut } =
-            &self.report;
-        *rewritten_bytes == 0 && *unproven_bytes == 0 && cut.is_none() && !self.has_kept_frames
+        let RecoveryReport { scanned_bytes: _, rewritten_bytes, unproven_bytes, torn_tail } = &self.report;
+        *rewritten_bytes == 0 && *unproven_bytes == 0 && torn_tail.is_none() && !self.has_kept_frames
     }
 
     pub fn config(&self) -> &LogConfig {

@@ -42,7 +42,7 @@ pub(crate) struct LogShared {
     pub location: Arc<LogLocation>,
     pub view: ArcSwap<LogView>,
     /// Locked for reading while segment files are read, for writing while one is truncated.
-    pub gate: RwLock<()>,
+    pub truncation_lock: RwLock<()>,
     tail: Mutex<Tail>,
     /// How far the log is compacted.
     pub compaction: Mutex<CompactionProgress>,
@@ -59,7 +59,7 @@ impl LogShared {
         Arc::new(Self {
             location,
             view: ArcSwap::from_pointee(view),
-            gate: RwLock::new(()),
+            truncation_lock: RwLock::new(()),
             tail: Mutex::new(tail),
             compaction: Mutex::new(compaction),
             aborted: Mutex::new(aborted),
@@ -77,7 +77,7 @@ impl LogShared {
 
     pub(crate) fn enter(&self) -> RwLockReadGuard<'_, ()> {
         // A truncation waits for the disk while it holds the lock, and readers wait for it.
-        vltava_threads::read(&self.gate)
+        vltava_threads::read(&self.truncation_lock)
     }
 }
 

@@ -72,10 +72,10 @@ impl Log {
     /// active readers.
     pub fn retention(
         &mut self,
-        due: RetentionScope,
+        scope: RetentionScope,
         high_watermark: Offset,
     ) -> Result<Vec<DeletedSegment>, LogError> {
-        self.change(|log| log.delete_expired(due, high_watermark))
+        self.change(|log| log.delete_expired(scope, high_watermark))
     }
 
     /// The newest append, for [`Self::restore_last_append`]; `None` if its segment was deleted or sealed.
@@ -128,10 +128,10 @@ impl Log {
 
     fn delete_expired(
         &mut self,
-        due: RetentionScope,
+        scope: RetentionScope,
         high_watermark: Offset,
     ) -> Result<Vec<DeletedSegment>, LogError> {
-        let deleted = self.expired(due, high_watermark)?;
+        let deleted = self.expired(scope, high_watermark)?;
         if deleted.is_empty() {
             return Ok(deleted);
         }
@@ -179,10 +179,14 @@ impl Log {
         Ok(self.location.storage.sync_dir(&self.location.dir)?)
     }
 
-    fn expired(&self, due: RetentionScope, high_watermark: Offset) -> Result<Vec<DeletedSegment>, LogError> {
+    fn expired(
+        &self,
+        scope: RetentionScope,
+        high_watermark: Offset,
+    ) -> Result<Vec<DeletedSegment>, LogError> {
         let view = self.shared.view.load_full();
         let mut surplus = match self.config.retention_bytes {
-            Some(keep) if due != RetentionScope::BelowStart => self.size_bytes()?.saturating_sub(keep),
+            Some(keep) if scope != RetentionScope::BelowStart => self.size_bytes()?.saturating_sub(keep),
             Some(_) | None => 0,
         };
         let mut deleted = Vec::new();
@@ -201,7 +205,7 @@ impl Log {
                 DeletionReason::LogStart
             } else if bytes <= surplus && !is_active {
                 DeletionReason::Size
-            } else if is_expired(segment, &self.config, due)? {
+            } else if is_expired(segment, &self.config, scope)? {
                 DeletionReason::Time
             } else {
                 break;
@@ -213,8 +217,8 @@ impl Log {
     }
 }
 
-fn is_expired(segment: &Arc<Segment>, config: &LogConfig, due: RetentionScope) -> Result<bool, LogError> {
-    let (Some(retention), RetentionScope::SizeAndTime { now_ms }) = (config.retention_ms, due) else {
+fn is_expired(segment: &Arc<Segment>, config: &LogConfig, scope: RetentionScope) -> Result<bool, LogError> {
+    let (Some(retention), RetentionScope::SizeAndTime { now_ms }) = (config.retention_ms, scope) else {
         return Ok(false);
     };
     let appended_ms = segment.extent()?.last_append_ms;

@@ -25,12 +25,12 @@ pub(crate) fn positioned(builder: BatchBuilder, base: u64, epoch: u32) -> Batch 
 }
 
 /// A partition's log on some storage.
-pub(crate) fn place(storage: Arc<dyn Storage>) -> LogContext {
-    place_with(storage, 1000)
+pub(crate) fn log_context(storage: Arc<dyn Storage>) -> LogContext {
+    log_context_with(storage, 1000)
 }
 
 /// Like [`place`], with a limit on open files.
-pub(crate) fn place_with(storage: Arc<dyn Storage>, open_files: usize) -> LogContext {
+pub(crate) fn log_context_with(storage: Arc<dyn Storage>, open_files: usize) -> LogContext {
     LogContext {
         files: FilePool::new(storage, open_files, std::thread::sleep),
         dir: "/logs/topic-0".into(),

@@ -87,13 +87,13 @@ impl Log {
         self.truncate_compaction(end)?;
         self.truncation_count += 1;
         self.advances_since_truncation = 0;
-        let gate = vltava_threads::write(&self.shared.gate);
+        let guard = vltava_threads::write(&self.shared.truncation_lock);
         let end = segment.truncate(batches, &mut self.truncations, epoch, now_ms)?;
         let kept = view.segments[..=at].to_vec();
         self.shared.view.store(Arc::new(LogView { log_start: view.log_start, segments: kept }));
         self.shared.tail().truncate_to(end);
         self.shared.aborted().truncate_to(end);
-        drop(gate);
+        drop(guard);
         // Backwards and durable one by one, so that a crash leaves no gap.
         for removed in view.segments[at + 1..].iter().rev().filter(|removed| removed.is_on_disk()) {
             removed.remove()?;
@@ -270,6 +270,6 @@ impl Log {
 
     /// Waits until no reader uses a view that was replaced before the call.
     pub(super) fn wait_for_readers(&self) {
-        drop(vltava_threads::write(&self.shared.gate));
+        drop(vltava_threads::write(&self.shared.truncation_lock));
     }
 }

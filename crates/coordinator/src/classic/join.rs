@@ -170,7 +170,7 @@ impl ClassicGroup {
         if was_leader {
             self.leader = Some(id.clone());
         }
-        let knows_skip = join.supports_skip_assignment;
+        let supports_skip = join.supports_skip_assignment;
         self.update(step, token, &id, join);
         let is_rebalancing =
             self.phase != ClassicPhase::Stable && !seeded(SeededBug::ReturnsWhileLeaderAssigns);
@@ -185,8 +185,8 @@ impl ClassicGroup {
             member.renew_session(step.context.now);
         }
         self.store(step);
-        let mut joined = self.join_result(&id, was_leader && knows_skip);
-        if was_leader && !knows_skip {
+        let mut joined = self.join_result(&id, was_leader && supports_skip);
+        if was_leader && !supports_skip {
             // If it knew that it is the leader, it would compute a new assignment although no other member
             // rejoins.
             joined.leader = old.clone();

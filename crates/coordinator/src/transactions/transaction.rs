@@ -295,7 +295,7 @@ impl Transaction {
     }
 
     /// Decides how the ongoing transaction ends. Returns the producer's id and epoch from then on.
-    fn prepare(&mut self, step: &mut TransactionStep, commits: bool, version: Version) -> Reply {
+    fn prepare(&mut self, step: &mut TransactionStep, is_commit: bool, version: Version) -> Reply {
         let active = self.stored.producer;
         let mut after = active;
         if version == Version::V2 {
@@ -308,9 +308,9 @@ impl Transaction {
             }
         }
         self.previous = (version == Version::V2).then_some(active);
-        self.aborted = (!commits).then_some(active);
+        self.aborted = (!is_commit).then_some(active);
         self.stored.version = version;
-        let state = if commits { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
+        let state = if is_commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
         self.transition(step, state);
         self.markers =
             Some(PendingMarkers::new(step.next_marker_number(), &self.stored.partitions, step.context.now));
@@ -368,8 +368,9 @@ impl Transaction {
             self.stored.producer = Producer { id: next, epoch: ProducerEpoch::ZERO };
         }
         self.stored.partitions.clear();
-        let commits = self.stored.state == TransactionState::PrepareCommit;
-        let state = if commits { TransactionState::CompleteCommit } else { TransactionState::CompleteAbort };
+        let is_commit = self.stored.state == TransactionState::PrepareCommit;
+        let state =
+            if is_commit { TransactionState::CompleteCommit } else { TransactionState::CompleteAbort };
         self.transition(step, state);
         for waiting in std::mem::take(&mut self.waiting) {
             self.handle(step, waiting);

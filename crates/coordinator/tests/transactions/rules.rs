@@ -47,12 +47,12 @@ fn add(producer: Producer, partitions: &[u32]) -> Request {
     Request::Add(Add { producer, partitions: partitions.iter().map(|index| key(*index)).collect() })
 }
 
-fn end(producer: Producer, commits: bool) -> Request {
-    Request::End(End { producer, is_commit: commits, version: Version::V2 })
+fn end(producer: Producer, is_commit: bool) -> Request {
+    Request::End(End { producer, is_commit, version: Version::V2 })
 }
 
-fn end_v1(producer: Producer, commits: bool) -> Request {
-    Request::End(End { producer, is_commit: commits, version: Version::V1 })
+fn end_v1(producer: Producer, is_commit: bool) -> Request {
+    Request::End(End { producer, is_commit, version: Version::V1 })
 }
 
 impl Fixture {
@@ -136,10 +136,10 @@ impl Fixture {
     }
 
     /// Initialises a producer and runs one transaction. Returns the producer from then on.
-    fn ended(&mut self, commits: bool) -> Producer {
+    fn ended(&mut self, is_commit: bool) -> Producer {
         let first = self.ok(init(None));
         self.ok(add(first, &[0, 1]));
-        let next = self.ok(end(first, commits));
+        let next = self.ok(end(first, is_commit));
         self.report(Outcome::Written);
         next
     }
@@ -157,7 +157,7 @@ fn end_responses_depend_on_state_and_epoch() {
             for fails_over in [false, true] {
                 let mut fixture = Fixture::new();
                 let stored = match ended {
-                    Some(commits) => fixture.ended(commits),
+                    Some(is_commit) => fixture.ended(is_commit),
                     None => {
                         fixture.ok(init(None));
                         fixture.ok(init(None))
@@ -272,7 +272,7 @@ fn a_fenced_producer_leaves_the_newer_ones_transaction_alone() {
 
 #[test]
 fn after_the_last_epoch_comes_another_producer_id() {
-    for commits in [true, false] {
+    for is_commit in [true, false] {
         let mut fixture = Fixture::new();
         fixture.ok(init(None));
         let (_, record) = fixture.log.pop().expect("it is stored");
@@ -281,7 +281,7 @@ fn after_the_last_epoch_comes_another_producer_id() {
         fixture.restart();
         let last = producer(1, LAST_EPOCH);
         fixture.ok(add(last, &[0]));
-        let next = fixture.ok(end(last, commits));
+        let next = fixture.ok(end(last, is_commit));
         assert_eq!(next, producer(2, 0));
         assert_eq!(fixture.markers[0].producer, producer(1, LAST_EPOCH + 1), "partitions know the old id");
         fixture.restart();
@@ -291,7 +291,10 @@ fn after_the_last_epoch_comes_another_producer_id() {
         fixture.markers = markers;
         fixture.report(Outcome::Written);
         assert_eq!(fixture.replies, [(4, Ok(next))]);
-        assert_eq!(fixture.send_request(end(last, commits)), Some(Err(ErrorCode::InvalidProducerIdMapping)));
+        assert_eq!(
+            fixture.send_request(end(last, is_commit)),
+            Some(Err(ErrorCode::InvalidProducerIdMapping))
+        );
     }
 }
 

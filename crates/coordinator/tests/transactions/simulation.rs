@@ -381,7 +381,7 @@ impl Simulation {
 
     fn proceed(&mut self, index: usize) {
         let partition = self.random.random_range(0..PARTITIONS);
-        let commits = self.random.random_range(0..4) > 0;
+        let is_commit = self.random.random_range(0..4) > 0;
         let client = &mut self.clients[index];
         let producer = client.producer;
         match client.stage {
@@ -391,7 +391,7 @@ impl Simulation {
             ClientStage::Writing(0) if client.added == 0 && client.version == Version::V1 => {
                 self.begin(index)
             }
-            ClientStage::Writing(0) => client.stage = ClientStage::Ending(commits && client.added > 0),
+            ClientStage::Writing(0) => client.stage = ClientStage::Ending(is_commit && client.added > 0),
             ClientStage::Writing(left) => {
                 client.stage = ClientStage::Writing(left - 1);
                 client.added += 1;
@@ -404,9 +404,9 @@ impl Simulation {
                     self.produce(index, partition);
                 }
             }
-            ClientStage::Ending(commits) => {
+            ClientStage::Ending(is_commit) => {
                 let version = client.version;
-                self.send_request(index, Request::End(End { producer, is_commit: commits, version }));
+                self.send_request(index, Request::End(End { producer, is_commit, version }));
             }
         }
     }

@@ -20,7 +20,7 @@ const ZSTD_LEVEL: i32 = 3;
 /// The largest window of any level up to 22, as a power of 2. The decoder touches it only as it fills.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
-pub(super) struct Decompressed {
+pub(super) struct DecompressedData {
     pub bytes: Vec<u8>,
     /// Whether every Kafka client can read the compressed form: clients differ in what they accept and write.
     pub is_portable: bool,
@@ -89,11 +89,11 @@ impl Compression {
     }
 
     /// Decompresses `data` to at most `limit` bytes.
-    pub(super) fn decompress(self, data: &[u8], limit: usize) -> Result<Decompressed, BatchError> {
+    pub(super) fn decompress(self, data: &[u8], limit: usize) -> Result<DecompressedData, BatchError> {
         let decompressed = match self {
             Self::None => {
                 let bytes = read_capped(data, data.len(), limit);
-                bytes.map(|bytes| bytes.map(|bytes| Decompressed { bytes, is_portable: true }))
+                bytes.map(|bytes| bytes.map(|bytes| DecompressedData { bytes, is_portable: true }))
             }
             Self::Gzip => decompress_gzip(data, limit),
             Self::Snappy => decompress_snappy(data, limit),
@@ -155,17 +155,17 @@ fn join_frames(
     rest: &[u8],
     limit: usize,
     following: impl FnOnce(usize) -> io::Result<Option<Vec<u8>>>,
-) -> io::Result<Option<Decompressed>> {
+) -> io::Result<Option<DecompressedData>> {
     let mut bytes = first;
     if rest.is_empty() {
-        return Ok(Some(Decompressed { bytes, is_portable: true }));
+        return Ok(Some(DecompressedData { bytes, is_portable: true }));
     }
     let Some(more) = following(limit - bytes.len())? else { return Ok(None) };
     bytes.extend_from_slice(&more);
-    Ok(Some(Decompressed { bytes, is_portable: false }))
+    Ok(Some(DecompressedData { bytes, is_portable: false }))
 }
 
-fn decompress_gzip(data: &[u8], limit: usize) -> io::Result<Option<Decompressed>> {
+fn decompress_gzip(data: &[u8], limit: usize) -> io::Result<Option<DecompressedData>> {
     let mut decoder = flate2::bufread::GzDecoder::new(data);
     let Some(first) = read_capped(&mut decoder, data.len(), limit)? else { return Ok(None) };
     let rest = decoder.into_inner();
@@ -174,12 +174,12 @@ fn decompress_gzip(data: &[u8], limit: usize) -> io::Result<Option<Decompressed>
     })
 }
 
-fn decompress_snappy(data: &[u8], limit: usize) -> io::Result<Option<Decompressed>> {
+fn decompress_snappy(data: &[u8], limit: usize) -> io::Result<Option<DecompressedData>> {
     let mut out = Vec::new();
     let mut decoder = snap::raw::Decoder::new();
     if !data.starts_with(XERIAL_MAGIC) {
         let fits = append_snappy_block(&mut decoder, data, &mut out, limit)?;
-        return Ok(fits.then_some(Decompressed { bytes: out, is_portable: true }));
+        return Ok(fits.then_some(DecompressedData { bytes: out, is_portable: true }));
     }
     let Some((header, mut rest)) = data.split_at_checked(XERIAL_HEADER.len()) else {
         return Err(io::ErrorKind::UnexpectedEof.into());
@@ -198,7 +198,7 @@ fn decompress_snappy(data: &[u8], limit: usize) -> io::Result<Option<Decompresse
         }
         rest = after;
     }
-    Ok(Some(Decompressed { bytes: out, is_portable }))
+    Ok(Some(DecompressedData { bytes: out, is_portable }))
 }
 
 /// Returns false if the block exceeds `limit`.
@@ -222,7 +222,7 @@ fn append_snappy_block(
     Ok(true)
 }
 
-fn decompress_zstd(data: &[u8], limit: usize) -> io::Result<Option<Decompressed>> {
+fn decompress_zstd(data: &[u8], limit: usize) -> io::Result<Option<DecompressedData>> {
     let decoder = |data| {
         let mut decoder = zstd::stream::read::Decoder::with_buffer(data)?;
         decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;

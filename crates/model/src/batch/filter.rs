@@ -19,7 +19,7 @@ pub struct RecordView<'a> {
     pub is_tombstone: bool,
 }
 
-/// The header changes for [`Batch::thin`].
+/// The header changes for [`Batch::filter_records`].
 #[derive(Debug, Clone, Copy)]
 pub struct FilterOptions {
     /// The new base offset: not above the first retained record, and at most 2^31 - 1 before the last offset.
@@ -71,12 +71,12 @@ impl Batch {
     /// When a retained record is below the new base, or the base is too far away: a bug in the caller.
     pub fn filter_records(
         &self,
-        thinned: FilterOptions,
+        options: FilterOptions,
         mut keeps: impl FnMut(RecordView<'_>) -> bool,
     ) -> Result<Option<Self>, BatchError> {
         let header = &self.header;
         let mut records = self.records()?;
-        let base_timestamp = thinned.delete_horizon_ms.unwrap_or(header.base_timestamp);
+        let base_timestamp = options.delete_horizon_ms.unwrap_or(header.base_timestamp);
         let mut kept = Vec::with_capacity(HEADER_BYTES + records.bytes().len());
         kept.resize(HEADER_BYTES, 0);
         let mut record_count = 0;
@@ -88,12 +88,12 @@ impl Batch {
             if !keeps(RecordView { offset, key, is_tombstone: raw.value.is_none() }) {
                 continue;
             }
-            assert!(offset >= thinned.base, "the record at {offset} lies before {}", thinned.base);
+            assert!(offset >= options.base, "the record at {offset} lies before {}", options.base);
             let create_time = records.create_time(&raw)?;
             let timestamp_delta = create_time
                 .checked_sub(base_timestamp)
                 .ok_or(BatchError::InvalidRecord("a timestamp is too far from the batch's first"))?;
-            let offset_delta = delta(thinned.base, offset);
+            let offset_delta = delta(options.base, offset);
             put_encoded(&mut kept, (timestamp_delta, offset_delta), &records.bytes()[raw.content.clone()]);
             record_count += 1;
             newest = newest.max(create_time);
@@ -112,16 +112,16 @@ impl Batch {
                 compressed
             }
         };
-        let is_named = thinned.keeps_producer && thinned.base == header.base_offset;
+        let is_named = options.keeps_producer && options.base == header.base_offset;
         let author = match header.author {
             Author::Producer(_) if !is_named => Author::Anonymous,
             author => author,
         };
         let header = BatchHeader {
-            base_offset: thinned.base,
+            base_offset: options.base,
             length: bytes.len(),
-            has_delete_horizon: header.has_delete_horizon || thinned.delete_horizon_ms.is_some(),
-            last_offset_delta: delta(thinned.base, header.last_offset()),
+            has_delete_horizon: header.has_delete_horizon || options.delete_horizon_ms.is_some(),
+            last_offset_delta: delta(options.base, header.last_offset()),
             base_timestamp,
             max_timestamp: match header.timestamp_type {
                 TimestampType::CreateTime => newest,
@@ -140,9 +140,9 @@ impl Batch {
     /// # Errors
     /// When the records can't be decompressed, or one is malformed.
     pub fn from_offset(&self, offset: Offset) -> Result<Self, BatchError> {
-        let thinned = FilterOptions { base: offset, keeps_producer: false, delete_horizon_ms: None };
+        let options = FilterOptions { base: offset, keeps_producer: false, delete_horizon_ms: None };
         let epoch = self.header.leader_epoch.unwrap_or_default();
-        let left = self.filter_records(thinned, |record| record.offset >= offset)?;
+        let left = self.filter_records(options, |record| record.offset >= offset)?;
         let left = left.unwrap_or_else(|| Self::gap_filler(offset, self.header.end_offset(), epoch));
         let Author::Producer(mut stamp) = self.header.author else { return Ok(left) };
         // Stays transactional: otherwise records of an open or aborted transaction would count as committed.
@@ -222,7 +222,7 @@ mod tests {
         batch.records().unwrap().map(Result::unwrap).collect()
     }
 
-    fn thinned(base: u64) -> FilterOptions {
+    fn options(base: u64) -> FilterOptions {
         FilterOptions { base: Offset::new(base), keeps_producer: true, delete_horizon_ms: None }
     }
 
@@ -232,13 +232,13 @@ mod tests {
             let whole = batch(compression);
             for (base, horizon) in [(100, None), (90, None), (103, None), (0, Some(77_000))] {
                 let wanted = |offset: Offset| matches!(offset.get(), 103 | 106 | 107);
-                let how = FilterOptions { delete_horizon_ms: horizon, ..thinned(base) };
-                let thin = whole.filter_records(how, |record| wanted(record.offset)).unwrap().unwrap();
-                assert_eq!(Batch::parse(thin.bytes().clone()).as_ref(), Ok(&thin), "{compression}");
+                let how = FilterOptions { delete_horizon_ms: horizon, ..options(base) };
+                let filtered = whole.filter_records(how, |record| wanted(record.offset)).unwrap().unwrap();
+                assert_eq!(Batch::parse(filtered.bytes().clone()).as_ref(), Ok(&filtered), "{compression}");
                 let expected: Vec<Record> =
                     records(&whole).into_iter().filter(|record| wanted(record.offset)).collect();
-                assert_eq!(records(&thin), expected, "{compression}, from {base}");
-                let header = thin.header();
+                assert_eq!(records(&filtered), expected, "{compression}, from {base}");
+                let header = filtered.header();
                 assert_eq!((header.base_offset.get(), header.end_offset().get()), (base, 110));
                 assert_eq!(
                     (header.compression, header.leader_epoch),
@@ -246,10 +246,10 @@ mod tests {
                 );
                 assert_eq!(header.max_timestamp, 1_000 - 7 * 3);
                 assert_eq!(header.producer(), (base == 100).then_some(STAMP));
-                assert_eq!(thin.delete_horizon_ms(), horizon);
+                assert_eq!(filtered.delete_horizon_ms(), horizon);
                 // Filtering again changes nothing.
-                let again = thin.filter_records(thinned(base), |_| true).unwrap().unwrap();
-                assert_eq!(again, thin);
+                let again = filtered.filter_records(options(base), |_| true).unwrap().unwrap();
+                assert_eq!(again, filtered);
             }
         }
     }
@@ -257,15 +257,15 @@ mod tests {
     #[test]
     fn a_batch_with_append_time_keeps_it() {
         let whole = batch(Compression::Lz4).with_append_time(5_000);
-        let how = FilterOptions { delete_horizon_ms: Some(9_000), ..thinned(100) };
-        let thin = whole.filter_records(how, |record| record.offset.get() == 105).unwrap().unwrap();
-        assert_eq!(records(&thin)[0].timestamp_ms, 5_000);
+        let how = FilterOptions { delete_horizon_ms: Some(9_000), ..options(100) };
+        let filtered = whole.filter_records(how, |record| record.offset.get() == 105).unwrap().unwrap();
+        assert_eq!(records(&filtered)[0].timestamp_ms, 5_000);
     }
 
     #[test]
     fn a_batch_without_records_covers_its_offsets_and_names_its_producer() {
         let whole = batch(Compression::Zstd);
-        assert_eq!(whole.filter_records(thinned(100), |_| false), Ok(None));
+        assert_eq!(whole.filter_records(options(100), |_| false), Ok(None));
         let empty = whole.without_records();
         assert_eq!(Batch::parse(empty.bytes().clone()).as_ref(), Ok(&empty));
         assert!(records(&empty).is_empty());
@@ -311,7 +311,7 @@ mod tests {
     #[test]
     fn a_client_cannot_set_the_delete_horizon() {
         let claimed = batch(Compression::None)
-            .filter_records(FilterOptions { delete_horizon_ms: Some(1), ..thinned(100) }, |_| true)
+            .filter_records(FilterOptions { delete_horizon_ms: Some(1), ..options(100) }, |_| true)
             .unwrap()
             .unwrap();
         assert_eq!(claimed.clone().with_create_time(1_000).delete_horizon_ms(), None);

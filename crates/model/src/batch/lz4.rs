@@ -11,7 +11,7 @@ use std::io::{self, ErrorKind};
 use lz4_flex::block::{DecompressError, decompress_into_with_dict};
 use twox_hash::XxHash32;
 
-use super::compression::Decompressed;
+use super::compression::DecompressedData;
 
 /// The first bytes of a frame. The older "legacy" frames, which Kafka does not know, begin otherwise.
 const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
@@ -30,7 +30,7 @@ const DICTIONARY: u8 = 1;
 const STORED_BLOCK: u32 = 1 << 31;
 
 /// Decompresses the single frame in `data`; `None` beyond `limit` bytes.
-pub(super) fn decompress_frame(data: &[u8], limit: usize) -> io::Result<Option<Decompressed>> {
+pub(super) fn decompress_frame(data: &[u8], limit: usize) -> io::Result<Option<DecompressedData>> {
     let mut input = Input(data);
     let frame = FrameHeader::read(&mut input)?;
     let mut is_portable = frame.is_header_valid && !frame.is_linked;
@@ -67,7 +67,7 @@ pub(super) fn decompress_frame(data: &[u8], limit: usize) -> io::Result<Option<D
         return Err(invalid("bytes follow the LZ4 frame"));
     }
     is_portable &= frame.content_size.is_none_or(|size| size == out.len() as u64);
-    Ok(Some(Decompressed { bytes: out, is_portable }))
+    Ok(Some(DecompressedData { bytes: out, is_portable }))
 }
 
 fn checksum(bytes: &[u8]) -> [u8; 4] {

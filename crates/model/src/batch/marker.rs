@@ -153,9 +153,9 @@ mod tests {
     fn a_marker_survives_filtering_and_recompression() {
         let batch = MARKER.to_batch(5).with_position(Offset::new(100), LeaderEpoch::new(4));
         let how = FilterOptions { base: Offset::new(90), keeps_producer: false, delete_horizon_ms: Some(77) };
-        let thin = batch.filter_records(how, |_| true).unwrap().unwrap();
-        assert_eq!(Batch::parse(thin.bytes().clone()).as_ref(), Ok(&thin));
-        assert_eq!((thin.end_marker(), thin.delete_horizon_ms()), (Some(MARKER), Some(77)));
+        let filtered = batch.filter_records(how, |_| true).unwrap().unwrap();
+        assert_eq!(Batch::parse(filtered.bytes().clone()).as_ref(), Ok(&filtered));
+        assert_eq!((filtered.end_marker(), filtered.delete_horizon_ms()), (Some(MARKER), Some(77)));
         let compressed = batch.with_compression(Compression::Zstd).unwrap();
         assert_eq!(Batch::parse(compressed.into_bytes()).unwrap().end_marker(), Some(MARKER));
     }

@@ -107,12 +107,12 @@ impl SecurityProtocol {
 
 /// An entry of `listener.security.protocol.map`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Secured {
+pub(crate) struct ProtocolMapping {
     pub name: ListenerName,
     pub protocol: SecurityProtocol,
 }
 
-impl Secured {
+impl ProtocolMapping {
     /// Reads `NAME:PROTOCOL`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (name, protocol) = text
@@ -127,7 +127,7 @@ impl Secured {
 
     /// The protocol of a listener without an entry. As in Kafka, a listener named like a protocol uses that
     /// protocol.
-    pub fn by_default(name: &ListenerName) -> Option<SecurityProtocol> {
+    pub fn default_protocol(name: &ListenerName) -> Option<SecurityProtocol> {
         match name {
             name if ListenerName::ALL.contains(name) => Some(SecurityProtocol::Plaintext),
             name => SecurityProtocol::parse(name.as_str()),
@@ -262,18 +262,18 @@ mod tests {
 
     #[test]
     fn listeners_are_secured_by_entry_or_by_name() {
-        let entry = Secured::parse("external:sasl_ssl").unwrap();
+        let entry = ProtocolMapping::parse("external:sasl_ssl").unwrap();
         assert_eq!((entry.name.as_str(), entry.protocol), ("EXTERNAL", SecurityProtocol::SaslSsl));
-        assert!(Secured::parse("EXTERNAL").unwrap_err().contains("NAME:PROTOCOL"));
-        assert!(Secured::parse("EXTERNAL:TLS").unwrap_err().contains("PLAINTEXT, SSL"));
-        let by_default = |name| Secured::by_default(&ListenerName::parse(name).unwrap());
-        assert_eq!(by_default("GRPC"), Some(SecurityProtocol::Plaintext));
-        assert_eq!(by_default("SSL"), Some(SecurityProtocol::Ssl));
-        assert_eq!(by_default("EXTERNAL"), None);
+        assert!(ProtocolMapping::parse("EXTERNAL").unwrap_err().contains("NAME:PROTOCOL"));
+        assert!(ProtocolMapping::parse("EXTERNAL:TLS").unwrap_err().contains("PLAINTEXT, SSL"));
+        let default_protocol = |name| ProtocolMapping::default_protocol(&ListenerName::parse(name).unwrap());
+        assert_eq!(default_protocol("GRPC"), Some(SecurityProtocol::Plaintext));
+        assert_eq!(default_protocol("SSL"), Some(SecurityProtocol::Ssl));
+        assert_eq!(default_protocol("EXTERNAL"), None);
     }
 
     #[test]
-    fn voters_name_whom_others_can_reach() {
+    fn voters_need_a_reachable_address() {
         assert_eq!(Voter::parse("3@[::1]:7093").unwrap().to_string(), "3@[::1]:7093");
         for text in ["1", "x@h:1", "1@0.0.0.0:1", "1@h:0", "-1@h:1"] {
             assert!(Voter::parse(text).is_err(), "{text}");

@@ -6,17 +6,17 @@ use vltava_model::batch::MAX_BATCH_BYTES;
 use vltava_model::configs::TopicConfig;
 
 use super::Config;
-use super::build::Draft;
+use super::build::ConfigBuilder;
 
 /// This fraction of the memory is for requests of Kafka clients. As much again is for their responses, and
 /// for records written through gRPC.
-const OF_REQUESTS: u64 = 8;
+const REQUEST_DIVISOR: u64 = 8;
 
 /// The fraction of the memory for each of the smaller uses.
-const OF_OTHERS: u64 = 32;
+const OTHER_DIVISOR: u64 = 32;
 
 /// The minimum for each use. With less a node could not work.
-const LEAST: u64 = 4 << 20;
+const BUDGET_MIN: u64 = 4 << 20;
 
 /// The maximum size of recent changes that a controller keeps for brokers.
 const FEED_BYTES: u64 = 32 << 20;
@@ -25,7 +25,7 @@ const FEED_BYTES: u64 = 32 << 20;
 const TAIL_BYTES: u64 = 64 << 20;
 
 /// Bytes in a request in addition to the largest batch.
-const BESIDE_BATCH: u64 = 1 << 20;
+const REQUEST_OVERHEAD: u64 = 1 << 20;
 
 const QUEUED: &str = "queued.max.request.bytes";
 const REQUEST: &str = "socket.request.max.bytes";
@@ -39,25 +39,25 @@ pub(super) struct RequestBudgets {
     pub request_max_bytes: usize,
 }
 
-impl Draft {
+impl ConfigBuilder {
     /// `log.cleaner.dedupe.buffer.size`.
     pub(super) fn cleaner_buffer_bytes(&mut self) -> u64 {
-        self.budget("log.cleaner.dedupe.buffer.size", OF_OTHERS)
+        self.budget("log.cleaner.dedupe.buffer.size", OTHER_DIVISOR)
     }
 
     /// `replica.fetch.response.max.bytes`.
     pub(super) fn replica_window_bytes(&mut self) -> u64 {
-        self.budget("replica.fetch.response.max.bytes", OF_OTHERS)
+        self.budget("replica.fetch.response.max.bytes", OTHER_DIVISOR)
     }
 
     /// See [`super::ControllerConfig::feed_bytes`].
     pub(super) fn feed_bytes(&self) -> u64 {
-        self.part(FEED_BYTES, OF_OTHERS)
+        self.capped_share(FEED_BYTES, OTHER_DIVISOR)
     }
 
     /// See [`super::LimitsConfig::tail_bytes`].
     pub(super) fn tail_bytes(&self) -> u64 {
-        self.part(TAIL_BYTES, OF_OTHERS)
+        self.capped_share(TAIL_BYTES, OTHER_DIVISOR)
     }
 
     /// The limits for requests. Those that the file does not set depend on each other and on the memory.
@@ -68,16 +68,16 @@ impl Draft {
     ) -> RequestBudgets {
         let largest_batch = topics.max_message_bytes.min(MAX_BATCH_BYTES as u64);
         let [is_queued_set, is_request_set] = [QUEUED, REQUEST].map(|name| self.values.contains_key(name));
-        let queued = self.budget(QUEUED, OF_REQUESTS);
-        let request = match self.budget(REQUEST, OF_REQUESTS) {
+        let queued = self.budget(QUEUED, REQUEST_DIVISOR);
+        let request = match self.budget(REQUEST, REQUEST_DIVISOR) {
             bytes if is_request_set => bytes,
-            bytes => bytes.min(queued).max(largest_batch + BESIDE_BATCH),
+            bytes => bytes.min(queued).max(largest_batch + REQUEST_OVERHEAD),
         };
         let queued = if is_queued_set { queued } else { queued.max(request) };
         if queued < request {
             let other = if is_request_set { REQUEST } else { BATCH };
             let problem = format!("{queued} bytes are less than the largest request ({request})");
-            self.blame(QUEUED, problem, format!("raise it, or lower `{other}`"));
+            self.reject(QUEUED, problem, format!("raise it, or lower `{other}`"));
         }
         let (wanted, allowed) = (topics.max_message_bytes, request.min(MAX_BATCH_BYTES as u64));
         if wanted > allowed && self.values.contains_key(BATCH) {
@@ -93,22 +93,22 @@ impl Draft {
 
     /// The memory for one use: the value of its property, or by default a fraction of the memory if that is
     /// less.
-    fn budget(&mut self, name: &'static str, part: u64) -> u64 {
+    fn budget(&mut self, name: &'static str, divisor: u64) -> u64 {
         let bytes = self.unsigned(name);
         if !self.values.contains_key(name) {
-            return self.part(bytes, part);
+            return self.capped_share(bytes, divisor);
         }
         if let Some(memory) = self.memory.filter(|memory| bytes > *memory) {
             let problem =
                 format!("{bytes} bytes are more than the {memory} bytes of memory that this node may take");
             let advice = "lower it, or leave it out; or raise the memory limit of the container or service, or the machine's memory";
-            self.blame(name, problem, advice);
+            self.reject(name, problem, advice);
         }
         bytes
     }
 
-    fn part(&self, most: u64, part: u64) -> u64 {
-        self.memory.map_or(most, |memory| most.min((memory / part).max(LEAST)))
+    fn capped_share(&self, max: u64, divisor: u64) -> u64 {
+        self.memory.map_or(max, |memory| max.min((memory / divisor).max(BUDGET_MIN)))
     }
 }
 
@@ -143,12 +143,12 @@ mod tests {
             ("controller.quorum.voters".to_owned(), Setting::from("1@127.0.0.1:7093")),
         ];
         all.extend(settings.iter().map(|(name, value)| ((*name).to_owned(), Setting::from(*value))));
-        let surroundings = Environment { memory: Some(memory as u64), variables: Vec::new() };
-        Config::from_settings("f", Path::new("/"), all, &surroundings)
+        let environment = Environment { memory: Some(memory as u64), variables: Vec::new() };
+        Config::from_settings("f", Path::new("/"), all, &environment)
     }
 
     #[test]
-    fn what_nobody_set_follows_the_memory() {
+    fn default_budgets_scale_with_the_memory() {
         let large = config(64 << 30, &[]).unwrap();
         assert_eq!((large.limits.queued_max_bytes, large.limits.request_max_bytes), (512 * MIB, 100 * MIB));
         assert_eq!(large.storage.cleaner_buffer_bytes, 128 << 20);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_beyond_the_memory_is_refused_and_a_sum_beyond_it_is_told() {
+    fn a_budget_beyond_the_memory_is_an_error_and_a_sum_beyond_it_a_warning() {
         for name in ["queued.max.request.bytes", "log.cleaner.dedupe.buffer.size"] {
             let error = config(256 * MIB, &[(name, 512 << 20)]).unwrap_err().to_string();
             assert!(error.contains(name) && error.contains("268435456 bytes of memory"), "{error}");
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_largest_batch_that_does_not_hold_is_told() {
+    fn an_unreachable_batch_limit_is_a_warning() {
         let warnings = |settings| config(64 << 30, settings).unwrap().warnings.join("\n");
         let of_request = [("message.max.bytes", 50_000_000), ("socket.request.max.bytes", 20 << 20)];
         assert!(warnings(&of_request).contains("may have 20971520 bytes: no request may be larger"));

@@ -11,10 +11,10 @@ use vltava_model::NodeId;
 use vltava_model::configs::{ClusterConfig, SessionTimeoutTooShort, TopicConfig};
 
 use super::budgets::{self, RequestBudgets};
-use super::effective::Given;
-use super::error::{Complaint, ConfigError, ConfigErrors};
+use super::effective::ExplicitValue;
+use super::error::{ConfigError, ConfigErrors, ValueError};
 use super::property::{Fallback, PropertyKind, Value};
-use super::source::{Entry, Setting};
+use super::source::{RawProperty, Setting};
 use super::variables::{self, Variable};
 use super::{
     BrokerConfig, Config, ControllerConfig, Environment, LimitsConfig, MetadataEngine, Roles, StorageConfig,
@@ -30,7 +30,7 @@ const UNLIMITED: usize = i32::MAX as usize;
 #[cfg(test)]
 thread_local! {
     /// The properties that were read on this thread.
-    pub(super) static ASKED: std::cell::RefCell<std::collections::BTreeSet<String>> = Default::default();
+    pub(super) static READ_PROPERTIES: std::cell::RefCell<std::collections::BTreeSet<String>> = Default::default();
 }
 
 /// Reads `text`, replaces values by `overrides`, and adds those that only environment variables set.
@@ -39,31 +39,31 @@ pub(super) fn from_text(
     base: &Path,
     text: &str,
     overrides: Vec<(String, Setting)>,
-    surroundings: &Environment,
+    environment: &Environment,
 ) -> Result<Config, ConfigErrors> {
     let (mut entries, errors) = source::parse(origin, text);
     for (key, value) in overrides {
         entries.retain(|entry| entry.key != key);
-        entries.push(Entry { key, value, line: None });
+        entries.push(RawProperty { key, value, line: None });
     }
-    variables::fit(&surroundings.variables, &entries, |variables| {
-        let mut draft = Draft {
+    variables::apply(&environment.variables, &entries, |variables| {
+        let mut builder = ConfigBuilder {
             origin: origin.into(),
             base: base.into(),
-            memory: surroundings.memory,
+            memory: environment.memory,
             values: BTreeMap::new(),
             variables: BTreeMap::new(),
             errors: errors.clone(),
         };
-        entries.iter().cloned().for_each(|entry| draft.accept(entry));
-        variables.iter().for_each(|variable| draft.accept_variable(variable));
-        draft.demand_required();
-        draft.finish()
+        entries.iter().cloned().for_each(|entry| builder.accept(entry));
+        variables.iter().for_each(|variable| builder.accept_variable(variable));
+        builder.check_required();
+        builder.finish()
     })
 }
 
 /// The values read so far, and all errors in them.
-pub(super) struct Draft {
+pub(super) struct ConfigBuilder {
     origin: String,
     /// The directory to which relative paths are relative.
     base: PathBuf,
@@ -75,21 +75,21 @@ pub(super) struct Draft {
     errors: Vec<ConfigError>,
 }
 
-impl Draft {
-    fn accept(&mut self, Entry { key, value, line }: Entry) {
+impl ConfigBuilder {
+    fn accept(&mut self, RawProperty { key, value, line }: RawProperty) {
         let Some(property) = table::find(&key) else {
-            let complaint = Complaint::new("no property has this name", kafka::advice(&key, &value));
-            return self.complain(Some(&key), line, complaint);
+            let value_error = ValueError::new("no property has this name", kafka::advice(&key, &value));
+            return self.report(Some(&key), line, value_error);
         };
         if self.values.contains_key(property.name) {
-            let complaint = Complaint::new("is set twice", "keep one of the two");
-            return self.complain(Some(&key), line, complaint);
+            let value_error = ValueError::new("is set twice", "keep one of the two");
+            return self.report(Some(&key), line, value_error);
         }
         match property.kind.check(&value) {
             Ok(value) => {
                 self.values.insert(property.name, (value, line));
             }
-            Err(complaint) => self.complain(Some(&key), line, complaint),
+            Err(value_error) => self.report(Some(&key), line, value_error),
         }
     }
 
@@ -98,29 +98,29 @@ impl Draft {
         self.values.insert(variable.property.name, (variable.value.clone(), None));
     }
 
-    fn demand_required(&mut self) {
+    fn check_required(&mut self) {
         let missing = table::properties().iter().filter(|property| {
-            let complained = self.errors.iter().any(|error| error.key.as_deref() == Some(property.name));
-            property.default == Fallback::Required && !self.values.contains_key(property.name) && !complained
+            let is_reported = self.errors.iter().any(|error| error.key.as_deref() == Some(property.name));
+            property.default == Fallback::Required && !self.values.contains_key(property.name) && !is_reported
         });
-        let complaints: Vec<_> = missing
+        let value_errors: Vec<_> = missing
             .map(|property| {
                 let advice = format!("add it, as in `{} = {}`", property.name, property.example);
-                (property.name, Complaint::new("is missing", advice))
+                (property.name, ValueError::new("is missing", advice))
             })
             .collect();
-        complaints.into_iter().for_each(|(name, complaint)| self.complain(Some(name), None, complaint));
+        value_errors.into_iter().for_each(|(name, value_error)| self.report(Some(name), None, value_error));
     }
 
-    fn complain(&mut self, key: Option<&str>, line: Option<usize>, complaint: Complaint) {
+    fn report(&mut self, key: Option<&str>, line: Option<usize>, value_error: ValueError) {
         let line = line.or_else(|| key.and_then(|key| self.values.get(key)).and_then(|(_, line)| *line));
         let variable = key.and_then(|key| self.variables.get(key));
         let error = ConfigError {
             origin: variable.unwrap_or(&self.origin).clone(),
             line,
             key: key.map(str::to_owned),
-            problem: complaint.problem,
-            advice: complaint.advice,
+            problem: value_error.problem,
+            advice: value_error.advice,
         };
         // One value may be wrong for several listeners.
         if !self.errors.contains(&error) {
@@ -128,14 +128,19 @@ impl Draft {
         }
     }
 
-    pub(super) fn blame(&mut self, key: &'static str, problem: impl Into<String>, advice: impl Into<String>) {
-        self.complain(Some(key), None, Complaint::new(problem, advice));
+    pub(super) fn reject(
+        &mut self,
+        key: &'static str,
+        problem: impl Into<String>,
+        advice: impl Into<String>,
+    ) {
+        self.report(Some(key), None, ValueError::new(problem, advice));
     }
 
     /// The value of a property or its default; `None` if it has neither.
     pub(super) fn value(&self, name: &str) -> Option<Value> {
         #[cfg(test)]
-        ASKED.with_borrow_mut(|asked| asked.insert(name.to_owned()));
+        READ_PROPERTIES.with_borrow_mut(|read| read.insert(name.to_owned()));
         if let Some((value, _)) = self.values.get(name) {
             return Some(value.clone());
         }
@@ -210,7 +215,7 @@ impl Draft {
         let transactions = self.transactions();
         let (shared, cluster, topics) = self.shared();
         let limits = self.limits(&topics, &mut warnings);
-        let given = self.values.iter().filter_map(|(name, (value, line))| {
+        let explicit = self.values.iter().filter_map(|(name, (value, line))| {
             let kind = table::find(name)?.kind;
             let value = match value {
                 Value::Text(file) if kind == PropertyKind::File => {
@@ -218,9 +223,9 @@ impl Draft {
                 }
                 value => value,
             };
-            Some((*name, Given::new(kind, value, *line, self.variables.contains_key(name))))
+            Some((*name, ExplicitValue::new(kind, value, *line, self.variables.contains_key(name))))
         });
-        let given = given.collect();
+        let explicit = explicit.collect();
         let mut config = Config {
             node_id,
             roles,
@@ -242,7 +247,7 @@ impl Draft {
             cluster,
             topics,
             warnings,
-            given,
+            explicit,
             origin: self.origin,
         };
         config.warnings.extend(budgets::check_sum(&config, self.memory));
@@ -263,7 +268,7 @@ impl Draft {
             (true, false) => Roles::Controller,
             (false, true) => Roles::Broker,
             (false, false) => {
-                self.blame("process.roles", "names no role", "write [\"controller\"], [\"broker\"] or both");
+                self.reject("process.roles", "names no role", "write [\"controller\"], [\"broker\"] or both");
                 Roles::Both
             }
         }
@@ -274,7 +279,7 @@ impl Draft {
         for dir in self.list("log.dirs") {
             let dir = resolve(&self.base, &dir);
             if log_dirs.contains(&dir) {
-                self.blame("log.dirs", format!("names {} twice", dir.display()), "name each directory once");
+                self.reject("log.dirs", format!("names {} twice", dir.display()), "name each directory once");
             } else {
                 log_dirs.push(dir);
             }
@@ -286,7 +291,7 @@ impl Draft {
         };
         if log_dirs.contains(&metadata_dir) {
             let problem = format!("{} is one of `log.dirs`", metadata_dir.display());
-            self.blame("metadata.log.dir", problem, "give the metadata a directory of its own");
+            self.reject("metadata.log.dir", problem, "give the metadata a directory of its own");
         }
         StorageConfig {
             log_dirs,
@@ -317,7 +322,7 @@ impl Draft {
             feed_bytes: self.feed_bytes(),
         };
         if config.heartbeat_interval * 3 > config.election_timeout {
-            self.blame(
+            self.reject(
                 "controller.quorum.heartbeat.interval.ms",
                 format!(
                     "{} ms is more than a third of the election timeout ({} ms): one lost message would elect anew",
@@ -377,7 +382,7 @@ impl Draft {
         let cluster = ClusterConfig::resolve(&[&file]).unwrap_or_default();
         let topics = TopicConfig::resolve(&|_| None, &[&file]).unwrap_or_default();
         if let Err(SessionTimeoutTooShort { session_ms, heartbeat_ms }) = cluster.check() {
-            self.blame(
+            self.reject(
                 "broker.session.timeout.ms",
                 format!("{session_ms} ms leaves no room for one lost heartbeat ({heartbeat_ms} ms)"),
                 "make it at least twice `broker.heartbeat.interval.ms`",

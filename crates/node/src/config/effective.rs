@@ -23,12 +23,12 @@ pub struct EffectiveProperty {
 
 /// A value that was set explicitly.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Given {
+pub(super) struct ExplicitValue {
     text: Option<String>,
     origin: Origin,
 }
 
-impl Given {
+impl ExplicitValue {
     /// A value from the file has a line. Others are from the environment or from the command line.
     pub(super) fn new(kind: PropertyKind, value: &Value, line: Option<usize>, is_variable: bool) -> Self {
         let origin = match line {
@@ -43,22 +43,26 @@ impl Given {
 impl Config {
     /// All properties, in the order of the reference, then those set for single listeners.
     pub fn effective_properties(&self) -> Vec<EffectiveProperty> {
-        let held = |property: &'static Property| {
-            let given = self.given.get(property.name);
-            let value = match (self.worked_out(property.name), given, property.default) {
+        let effective = |property: &'static Property| {
+            let explicit = self.explicit.get(property.name);
+            let value = match (self.computed_value(property.name), explicit, property.default) {
                 (Some(text), _, _) => Some(text),
-                (None, Some(given), _) => given.text.clone(),
-                (None, None, Fallback::Value(text)) => Some(as_shown(property.kind, text)),
+                (None, Some(explicit), _) => explicit.text.clone(),
+                (None, None, Fallback::Value(text)) => Some(format_default(property.kind, text)),
                 (None, None, Fallback::Required | Fallback::Words(_)) => Some(String::new()),
             };
-            EffectiveProperty { property, value, origin: given.map_or(Origin::Default, |given| given.origin) }
+            EffectiveProperty {
+                property,
+                value,
+                origin: explicit.map_or(Origin::Default, |explicit| explicit.origin),
+            }
         };
-        let of_listeners = self.given.keys().filter_map(|name| names::find(name));
-        table::properties().iter().chain(of_listeners).map(held).collect()
+        let per_listener = self.explicit.keys().filter_map(|name| names::find(name));
+        table::properties().iter().chain(per_listener).map(effective).collect()
     }
 
     /// The effective value, if it differs from what was written, or from the documented default.
-    fn worked_out(&self, name: &str) -> Option<String> {
+    fn computed_value(&self, name: &str) -> Option<String> {
         let paths = |paths: &[std::path::PathBuf]| {
             paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(",")
         };
@@ -84,7 +88,7 @@ impl Config {
 }
 
 /// Formats a default like a value from the file.
-fn as_shown(kind: PropertyKind, text: &str) -> String {
+fn format_default(kind: PropertyKind, text: &str) -> String {
     kind.check(&super::Setting::from_text(text)).map_or_else(|_| text.to_owned(), |value| value.to_text())
 }
 
@@ -96,7 +100,7 @@ mod tests {
     use crate::config::{Environment, Setting};
 
     #[test]
-    fn what_holds_is_told_with_where_it_comes_from() {
+    fn effective_values_have_their_origin() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("n.toml");
         let file = "node.id = 1\nlog.dirs = [\"a\", \"/b\"]\ncontroller.quorum.voters = [\"1@127.0.0.1:7093\"]\n\
@@ -107,7 +111,7 @@ mod tests {
             Config::load_with(&path, overrides, &Environment::default()).unwrap().effective_properties();
         assert_eq!(all.len(), table::properties().len());
         let found = |name: &str| {
-            let found = all.iter().find(|held| held.property.name == name).unwrap();
+            let found = all.iter().find(|effective| effective.property.name == name).unwrap();
             (found.value.clone().unwrap(), found.origin)
         };
         assert_eq!(found("log.retention.ms"), ("86400000".to_owned(), Origin::File));
@@ -123,10 +127,10 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_told_to_nobody() {
+    fn secrets_are_never_shown() {
         let value = PropertyKind::Secret.check(&Setting::from("hush")).unwrap();
-        let given = Given::new(PropertyKind::Secret, &value, Some(3), false);
-        assert_eq!((given.text, given.origin), (None, Origin::File));
+        let explicit = ExplicitValue::new(PropertyKind::Secret, &value, Some(3), false);
+        assert_eq!((explicit.text, explicit.origin), (None, Origin::File));
         let wrong = PropertyKind::Secret.check(&Setting::from(1234)).unwrap_err();
         assert!(!wrong.problem.contains("1234"), "{wrong:?}");
         assert!(Config::parse("f", Path::new("/"), "").is_err());

@@ -52,12 +52,12 @@ impl fmt::Display for ConfigErrors {
 
 /// An error in a value, without its position.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Complaint {
+pub(crate) struct ValueError {
     pub problem: String,
     pub advice: String,
 }
 
-impl Complaint {
+impl ValueError {
     pub(crate) fn new(problem: impl Into<String>, advice: impl Into<String>) -> Self {
         Self { problem: problem.into(), advice: advice.into() }
     }

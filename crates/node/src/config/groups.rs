@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::build::Draft;
+use super::build::ConfigBuilder;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupsConfig {
@@ -56,14 +56,14 @@ pub struct OverridableDuration {
     pub allowed: DurationRange,
 }
 
-impl Draft {
+impl ConfigBuilder {
     pub(super) fn groups(&mut self) -> GroupsConfig {
-        let session = self.chosen(
+        let session = self.overridable(
             "group.consumer.session.timeout.ms",
             "group.consumer.min.session.timeout.ms",
             "group.consumer.max.session.timeout.ms",
         );
-        let heartbeat = self.chosen(
+        let heartbeat = self.overridable(
             "group.consumer.heartbeat.interval.ms",
             "group.consumer.min.heartbeat.interval.ms",
             "group.consumer.max.heartbeat.interval.ms",
@@ -74,14 +74,14 @@ impl Draft {
                 heartbeat.default.as_millis(),
                 session.default.as_millis()
             );
-            self.blame(
+            self.reject(
                 "group.consumer.heartbeat.interval.ms",
                 problem,
                 "lower it, or raise `group.consumer.session.timeout.ms`",
             );
         }
         if self.list("group.consumer.assignors").is_empty() {
-            self.blame("group.consumer.assignors", "names none", "write [\"uniform\", \"range\"]");
+            self.reject("group.consumer.assignors", "names none", "write [\"uniform\", \"range\"]");
         }
         GroupsConfig {
             session_timeout: self.range("group.min.session.timeout.ms", "group.max.session.timeout.ms"),
@@ -89,7 +89,7 @@ impl Draft {
             size_max: self.count("group.max.size"),
             consumer_session_timeout: session,
             consumer_heartbeat_interval: heartbeat,
-            consumer_assignment_interval: self.chosen(
+            consumer_assignment_interval: self.overridable(
                 "group.consumer.assignment.interval.ms",
                 "group.consumer.min.assignment.interval.ms",
                 "group.consumer.max.assignment.interval.ms",
@@ -114,16 +114,21 @@ impl Draft {
         if range.min > range.max {
             let problem =
                 format!("{} ms is more than `{max}` ({} ms)", range.min.as_millis(), range.max.as_millis());
-            self.blame(min, problem, "lower it, or raise the other");
+            self.reject(min, problem, "lower it, or raise the other");
         }
         range
     }
 
-    fn chosen(&mut self, name: &'static str, min: &'static str, max: &'static str) -> OverridableDuration {
+    fn overridable(
+        &mut self,
+        name: &'static str,
+        min: &'static str,
+        max: &'static str,
+    ) -> OverridableDuration {
         let (default, allowed) = (self.millis(name), self.range(min, max));
         if default < allowed.min || default > allowed.max {
             let problem = format!("{} ms is not between `{min}` and `{max}`", default.as_millis());
-            self.blame(name, problem, "change one of the three");
+            self.reject(name, problem, "change one of the three");
         }
         OverridableDuration { default, allowed }
     }

@@ -9,47 +9,47 @@ use super::{names, table};
 
 /// What to use instead of a property.
 #[derive(Clone, Copy, Debug)]
-enum Instead {
+enum Replacement {
     Property(&'static str),
     /// Nothing, with the reason.
     Nothing(&'static str),
 }
 
-use Instead::{Nothing, Property};
+use Replacement::{Nothing, Property};
 
-const NO_ZOOKEEPER: Instead =
+const NO_ZOOKEEPER: Replacement =
     Nothing("there is no ZooKeeper: `controller.quorum.voters` names the controllers");
-const NO_PASSWORD: Instead =
+const NO_PASSWORD: Replacement =
     Nothing("PEM files have no password; let only the node's user read them (`chmod 600`)");
-const BUILT_IN: Instead = Nothing("TLS 1.3 and 1.2 are built in, with nothing that is known to be weak");
-const BY_CERTIFICATES: Instead =
+const BUILT_IN: Replacement = Nothing("TLS 1.3 and 1.2 are built in, with nothing that is known to be weak");
+const BY_CERTIFICATES: Replacement =
     Nothing("nodes show each other certificates (`ssl.keystore.location`) and log in by nothing else");
-const USERS: Instead = Nothing(
+const USERS: Replacement = Nothing(
     "users are no part of the configuration: `vltava users create` makes them while the cluster runs",
 );
-const CLIENTS: Instead = Nothing("it belongs into the configuration of clients");
-const NO_KERBEROS: Instead =
+const CLIENTS: Replacement = Nothing("it belongs into the configuration of clients");
+const NO_KERBEROS: Replacement =
     Nothing("there is no Kerberos: `sasl.enabled.mechanisms` has the ways to log in");
-const NO_DELEGATION: Instead =
+const NO_DELEGATION: Replacement =
     Nothing("there are no delegation tokens: give programs users of their own, or tokens by OAUTHBEARER");
-const NO_CLASSES: Instead = Nothing("no Java classes are loaded");
-const NO_SHARE_GROUPS: Instead = Nothing("there are no share groups yet");
-const NO_STREAMS_GROUPS: Instead = Nothing("there are no streams groups yet");
-const NO_TWO_PHASES: Instead = Nothing(
+const NO_CLASSES: Replacement = Nothing("no Java classes are loaded");
+const NO_SHARE_GROUPS: Replacement = Nothing("there are no share groups yet");
+const NO_STREAMS_GROUPS: Replacement = Nothing("there are no streams groups yet");
+const NO_TWO_PHASES: Replacement = Nothing(
     "no other system can have a part in transactions yet: they end by one request, or when their time is over",
 );
-const NO_TIERS: Instead = Nothing("all records stay on the brokers' disks");
-const QUOTAS: Instead =
+const NO_TIERS: Replacement = Nothing("all records stay on the brokers' disks");
+const QUOTAS: Replacement =
     Nothing("quotas are no part of the configuration: `vltava quotas` sets them while the cluster runs");
-const NO_FILE: Instead =
+const NO_FILE: Replacement =
     Nothing("it is set while the cluster runs: `vltava configs alter --broker ID --add-config NAME=VALUE`");
-const BY_NAME: Instead =
+const BY_NAME: Replacement =
     Nothing("a listener's name in `listeners` says what it is for: GRPC, KAFKA, CONTROLLER or HTTP");
-const BY_ITSELF: Instead = Nothing("Vltava sees to that itself");
-const METRICS: Instead = Nothing("the HTTP listener serves `/metrics` to Prometheus");
+const AUTOMATIC: Replacement = Nothing("Vltava sees to that itself");
+const METRICS: Replacement = Nothing("the HTTP listener serves `/metrics` to Prometheus");
 
-/// By name, or by the beginning of names if a `*` follows it. The first match counts.
-const KNOWN: &[(&str, Instead)] = &[
+/// By name, or by prefix if a `*` follows it. The first match counts.
+const REPLACEMENTS: &[(&str, Replacement)] = &[
     ("broker.id", Property("node.id")),
     ("broker.id.generation.enable", Property("node.id")),
     ("reserved.broker.max.id", Property("node.id")),
@@ -107,8 +107,8 @@ const KNOWN: &[(&str, Instead)] = &[
     ("sasl.login.class", NO_CLASSES),
     ("sasl.login.callback.handler.class", NO_CLASSES),
     ("sasl.login.*", CLIENTS),
-    ("sasl.server.max.receive.size", BY_ITSELF),
-    ("sasl.oauthbearer.jwks.endpoint.retry.*", BY_ITSELF),
+    ("sasl.server.max.receive.size", AUTOMATIC),
+    ("sasl.oauthbearer.jwks.endpoint.retry.*", AUTOMATIC),
     ("sasl.oauthbearer.jwt.validator.class", NO_CLASSES),
     ("sasl.oauthbearer.jwt.retriever.class", NO_CLASSES),
     ("sasl.oauthbearer.token.endpoint.url", CLIENTS),
@@ -121,22 +121,22 @@ const KNOWN: &[(&str, Instead)] = &[
     ("delegation.token.*", NO_DELEGATION),
     ("create.topic.policy.class.name", NO_CLASSES),
     ("alter.config.policy.class.name", NO_CLASSES),
-    ("connection.failed.authentication.delay.ms", BY_ITSELF),
+    ("connection.failed.authentication.delay.ms", AUTOMATIC),
     ("max.connections", Nothing("as many connections are taken as the limit of open files allows")),
     ("max.connections.per.ip.overrides", Property("max.connections.per.ip")),
     ("max.connection.creation.rate", QUOTAS),
-    ("offsets.load.buffer.size", BY_ITSELF),
-    ("offsets.topic.compression.codec", BY_ITSELF),
-    ("group.coordinator.*", BY_ITSELF),
-    ("group.consumer.assignor.offload.enable", BY_ITSELF),
-    ("group.consumer.regex.refresh.interval.ms", BY_ITSELF),
+    ("offsets.load.buffer.size", AUTOMATIC),
+    ("offsets.topic.compression.codec", AUTOMATIC),
+    ("group.coordinator.*", AUTOMATIC),
+    ("group.consumer.assignor.offload.enable", AUTOMATIC),
+    ("group.consumer.regex.refresh.interval.ms", AUTOMATIC),
     ("group.share.*", NO_SHARE_GROUPS),
     ("group.streams.*", NO_STREAMS_GROUPS),
     ("share.coordinator.*", NO_SHARE_GROUPS),
     ("transaction.two.phase.commit.enable", NO_TWO_PHASES),
-    ("transaction.*", BY_ITSELF),
-    ("add.partitions.to.txn.*", BY_ITSELF),
-    ("log.cleaner.*", BY_ITSELF),
+    ("transaction.*", AUTOMATIC),
+    ("add.partitions.to.txn.*", AUTOMATIC),
+    ("log.cleaner.*", AUTOMATIC),
     ("remote.*", NO_TIERS),
     ("log.local.retention.*", NO_TIERS),
     ("quota.consumer.default", QUOTAS),
@@ -144,8 +144,8 @@ const KNOWN: &[(&str, Instead)] = &[
     ("client.quota.callback.class", NO_CLASSES),
     ("controller.quota.window.num", Property("quota.window.num")),
     ("controller.quota.window.size.seconds", Property("quota.window.size.seconds")),
-    ("replication.quota.window.*", BY_ITSELF),
-    ("alter.log.dirs.replication.quota.window.*", BY_ITSELF),
+    ("replication.quota.window.*", AUTOMATIC),
+    ("alter.log.dirs.replication.quota.window.*", AUTOMATIC),
     ("leader.replication.throttled.rate", NO_FILE),
     ("follower.replication.throttled.rate", NO_FILE),
     ("cordoned.log.dirs", NO_FILE),
@@ -159,33 +159,33 @@ const KNOWN: &[(&str, Instead)] = &[
     ("inter.broker.protocol.version", Nothing("nodes agree on what they speak")),
     ("log.message.format.version", Nothing("records are stored in Kafka's format 2")),
     ("log.message.downconversion.enable", Nothing("records are stored in Kafka's format 2")),
-    ("background.threads", BY_ITSELF),
-    ("num.recovery.threads.per.data.dir", BY_ITSELF),
-    ("num.replica.fetchers", BY_ITSELF),
-    ("num.replica.alter.log.dirs.threads", BY_ITSELF),
-    ("replica.fetch.*", BY_ITSELF),
-    ("replica.socket.*", BY_ITSELF),
-    ("replica.high.watermark.checkpoint.interval.ms", BY_ITSELF),
-    ("log.flush.offset.checkpoint.interval.ms", BY_ITSELF),
-    ("log.flush.scheduler.interval.ms", BY_ITSELF),
-    ("log.flush.start.offset.checkpoint.interval.ms", BY_ITSELF),
-    ("socket.send.buffer.bytes", BY_ITSELF),
-    ("socket.receive.buffer.bytes", BY_ITSELF),
-    ("socket.listen.backlog.size", BY_ITSELF),
-    ("fetch.purgatory.purge.interval.requests", BY_ITSELF),
-    ("producer.purgatory.purge.interval.requests", BY_ITSELF),
-    ("initial.broker.registration.timeout.ms", BY_ITSELF),
-    ("metadata.log.segment.*", BY_ITSELF),
-    ("metadata.max.retention.*", BY_ITSELF),
-    ("metadata.max.idle.interval.ms", BY_ITSELF),
-    ("server.max.startup.time.ms", BY_ITSELF),
+    ("background.threads", AUTOMATIC),
+    ("num.recovery.threads.per.data.dir", AUTOMATIC),
+    ("num.replica.fetchers", AUTOMATIC),
+    ("num.replica.alter.log.dirs.threads", AUTOMATIC),
+    ("replica.fetch.*", AUTOMATIC),
+    ("replica.socket.*", AUTOMATIC),
+    ("replica.high.watermark.checkpoint.interval.ms", AUTOMATIC),
+    ("log.flush.offset.checkpoint.interval.ms", AUTOMATIC),
+    ("log.flush.scheduler.interval.ms", AUTOMATIC),
+    ("log.flush.start.offset.checkpoint.interval.ms", AUTOMATIC),
+    ("socket.send.buffer.bytes", AUTOMATIC),
+    ("socket.receive.buffer.bytes", AUTOMATIC),
+    ("socket.listen.backlog.size", AUTOMATIC),
+    ("fetch.purgatory.purge.interval.requests", AUTOMATIC),
+    ("producer.purgatory.purge.interval.requests", AUTOMATIC),
+    ("initial.broker.registration.timeout.ms", AUTOMATIC),
+    ("metadata.log.segment.*", AUTOMATIC),
+    ("metadata.max.retention.*", AUTOMATIC),
+    ("metadata.max.idle.interval.ms", AUTOMATIC),
+    ("server.max.startup.time.ms", AUTOMATIC),
     ("controlled.shutdown.enable", Property("controlled.shutdown.timeout.ms")),
     ("controlled.shutdown.max.retries", Property("controlled.shutdown.timeout.ms")),
     ("controlled.shutdown.retry.backoff.ms", Property("controlled.shutdown.timeout.ms")),
 ];
 
 /// Values that Kafka's properties accept and ours do not, with advice.
-const WORDS: &[(&str, &str)] = &[
+const UNSUPPORTED_VALUES: &[(&str, &str)] = &[
     (
         "JKS",
         "make a PEM file of it: `keytool -importkeystore -srckeystore STORE -destkeystore store.p12 -deststoretype PKCS12`, \
@@ -200,8 +200,8 @@ const WORDS: &[(&str, &str)] = &[
 ];
 
 /// Advice for a value that only Kafka accepts.
-pub(super) fn instead_of(word: &str) -> Option<&'static str> {
-    WORDS.iter().find(|(known, _)| *known == word).map(|(_, advice)| *advice)
+pub(super) fn value_advice(word: &str) -> Option<&'static str> {
+    UNSUPPORTED_VALUES.iter().find(|(known, _)| *known == word).map(|(_, advice)| *advice)
 }
 
 /// Advice for an unknown property.
@@ -223,10 +223,10 @@ pub(super) fn advice(name: &str, value: &Setting) -> String {
 /// Advice for a property of Kafka that does not exist here; `None` if the name is not known from Kafka.
 pub fn kafka_property_advice(name: &str) -> Option<String> {
     let fits = |pattern: &str| match pattern.strip_suffix('*') {
-        Some(beginning) => name.starts_with(beginning),
+        Some(prefix) => name.starts_with(prefix),
         None => name == pattern,
     };
-    KNOWN.iter().find(|(pattern, _)| fits(pattern)).map(|(_, instead)| match instead {
+    REPLACEMENTS.iter().find(|(pattern, _)| fits(pattern)).map(|(_, replacement)| match replacement {
         Property(property) => format!("write `{property}` instead"),
         Nothing(why) => format!("leave it out: {why}"),
     })
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn names_for_one_listener_lead_to_those_that_can_be() {
+    fn unknown_listener_properties_get_advice() {
         for (name, advice) in [
             ("external.ssl.client.atuh", "did you mean `listener.name.external.ssl.client.auth`?"),
             ("external.scram-sha-512.sasl.jaas.config", "leave it out: users are no part"),
@@ -306,25 +306,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_advised_exists_and_what_exists_is_not_advised_against() {
-        for (pattern, instead) in KNOWN {
+    fn advice_leads_from_unknown_properties_to_known_ones() {
+        for (pattern, replacement) in REPLACEMENTS {
             assert!(table::find(pattern).is_none(), "{pattern} is a property");
-            if let Property(name) = instead {
+            if let Property(name) = replacement {
                 assert!(table::find(name).is_some(), "{pattern} leads to {name}, which is none");
             }
         }
     }
 
-    /// Else a broker would show one name twice, with two meanings.
+    /// Otherwise a broker would show one name twice, with two meanings.
     #[test]
-    fn what_is_set_while_the_cluster_runs_is_no_property_of_a_node() {
+    fn dynamic_configs_do_not_collide_with_node_properties() {
         for (name, _) in vltava_model::configs::on_brokers() {
             let property = table::find(name);
             assert!(property.is_none_or(|it| matches!(it.kind, PropertyKind::Shared(_))), "{name}");
         }
     }
 
-    /// What Kafka's own examples of `server.properties` set, of old and new releases: who brings one is told of each line.
+    /// The properties in Kafka's example `server.properties`, of old and new releases.
     #[test]
     fn every_line_of_kafkas_example_is_a_property_or_has_its_own_advice() {
         for name in [
@@ -362,11 +362,11 @@ mod tests {
             "zookeeper.connect",
             "zookeeper.connection.timeout.ms",
         ] {
-            let is_answered = table::find(name).is_some() || {
+            let is_covered = table::find(name).is_some() || {
                 let advice = advised(name);
                 advice.starts_with("write") || advice.starts_with("leave it out")
             };
-            assert!(is_answered, "{name}: {}", advised(name));
+            assert!(is_covered, "{name}: {}", advised(name));
         }
     }
 }

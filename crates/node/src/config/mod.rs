@@ -1,10 +1,19 @@
 //! A node's configuration: TOML with Kafka's property names.
 //!
-//! [`Config::load`] reads a file and either returns a whole, checked configuration or *all* that is wrong with it.
-//! `table.rs` lists every property, `shared.rs` those that a running cluster can change; `source.rs` reads TOML;
-//! `property.rs` checks one value; `build.rs`, `groups.rs`, `transactions.rs`, `network.rs` and `security.rs` check how the values fit
-//! together; `budgets.rs` divides the memory; `names.rs` knows properties of single listeners; `variables.rs` reads environment variables;
-//! `effective.rs` shows what holds; `kafka.rs` knows what to write instead of Kafka's other properties. Nothing here starts or opens anything.
+//! [`Config::load`] reads a file and returns either a valid configuration or all its errors. Nothing here
+//! starts or opens anything.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `table`, `shared` | all properties; those that a running cluster can change |
+//! | `source`, `variables` | raw values from TOML and from environment variables |
+//! | `property`, `address`, `units` | the types of values, and their checks |
+//! | `build`, `groups`, `transactions`, `network`, `security` | checks of values against each other |
+//! | `budgets` | the division of memory |
+//! | `names` | properties of single listeners |
+//! | `effective` | effective values with their sources |
+//! | `kafka` | advice for Kafka's properties that do not exist here |
+//! | `reference` | the generator of `docs/configuration.md` |
 
 mod address;
 mod budgets;
@@ -47,7 +56,7 @@ pub use transactions::TransactionsConfig;
 pub use units::{in_own_unit, parse_duration, parse_size};
 pub use vltava_model::Address;
 
-use effective::Given;
+use effective::ExplicitValue;
 
 /// The size limit for config files. A larger one must be a mistake.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -127,7 +136,7 @@ pub struct Config {
     /// Valid settings that are probably mistakes, to be logged at the start.
     pub warnings: Vec<String>,
     /// The values that were set, for [`Self::effective_properties`].
-    given: BTreeMap<&'static str, Given>,
+    explicit: BTreeMap<&'static str, ExplicitValue>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -220,7 +229,7 @@ impl Config {
     pub fn load_with(
         path: &Path,
         overrides: Vec<(String, Setting)>,
-        surroundings: &Environment,
+        environment: &Environment,
     ) -> Result<Self, ConfigErrors> {
         let origin = path.display().to_string();
         let text = read(path).map_err(|(problem, advice)| {
@@ -234,7 +243,7 @@ impl Config {
         })?;
         // Absolute paths without `..` are easier to find in messages and logs.
         let base = path.canonicalize().ok().and_then(|path| path.parent().map(Path::to_path_buf));
-        build::from_text(&origin, &base.unwrap_or_default(), &text, overrides, surroundings)
+        build::from_text(&origin, &base.unwrap_or_default(), &text, overrides, environment)
     }
 
     /// Reads the text of a file. `origin` names it in messages, and paths are relative to `base`.
@@ -247,19 +256,19 @@ impl Config {
         origin: &str,
         base: &Path,
         settings: Vec<(String, Setting)>,
-        surroundings: &Environment,
+        environment: &Environment,
     ) -> Result<Self, ConfigErrors> {
-        build::from_text(origin, base, "", settings, surroundings)
+        build::from_text(origin, base, "", settings, environment)
     }
 }
 
 fn read(path: &Path) -> Result<String, (String, &'static str)> {
-    let here = "name a config file that exists; deploy/examples/ has some to start from";
-    let size = std::fs::metadata(path).map_err(|error| (format!("cannot be read: {error}"), here))?.len();
+    let advice = "name a config file that exists; deploy/examples/ has some to start from";
+    let size = std::fs::metadata(path).map_err(|error| (format!("cannot be read: {error}"), advice))?.len();
     if size > MAX_FILE_BYTES {
         return Err((format!("is {size} bytes long"), "name a config file; none is longer than 1 MiB"));
     }
-    let bytes = std::fs::read(path).map_err(|error| (format!("cannot be read: {error}"), here))?;
+    let bytes = std::fs::read(path).map_err(|error| (format!("cannot be read: {error}"), advice))?;
     let text =
         text::decode(&bytes).map_err(|error| (format!("can't be read: {error}"), "name a TOML file"))?;
     Ok(text.into_owned())

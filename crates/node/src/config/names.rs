@@ -16,22 +16,22 @@ const PREFIX: &str = "listener.name.";
 
 /// The property with such a name, if a single listener can have it.
 pub(super) fn find(name: &str) -> Option<&'static Property> {
-    static MADE: Mutex<BTreeMap<&'static str, &'static Property>> = Mutex::new(BTreeMap::new());
+    static PROPERTIES: Mutex<BTreeMap<&'static str, &'static Property>> = Mutex::new(BTreeMap::new());
     let (listener, general) = split(name)?;
-    let name = own(&listener, general.name);
-    let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(property) = made.get(name.as_str()) {
+    let name = for_listener(&listener, general.name);
+    let mut known = PROPERTIES.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(property) = known.get(name.as_str()) {
         return Some(property);
     }
     // Leaked, because the table of properties is static, too. A file has only a few.
     let name: &'static str = name.leak();
     let property: &'static Property = Box::leak(Box::new(Property { name, ..general.clone() }));
-    made.insert(name, property);
+    known.insert(name, property);
     Some(property)
 }
 
 /// The name of a property for a single listener.
-pub(super) fn own(listener: &ListenerName, name: &str) -> String {
+pub(super) fn for_listener(listener: &ListenerName, name: &str) -> String {
     format!("{PREFIX}{}.{name}", listener.as_str().to_ascii_lowercase())
 }
 

@@ -7,35 +7,35 @@ use std::net::IpAddr;
 use vltava_model::configs::nearest;
 use vltava_model::{Address, NodeId};
 
-use super::address::{Listener, ListenerName, Listeners, Secured, SecurityProtocol, Voter};
-use super::build::Draft;
+use super::address::{Listener, ListenerName, Listeners, ProtocolMapping, SecurityProtocol, Voter};
+use super::build::ConfigBuilder;
 use super::{Roles, SecurityConfig};
 
 /// The maximum number of listeners of a node. A broker registers all of them.
 const LISTENERS_MAX: usize = 16;
 
-impl Draft {
+impl ConfigBuilder {
     pub(super) fn listeners(&mut self, roles: Roles) -> Listeners {
-        let given = self.listener_list("listeners");
-        let is_given = given.is_some();
-        let listeners = given.unwrap_or_else(|| default_listeners(roles));
-        if !is_given {
+        let configured = self.listener_list("listeners");
+        let is_configured = configured.is_some();
+        let listeners = configured.unwrap_or_else(|| default_listeners(roles));
+        if !is_configured {
             return listeners;
         }
         if listeners.iter().count() > LISTENERS_MAX {
-            self.blame("listeners", "names too many listeners", format!("{LISTENERS_MAX} is the most"));
+            self.reject("listeners", "names too many listeners", format!("{LISTENERS_MAX} is the most"));
         }
         for (name, needed, role) in [
             (ListenerName::Grpc, roles.broker(), "broker"),
             (ListenerName::Controller, roles.controller(), "controller"),
         ] {
             match (listeners.get(&name), needed) {
-                (None, true) => self.blame(
+                (None, true) => self.reject(
                     "listeners",
                     format!("names no {name} listener, which a {role} needs"),
                     format!("add one, as in \"{name}://127.0.0.1:{}\"", default_port(&name)),
                 ),
-                (Some(_), false) => self.blame(
+                (Some(_), false) => self.reject(
                     "listeners",
                     format!("names a {name} listener, and this node is no {role}"),
                     format!("leave it out, or add \"{role}\" to `process.roles`"),
@@ -45,16 +45,16 @@ impl Draft {
         }
         let all: Vec<&Listener> = listeners.iter().collect();
         for (i, one) in all.iter().enumerate() {
-            let twin = all[..i].iter().find(|other| {
+            let conflict = all[..i].iter().find(|other| {
                 let hosts = one.address.host == other.address.host
                     || one.address.is_wildcard()
                     || other.address.is_wildcard();
                 one.address.port == other.address.port && one.address.port != 0 && hosts
             });
-            if let Some(twin) = twin {
-                self.blame(
+            if let Some(conflict) = conflict {
+                self.reject(
                     "listeners",
-                    format!("{one} and {twin} share a port"),
+                    format!("{one} and {conflict} share a port"),
                     "give each a port of its own",
                 );
             }
@@ -66,23 +66,26 @@ impl Draft {
     pub(super) fn protocols(&mut self, listeners: &Listeners) -> BTreeMap<ListenerName, SecurityProtocol> {
         const KEY: &str = "listener.security.protocol.map";
         let mut protocols = BTreeMap::new();
-        for Secured { name, protocol } in self.list(KEY).iter().filter_map(|text| Secured::parse(text).ok()) {
+        for ProtocolMapping { name, protocol } in
+            self.list(KEY).iter().filter_map(|text| ProtocolMapping::parse(text).ok())
+        {
             if protocols.contains_key(&name) {
-                self.blame(KEY, format!("has {name} twice"), "keep one of the two");
+                self.reject(KEY, format!("has {name} twice"), "keep one of the two");
             }
             protocols.insert(name, protocol);
         }
         for Listener { name, .. } in listeners.iter() {
-            match protocols.get(name).copied().or_else(|| Secured::by_default(name)) {
+            match protocols.get(name).copied().or_else(|| ProtocolMapping::default_protocol(name)) {
                 Some(protocol) => _ = protocols.insert(name.clone(), protocol),
                 None => {
                     let known = ListenerName::ALL;
-                    let meant = nearest(name.as_str(), known.iter().map(ListenerName::as_str));
-                    let meant = meant.map_or_else(String::new, |meant| format!(", or did you mean {meant}?"));
+                    let suggestion = nearest(name.as_str(), known.iter().map(ListenerName::as_str));
+                    let suggestion = suggestion
+                        .map_or_else(String::new, |suggestion| format!(", or did you mean {suggestion}?"));
                     let advice = format!(
-                        "add \"{name}:SASL_SSL\" or \"{name}:PLAINTEXT\" there if it is for Kafka's clients{meant}"
+                        "add \"{name}:SASL_SSL\" or \"{name}:PLAINTEXT\" there if it is for Kafka's clients{suggestion}"
                     );
-                    self.blame("listeners", format!("{name} is missing in `{KEY}`"), advice);
+                    self.reject("listeners", format!("{name} is missing in `{KEY}`"), advice);
                 }
             }
         }
@@ -91,23 +94,23 @@ impl Draft {
 
     pub(super) fn advertised(&mut self, listeners: &Listeners) -> Listeners {
         let mut advertised = Listeners::default();
-        let given = self.listener_list("advertised.listeners").unwrap_or_default();
-        for listener in given.iter() {
+        let configured = self.listener_list("advertised.listeners").unwrap_or_default();
+        for listener in configured.iter() {
             if listeners.get(&listener.name).is_none() {
                 let problem = format!("advertises {}, which is not among `listeners`", listener.name);
-                self.blame("advertised.listeners", problem, "add it there, or leave it out here");
+                self.reject("advertised.listeners", problem, "add it there, or leave it out here");
             }
             if listener.address.is_wildcard() || listener.address.port == 0 {
                 let problem = format!("{listener} is no address that others could connect to");
-                self.blame("advertised.listeners", problem, "name a host and a port");
+                self.reject("advertised.listeners", problem, "name a host and a port");
             }
         }
         // Clients that reach one of the two reach the other. Release 0.1.0 accepted KAFKA without an
         // advertised address.
         let only_kafka = listeners.kafka().next().filter(|_| listeners.kafka().count() == 1);
-        let grpc = given.get(&ListenerName::Grpc).or(listeners.get(&ListenerName::Grpc));
+        let grpc = configured.get(&ListenerName::Grpc).or(listeners.get(&ListenerName::Grpc));
         for listener in listeners.iter() {
-            let mut address = given.get(&listener.name).unwrap_or(&listener.address).clone();
+            let mut address = configured.get(&listener.name).unwrap_or(&listener.address).clone();
             let is_only_kafka = only_kafka == Some(&listener.name);
             if is_only_kafka
                 && address.is_wildcard()
@@ -116,12 +119,12 @@ impl Draft {
                 address.host.clone_from(&grpc.host);
             }
             // The HTTP listener is not advertised.
-            let is_told = listener.name != ListenerName::Http && !is_only_kafka;
-            if is_told && given.get(&listener.name).is_none() && address.is_wildcard() {
+            let is_advertised = listener.name != ListenerName::Http && !is_only_kafka;
+            if is_advertised && configured.get(&listener.name).is_none() && address.is_wildcard() {
                 let problem = format!("{listener} means every interface: others need a name to connect to");
                 let advice =
                     format!("add `advertised.listeners = [\"{}://HOST:{}\"]`", listener.name, address.port);
-                self.blame("listeners", problem, advice);
+                self.reject("listeners", problem, advice);
             }
             advertised.set(listener.name.clone(), address);
         }
@@ -137,13 +140,13 @@ impl Draft {
     ) -> bool {
         const KEY: &str = "console.enable";
         let Some(http) = listeners.get(&ListenerName::Http) else {
-            if self.is_set(KEY) == Some(true) {
+            if self.boolean(KEY) == Some(true) {
                 let advice = "add one to `listeners`, as in \"HTTP://127.0.0.1:8092\", or leave this out";
-                self.blame(KEY, "needs an HTTP listener, and there is none", advice);
+                self.reject(KEY, "needs an HTTP listener, and there is none", advice);
             }
             return false;
         };
-        let is_served = self.is_set(KEY).unwrap_or(is_loopback(http));
+        let is_served = self.boolean(KEY).unwrap_or(is_loopback(http));
         let secured = |name| security.listeners.get(&name);
         let has_users =
             security.authorizer || secured(ListenerName::Grpc).is_some_and(|grpc| grpc.protocol.has_logins());
@@ -164,7 +167,7 @@ impl Draft {
         match parsed.and_then(Listeners::new) {
             Ok(listeners) => Some(listeners),
             Err(problem) => {
-                self.blame(name, problem, "");
+                self.reject(name, problem, "");
                 Some(Listeners::default())
             }
         }
@@ -180,17 +183,17 @@ impl Draft {
         const KEY: &str = "controller.quorum.voters";
         let voters: Vec<Voter> = self.list(KEY).iter().filter_map(|text| Voter::parse(text).ok()).collect();
         if self.values.contains_key(KEY) && voters.is_empty() {
-            self.blame(KEY, "names no voter", "name 1, 3 or 5 controllers");
+            self.reject(KEY, "names no voter", "name 1, 3 or 5 controllers");
         }
         for (i, voter) in voters.iter().enumerate() {
             if voters[..i].iter().any(|other| other.id == voter.id) {
-                self.blame(
+                self.reject(
                     KEY,
                     format!("names node {} twice", voter.id),
                     "give each controller its own `node.id`",
                 );
             } else if voters[..i].iter().any(|other| other.address == voter.address) {
-                self.blame(
+                self.reject(
                     KEY,
                     format!("{} is named twice", voter.address),
                     "each controller has its own address",
@@ -199,13 +202,13 @@ impl Draft {
         }
         let me = voters.iter().find(|voter| voter.id == node);
         match (me, roles.controller(), advertised.get(&ListenerName::Controller)) {
-            (Some(_), false, _) if self.values.contains_key("node.id") => self.blame(
+            (Some(_), false, _) if self.values.contains_key("node.id") => self.reject(
                 KEY,
                 format!("names this node ({node}), which is no controller"),
                 "add \"controller\" to `process.roles`, or correct `node.id`",
             ),
             (Some(me), true, Some(address)) if me.address.port != address.port && address.port != 0 => self
-                .blame(
+                .reject(
                     KEY,
                     format!("has this node at {}, and its CONTROLLER listener is at {address}", me.address),
                     "make the two agree (`listeners` or `advertised.listeners`)",

@@ -5,8 +5,8 @@
 use vltava_model::configs::{ConfigKey, nearest};
 use vltava_security::principal::{MappingRules, super_users};
 
-use super::address::{Listener, Secured, Voter};
-use super::error::Complaint;
+use super::address::{Listener, ProtocolMapping, Voter};
+use super::error::ValueError;
 use super::source::Setting;
 use super::units::{bytes, millis};
 use super::{kafka, shared};
@@ -207,7 +207,7 @@ impl PropertyKind {
         }
     }
 
-    pub(crate) fn check(self, setting: &Setting) -> Result<Value, Complaint> {
+    pub(crate) fn check(self, setting: &Setting) -> Result<Value, ValueError> {
         match self {
             Self::Integer { min, max } => self.number(setting, min, max, |_| None),
             Self::Millis { min, max } => self.number(setting, min, max, millis),
@@ -221,11 +221,11 @@ impl PropertyKind {
             Self::Secret => self
                 .text(setting)
                 .map(Value::Text)
-                .map_err(|_| Complaint::new("is no text", format!("write {}", self.describe()))),
+                .map_err(|_| ValueError::new("is no text", format!("write {}", self.describe()))),
             // It has several lines, and the message must not show it, either.
             Self::Pem => match setting {
                 Setting::Text(text) if text.contains("-----BEGIN ") => Ok(Value::Text(text.clone())),
-                _ => Err(Complaint::new(
+                _ => Err(ValueError::new(
                     "is no text in PEM",
                     "write all of it between \"\"\" and \"\"\", from -----BEGIN on, or name its file by the property that ends \
                      with `.location`",
@@ -243,12 +243,12 @@ impl PropertyKind {
                 let id = text.parse::<vltava_model::ClusterId>();
                 let advice = "write 32 hexadecimal digits, as in `openssl rand -hex 16`";
                 id.map(|id| Value::Text(id.to_string()))
-                    .map_err(|_| Complaint::new(format!("\"{text}\" is no id"), advice))
+                    .map_err(|_| ValueError::new(format!("\"{text}\" is no id"), advice))
             }
             Self::Directories => {
                 let items = self.list(setting)?;
                 match items.iter().any(String::is_empty) || items.is_empty() {
-                    true => Err(Complaint::new("names no directory", "name at least one, as in [\"data\"]")),
+                    true => Err(ValueError::new("names no directory", "name at least one, as in [\"data\"]")),
                     false => Ok(Value::List(items)),
                 }
             }
@@ -258,19 +258,19 @@ impl PropertyKind {
                 Ok(Value::List(items))
             }
             Self::Listeners => self.parsed_list(setting, |item| Listener::parse(item).map(drop)),
-            Self::Protocols => self.parsed_list(setting, |item| Secured::parse(item).map(drop)),
+            Self::Protocols => self.parsed_list(setting, |item| ProtocolMapping::parse(item).map(drop)),
             Self::Voters => self.parsed_list(setting, |item| Voter::parse(item).map(drop)),
             Self::Principals => {
                 let text = match setting {
                     Setting::List(_) => self.list(setting)?.join(";"),
                     _ => self.text(setting)?,
                 };
-                super_users(&text).map_err(|error| Complaint::new(error.to_string(), ""))?;
+                super_users(&text).map_err(|error| ValueError::new(error.to_string(), ""))?;
                 Ok(Value::Text(text))
             }
             Self::MappingRules => {
                 let text = self.text(setting)?;
-                text.parse::<MappingRules>().map_err(|error| Complaint::new(error.to_string(), ""))?;
+                text.parse::<MappingRules>().map_err(|error| ValueError::new(error.to_string(), ""))?;
                 Ok(Value::Text(text))
             }
             Self::Shared(key) => shared::check(key, setting),
@@ -283,13 +283,13 @@ impl PropertyKind {
         min: i64,
         max: i64,
         unit: fn(&str) -> Option<i64>,
-    ) -> Result<Value, Complaint> {
+    ) -> Result<Value, ValueError> {
         let number = match setting {
             Setting::Integer(value) => *value,
             Setting::Text(text) => match (unit(text), text.trim().parse::<i64>()) {
                 (Some(value), _) => value,
                 (None, Ok(value)) => {
-                    return Err(Complaint::new("is text", format!("write {value} without quotes")));
+                    return Err(ValueError::new("is text", format!("write {value} without quotes")));
                 }
                 (None, Err(_)) => return Err(self.mismatch(setting)),
             },
@@ -297,31 +297,32 @@ impl PropertyKind {
         };
         match number >= min && number <= max {
             true => Ok(Value::Integer(number)),
-            false => {
-                Err(Complaint::new(format!("{number} is out of range"), format!("write {}", self.describe())))
-            }
+            false => Err(ValueError::new(
+                format!("{number} is out of range"),
+                format!("write {}", self.describe()),
+            )),
         }
     }
 
-    fn text(self, setting: &Setting) -> Result<String, Complaint> {
+    fn text(self, setting: &Setting) -> Result<String, ValueError> {
         match setting {
             Setting::Text(text) if text.chars().any(char::is_control) => {
-                Err(Complaint::new("contains control characters", "leave them out"))
+                Err(ValueError::new("contains control characters", "leave them out"))
             }
             Setting::Text(text) => Ok(text.clone()),
             other => Err(self.mismatch(other)),
         }
     }
 
-    fn path(self, setting: &Setting, advice: &str) -> Result<Value, Complaint> {
+    fn path(self, setting: &Setting, advice: &str) -> Result<Value, ValueError> {
         match self.text(setting)? {
-            text if text.is_empty() => Err(Complaint::new("is empty", advice)),
+            text if text.is_empty() => Err(ValueError::new("is empty", advice)),
             text => Ok(Value::Text(text)),
         }
     }
 
     /// A list of texts. A single text is split at commas, as in Kafka's properties files.
-    fn list(self, setting: &Setting) -> Result<Vec<String>, Complaint> {
+    fn list(self, setting: &Setting) -> Result<Vec<String>, ValueError> {
         match setting {
             Setting::Text(text) => Ok(text.split(',').map(|item| item.trim().to_owned()).collect()),
             Setting::List(items) => items
@@ -339,20 +340,20 @@ impl PropertyKind {
         self,
         setting: &Setting,
         parse: impl Fn(&str) -> Result<(), String>,
-    ) -> Result<Value, Complaint> {
+    ) -> Result<Value, ValueError> {
         let items = self.list(setting)?;
         for item in &items {
-            parse(item).map_err(|problem| Complaint::new(problem, ""))?;
+            parse(item).map_err(|problem| ValueError::new(problem, ""))?;
         }
         Ok(Value::List(items))
     }
 
-    fn mismatch(self, setting: &Setting) -> Complaint {
-        Complaint::new(format!("is {}", setting.describe()), format!("write {}", self.describe()))
+    fn mismatch(self, setting: &Setting) -> ValueError {
+        ValueError::new(format!("is {}", setting.describe()), format!("write {}", self.describe()))
     }
 }
 
-fn check_word(item: &str, words: &[&'static str]) -> Result<(), Complaint> {
+fn check_word(item: &str, words: &[&'static str]) -> Result<(), ValueError> {
     if words.contains(&item) {
         return Ok(());
     }
@@ -363,10 +364,10 @@ fn check_word(item: &str, words: &[&'static str]) -> Result<(), Complaint> {
 }
 
 /// The advice is specific if Kafka knows the word.
-fn unknown_word(word: &str, advice: impl FnOnce() -> String) -> Complaint {
-    match kafka::instead_of(word) {
-        Some(advice) => Complaint::new(format!("\"{word}\" is not supported"), advice),
-        None => Complaint::new(format!("\"{word}\" is not known"), advice()),
+fn unknown_word(word: &str, advice: impl FnOnce() -> String) -> ValueError {
+    match kafka::value_advice(word) {
+        Some(advice) => ValueError::new(format!("\"{word}\" is not supported"), advice),
+        None => ValueError::new(format!("\"{word}\" is not known"), advice()),
     }
 }
 

@@ -19,20 +19,20 @@ pub fn reference_markdown() -> String {
         let _ = write!(page, "\n## {}\n", group.title());
         properties.into_iter().for_each(|property| describe(&mut page, property));
     }
-    page.push_str(WHILE_IT_RUNS);
+    page.push_str(DYNAMIC_ONLY_SECTION);
     let tables = [
         ("cluster", table::COPY_KEYS),
         ("broker 3", table::BROKER_KEYS),
         ("topic orders", table::TOPIC_KEYS),
     ];
     for (target, keys) in tables {
-        keys.iter().for_each(|key| describe_set_only(&mut page, target, key));
+        keys.iter().for_each(|key| describe_dynamic_only(&mut page, target, key));
     }
     page
 }
 
 /// Describes a config that can only be set while the cluster runs.
-fn describe_set_only(page: &mut String, target: &str, key: &ConfigKey) {
+fn describe_dynamic_only(page: &mut String, target: &str, key: &ConfigKey) {
     let default = if key.default.is_empty() { "nothing".to_owned() } else { format!("`{}`", key.default) };
     let (name, example) = (key.name(), key.example);
     // Writing to a String cannot fail.
@@ -63,7 +63,11 @@ fn describe(page: &mut String, property: &Property) {
         as_written(property.example),
     );
     if property.per_listener {
-        let _ = writeln!(page, "- for one listener: `{}`", names::own(&ListenerName::KAFKA, property.name));
+        let _ = writeln!(
+            page,
+            "- for one listener: `{}`",
+            names::for_listener(&ListenerName::KAFKA, property.name)
+        );
     }
 }
 
@@ -75,7 +79,7 @@ fn as_written(text: &str) -> String {
     }
 }
 
-const WHILE_IT_RUNS: &str = "
+const DYNAMIC_ONLY_SECTION: &str = "
 ## Moves of replicas
 These are set while the cluster runs, and stand in no file. The first ones hold for all brokers (`--cluster`) or for one
 (`--broker 3`).

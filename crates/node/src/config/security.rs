@@ -23,12 +23,12 @@ use zeroize::Zeroizing;
 
 pub use self::listener::ListenerSecurity;
 use super::address::{ListenerName, Listeners, SecurityProtocol};
-use super::build::Draft;
+use super::build::ConfigBuilder;
 use super::names;
 use super::property::Value;
 
 const PROTOCOLS: &str = "listener.security.protocol.map";
-const KEYS_OF_TOKENS: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
 #[derive(Clone, Debug)]
 pub struct SecurityConfig {
@@ -86,7 +86,7 @@ impl fmt::Debug for FirstUser {
     }
 }
 
-impl Draft {
+impl ConfigBuilder {
     pub(super) fn security(
         &mut self,
         listeners: &Listeners,
@@ -109,18 +109,18 @@ impl Draft {
             dialing: self.dialing(&secured),
             authorizer: self.text("authorizer.class.name").is_some(),
             super_users: super_users(&self.text("super.users").unwrap_or_default()).unwrap_or_default(),
-            allow_if_no_acl: self.is_set("allow.everyone.if.no.acl.found").unwrap_or_default(),
-            metrics_open: self.is_set("metrics.anonymous.enable").unwrap_or(is_open),
+            allow_if_no_acl: self.boolean("allow.everyone.if.no.acl.found").unwrap_or_default(),
+            metrics_open: self.boolean("metrics.anonymous.enable").unwrap_or(is_open),
             metrics_mechanisms: self.metrics_mechanisms(),
             tokens: self.tokens(),
             session_max: Some(self.millis("connections.max.reauth.ms")).filter(|max| !max.is_zero()),
-            audit_allowed: self.is_set("audit.log.allowed.enable").unwrap_or_default(),
+            audit_allowed: self.boolean("audit.log.allowed.enable").unwrap_or_default(),
             quota_window_count: u32::try_from(self.integer("quota.window.num")).unwrap_or(1),
             quota_window: Duration::from_secs(self.unsigned("quota.window.size.seconds")),
             first_user: self.first_user(),
             listeners: secured,
         };
-        self.check_rights(&config, warnings);
+        self.check_node_permissions(&config, warnings);
         if !config.metrics_open && http == Some(SecurityProtocol::Plaintext) {
             warnings.push(
                 "`/metrics` asks for a login, and HTTP takes it without encryption: let HTTP use SSL \
@@ -131,7 +131,7 @@ impl Draft {
         config
     }
 
-    pub(super) fn is_set(&self, name: &str) -> Option<bool> {
+    pub(super) fn boolean(&self, name: &str) -> Option<bool> {
         match self.value(name) {
             Some(Value::Boolean(value)) => Some(value),
             _ => None,
@@ -150,7 +150,7 @@ impl Draft {
                 Some(meant) => format!("did you mean `listener.name.{}.…`?", meant.to_ascii_lowercase()),
                 None => "add it to `listeners`, or leave this out".into(),
             };
-            self.blame(name, format!("there is no listener {listener}"), advice);
+            self.reject(name, format!("there is no listener {listener}"), advice);
         }
     }
 
@@ -161,8 +161,8 @@ impl Draft {
         let lacking: Vec<&ListenerName> = lacks.map(|(name, _)| name).collect();
         let Some(first) = lacking.first() else { return };
         let all = lacking.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
-        let key = self.source_of_protocol(first);
-        self.blame(
+        let key = self.protocol_property(first);
+        self.reject(
             key,
             format!("TLS takes a private key and a certificate, and there are none for {all}"),
             "set `ssl.keystore.location` to a PEM file with both: `vltava security init` makes some",
@@ -170,7 +170,7 @@ impl Draft {
     }
 
     /// The property that determines the protocol of a listener: its entry in the map, or its name.
-    fn source_of_protocol(&self, listener: &ListenerName) -> &'static str {
+    fn protocol_property(&self, listener: &ListenerName) -> &'static str {
         let name_of =
             |entry: &String| entry.split(':').next().and_then(|name| ListenerName::parse(name.trim()).ok());
         match self.list(PROTOCOLS).iter().filter_map(name_of).any(|name| name == *listener) {
@@ -189,13 +189,13 @@ impl Draft {
             clock_skew: Duration::from_secs(self.unsigned("sasl.oauthbearer.clock.skew.seconds")),
         };
         let refresh = self.millis("sasl.oauthbearer.jwks.endpoint.refresh.ms");
-        let keys = self.text(KEYS_OF_TOKENS)?;
+        let keys = self.text(JWKS_URL)?;
         let keys = match keys.split_once("://") {
             Some(("http" | "https" | "file", _)) => keys,
-            None if !keys.is_empty() => self.path(KEYS_OF_TOKENS)?.display().to_string(),
+            None if !keys.is_empty() => self.path(JWKS_URL)?.display().to_string(),
             _ => {
                 let advice = "write one that begins with https://, or name a file";
-                self.blame(KEYS_OF_TOKENS, format!("\"{keys}\" is no address of a key set"), advice);
+                self.reject(JWKS_URL, format!("\"{keys}\" is no address of a key set"), advice);
                 return None;
             }
         };
@@ -209,19 +209,19 @@ impl Draft {
             (Some(name), Some(password)) => (name, Zeroizing::new(password)),
             (None, None) => return None,
             (Some(_), None) => {
-                self.blame(NAME, "has no password", format!("add `{PASSWORD}`"));
+                self.reject(NAME, "has no password", format!("add `{PASSWORD}`"));
                 return None;
             }
             (None, Some(_)) => {
-                self.blame(PASSWORD, "has no name with it", format!("add `{NAME}`"));
+                self.reject(PASSWORD, "has no name with it", format!("add `{NAME}`"));
                 return None;
             }
         };
         if name.is_empty() || name.len() > MAX_NAME {
-            self.blame(NAME, "is no user's name", format!("write 1 to {MAX_NAME} bytes"));
+            self.reject(NAME, "is no user's name", format!("write 1 to {MAX_NAME} bytes"));
         }
         if password.is_empty() || password.len() > MAX_PASSWORD {
-            self.blame(PASSWORD, "is no password", format!("write 1 to {MAX_PASSWORD} bytes"));
+            self.reject(PASSWORD, "is no password", format!("write 1 to {MAX_PASSWORD} bytes"));
         }
         Some(FirstUser { name, password })
     }

@@ -3,7 +3,7 @@
 
 use vltava_model::configs::{self, ConfigKey, ConfigKind, ConfigValue};
 
-use super::error::Complaint;
+use super::error::ValueError;
 use super::property::{Fallback, Property, PropertyGroup, PropertyKind, Value};
 use super::source::Setting;
 use super::units;
@@ -30,7 +30,7 @@ pub(super) fn describe(key: &ConfigKey) -> String {
 }
 
 /// Checks a value like the cluster does.
-pub(super) fn check(key: &'static ConfigKey, setting: &Setting) -> Result<Value, Complaint> {
+pub(super) fn check(key: &'static ConfigKey, setting: &Setting) -> Result<Value, ValueError> {
     let number = matches!(key.kind, ConfigKind::Integer { .. } | ConfigKind::Limit { .. });
     let text = match setting {
         Setting::Integer(value) if number => value.to_string(),
@@ -38,7 +38,7 @@ pub(super) fn check(key: &'static ConfigKey, setting: &Setting) -> Result<Value,
         Setting::Text(text) if number => match with_unit(key, text) {
             Some(value) => value.to_string(),
             None if text.trim().parse::<i64>().is_ok() => {
-                return Err(Complaint::new("is text", format!("write {} without quotes", text.trim())));
+                return Err(ValueError::new("is text", format!("write {} without quotes", text.trim())));
             }
             None => return Err(mismatch(key, setting)),
         },
@@ -67,8 +67,8 @@ pub(super) fn check(key: &'static ConfigKey, setting: &Setting) -> Result<Value,
     }
 }
 
-fn mismatch(key: &ConfigKey, setting: &Setting) -> Complaint {
-    Complaint::new(format!("is {}", setting.describe()), format!("write {}", describe(key)))
+fn mismatch(key: &ConfigKey, setting: &Setting) -> ValueError {
+    ValueError::new(format!("is {}", setting.describe()), format!("write {}", describe(key)))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

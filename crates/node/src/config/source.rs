@@ -78,14 +78,14 @@ impl Setting {
 
 /// A name with its value, and the line if it is from a file.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct RawProperty {
     pub key: String,
     pub value: Setting,
     pub line: Option<usize>,
 }
 
 /// Reads TOML. Returns all valid entries along with the errors, so that all errors can be reported at once.
-pub(crate) fn parse(origin: &str, text: &str) -> (Vec<Entry>, Vec<ConfigError>) {
+pub(crate) fn parse(origin: &str, text: &str) -> (Vec<RawProperty>, Vec<ConfigError>) {
     let (table, errors) = DeTable::parse_recoverable(text);
     let errors = errors.iter().map(|error| syntax_error(origin, text, error)).collect();
     let mut entries = Vec::new();
@@ -110,7 +110,7 @@ fn syntax_error(origin: &str, text: &str, error: &toml::de::Error) -> ConfigErro
     }
 }
 
-fn flatten(text: &str, prefix: &str, table: &DeTable<'_>, entries: &mut Vec<Entry>) {
+fn flatten(text: &str, prefix: &str, table: &DeTable<'_>, entries: &mut Vec<RawProperty>) {
     for (key, value) in table.iter() {
         let name = match prefix {
             "" => key.get_ref().to_string(),
@@ -118,7 +118,7 @@ fn flatten(text: &str, prefix: &str, table: &DeTable<'_>, entries: &mut Vec<Entr
         };
         match value.get_ref() {
             DeValue::Table(inner) if !inner.is_empty() => flatten(text, &name, inner, entries),
-            value => entries.push(Entry {
+            value => entries.push(RawProperty {
                 key: name,
                 value: setting(value),
                 line: Some(line_of(text, key.span().start)),

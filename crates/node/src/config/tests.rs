@@ -9,7 +9,7 @@ fn parse(text: &str) -> Result<Config, ConfigErrors> {
     Config::parse("node.toml", Path::new("/etc/vltava"), text)
 }
 
-fn complaint(text: &str) -> String {
+fn error_text(text: &str) -> String {
     parse(text).expect_err(text).to_string()
 }
 
@@ -70,9 +70,9 @@ listener.security.protocol.map = "CONTROLLER:PLAINTEXT,INTERNAL:PLAINTEXT,EXTERN
 "#
     );
     let config = parse(&text).unwrap();
-    let told: Vec<String> = config.advertised.iter().map(ToString::to_string).collect();
+    let advertised: Vec<String> = config.advertised.iter().map(ToString::to_string).collect();
     assert_eq!(
-        told,
+        advertised,
         ["GRPC://b1:7092", "CONTROLLER://127.0.0.1:7093", "INTERNAL://b1:9092", "EXTERNAL://localhost:19094"]
     );
     let controller = text
@@ -84,7 +84,7 @@ listener.security.protocol.map = "CONTROLLER:PLAINTEXT,INTERNAL:PLAINTEXT,EXTERN
 }
 
 #[test]
-fn every_error_is_told_at_once_with_its_line_and_what_to_do() {
+fn all_errors_are_reported_with_line_and_advice() {
     let text = "node.id = 1\nbroker.rcak = \"a\"\nprocess.roles = [\"brokr\"]\nnum.partitions = 0\n";
     let ConfigErrors(errors) = parse(text).unwrap_err();
     let all: Vec<String> = errors.iter().map(ToString::to_string).collect();
@@ -99,7 +99,7 @@ fn every_error_is_told_at_once_with_its_line_and_what_to_do() {
             "node.toml: log.dirs: is missing; add it, as in `log.dirs = [\"/var/lib/vltava/data\"]`",
         ]
     );
-    assert!(complaint(text).starts_with("the configuration has 5 errors:\n  node.toml:2"));
+    assert!(error_text(text).starts_with("the configuration has 5 errors:\n  node.toml:2"));
 }
 
 #[test]
@@ -148,8 +148,8 @@ fn parts_that_do_not_fit_together_are_errors() {
         ("log.message.timestamp.type = \"CreatTime\"", "one of CreateTime, LogAppendTime"),
     ];
     for (line, expected) in cases {
-        let said = complaint(&format!("{MINIMAL}{line}\n"));
-        assert!(said.contains(expected), "{line}: {said}");
+        let message = error_text(&format!("{MINIMAL}{line}\n"));
+        assert!(message.contains(expected), "{line}: {message}");
     }
 }
 
@@ -161,7 +161,7 @@ fn the_console_is_for_the_machine_itself_unless_the_file_says_otherwise() {
         (config.console, config.warnings.len())
     };
     assert!(parse(MINIMAL).unwrap().console);
-    for (http, by_default) in [
+    for (http, default_protocol) in [
         (", \"HTTP://127.0.0.1:8092\"", true),
         (", \"HTTP://[::1]:8092\"", true),
         (", \"HTTP://localhost:8092\"", true),
@@ -169,7 +169,7 @@ fn the_console_is_for_the_machine_itself_unless_the_file_says_otherwise() {
         (", \"HTTP://10.0.0.1:8092\"", false),
         ("", false),
     ] {
-        assert_eq!(served(http, ""), (by_default, 0), "{http}");
+        assert_eq!(served(http, ""), (default_protocol, 0), "{http}");
         assert_eq!(served(http, "console.enable = false"), (false, 0), "{http}");
     }
     let authorizer = "authorizer.class.name = \"StandardAuthorizer\"\nsuper.users = \"User:ANONYMOUS\"\n\
@@ -178,10 +178,10 @@ fn the_console_is_for_the_machine_itself_unless_the_file_says_otherwise() {
     let (is_served, warnings) = served(", \"HTTP://:8092\"", authorizer);
     let (_, before) = served(", \"HTTP://127.0.0.1:8092\"", authorizer);
     assert!(is_served && warnings == before + 1, "passwords would cross the network");
-    let said = complaint(&format!(
+    let message = error_text(&format!(
         "{MINIMAL}listeners = [\"GRPC://h:1\", \"CONTROLLER://127.0.0.1:7093\"]\nconsole.enable = true\n"
     ));
-    assert!(said.contains("console.enable: needs an HTTP listener"), "{said}");
+    assert!(message.contains("console.enable: needs an HTTP listener"), "{message}");
 }
 
 #[test]
@@ -230,13 +230,13 @@ fn settings_of_a_program_get_the_same_checks() {
     assert!(errors.to_string().contains("dev: log.dirs: is missing"), "{errors}");
 }
 
-/// Those that say otherwise what another one says.
-const INSTEAD: &[&str] =
+/// Properties with PEM text, each an alternative to one that names a file.
+const INLINE_PEM: &[&str] =
     &["ssl.keystore.key", "ssl.keystore.certificate.chain", "ssl.truststore.certificates"];
-/// Those that these stand for.
-const FILES: &[&str] = &["ssl.keystore.location", "ssl.truststore.location"];
+/// The properties that name those files.
+const PEM_FILES: &[&str] = &["ssl.keystore.location", "ssl.truststore.location"];
 
-/// A file with the example of each property, but for some.
+/// A file with the example of each property, except those in `without`.
 fn examples(name: impl Fn(&Property) -> String, without: &[&str]) -> String {
     let all = properties().iter().filter(|property| !without.contains(&property.name));
     all.map(|property| line(&name(property), property.example)).collect()
@@ -252,35 +252,35 @@ fn line(name: &str, example: &str) -> String {
 /// A property without a reader does nothing, whatever its page says.
 #[test]
 fn every_property_has_a_reader() {
-    super::build::ASKED.take();
+    super::build::READ_PROPERTIES.take();
     let general = |property: &Property| property.name.to_owned();
-    // A listener with TLS and logins has a use for each that there is for single ones.
+    // A listener with TLS and logins reads every per-listener property.
     let own = |property: &Property| match property.per_listener {
         true => format!("listener.name.kafka.{}", property.name),
         false => property.name.to_owned(),
     };
-    for text in [examples(general, INSTEAD), examples(general, FILES)] {
+    for text in [examples(general, INLINE_PEM), examples(general, PEM_FILES)] {
         parse(&text).unwrap_or_else(|error| panic!("{error}"));
     }
     let shared =
         "ssl.keystore.location = \"a\"\nssl.truststore.location = \"b\"\nssl.client.auth = \"required\"\n";
-    for without in [INSTEAD, FILES] {
+    for without in [INLINE_PEM, PEM_FILES] {
         let text = format!("{shared}{}", examples(own, without));
         parse(&text).unwrap_or_else(|error| panic!("{error}"));
     }
-    let asked = super::build::ASKED.take();
+    let read = super::build::READ_PROPERTIES.take();
     for property in properties() {
-        // One that takes a single value says nothing.
+        // A property with only one legal value need not be read.
         if !matches!(property.kind, PropertyKind::Shared(_) | PropertyKind::Word([_])) {
-            assert!(asked.contains(property.name), "{}", property.name);
-            assert!(asked.contains(&own(property)), "{}", own(property));
+            assert!(read.contains(property.name), "{}", property.name);
+            assert!(read.contains(&own(property)), "{}", own(property));
         }
     }
 }
 
 #[test]
 fn examples_are_what_a_node_takes_one_by_one_and_together() {
-    for without in [INSTEAD, FILES] {
+    for without in [INLINE_PEM, PEM_FILES] {
         let all = examples(|property| property.name.to_owned(), without);
         let config = parse(&all).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(config.warnings, Vec::<String>::new());

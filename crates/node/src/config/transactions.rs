@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::build::Draft;
+use super::build::ConfigBuilder;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TransactionsConfig {
@@ -20,7 +20,7 @@ pub struct TransactionsConfig {
     pub topic_segment_bytes: u64,
 }
 
-impl Draft {
+impl ConfigBuilder {
     pub(super) fn transactions(&self) -> TransactionsConfig {
         let number = |name| u32::try_from(self.integer(name)).unwrap_or(1);
         TransactionsConfig {

@@ -26,7 +26,8 @@ pub(crate) fn bytes(text: &str) -> Option<i64> {
     with_unit(text, SIZES)
 }
 
-/// Reads a duration as a user would write it on a command line: a number of milliseconds, or a number with a unit.
+/// Reads a duration as a user would write it on a command line: a number of milliseconds, or a number with a
+/// unit.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let number = text.trim().parse::<u64>().ok().or_else(|| millis(text).map(i64::cast_unsigned));
     number

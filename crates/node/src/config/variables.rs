@@ -8,7 +8,7 @@ use vltava_model::configs::in_millis;
 
 use super::error::ConfigErrors;
 use super::property::{Property, Value};
-use super::source::{Entry, Setting};
+use super::source::{RawProperty, Setting};
 use super::{Config, kafka, table};
 
 const PREFIX: &str = "KAFKA_";
@@ -29,9 +29,9 @@ pub(super) struct Variable {
 
 /// Builds a configuration with as many of the variables as fit together and with `entries`. `build` builds
 /// one with the given variables.
-pub(super) fn fit(
+pub(super) fn apply(
     all: &[(String, String)],
-    entries: &[Entry],
+    entries: &[RawProperty],
     build: impl Fn(&[Variable]) -> Result<Config, ConfigErrors>,
 ) -> Result<Config, ConfigErrors> {
     let (usable, mut warnings) = read(all, entries);
@@ -41,7 +41,7 @@ pub(super) fn fit(
         Err(errors) if usable.is_empty() => return Err(errors),
         // Either the file needs the variables, or one of them is invalid.
         Err(errors) => match build(&[]) {
-            Ok(config) => fit_singly(config, usable, &mut warnings, build),
+            Ok(config) => apply_one_by_one(config, usable, &mut warnings, build),
             Err(_) => return Err(errors),
         },
     };
@@ -55,9 +55,9 @@ pub(super) fn fit(
 }
 
 /// Adds one variable after the other, with warnings about those that do not fit.
-fn fit_singly(
+fn apply_one_by_one(
     mut config: Config,
-    mut left: Vec<Variable>,
+    mut remaining: Vec<Variable>,
     warnings: &mut Vec<String>,
     build: impl Fn(&[Variable]) -> Result<Config, ConfigErrors>,
 ) -> (Config, Vec<Variable>) {
@@ -65,18 +65,18 @@ fn fit_singly(
     let mut reasons = Vec::new();
     for _ in 0..ROUNDS {
         reasons.clear();
-        for variable in std::mem::take(&mut left) {
+        for variable in std::mem::take(&mut remaining) {
             used.push(variable);
             match build(&used) {
                 Ok(better) => config = better,
                 Err(errors) => {
-                    left.extend(used.pop());
+                    remaining.extend(used.pop());
                     reasons.push(errors);
                 }
             }
         }
     }
-    for (variable, errors) in left.iter().zip(reasons) {
+    for (variable, errors) in remaining.iter().zip(reasons) {
         // Other errors may follow from it.
         let own = errors.0.iter().find(|error| error.key.as_deref() == Some(variable.property.name));
         let reason = own.or(errors.0.first()).map(|error| format!("{}; {}", error.problem, error.advice));
@@ -87,11 +87,11 @@ fn fit_singly(
 }
 
 /// The variables that set a property, and warnings about the others.
-fn read(all: &[(String, String)], entries: &[Entry]) -> (Vec<Variable>, Vec<String>) {
+fn read(all: &[(String, String)], entries: &[RawProperty]) -> (Vec<Variable>, Vec<String>) {
     let (mut usable, mut warnings) = (Vec::<Variable>::new(), Vec::new());
     let mut named: Vec<(&str, String, &str)> = all
         .iter()
-        .filter(|(name, value)| !is_of_kubernetes(name, value))
+        .filter(|(name, value)| !is_service_link(name, value))
         .filter_map(|(name, value)| Some((name.as_str(), property_name(name)?, value.as_str())))
         .collect();
     // As in Kafka, milliseconds have precedence over other units. Their names are those of properties.
@@ -110,11 +110,11 @@ fn read(all: &[(String, String)], entries: &[Entry]) -> (Vec<Variable>, Vec<Stri
         let checked = found
             .kind
             .check(&value)
-            .or_else(|wrong| found.kind.check(&Setting::from(text)).map_err(|_| wrong));
+            .or_else(|error| found.kind.check(&Setting::from(text)).map_err(|_| error));
         let value = match checked {
             Ok(value) => value,
-            Err(wrong) => {
-                let reason = format!("`{}` {}; {}", found.name, wrong.problem, wrong.advice);
+            Err(error) => {
+                let reason = format!("`{}` {}; {}", found.name, error.problem, error.advice);
                 warnings.push(ignored(name, &reason));
                 continue;
             }
@@ -153,7 +153,7 @@ fn in_other_unit(property: &str, text: &str) -> Setting {
 }
 
 /// Whether Kubernetes or Docker have set the variable, to announce a service named `kafka`.
-fn is_of_kubernetes(name: &str, value: &str) -> bool {
+fn is_service_link(name: &str, value: &str) -> bool {
     name.starts_with("KAFKA_SERVICE_")
         || name.starts_with("KAFKA_PORT") && value.starts_with("tcp://")
         || name.starts_with("KAFKA_PORT_")
@@ -171,8 +171,8 @@ mod tests {
     fn config(file: &str, variables: &[(&str, &str)]) -> Config {
         let variables =
             variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let surroundings = Environment { memory: None, variables };
-        build::from_text("f", Path::new("/"), file, Vec::new(), &surroundings).unwrap()
+        let environment = Environment { memory: None, variables };
+        build::from_text("f", Path::new("/"), file, Vec::new(), &environment).unwrap()
     }
 
     #[test]
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn they_set_what_nothing_else_sets() {
+    fn variables_set_only_unset_properties() {
         let variables = [
             ("KAFKA_MESSAGE_MAX_BYTES", "5000000"),
             ("KAFKA_NUM_PARTITIONS", "12"),
@@ -203,16 +203,16 @@ mod tests {
         let rack = config
             .effective_properties()
             .into_iter()
-            .find(|held| held.property.name == "broker.rack")
+            .find(|effective| effective.property.name == "broker.rack")
             .unwrap();
         assert_eq!(rack.origin, Origin::Environment);
-        let told = config.warnings.join("\n");
-        assert!(told.contains("`message.max.bytes` (KAFKA_MESSAGE_MAX_BYTES)"), "{told}");
-        assert!(told.contains("KAFKA_NUM_PARTITIONS is ignored: the config file"), "{told}");
+        let text = config.warnings.join("\n");
+        assert!(text.contains("`message.max.bytes` (KAFKA_MESSAGE_MAX_BYTES)"), "{text}");
+        assert!(text.contains("KAFKA_NUM_PARTITIONS is ignored: the config file"), "{text}");
     }
 
     #[test]
-    fn what_does_not_fit_is_ignored_and_told() {
+    fn unusable_variables_are_ignored_with_a_warning() {
         let variables = [
             ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://broker:9092"),
             ("KAFKA_LISTENERS", "PLAINTEXT://:9092,CONTROLLER://:9093"),
@@ -228,8 +228,9 @@ mod tests {
         assert_eq!(config.cluster.num_partitions, 12);
         assert_eq!(config.listeners.iter().count(), 4);
         let ignored = |name: &str, reason: &str| {
-            let told = config.warnings.iter().find(|told| told.contains(&format!("{name} is ignored")));
-            assert!(told.is_some_and(|told| told.contains(reason)), "{name}: {:?}", config.warnings);
+            let warning =
+                config.warnings.iter().find(|warning| warning.contains(&format!("{name} is ignored")));
+            assert!(warning.is_some_and(|warning| warning.contains(reason)), "{name}: {:?}", config.warnings);
         };
         ignored("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT, which is not among `listeners`");
         ignored("KAFKA_LISTENERS", "GRPC");
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_may_leave_what_it_needs_to_them() {
+    fn variables_can_set_required_properties() {
         let variables = [("KAFKA_NODE_ID", "1"), ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@127.0.0.1:7093")];
         assert_eq!(config("log.dirs = [\"d\"]\n", &variables).node_id.get(), 1);
     }

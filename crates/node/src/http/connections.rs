@@ -24,7 +24,7 @@ use vltava_transport::{Connection, ConnectionLimits, Incoming, Listener};
 /// Limited by the file descriptors that logs and clients leave.
 pub(super) const CONNECTIONS_MAX: usize = 100;
 /// The time after which an idle connection is closed. Prometheus connects once a minute.
-const SILENCE_MAX: Duration = Duration::from_secs(150);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// The client at the other end of a connection.
 #[derive(Clone, Debug)]
@@ -43,104 +43,104 @@ impl Connected<IncomingStream<'_, Connections>> for Peer {
 
 pub(super) struct Connections {
     incoming: Incoming,
-    open: Open,
-    handshakes: JoinSet<Option<(Connection, Seat)>>,
+    open: SharedSlots,
+    handshakes: JoinSet<Option<(Connection, Slot)>>,
 }
 
 impl Connections {
     pub fn of(listener: Listener) -> Self {
         let incoming = listener.incoming(ConnectionLimits::new(CONNECTIONS_MAX));
-        Self { incoming, open: Open::default(), handshakes: JoinSet::new() }
+        Self { incoming, open: SharedSlots::default(), handshakes: JoinSet::new() }
     }
 }
 
 /// The open connections, shared by all of them.
 #[derive(Clone, Default)]
-struct Open(Arc<Mutex<Turns>>);
+struct SharedSlots(Arc<Mutex<SlotTable>>);
 
 /// Open connections by their last activity. Removing an entry closes the connection.
 #[derive(Default)]
-struct Turns {
+struct SlotTable {
     last: u64,
     open: BTreeMap<u64, oneshot::Sender<Infallible>>,
 }
 
-struct Seat {
-    open: Open,
-    turn: u64,
+struct Slot {
+    open: SharedSlots,
+    sequence: u64,
     /// Completes when another connection needs the slot; `None` from then on.
-    taken: Option<oneshot::Receiver<Infallible>>,
+    evicted: Option<oneshot::Receiver<Infallible>>,
 }
 
-impl Turns {
-    fn insert(&mut self, end: oneshot::Sender<Infallible>) -> u64 {
+impl SlotTable {
+    fn insert(&mut self, evict: oneshot::Sender<Infallible>) -> u64 {
         self.last += 1;
-        self.open.insert(self.last, end);
+        self.open.insert(self.last, evict);
         self.last
     }
 }
 
-impl Open {
-    fn lock(&self) -> MutexGuard<'_, Turns> {
+impl SharedSlots {
+    fn lock(&self) -> MutexGuard<'_, SlotTable> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a new connection, closing the idlest ones if need be. One slot always stays free for the next
     /// one.
-    fn seat(&self) -> Seat {
-        let (end, taken) = oneshot::channel();
-        let mut turns = self.lock();
-        while turns.open.len() + 1 >= CONNECTIONS_MAX {
-            turns.open.pop_first();
+    fn acquire(&self) -> Slot {
+        let (evict, evicted) = oneshot::channel();
+        let mut table = self.lock();
+        while table.open.len() + 1 >= CONNECTIONS_MAX {
+            table.open.pop_first();
         }
-        Seat { turn: turns.insert(end), open: self.clone(), taken: Some(taken) }
+        Slot { sequence: table.insert(evict), open: self.clone(), evicted: Some(evicted) }
     }
 }
 
-impl Seat {
-    /// Notes activity on the connection.
-    fn renew(&mut self) {
-        let mut turns = self.open.lock();
-        if let Some(end) = turns.open.remove(&self.turn) {
-            self.turn = turns.insert(end);
+impl Slot {
+    /// Records activity on the connection.
+    fn touch(&mut self) {
+        let mut table = self.open.lock();
+        if let Some(evict) = table.open.remove(&self.sequence) {
+            self.sequence = table.insert(evict);
         }
     }
 
     /// Completes when another connection has taken the slot.
-    fn poll_taken(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let Some(taken) = &mut self.taken else { return Poll::Ready(()) };
-        Pin::new(taken).poll(context).map(|_| self.taken = None)
+    fn poll_evicted(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let Some(evicted) = &mut self.evicted else { return Poll::Ready(()) };
+        Pin::new(evicted).poll(context).map(|_| self.evicted = None)
     }
 }
 
-impl Drop for Seat {
+impl Drop for Slot {
     fn drop(&mut self) {
-        self.open.lock().open.remove(&self.turn);
+        self.open.lock().open.remove(&self.sequence);
     }
 }
 
 impl axum::serve::Listener for Connections {
-    type Io = Timed;
+    type Io = IdleLimitedConnection;
     type Addr = Peer;
 
-    async fn accept(&mut self) -> (Timed, Peer) {
+    async fn accept(&mut self) -> (IdleLimitedConnection, Peer) {
         loop {
             tokio::select! {
                 next = self.incoming.next() => if let Some(Ok(mut connection)) = next {
                     // The cause of a failure was logged where it happened.
-                    let mut seat = self.open.seat();
+                    let mut slot = self.open.acquire();
                     self.handshakes.spawn(async move {
                         tokio::select! {
                             done = connection.handshake() => done.ok()?,
-                            () = poll_fn(|context| seat.poll_taken(context)) => return None,
+                            () = poll_fn(|context| slot.poll_evicted(context)) => return None,
                         }
-                        Some((connection, seat))
+                        Some((connection, slot))
                     });
                 },
-                Some(done) = self.handshakes.join_next() => if let Ok(Some((connection, seat))) = done {
+                Some(done) = self.handshakes.join_next() => if let Ok(Some((connection, slot))) = done {
                     let address = connection.peer().map(|address| address.ip());
                     let peer = Peer { address, certificate: connection.certificate() };
-                    return (Timed { connection, seat, end: Box::pin(tokio::time::sleep(SILENCE_MAX)) }, peer);
+                    return (IdleLimitedConnection { connection, slot, idle_timer: Box::pin(tokio::time::sleep(IDLE_TIMEOUT)) }, peer);
                 },
             }
         }
@@ -152,53 +152,56 @@ impl axum::serve::Listener for Connections {
 }
 
 /// A connection that ends after a long idle time, or when another connection needs its slot.
-pub(super) struct Timed {
+pub(super) struct IdleLimitedConnection {
     connection: Connection,
-    seat: Seat,
-    end: Pin<Box<Sleep>>,
+    slot: Slot,
+    idle_timer: Pin<Box<Sleep>>,
 }
 
 /// Whether an operation shows that the client is alive.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Shows {
-    Life,
-    Nothing,
+enum Activity {
+    Counts,
+    Ignored,
 }
 
-impl Timed {
+impl IdleLimitedConnection {
     /// Runs an operation of the connection. While it is pending, the connection may time out or lose its
     /// slot.
-    fn watch<T>(
+    fn poll_operation<T>(
         &mut self,
         context: &mut Context<'_>,
-        shows: Shows,
-        act: impl FnOnce(Pin<&mut Connection>, &mut Context<'_>) -> Poll<io::Result<T>>,
+        activity: Activity,
+        operation: impl FnOnce(Pin<&mut Connection>, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        if let Poll::Ready(done) = act(Pin::new(&mut self.connection), context) {
-            if shows == Shows::Life {
-                self.end.as_mut().reset(Instant::now() + SILENCE_MAX);
-                self.seat.renew();
+        if let Poll::Ready(done) = operation(Pin::new(&mut self.connection), context) {
+            if activity == Activity::Counts {
+                self.idle_timer.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
+                self.slot.touch();
             }
             return Poll::Ready(done);
         }
-        let is_over = self.end.as_mut().poll(context).is_ready() || self.seat.poll_taken(context).is_ready();
-        if is_over { Poll::Ready(Err(io::ErrorKind::TimedOut.into())) } else { Poll::Pending }
+        let has_ended =
+            self.idle_timer.as_mut().poll(context).is_ready() || self.slot.poll_evicted(context).is_ready();
+        if has_ended { Poll::Ready(Err(io::ErrorKind::TimedOut.into())) } else { Poll::Pending }
     }
 }
 
-impl AsyncRead for Timed {
+impl AsyncRead for IdleLimitedConnection {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.get_mut().watch(context, Shows::Life, |stream, context| stream.poll_read(context, buffer))
+        self.get_mut()
+            .poll_operation(context, Activity::Counts, |stream, context| stream.poll_read(context, buffer))
     }
 }
 
-impl AsyncWrite for Timed {
+impl AsyncWrite for IdleLimitedConnection {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.get_mut().watch(context, Shows::Life, |stream, context| stream.poll_write(context, bytes))
+        self.get_mut()
+            .poll_operation(context, Activity::Counts, |stream, context| stream.poll_write(context, bytes))
     }
 
     fn poll_write_vectored(
@@ -206,8 +209,9 @@ impl AsyncWrite for Timed {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut()
-            .watch(context, Shows::Life, |stream, context| stream.poll_write_vectored(context, parts))
+        self.get_mut().poll_operation(context, Activity::Counts, |stream, context| {
+            stream.poll_write_vectored(context, parts)
+        })
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -216,10 +220,12 @@ impl AsyncWrite for Timed {
 
     /// Completes at once if nothing is left to be sent, as on an idle connection.
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.get_mut().watch(context, Shows::Nothing, |stream, context| stream.poll_flush(context))
+        self.get_mut()
+            .poll_operation(context, Activity::Ignored, |stream, context| stream.poll_flush(context))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.get_mut().watch(context, Shows::Nothing, |stream, context| stream.poll_shutdown(context))
+        self.get_mut()
+            .poll_operation(context, Activity::Ignored, |stream, context| stream.poll_shutdown(context))
     }
 }

@@ -34,7 +34,7 @@ impl Server {
     }
 
     async fn fetch(&self, path: &str) -> String {
-        ask(TcpStream::connect(&self.address).await.unwrap(), path, "").await
+        send_get(TcpStream::connect(&self.address).await.unwrap(), path, "").await
     }
 
     async fn stop(self) {
@@ -43,12 +43,12 @@ impl Server {
     }
 }
 
-async fn ask(mut stream: impl ByteStream, path: &str, header: &str) -> String {
+async fn send_get(mut stream: impl ByteStream, path: &str, header: &str) -> String {
     let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{header}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
 }
 
 fn pages(metrics_check: Option<AccessCheck>) -> Pages {
@@ -56,7 +56,7 @@ fn pages(metrics_check: Option<AccessCheck>) -> Pages {
 }
 
 #[tokio::test]
-async fn the_pages_answer_and_the_server_stops() {
+async fn the_pages_respond_and_the_server_stops() {
     let pages = pages(None);
     let broker = pages.health.component("broker");
     pages.metrics.counter("vltava_test_total", "A test.").inc_by(3);
@@ -91,18 +91,18 @@ async fn a_console_takes_the_place_of_the_plain_page_and_of_nothing_else() {
 }
 
 #[tokio::test]
-async fn connections_that_say_nothing_make_room_for_others() {
+async fn idle_connections_are_evicted() {
     let server = Server::start(pages(None), None).await;
     let mut reader = TcpStream::connect(&server.address).await.unwrap();
     let mut silent = Vec::new();
     for _ in 0..3 * connections::CONNECTIONS_MAX {
         silent.push(TcpStream::connect(&server.address).await.unwrap());
-        // One that goes on to ask stays.
+        // An active connection is not evicted.
         if silent.len().is_multiple_of(50) {
             reader.write_all(b"GET /health/live HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
-            let mut answer = [0; 12];
-            reader.read_exact(&mut answer).await.unwrap();
-            assert_eq!(&answer, b"HTTP/1.1 200");
+            let mut response = [0; 12];
+            reader.read_exact(&mut response).await.unwrap();
+            assert_eq!(&response, b"HTTP/1.1 200");
             while reader.read_u8().await.unwrap() != b'}' {}
             assert_eq!(reader.read_u8().await.unwrap(), b'\n');
         }
@@ -121,28 +121,28 @@ async fn metrics_are_shown_to_those_who_may_see_them() {
         match authorization.as_deref() {
             Some("Bearer good") => Ok(()),
             Some("Bearer poor") => Err(AccessDenial::Forbidden),
-            Some("Bearer early") => Err(AccessDenial::NotNow),
-            _ => Err(AccessDenial::Unknown),
+            Some("Bearer early") => Err(AccessDenial::Unavailable),
+            _ => Err(AccessDenial::Unauthenticated),
         }
     });
     let server = Server::start(pages(Some(check)), None).await;
-    let stranger = server.fetch("/metrics").await;
+    let anonymous = server.fetch("/metrics").await;
     assert!(
-        stranger.starts_with("HTTP/1.1 401") && stranger.contains("www-authenticate: Basic "),
-        "{stranger}"
+        anonymous.starts_with("HTTP/1.1 401") && anonymous.contains("www-authenticate: Basic "),
+        "{anonymous}"
     );
-    assert!(!stranger.contains("process_"), "{stranger}");
+    assert!(!anonymous.contains("process_"), "{anonymous}");
     assert!(server.fetch("/health/live").await.starts_with("HTTP/1.1 200"));
     for (token, status) in [("good", 200), ("poor", 403), ("early", 503), ("bad", 401)] {
         let stream = TcpStream::connect(&server.address).await.unwrap();
-        let page = ask(stream, "/metrics", &format!("authorization: Bearer {token}\r\n")).await;
+        let page = send_get(stream, "/metrics", &format!("authorization: Bearer {token}\r\n")).await;
         assert!(page.starts_with(&format!("HTTP/1.1 {status}")), "{token}: {page}");
     }
     server.stop().await;
 }
 
 #[tokio::test]
-async fn a_certificate_says_who_asks() {
+async fn a_certificate_identifies_the_client() {
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
@@ -162,7 +162,7 @@ async fn a_certificate_says_who_asks() {
     });
     let check = AccessCheck::new(async |peer: Peer, _| match peer.certificate.as_deref() {
         Some("CN=prometheus") => Ok(()),
-        _ => Err(AccessDenial::Unknown),
+        _ => Err(AccessDenial::Unauthenticated),
     });
     let server = Server::start(pages(Some(check)), Some(tls.unwrap())).await;
     // It does not keep others from being served.
@@ -170,7 +170,7 @@ async fn a_certificate_says_who_asks() {
     for (keystore, status) in [(Some(issue("prometheus")), "HTTP/1.1 200"), (None, "HTTP/1.1 401")] {
         let options = ClientTlsOptions { keystore, truststore: truststore.clone(), check_name: true };
         let dialer = Dialer::tls(ClientTls::new(options).unwrap());
-        let page = ask(dialer.dial(&server.address).await.unwrap(), "/metrics", "").await;
+        let page = send_get(dialer.dial(&server.address).await.unwrap(), "/metrics", "").await;
         assert!(page.starts_with(status), "{page}");
     }
     server.stop().await;

@@ -47,8 +47,8 @@ pub(super) fn bounds() -> impl Iterator<Item = f64> {
 }
 
 impl Distribution {
-    pub fn observe(&self, took: Duration) {
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    pub fn observe(&self, duration: Duration) {
+        let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let steps = micros.div_ceil(FIRST_MICROS).max(1).next_power_of_two().trailing_zeros() as usize;
         if let Some(bucket) = self.within.get(steps) {
             bucket.fetch_add(1, Ordering::Relaxed);
@@ -91,10 +91,10 @@ mod tests {
             {
                 let distribution = Distribution::default();
                 distribution.observe(Duration::from_micros(micros));
-                let observed = distribution.snapshot();
-                let first = observed.within.iter().position(|(_, count)| *count == 1).unwrap_or(BOUNDS);
-                assert_eq!((first, observed.count), (least, 1), "{micros} µs");
-                assert!((observed.sum - micros as f64 / 1e6).abs() < 1e-9);
+                let snapshot = distribution.snapshot();
+                let first = snapshot.within.iter().position(|(_, count)| *count == 1).unwrap_or(BOUNDS);
+                assert_eq!((first, snapshot.count), (least, 1), "{micros} µs");
+                assert!((snapshot.sum - micros as f64 / 1e6).abs() < 1e-9);
             }
         }
         let nothing = Distribution::default();

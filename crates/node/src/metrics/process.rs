@@ -22,7 +22,7 @@ pub(super) struct ProcessMetrics {
     open_files: Gauge,
     max_files: Gauge,
     start_time: Gauge,
-    cpu_seen: Mutex<f64>,
+    cpu_reported: Mutex<f64>,
 }
 
 const CPU: (&str, &str) = ("process_cpu_seconds_total", "Seconds of CPU time used, user and system.");
@@ -49,7 +49,7 @@ impl ProcessMetrics {
             open_files: gauge(OPEN_FILES),
             max_files: gauge(MAX_FILES),
             start_time: gauge(START_TIME),
-            cpu_seen: Mutex::new(0.0),
+            cpu_reported: Mutex::new(0.0),
         }
     }
 
@@ -70,9 +70,9 @@ impl ProcessMetrics {
     /// Updates the metrics. One that can't be read keeps its last value.
     pub(super) fn update(&self) {
         if let Some(stat) = fs::read_to_string("/proc/self/stat").ok().as_deref().and_then(Stat::parse) {
-            let mut seen = self.cpu_seen.lock().unwrap_or_else(PoisonError::into_inner);
-            self.cpu_seconds.inc_by((stat.cpu_seconds - *seen).max(0.0));
-            *seen = stat.cpu_seconds.max(*seen);
+            let mut reported = self.cpu_reported.lock().unwrap_or_else(PoisonError::into_inner);
+            self.cpu_seconds.inc_by((stat.cpu_seconds - *reported).max(0.0));
+            *reported = stat.cpu_seconds.max(*reported);
             self.virtual_bytes.set(stat.virtual_bytes);
             self.resident_bytes.set(stat.resident_pages * rustix::param::page_size() as f64);
             self.threads.set(stat.threads);

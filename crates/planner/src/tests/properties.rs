@@ -135,11 +135,11 @@ proptest! {
     ) {
         let cluster = random(seed, brokers, racks, partitions);
         let node = NodeId::new(0);
-        let holds = |partition: &Partition| partition.replicas.contains(&node);
+        let has_replica = |partition: &Partition| partition.replicas.contains(&node);
         if let Ok(moves) = plan(&cluster, &Goal::Empty(node)) {
             check_rules(&cluster, &Goal::Empty(node), &moves);
-            prop_assert!(!cluster.after(&moves).partitions.iter().any(holds));
-            prop_assert_eq!(moves.len(), cluster.partitions.iter().filter(|it| holds(it)).count());
+            prop_assert!(!cluster.after(&moves).partitions.iter().any(has_replica));
+            prop_assert_eq!(moves.len(), cluster.partitions.iter().filter(|it| has_replica(it)).count());
         }
         let is_alone = |partition: &Partition| {
             let others = cluster.brokers.iter().filter(|it| it.node != node && it.is_active);

@@ -42,7 +42,7 @@ impl Pattern {
 
 /// What precedes a repetition sign.
 #[derive(Clone, Copy, PartialEq)]
-enum Preceding {
+enum PreviousItem {
     /// A character, a class or a group; or nothing, which the crate refuses.
     Item,
     /// An item with a repetition, which `?` can make lazy.
@@ -54,7 +54,7 @@ enum Preceding {
 fn translate(java: &str) -> Result<String, String> {
     let mut rest = java.chars().peekable();
     let mut text = String::new();
-    let mut before = Preceding::Item;
+    let mut before = PreviousItem::Item;
     while let Some(next) = rest.next() {
         before = match next {
             '*' | '+' | '?' | '{' => repetition(next, before, &mut rest, &mut text)?,
@@ -66,7 +66,7 @@ fn translate(java: &str) -> Result<String, String> {
                     '(' => group(&mut rest, &mut text)?,
                     _ => text.push(next),
                 }
-                Preceding::Item
+                PreviousItem::Item
             }
         };
     }
@@ -75,22 +75,22 @@ fn translate(java: &str) -> Result<String, String> {
 
 fn repetition(
     sign: char,
-    before: Preceding,
+    before: PreviousItem,
     rest: &mut Peekable<Chars<'_>>,
     text: &mut String,
-) -> Result<Preceding, String> {
+) -> Result<PreviousItem, String> {
     match (before, sign) {
-        (Preceding::Repeated, '?') => {
+        (PreviousItem::Repeated, '?') => {
             text.push(sign);
-            return Ok(Preceding::Lazy);
+            return Ok(PreviousItem::Lazy);
         }
-        (Preceding::Repeated, '+') => {
+        (PreviousItem::Repeated, '+') => {
             return Err("possessive repetitions such as *+ are not supported".to_owned());
         }
-        (Preceding::Repeated | Preceding::Lazy, _) => {
+        (PreviousItem::Repeated | PreviousItem::Lazy, _) => {
             return Err("a repetition follows another one".to_owned());
         }
-        (Preceding::Item, _) => text.push(sign),
+        (PreviousItem::Item, _) => text.push(sign),
     }
     if sign == '{' {
         while let Some(next) = rest.next_if(|next| next.is_ascii_digit() || *next == ',') {
@@ -101,7 +101,7 @@ fn repetition(
         }
         text.push('}');
     }
-    Ok(Preceding::Repeated)
+    Ok(PreviousItem::Repeated)
 }
 
 /// Translates the character after a backslash.

@@ -115,8 +115,8 @@ impl Jwks {
             let id = key_id.map(excerpt);
             return Err(TokenError::UnknownKey { id, algorithm: algorithm.into() });
         }
-        let holds = candidates.any(|key| key.public.verify(how, message, signature));
-        holds.then_some(()).ok_or(TokenError::Signature)
+        let is_valid = candidates.any(|key| key.public.verify(how, message, signature));
+        is_valid.then_some(()).ok_or(TokenError::Signature)
     }
 }
 

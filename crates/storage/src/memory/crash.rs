@@ -3,7 +3,7 @@
 use rand::RngExt;
 
 use super::content::Content;
-use super::disk::{Cached, Change, Disk, FileChange, Inode};
+use super::disk::{Change, Disk, FileChange, Inode, PageCached};
 
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: u64 = 512;
@@ -42,7 +42,7 @@ pub(super) fn survive(mut disk: Disk, mut rng: &mut dyn rand::Rng, mode: CrashMo
     disk
 }
 
-fn keep<T: Clone, C: Change<T>>(content: &mut Cached<T, C>, rng: &mut dyn rand::Rng, mode: CrashMode) {
+fn keep<T: Clone, C: Change<T>>(content: &mut PageCached<T, C>, rng: &mut dyn rand::Rng, mode: CrashMode) {
     match mode {
         // The page cache stays as it is.
         CrashMode::Kill => return,
@@ -57,7 +57,7 @@ fn keep<T: Clone, C: Change<T>>(content: &mut Cached<T, C>, rng: &mut dyn rand::
 }
 
 /// Keeps any sectors that were written. If a length survives and a sector does not, the sector is zero.
-fn tear(file: &mut Cached<Content, FileChange>, rng: &mut dyn rand::Rng) {
+fn tear(file: &mut PageCached<Content, FileChange>, rng: &mut dyn rand::Rng) {
     for change in std::mem::take(&mut file.pending) {
         match change {
             FileChange::SetLen(_) => {

@@ -43,7 +43,7 @@ pub(super) enum NameChange {
 
 /// Content whose latest changes are not durable yet.
 #[derive(Clone, Debug)]
-pub(super) struct Cached<T, C> {
+pub(super) struct PageCached<T, C> {
     pub durable: T,
     pub current: T,
     pub pending: Vec<C>,
@@ -56,8 +56,8 @@ pub(super) trait Change<T> {
 
 #[derive(Clone, Debug)]
 pub(super) enum Inode {
-    File(Cached<Content, FileChange>),
-    Dir(Cached<BTreeMap<String, InodeId>, NameChange>),
+    File(PageCached<Content, FileChange>),
+    Dir(PageCached<BTreeMap<String, InodeId>, NameChange>),
 }
 
 /// All inodes; none is ever removed.
@@ -68,17 +68,17 @@ pub(super) struct Disk {
 
 impl Default for Disk {
     fn default() -> Self {
-        Self { inodes: vec![Inode::Dir(Cached::default())] }
+        Self { inodes: vec![Inode::Dir(PageCached::default())] }
     }
 }
 
-impl<T: Default, C> Default for Cached<T, C> {
+impl<T: Default, C> Default for PageCached<T, C> {
     fn default() -> Self {
         Self { durable: T::default(), current: T::default(), pending: Vec::new() }
     }
 }
 
-impl<T, C: Change<T>> Cached<T, C> {
+impl<T, C: Change<T>> PageCached<T, C> {
     fn change(&mut self, change: C) {
         change.apply(&mut self.current);
         self.pending.push(change);
@@ -128,8 +128,8 @@ pub(super) fn names(path: &Path) -> impl Iterator<Item = Cow<'_, str>> {
 impl Disk {
     pub fn apply(&mut self, operation: Operation) {
         match operation {
-            Operation::CreateFile { dir, name } => self.add(dir, name, Inode::File(Cached::default())),
-            Operation::CreateDir { dir, name } => self.add(dir, name, Inode::Dir(Cached::default())),
+            Operation::CreateFile { dir, name } => self.add(dir, name, Inode::File(PageCached::default())),
+            Operation::CreateDir { dir, name } => self.add(dir, name, Inode::Dir(PageCached::default())),
             Operation::Rename { from_dir, from, to_dir, to } => self.rename(from_dir, from, to_dir, to),
             Operation::Unlink { dir, name } => self.dir_mut(dir).change(NameChange::Remove(name)),
             Operation::File { inode, change } => self.file_mut(inode).change(change),
@@ -147,15 +147,15 @@ impl Disk {
     /// Frees the content of files without a name. Only if nobody has them open.
     pub fn forget_unnamed(&mut self) {
         let mut is_named = vec![false; self.inodes.len()];
-        let mut ahead = vec![ROOT];
-        while let Some(inode) = ahead.pop() {
+        let mut unvisited = vec![ROOT];
+        while let Some(inode) = unvisited.pop() {
             is_named[inode] = true;
             if let Inode::Dir(names) = &self.inodes[inode] {
-                ahead.extend(names.current.values().filter(|child| !is_named[**child]));
+                unvisited.extend(names.current.values().filter(|child| !is_named[**child]));
             }
         }
         for (inode, _) in self.inodes.iter_mut().zip(is_named).filter(|(_, is_named)| !is_named) {
-            *inode = Inode::File(Cached::default());
+            *inode = Inode::File(PageCached::default());
         }
     }
 
@@ -286,14 +286,14 @@ impl Disk {
         }
     }
 
-    fn file_mut(&mut self, inode: InodeId) -> &mut Cached<Content, FileChange> {
+    fn file_mut(&mut self, inode: InodeId) -> &mut PageCached<Content, FileChange> {
         match &mut self.inodes[inode] {
             Inode::File(file) => file,
             Inode::Dir(_) => panic!("inode {inode} is a directory"),
         }
     }
 
-    fn dir_mut(&mut self, inode: InodeId) -> &mut Cached<BTreeMap<String, InodeId>, NameChange> {
+    fn dir_mut(&mut self, inode: InodeId) -> &mut PageCached<BTreeMap<String, InodeId>, NameChange> {
         match &mut self.inodes[inode] {
             Inode::Dir(dir) => dir,
             Inode::File(_) => panic!("inode {inode} is a file"),

@@ -26,16 +26,16 @@ use super::{Storage, StorageFile, StorageLock};
 
 /// A file system in memory. Clones share it.
 #[derive(Clone, Default)]
-pub struct MemoryStorage(Arc<Shared>);
+pub struct MemoryStorage(Arc<SharedDisk>);
 
 #[derive(Default)]
-struct Shared {
-    state: Mutex<State>,
+struct SharedDisk {
+    state: Mutex<DiskState>,
     resumed: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct DiskState {
     disk: Disk,
     recording: Option<Recording>,
     faults: Vec<Fault>,
@@ -234,12 +234,12 @@ impl MemoryStorage {
         PausedSyncs { storage: self.clone(), path: path.to_owned() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, DiskState> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits while syncs of `path` are blocked.
-    fn pass_pause(&self, path: &Path) -> MutexGuard<'_, State> {
+    fn wait_while_paused(&self, path: &Path) -> MutexGuard<'_, DiskState> {
         let mut state = self.state();
         if state.paused.is_empty() {
             return state;
@@ -287,7 +287,7 @@ impl Drop for MemoryLock {
     }
 }
 
-impl State {
+impl DiskState {
     /// Fails after a crash, or if a fault is due.
     fn check(&mut self, at: FaultPoint, path: &Path) -> io::Result<()> {
         if self.power == Power::Off {
@@ -314,7 +314,7 @@ impl State {
     /// Fails if no further file may be opened.
     fn check_descriptor(&self) -> io::Result<()> {
         match self.descriptors {
-            Some(most) if self.open >= most => Err(rustix::io::Errno::MFILE.into()),
+            Some(max) if self.open >= max => Err(rustix::io::Errno::MFILE.into()),
             _ => Ok(()),
         }
     }
@@ -329,12 +329,12 @@ impl State {
     /// Writes as much of `bytes` as fits, and fails if that was not all.
     fn write(&mut self, inode: InodeId, pos: u64, mut bytes: Vec<u8>) -> io::Result<()> {
         let fits = self.fits(inode, pos + bytes.len() as u64);
-        let full = fits < pos + bytes.len() as u64;
+        let is_full = fits < pos + bytes.len() as u64;
         bytes.truncate(fits.saturating_sub(pos) as usize);
         if !bytes.is_empty() {
             self.apply(Operation::File { inode, change: FileChange::Write { pos, bytes } });
         }
-        if full { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if is_full { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     /// The length that the file may have, at most `len`.
@@ -495,7 +495,7 @@ impl StorageFile for MemoryFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut state = self.storage.pass_pause(&self.path);
+        let mut state = self.storage.wait_while_paused(&self.path);
         if let Err(error) = state.check(FaultPoint::SyncData, &self.path) {
             if state.power == Power::On {
                 state.apply(Operation::LoseUnsynced { inode: self.inode });

@@ -1,4 +1,4 @@
-//! The adversary itself must be trusted: what it loses, what it keeps, and that it repeats itself.
+//! The in-memory disk: what a crash loses and keeps, and that a seed reproduces it.
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -79,7 +79,7 @@ fn rot_hits_what_was_synced_and_is_known_until_it_is_overwritten() {
 }
 
 #[test]
-fn a_crashed_storage_answers_no_more() {
+fn calls_fail_after_a_crash() {
     let (storage, file) = with_file(MemoryStorage::new());
     let survivor = storage.crash(&mut rng(1), CrashMode::Kill);
     assert!(file.write_at(0, b"ghost").is_err());

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
 
-use super::{FilePool, Patience, TURN_PAUSE};
+use super::{FilePool, OnExhaustion, SYNC_POLL_INTERVAL};
 use crate::StorageFile;
 
 /// A file that the pool may close while it is idle. Every call opens it again if need be, and waits for a
@@ -18,30 +18,29 @@ use crate::StorageFile;
 pub struct PooledFile {
     pool: FilePool,
     path: PathBuf,
-    me: Weak<PooledFile>,
+    weak_self: Weak<PooledFile>,
     /// Whether it was used since the pool checked last.
     was_used: AtomicBool,
-    state: Mutex<State>,
+    state: Mutex<FileState>,
 }
 
-struct State {
+struct FileState {
     file: Option<Arc<dyn StorageFile>>,
-    /// Changes that are under way.
-    changing: u32,
+    changes_in_flight: u32,
     /// How many changes were made.
     changes: u64,
     /// How many of the changes are synced.
     synced: u64,
-    syncing: Syncing,
+    sync_state: SyncState,
     /// Whether the content that this process found is synced.
-    found: Found,
+    initial_content: InitialContent,
     /// The sync that failed. The data may be lost, and a second sync would wrongly succeed.
-    failure: Option<Failure>,
+    failure: Option<SyncFailure>,
 }
 
-/// Whether the content of a file is on stable storage that was there when it was first opened.
+/// Whether the content that a file had when it was first opened is on stable storage.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Found {
+enum InitialContent {
     Unknown,
     Synced,
 }
@@ -49,23 +48,23 @@ enum Found {
 /// Whether a thread is syncing the file. There is one at a time, because of several concurrent syncs only one
 /// reports a failure.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Syncing {
-    Nobody,
-    Somebody,
+enum SyncState {
+    Idle,
+    InProgress,
 }
 
-struct Failure {
+struct SyncFailure {
     kind: io::ErrorKind,
     code: Option<i32>,
     text: String,
 }
 
-impl Failure {
-    fn of(error: &io::Error) -> Self {
+impl SyncFailure {
+    fn new(error: &io::Error) -> Self {
         Self { kind: error.kind(), code: error.raw_os_error(), text: error.to_string() }
     }
 
-    fn again(&self) -> io::Error {
+    fn to_error(&self) -> io::Error {
         match self.code {
             Some(code) => io::Error::from_raw_os_error(code),
             None => io::Error::new(self.kind, self.text.clone()),
@@ -75,7 +74,7 @@ impl Failure {
 
 /// The result of an attempt to close a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Tried {
+pub(super) enum CloseResult {
     Closed,
     /// It is in use, or was recently.
     InUse,
@@ -85,31 +84,31 @@ pub(super) enum Tried {
     Failed,
 }
 
-impl State {
+impl FileState {
     fn has_unsynced(&self) -> bool {
-        self.changing > 0 || self.changes != self.synced
+        self.changes_in_flight > 0 || self.changes != self.synced
     }
 
     fn check(&self) -> io::Result<()> {
-        self.failure.as_ref().map_or(Ok(()), |failure| Err(failure.again()))
+        self.failure.as_ref().map_or(Ok(()), |failure| Err(failure.to_error()))
     }
 }
 
 impl PooledFile {
     pub(super) fn new(pool: FilePool, path: &Path, file: Arc<dyn StorageFile>) -> Arc<Self> {
-        let state = State {
+        let state = FileState {
             file: Some(file),
-            changing: 0,
+            changes_in_flight: 0,
             changes: 0,
             synced: 0,
-            syncing: Syncing::Nobody,
-            found: Found::Unknown,
+            sync_state: SyncState::Idle,
+            initial_content: InitialContent::Unknown,
             failure: None,
         };
-        Arc::new_cyclic(|me| Self {
+        Arc::new_cyclic(|weak_self| Self {
             pool,
             path: path.to_owned(),
-            me: me.clone(),
+            weak_self: weak_self.clone(),
             was_used: AtomicBool::new(true),
             state: Mutex::new(state),
         })
@@ -121,31 +120,31 @@ impl PooledFile {
     /// # Errors
     /// [`super::is_out_of_descriptors`] if there is no descriptor at the moment.
     pub fn ready(&self) -> io::Result<()> {
-        self.opened(Patience::Refuse).map(drop)
+        self.ensure_open(OnExhaustion::Refuse).map(drop)
     }
 
     /// The open file itself. As long as this is held it stays open, and readable even if its name is removed
     /// or replaced.
     pub fn pin(&self) -> io::Result<Arc<dyn StorageFile>> {
-        self.opened(Patience::Wait)
+        self.ensure_open(OnExhaustion::Wait)
     }
 
     /// Closes a removed file for all who hold this, so that its disk space is free. From then on syncs do
     /// nothing, and reads fail.
     pub fn abandon(&self) {
         let mut state = self.state();
-        (state.synced, state.found) = (state.changes, Found::Synced);
+        (state.synced, state.initial_content) = (state.changes, InitialContent::Synced);
         if state.file.take().is_some() {
-            self.pool.0.left();
+            self.pool.0.record_close();
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, FileState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The open file. No lock is held while others are closed to make room for it.
-    fn opened(&self, patience: Patience) -> io::Result<Arc<dyn StorageFile>> {
+    fn ensure_open(&self, on_exhaustion: OnExhaustion) -> io::Result<Arc<dyn StorageFile>> {
         // Written only on a change, because other cores read it.
         if !self.was_used.load(Ordering::Relaxed) {
             self.was_used.store(true, Ordering::Relaxed);
@@ -154,81 +153,81 @@ impl PooledFile {
             return Ok(file.clone());
         }
         let pool = &self.pool.0;
-        let file = pool.claim(patience, || pool.storage.open(&self.path))?;
+        let file = pool.claim(on_exhaustion, || pool.storage.open(&self.path))?;
         let mut state = self.state();
         if let Some(earlier) = &state.file {
             // Another thread has opened it.
-            pool.left();
+            pool.record_close();
             return Ok(earlier.clone());
         }
-        pool.enter(self.me.clone());
+        pool.enqueue(self.weak_self.clone());
         Ok(state.file.insert(file).clone())
     }
 
     /// Makes a change. From its beginning until the next sync the file is not closed.
     fn change(&self, change: impl FnOnce(&dyn StorageFile) -> io::Result<()>) -> io::Result<()> {
         // While this handle is held the file is not closed, and not opened anew.
-        let file = self.opened(Patience::Wait)?;
+        let file = self.ensure_open(OnExhaustion::Wait)?;
         {
             let mut state = self.state();
             state.check()?;
-            state.changing += 1;
+            state.changes_in_flight += 1;
         }
         let result = change(&*file);
         let mut state = self.state();
         // Even a failed change may have written something.
-        state.changing -= 1;
+        state.changes_in_flight -= 1;
         state.changes += 1;
         result
     }
 
     /// Closes the file if it is idle and has no unsynced changes.
-    pub(super) fn try_close(&self) -> Tried {
+    pub(super) fn try_close(&self) -> CloseResult {
         let mut state = match self.state.try_lock() {
             Ok(state) => state,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => return Tried::InUse,
+            Err(TryLockError::WouldBlock) => return CloseResult::InUse,
         };
         if self.was_used.swap(false, Ordering::Relaxed) {
-            return Tried::InUse;
+            return CloseResult::InUse;
         }
         self.close(&mut state)
     }
 
-    fn close(&self, state: &mut State) -> Tried {
+    fn close(&self, state: &mut FileState) -> CloseResult {
         if state.failure.is_some() {
-            return Tried::Failed;
+            return CloseResult::Failed;
         }
         // Handles are given out only under this lock, and a thread that syncs has one.
         if state.file.as_ref().is_none_or(|file| Arc::strong_count(file) > 1) {
-            return Tried::InUse;
+            return CloseResult::InUse;
         }
         if state.has_unsynced() {
-            return Tried::Unsynced;
+            return CloseResult::Unsynced;
         }
         state.file = None;
-        self.pool.0.left();
-        Tried::Closed
+        self.pool.0.record_close();
+        CloseResult::Closed
     }
 
     /// As [`Self::try_close`], but syncs unsynced changes first.
-    pub(super) fn try_sync_and_close(&self) -> Tried {
+    pub(super) fn try_sync_and_close(&self) -> CloseResult {
         let (file, covered) = {
             let mut state = match self.state.try_lock() {
                 Ok(state) => state,
                 Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-                Err(TryLockError::WouldBlock) => return Tried::InUse,
+                Err(TryLockError::WouldBlock) => return CloseResult::InUse,
             };
             let (file, covered) = match (self.close(&mut state), &state.file) {
-                (Tried::Unsynced, Some(file)) => (file.clone(), state.changes),
+                (CloseResult::Unsynced, Some(file)) => (file.clone(), state.changes),
                 (other, _) => return other,
             };
-            state.syncing = Syncing::Somebody;
+            state.sync_state = SyncState::InProgress;
             (file, covered)
         };
-        if let Err(error) = self.sync_in_turn(&*file, covered) {
+        if let Err(error) = self.sync_exclusively(&*file, covered) {
             tracing::error!(file = %self.path.display(), %error, "a file could not be synced before closing it");
-            return Tried::Failed;
+            return CloseResult::Failed;
         }
         let mut state = self.state();
         drop(file);
@@ -236,17 +235,17 @@ impl PooledFile {
         self.close(&mut state)
     }
 
-    /// Syncs the open file, which has `covered` changes so far. The caller has set `syncing`.
-    fn sync_in_turn(&self, file: &dyn StorageFile, covered: u64) -> io::Result<()> {
+    /// Syncs the open file, which has `covered` changes so far. The caller has set `sync_state`.
+    fn sync_exclusively(&self, file: &dyn StorageFile, covered: u64) -> io::Result<()> {
         let result = file.sync_data();
         let mut state = self.state();
-        state.syncing = Syncing::Nobody;
+        state.sync_state = SyncState::Idle;
         match &result {
             Ok(()) => {
                 state.synced = state.synced.max(covered);
-                state.found = Found::Synced;
+                state.initial_content = InitialContent::Synced;
             }
-            Err(error) => state.failure = Some(Failure::of(error)),
+            Err(error) => state.failure = Some(SyncFailure::new(error)),
         }
         result
     }
@@ -285,22 +284,22 @@ impl StorageFile for PooledFile {
             {
                 let state = self.state();
                 state.check()?;
-                if state.found == Found::Synced && state.synced >= wanted {
+                if state.initial_content == InitialContent::Synced && state.synced >= wanted {
                     // It may be closed by now, for that reason.
                     return Ok(());
                 }
             }
-            let file = self.opened(Patience::Wait)?;
+            let file = self.ensure_open(OnExhaustion::Wait)?;
             let mut state = self.state();
-            if state.syncing == Syncing::Nobody {
+            if state.sync_state == SyncState::Idle {
                 state.check()?;
-                state.syncing = Syncing::Somebody;
+                state.sync_state = SyncState::InProgress;
                 let covered = state.changes;
                 drop(state);
-                return self.sync_in_turn(&*file, covered);
+                return self.sync_exclusively(&*file, covered);
             }
             drop(state);
-            (self.pool.0.pause)(TURN_PAUSE);
+            (self.pool.0.pause)(SYNC_POLL_INTERVAL);
         }
     }
 
@@ -318,7 +317,7 @@ impl Drop for PooledFile {
     fn drop(&mut self) {
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
         if state.file.is_some() {
-            self.pool.0.left();
+            self.pool.0.record_close();
         }
     }
 }

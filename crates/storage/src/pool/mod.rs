@@ -12,7 +12,7 @@
 //! Knows nothing of what is in the files.
 
 mod file;
-mod patient;
+mod waiting_storage;
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,26 +21,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use file::CloseResult;
 pub use file::PooledFile;
-use file::Tried;
-use patient::Patient;
+use waiting_storage::WaitingStorage;
 
 use crate::{Storage, StorageFile};
 
 /// The pause before another attempt to get a descriptor.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
-/// The pause before another look at a concurrent sync of the same file.
-const TURN_PAUSE: Duration = Duration::from_micros(100);
+/// The interval for polling a concurrent sync of the same file.
+const SYNC_POLL_INTERVAL: Duration = Duration::from_micros(100);
 
 /// One warning is logged for so many pauses.
-const PAUSES_A_WARNING: u32 = 500;
+const RETRIES_PER_WARNING: u32 = 500;
 
 /// How many files are closed at once at most, so that not every opening has to close one.
-const BATCH_MAX: usize = 32;
+const CLOSE_BATCH_MAX: usize = 32;
 
 /// How many unsynced files are skipped at most in the search for synced ones.
-const UNSYNCED_PASSED_MAX: usize = 64;
+const UNSYNCED_SKIPPED_MAX: usize = 64;
 
 /// The pool of a process' open log files. Clones share it.
 #[derive(Clone)]
@@ -50,12 +50,12 @@ struct Pool {
     storage: Arc<dyn Storage>,
     max: usize,
     pause: fn(Duration),
-    open: Mutex<Open>,
+    open: Mutex<OpenFiles>,
     counters: Counters,
 }
 
 #[derive(Default)]
-struct Open {
+struct OpenFiles {
     count: usize,
     /// Open files, roughly by their last use; dropped ones may still be among them.
     queue: VecDeque<Weak<PooledFile>>,
@@ -86,7 +86,7 @@ pub struct FilePoolMetrics {
 
 /// What to do if there is no file descriptor.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Patience {
+enum OnExhaustion {
     Refuse,
     Wait,
 }
@@ -109,7 +109,7 @@ impl FilePool {
     /// The disk itself, for names and for files that stay open. Its calls wait if there is no file
     /// descriptor.
     pub fn storage(&self) -> Arc<dyn Storage> {
-        Arc::new(Patient(self.clone()))
+        Arc::new(WaitingStorage(self.clone()))
     }
 
     /// Opens a file, creating it if it does not exist.
@@ -117,25 +117,25 @@ impl FilePool {
     /// # Errors
     /// [`is_out_of_descriptors`] if there is no descriptor at the moment.
     pub fn create(&self, path: &Path) -> io::Result<Arc<PooledFile>> {
-        let file = self.0.claim(Patience::Refuse, || self.0.storage.create(path))?;
+        let file = self.0.claim(OnExhaustion::Refuse, || self.0.storage.create(path))?;
         Ok(self.adopt(path, file))
     }
 
     /// As [`Self::create`], but waits for a file descriptor.
     pub fn create_blocking(&self, path: &Path) -> io::Result<Arc<PooledFile>> {
-        let file = self.0.claim(Patience::Wait, || self.0.storage.create(path))?;
+        let file = self.0.claim(OnExhaustion::Wait, || self.0.storage.create(path))?;
         Ok(self.adopt(path, file))
     }
 
     /// Opens an existing file, and waits for a file descriptor.
     pub fn open(&self, path: &Path) -> io::Result<Arc<PooledFile>> {
-        let file = self.0.claim(Patience::Wait, || self.0.storage.open(path))?;
+        let file = self.0.claim(OnExhaustion::Wait, || self.0.storage.open(path))?;
         Ok(self.adopt(path, file))
     }
 
     fn adopt(&self, path: &Path, file: Arc<dyn StorageFile>) -> Arc<PooledFile> {
         let pooled = PooledFile::new(self.clone(), path, file);
-        self.0.enter(Arc::downgrade(&pooled));
+        self.0.enqueue(Arc::downgrade(&pooled));
         pooled
     }
 
@@ -154,21 +154,21 @@ impl FilePool {
 }
 
 impl Pool {
-    fn open(&self) -> MutexGuard<'_, Open> {
+    fn open(&self) -> MutexGuard<'_, OpenFiles> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Opens a file with `open`, closing others first if there are too many. It counts as open from here on.
-    fn claim<T>(&self, patience: Patience, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    fn claim<T>(&self, on_exhaustion: OnExhaustion, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
         let surplus = {
             let mut state = self.open();
             state.count += 1;
             state.count.saturating_sub(self.max)
         };
         if surplus > 0 {
-            self.close_some(surplus.max((self.max / 64).min(BATCH_MAX)));
+            self.close_some(surplus.max((self.max / 64).min(CLOSE_BATCH_MAX)));
         }
-        let opened = self.with_descriptor(patience, open);
+        let opened = self.with_descriptor(on_exhaustion, open);
         match &opened {
             Ok(_) => self.counters.opened.fetch_add(1, Ordering::Relaxed),
             Err(_) => {
@@ -180,7 +180,11 @@ impl Pool {
     }
 
     /// Makes a call that needs a file descriptor, and closes files if there is none.
-    fn with_descriptor<T>(&self, patience: Patience, act: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    fn with_descriptor<T>(
+        &self,
+        on_exhaustion: OnExhaustion,
+        act: impl Fn() -> io::Result<T>,
+    ) -> io::Result<T> {
         let mut pauses = 0;
         loop {
             let error = match act() {
@@ -191,21 +195,21 @@ impl Pool {
             if self.close_some(1) > 0 {
                 continue;
             }
-            if patience == Patience::Refuse {
+            if on_exhaustion == OnExhaustion::Refuse {
                 return Err(error);
             }
-            if pauses % PAUSES_A_WARNING == 0 {
+            if pauses % RETRIES_PER_WARNING == 0 {
                 tracing::warn!(%error, open = self.open().count, "no file can be opened: waiting for a descriptor; see 'File descriptors' in docs/operations.md");
             }
             pauses += 1;
-            (self.pause)(PAUSE);
+            (self.pause)(RETRY_BACKOFF);
         }
     }
 
     /// Adds an open file to the queue.
-    fn enter(&self, file: Weak<PooledFile>) {
+    fn enqueue(&self, file: Weak<PooledFile>) {
         let mut open = self.open();
-        if open.queue.len() > 2 * open.count + BATCH_MAX {
+        if open.queue.len() > 2 * open.count + CLOSE_BATCH_MAX {
             open.queue.retain(|file| file.strong_count() > 0);
         }
         open.queue.push_back(file);
@@ -216,16 +220,16 @@ impl Pool {
         let mut closed = 0;
         let mut unsynced: Vec<Arc<PooledFile>> = Vec::new();
         // Two rounds: in the first one, all files may turn out to have been used recently.
-        let mut looks = 2 * self.open().queue.len();
-        while closed < wanted && looks > 0 && unsynced.len() < UNSYNCED_PASSED_MAX {
-            looks -= 1;
+        let mut attempts = 2 * self.open().queue.len();
+        while closed < wanted && attempts > 0 && unsynced.len() < UNSYNCED_SKIPPED_MAX {
+            attempts -= 1;
             let Some(known) = self.open().queue.pop_front() else { break };
             let Some(file) = known.upgrade() else { continue };
             match file.try_close() {
-                Tried::Closed => closed += 1,
-                Tried::InUse => self.open().queue.push_back(known),
-                Tried::Unsynced => unsynced.push(file),
-                Tried::Failed => {}
+                CloseResult::Closed => closed += 1,
+                CloseResult::InUse => self.open().queue.push_back(known),
+                CloseResult::Unsynced => unsynced.push(file),
+                CloseResult::Failed => {}
             }
         }
         let mut unsynced = unsynced.into_iter();
@@ -233,13 +237,15 @@ impl Pool {
             && let Some(file) = unsynced.next()
         {
             match file.try_sync_and_close() {
-                Tried::Closed => {
+                CloseResult::Closed => {
                     self.counters.synced.fetch_add(1, Ordering::Relaxed);
                     closed += 1;
                 }
-                Tried::InUse | Tried::Unsynced => self.open().queue.push_back(Arc::downgrade(&file)),
+                CloseResult::InUse | CloseResult::Unsynced => {
+                    self.open().queue.push_back(Arc::downgrade(&file))
+                }
                 // It stays open, and leaves the queue.
-                Tried::Failed => {}
+                CloseResult::Failed => {}
             }
         }
         // They stay at the front of the queue.
@@ -250,8 +256,8 @@ impl Pool {
         closed
     }
 
-    /// Notes that a file was closed.
-    fn left(&self) {
+    /// Records that a file was closed.
+    fn record_close(&self) {
         self.open().count -= 1;
     }
 }

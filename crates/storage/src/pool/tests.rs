@@ -1,4 +1,4 @@
-//! What a pool must keep: its limit, every byte, the order of syncing and closing, and its temper when nothing can be opened.
+//! The file pool: its limit, syncing before closing, and its behaviour without file descriptors.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
@@ -24,12 +24,12 @@ fn path(n: usize) -> std::path::PathBuf {
     Path::new(DIR).join(format!("f{n}"))
 }
 
-fn impatient(_: Duration) {
+fn never_pause(_: Duration) {
     panic!("nothing has to be waited for here");
 }
 
 fn pool(storage: &MemoryStorage, max: usize) -> FilePool {
-    FilePool::new(Arc::new(storage.clone()), max, impatient)
+    FilePool::new(Arc::new(storage.clone()), max, never_pause)
 }
 
 fn bytes(file: &PooledFile) -> Vec<u8> {
@@ -42,7 +42,7 @@ fn bytes(file: &PooledFile) -> Vec<u8> {
 fn its_storage_keeps_the_contract_of_storage() {
     suite::run(&*pool(&MemoryStorage::new(), 3).storage(), Path::new("/"));
     let dir = tempfile::tempdir().unwrap();
-    suite::run(&*FilePool::new(RealStorage::shared(), 3, impatient).storage(), dir.path());
+    suite::run(&*FilePool::new(RealStorage::shared(), 3, never_pause).storage(), dir.path());
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn what_an_earlier_process_wrote_is_synced_when_asked_for() {
 }
 
 #[test]
-fn a_sync_that_fails_before_closing_is_told_to_whoever_syncs_or_writes_next() {
+fn a_failed_sync_before_closing_fails_later_syncs_and_writes() {
     let storage = disk();
     let pool = pool(&storage, 1);
     let first = pool.create(&path(0)).unwrap();
@@ -114,7 +114,7 @@ fn a_sync_that_fails_before_closing_is_told_to_whoever_syncs_or_writes_next() {
     let second = pool.create(&path(1)).unwrap();
     assert_eq!(bytes(&first), b"lost", "it is still there to be read");
     for _ in 0..2 {
-        // The disk would say that all is well by now.
+        // The disk itself would report success by now.
         assert!(first.sync_data().is_err());
         assert!(first.write_at(9, b"more").is_err());
     }
@@ -122,14 +122,14 @@ fn a_sync_that_fails_before_closing_is_told_to_whoever_syncs_or_writes_next() {
     second.sync_data().unwrap();
 }
 
-/// Its next sync takes until it is told to end, and fails then; all others succeed, as a kernel has it.
-struct HesitantFile {
+/// Its next sync blocks until it is released, and then fails. All others succeed, as on Linux.
+struct BlockingSyncFile {
     file: Arc<dyn StorageFile>,
     syncs: Arc<Mutex<Vec<Receiver<()>>>>,
     begun: SyncSender<()>,
 }
 
-impl StorageFile for HesitantFile {
+impl StorageFile for BlockingSyncFile {
     fn read_at(&self, pos: u64, buf: &mut [u8]) -> io::Result<usize> {
         self.file.read_at(pos, buf)
     }
@@ -168,15 +168,15 @@ impl StorageFile for HesitantFile {
 }
 
 #[test]
-fn of_two_who_sync_at_once_none_is_told_that_all_is_well_when_it_is_not() {
+fn concurrent_syncs_both_report_a_failure() {
     let storage = disk();
     let (end, held) = channel();
     let (begun, begins) = sync_channel(9);
     let syncs = Arc::new(Mutex::new(vec![held]));
-    let file = HesitantFile { file: storage.create(&path(0)).unwrap(), syncs, begun };
+    let file = BlockingSyncFile { file: storage.create(&path(0)).unwrap(), syncs, begun };
     let pool = FilePool::new(Arc::new(storage.clone()), 1, std::thread::sleep);
     let file: Arc<dyn StorageFile> = Arc::new(file);
-    let file = pool.0.claim(super::Patience::Wait, || Ok(file.clone())).unwrap();
+    let file = pool.0.claim(super::OnExhaustion::Wait, || Ok(file.clone())).unwrap();
     let file = PooledFile::new(pool, &path(0), file);
     file.write_at(0, b"both").unwrap();
     std::thread::scope(|scope| {
@@ -208,7 +208,7 @@ fn files_are_closed_when_the_system_has_no_descriptors_left() {
 }
 
 #[test]
-fn what_cannot_be_opened_is_refused_or_waited_for_and_never_anything_else() {
+fn without_descriptors_calls_are_refused_or_wait() {
     static PAUSES: AtomicUsize = AtomicUsize::new(0);
     static TAKEN: Mutex<Vec<Arc<dyn StorageFile>>> = Mutex::new(Vec::new());
     fn free_at_the_third(_: Duration) {
@@ -231,7 +231,7 @@ fn what_cannot_be_opened_is_refused_or_waited_for_and_never_anything_else() {
     take_all();
     assert!(is_out_of_descriptors(&pool.create(&path(1)).err().unwrap()));
     assert!(is_out_of_descriptors(&file.ready().unwrap_err()));
-    assert_eq!(PAUSES.load(Ordering::Relaxed), 0, "who can refuse does not wait");
+    assert_eq!(PAUSES.load(Ordering::Relaxed), 0, "calls that can be refused do not wait");
     type Call<'a> = &'a dyn Fn() -> io::Result<()>;
     let storage_of_all = pool.storage();
     let calls: [Call<'_>; 5] = [
@@ -286,7 +286,7 @@ fn threads_that_use_the_same_files_lose_nothing() {
 #[test]
 fn a_removed_file_is_closed_though_others_are_to_sync_it() {
     let dir = tempfile::tempdir().unwrap();
-    let pool = FilePool::new(RealStorage::shared(), 3, impatient);
+    let pool = FilePool::new(RealStorage::shared(), 3, never_pause);
     let file = pool.create(&dir.path().join("f")).unwrap();
     file.write_at(0, b"unsynced").unwrap();
     let journal = file.clone();

@@ -27,10 +27,10 @@ const WAITING_MAX: usize = 32;
 const PIECE_BYTES: u64 = 16 << 20;
 
 /// A file that others still use after this time is left to them.
-const SHARED_MAX: Duration = Duration::from_secs(60);
+const IN_USE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pause after a file was found in use.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const IN_USE_BACKOFF: Duration = Duration::from_millis(5);
 
 /// The pause after a piece, which leaves the disk to others. It is shorter if many files wait, because their
 /// space is needed.
@@ -78,15 +78,15 @@ pub(super) fn remove_dir_all(dir: &Path) -> io::Result<()> {
         let path = entry?.path();
         let is_dir = fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir());
         let file = open_if_large(&path);
-        if_there(if is_dir { remove_dir_all(&path) } else { fs::remove_file(&path) })?;
+        ignore_not_found(if is_dir { remove_dir_all(&path) } else { fs::remove_file(&path) })?;
         if let Some(file) = file {
             let _ = waiting().map(|waiting| waiting.send(file));
         }
     }
-    if_there(fs::remove_dir(dir))
+    ignore_not_found(fs::remove_dir(dir))
 }
 
-fn if_there(removed: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
@@ -105,13 +105,13 @@ fn waiting() -> Option<&'static SyncSender<File>> {
     WAITING.get_or_init(start).as_ref()
 }
 
-struct Removed {
+struct RemovedFile {
     file: File,
     bytes: u64,
     since: Instant,
 }
 
-impl Removed {
+impl RemovedFile {
     /// `None` if the file has another name, which still needs the content.
     fn new(file: File) -> Option<Self> {
         let found = file.metadata().ok().filter(|found| found.nlink() == 0)?;
@@ -131,7 +131,7 @@ fn run(files: &Receiver<File>) {
         };
         match next {
             Ok(file) => {
-                waiting.extend(Removed::new(file));
+                waiting.extend(RemovedFile::new(file));
                 continue;
             }
             Err(TryRecvError::Empty) => {}
@@ -139,13 +139,13 @@ fn run(files: &Receiver<File>) {
             Err(TryRecvError::Disconnected) => {}
         }
         let Some(mut first) = waiting.pop_front() else { continue };
-        let (is_left, pause) = match is_used_elsewhere(&first.file) {
-            Ok(true) => (first.since.elapsed() < SHARED_MAX, LOOK_AGAIN),
-            Ok(false) => (cut(&mut first), pause(waiting.len())),
+        let (has_remainder, pause) = match is_used_elsewhere(&first.file) {
+            Ok(true) => (first.since.elapsed() < IN_USE_TIMEOUT, IN_USE_BACKOFF),
+            Ok(false) => (truncate_piece(&mut first), pause(waiting.len())),
             // The file system can't tell: it is freed at once.
             Err(_) => (false, Duration::ZERO),
         };
-        if is_left {
+        if has_remainder {
             waiting.push_back(first);
         }
         thread::sleep(pause);
@@ -153,7 +153,7 @@ fn run(files: &Receiver<File>) {
 }
 
 /// Frees a piece; returns whether something is left.
-fn cut(removed: &mut Removed) -> bool {
+fn truncate_piece(removed: &mut RemovedFile) -> bool {
     removed.bytes = removed.bytes.saturating_sub(PIECE_BYTES);
     removed.file.set_len(removed.bytes).is_ok() && removed.bytes > 0
 }
@@ -203,8 +203,8 @@ mod tests {
         assert_eq!(last, [7]);
         drop(reader);
         assert!(!is_used_elsewhere(&keeper).unwrap());
-        let mut removed = Removed::new(keeper).unwrap();
-        assert!(!cut(&mut removed));
+        let mut removed = RemovedFile::new(keeper).unwrap();
+        assert!(!truncate_piece(&mut removed));
         assert_eq!(len(&removed.file), 0);
     }
 
@@ -216,12 +216,12 @@ mod tests {
         fs::hard_link(&path, &backup).unwrap();
         let file = open_if_large(&path).unwrap();
         fs::remove_file(&path).unwrap();
-        assert!(Removed::new(file).is_none());
+        assert!(RemovedFile::new(file).is_none());
         assert_eq!(fs::metadata(backup).unwrap().len(), 2 << 20);
     }
 
     #[test]
-    fn what_is_removed_gives_its_blocks_back() {
+    fn removed_files_free_their_blocks() {
         let dir = tempfile::tempdir().unwrap();
         let within = dir.path().join("a").join("b");
         fs::create_dir_all(&within).unwrap();

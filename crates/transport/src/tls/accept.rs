@@ -12,19 +12,19 @@ use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 
 use super::error::explain;
-use super::read_ahead::Ahead;
-use super::{HANDSHAKE, ServerTls, subject};
+use super::read_ahead::ReadAhead;
+use super::{HANDSHAKE_TIMEOUT, ServerTls, subject};
 use crate::{ByteStream, client_log};
 
 /// The first byte of each TLS connection: the record type of a handshake.
-pub(crate) const TLS: u8 = 0x16;
+pub(crate) const TLS_HANDSHAKE_BYTE: u8 = 0x16;
 
 /// Enough bytes to detect the protocol of a connection.
-const BEGINNING: usize = 16;
+const PEEK_BYTES: usize = 16;
 
 /// How long a refused client may take to read the reason, and how many of its bytes are read meanwhile.
-const FAREWELL: Duration = Duration::from_secs(1);
-const FAREWELL_MAX: u64 = 64 << 10;
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
+const LINGER_BYTES_MAX: u64 = 64 << 10;
 
 /// The protocol of browsers.
 const HTTP: &str = "HTTP";
@@ -34,7 +34,7 @@ const USE_HTTPS: &str = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\
                          This port speaks TLS: begin the address with https://\n";
 
 /// A connection after the handshake.
-pub(super) struct Accepted {
+pub(super) struct HandshakeResult {
     pub bytes: Box<dyn ByteStream>,
     /// `None` without TLS.
     pub session: Option<Session>,
@@ -47,16 +47,16 @@ pub(crate) struct Session {
     pub certificate: Option<Arc<str>>,
 }
 
-/// Why a connection is refused, and the stream if the client should be told.
-type Refused = (io::Error, Option<Box<dyn ByteStream>>);
+/// Why a connection is refused, and the stream if the client still has to read the reason.
+type HandshakeFailure = (io::Error, Option<Box<dyn ByteStream>>);
 
 /// Waits for the handshake. If the connection is refused, logs the cause.
 pub(super) async fn accept(
     tls: ServerTls,
     stream: Box<dyn ByteStream>,
     peer: Option<SocketAddr>,
-) -> io::Result<Accepted> {
-    let (error, stream) = match timeout(HANDSHAKE, handshake(&tls, stream)).await {
+) -> io::Result<HandshakeResult> {
+    let (error, stream) = match timeout(HANDSHAKE_TIMEOUT, handshake(&tls, stream)).await {
         Ok(Ok(accepted)) => return Ok(accepted),
         Ok(Err((error, stream))) => (explain(error), stream),
         Err(_) => (io::Error::new(io::ErrorKind::TimedOut, "its TLS handshake takes too long"), None),
@@ -68,27 +68,30 @@ pub(super) async fn accept(
     }
     if let Some(stream) = stream {
         // The client may have closed it.
-        let _ = timeout(FAREWELL, part(stream)).await;
+        let _ = timeout(LINGER_TIMEOUT, close_gracefully(stream)).await;
     }
     Err(error)
 }
 
-async fn handshake(tls: &ServerTls, mut stream: Box<dyn ByteStream>) -> Result<Accepted, Refused> {
-    let mut beginning = [0; BEGINNING];
-    let length = stream.read(&mut beginning).await.map_err(|error| (error, None))?;
+async fn handshake(
+    tls: &ServerTls,
+    mut stream: Box<dyn ByteStream>,
+) -> Result<HandshakeResult, HandshakeFailure> {
+    let mut first_bytes = [0; PEEK_BYTES];
+    let length = stream.read(&mut first_bytes).await.map_err(|error| (error, None))?;
     if length == 0 {
         return Err((io::ErrorKind::UnexpectedEof.into(), None));
     }
-    let is_tls = beginning[0] == TLS;
+    let is_tls = first_bytes[0] == TLS_HANDSHAKE_BYTE;
     if !is_tls && !tls.plaintext_too {
-        let spoken = spoken(&beginning[..length]);
-        let error = format!("it speaks {spoken} without TLS, which this listener requires");
-        let is_told = spoken == HTTP && stream.write_all(USE_HTTPS.as_bytes()).await.is_ok();
-        return Err((io::Error::new(io::ErrorKind::InvalidData, error), is_told.then_some(stream)));
+        let protocol = detect_protocol(&first_bytes[..length]);
+        let error = format!("it speaks {protocol} without TLS, which this listener requires");
+        let has_responded = protocol == HTTP && stream.write_all(USE_HTTPS.as_bytes()).await.is_ok();
+        return Err((io::Error::new(io::ErrorKind::InvalidData, error), has_responded.then_some(stream)));
     }
-    let stream: Box<dyn ByteStream> = Box::new(Ahead::new(&beginning[..length], stream));
+    let stream: Box<dyn ByteStream> = Box::new(ReadAhead::new(&first_bytes[..length], stream));
     if !is_tls {
-        return Ok(Accepted { bytes: stream, session: None });
+        return Ok(HandshakeResult { bytes: stream, session: None });
     }
     let mut acceptor = LazyConfigAcceptor::new(Acceptor::default(), stream);
     let start = match (&mut acceptor).await {
@@ -104,25 +107,25 @@ async fn handshake(tls: &ServerTls, mut stream: Box<dyn ByteStream>) -> Result<A
         (io::Error::new(io::ErrorKind::InvalidData, error), None)
     })?;
     let session = Session { certificate: certificate.map(Arc::from) };
-    Ok(Accepted { bytes: Box::new(stream), session: Some(session) })
+    Ok(HandshakeResult { bytes: Box::new(stream), session: Some(session) })
 }
 
 /// Closes a connection so that the client gets the last message: closing it with unread bytes would reset it,
 /// and discard the message.
-async fn part(mut stream: Box<dyn ByteStream>) -> io::Result<()> {
+async fn close_gracefully(mut stream: Box<dyn ByteStream>) -> io::Result<()> {
     stream.shutdown().await?;
-    tokio::io::copy(&mut stream.take(FAREWELL_MAX), &mut tokio::io::sink()).await?;
+    tokio::io::copy(&mut stream.take(LINGER_BYTES_MAX), &mut tokio::io::sink()).await?;
     Ok(())
 }
 
 /// The protocol of a connection, by its first bytes.
-fn spoken(beginning: &[u8]) -> &'static str {
+fn detect_protocol(first_bytes: &[u8]) -> &'static str {
     const METHODS: [&[u8]; 6] = [b"GET ", b"HEAD ", b"POST ", b"PUT ", b"OPTIONS ", b"CONNECT "];
-    match beginning {
+    match first_bytes {
         [b'P', b'R', b'I', b' ', ..] => "HTTP/2 (gRPC)",
         // The length of a Kafka request, which is at most 16 MiB.
         [0, ..] => "Kafka's protocol",
-        _ if METHODS.iter().any(|method| beginning.starts_with(method)) => HTTP,
+        _ if METHODS.iter().any(|method| first_bytes.starts_with(method)) => HTTP,
         _ => "an unknown protocol",
     }
 }

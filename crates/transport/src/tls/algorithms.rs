@@ -41,7 +41,7 @@ static P256_SHA512: Ecdsa =
     Ecdsa { curve: alg_id::ECDSA_P256, hash: alg_id::ECDSA_SHA512, verify: verify!(p256, Sha512) };
 
 /// Algorithms that `ring` lacks.
-static MORE: [&dyn SignatureVerificationAlgorithm; 4] =
+static EXTRA_ALGORITHMS: [&dyn SignatureVerificationAlgorithm; 4] =
     [&P521_SHA512, &P521_SHA384, &P384_SHA512, &P256_SHA512];
 
 /// For signatures of handshakes: TLS 1.3 uses only the first one, TLS 1.2 any of them.
@@ -55,7 +55,7 @@ pub(super) fn supported() -> WebPkiSupportedAlgorithms {
         let handshakes = (SignatureScheme::ECDSA_NISTP521_SHA512, &SIGNED_WITH_SHA512[..]);
         // Leaked once per process, because the library needs static lists.
         WebPkiSupportedAlgorithms {
-            all: [ring.all, &MORE].concat().leak(),
+            all: [ring.all, &EXTRA_ALGORITHMS].concat().leak(),
             mapping: [ring.mapping, &[handshakes]].concat().leak(),
         }
     });
@@ -112,16 +112,17 @@ mod tests {
                 plaintext_too: false,
             };
             let client = ClientTlsOptions { keystore: Some(keystore), truststore, check_name: true };
-            let met = test_handshake(
+            let result = test_handshake(
                 &ClientTls::new(client).unwrap(),
                 &ServerTls::new(server).unwrap(),
                 "localhost:7092",
             );
-            assert_eq!(met, Ok(()));
+            assert_eq!(result, Ok(()));
         }
     }
 
-    /// Clients sign a part of the handshake so. A server that does not offer that gets no certificate, and takes them for nobody.
+    /// Such clients sign the handshake with this scheme. A server that does not offer it gets no certificate,
+    /// and treats them as anonymous.
     #[test]
     fn clients_with_a_key_on_p_521_can_show_their_certificate() {
         assert!(supported().supported_schemes().contains(&SignatureScheme::ECDSA_NISTP521_SHA512));

@@ -28,7 +28,7 @@ pub fn unusable_authorities(truststore: &Pem) -> Result<Vec<String>, TlsError> {
             format!(
                 "{}: the certificates that {} has signed are refused: its key has to be RSA with 2048 to 8192 bits, ECDSA on the curve \
                  P-256, P-384 or P-521, or Ed25519",
-                text.place(),
+                text.origin(),
                 subject_text(&certificate.subject)
             )
         })

@@ -16,9 +16,9 @@ use tokio_rustls::TlsConnector;
 
 use super::error::{Problem, TlsError, explain};
 use super::identity::Identity;
-use super::read_ahead::Ahead;
-use super::reload::{Reloading, Stores, Text};
-use super::{HANDSHAKE, Pem, pem, provider};
+use super::read_ahead::ReadAhead;
+use super::reload::{Reloadable, Stores, Text};
+use super::{HANDSHAKE_TIMEOUT, Pem, pem, provider};
 use crate::ByteStream;
 
 /// The configuration of TLS for outgoing connections.
@@ -34,10 +34,10 @@ pub struct ClientTlsOptions {
 
 /// TLS for outgoing connections. Clones share it.
 #[derive(Clone)]
-pub struct ClientTls(Arc<Reloading<Held>>);
+pub struct ClientTls(Arc<Reloadable<ClientSettings>>);
 
 /// The settings for new connections.
-struct Held {
+struct ClientSettings {
     identity: Option<Identity>,
     config: Arc<ClientConfig>,
 }
@@ -49,9 +49,10 @@ impl ClientTls {
     /// If a file can't be used, or the own certificate is not valid at this time.
     pub fn new(options: ClientTlsOptions) -> Result<Self, TlsError> {
         let ClientTlsOptions { keystore, truststore, check_name } = options;
-        let held =
-            Reloading::new(Stores { keystore, truststore }, move |texts| Held::new(texts, check_name))?;
-        Ok(Self(Arc::new(held)))
+        let settings = Reloadable::new(Stores { keystore, truststore }, move |texts| {
+            ClientSettings::new(texts, check_name)
+        })?;
+        Ok(Self(Arc::new(settings)))
     }
 
     /// For any server on the web: accepts the system's authorities, and those of `truststore`.
@@ -60,7 +61,7 @@ impl ClientTls {
     /// If the truststore can't be used, or there is no authority at all.
     pub fn for_web(truststore: Option<Pem>) -> Result<Self, TlsError> {
         let stores = Stores { keystore: None, truststore };
-        let held = Reloading::new(stores, |texts| {
+        let settings = Reloadable::new(stores, |texts| {
             let authorities = match (&texts.truststore, system_authorities()) {
                 (None, system) => system?,
                 (Some(own), system) => {
@@ -70,9 +71,9 @@ impl ClientTls {
                     all
                 }
             };
-            Ok(Held::with(None, authorities, true))
+            Ok(ClientSettings::with(None, authorities, true))
         })?;
-        Ok(Self(Arc::new(held)))
+        Ok(Self(Arc::new(settings)))
     }
 
     /// Reads changed files, which blocks; returns whether new connections use new settings. Does not watch
@@ -112,10 +113,10 @@ impl ClientTls {
     ) -> io::Result<Box<dyn ByteStream>> {
         let connector = TlsConnector::from(self.config());
         let connector = connector.with_alpn(protocols.iter().map(|protocol| protocol.to_vec()).collect());
-        let stream: Box<dyn ByteStream> = Box::new(Ahead::new(&[], stream));
+        let stream: Box<dyn ByteStream> = Box::new(ReadAhead::new(&[], stream));
         let failed =
             |error: io::Error| io::Error::new(error.kind(), format!("no TLS with {address}: {error}"));
-        match timeout(HANDSHAKE, connector.connect(server_name(address)?, stream)).await {
+        match timeout(HANDSHAKE_TIMEOUT, connector.connect(server_name(address)?, stream)).await {
             Ok(Ok(stream)) => Ok(Box::new(stream)),
             Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 Err(failed(io::Error::new(error.kind(), "it closed the connection, and may not speak TLS")))
@@ -146,7 +147,7 @@ pub(super) fn server_name(address: &str) -> io::Result<ServerName<'static>> {
     })
 }
 
-impl Held {
+impl ClientSettings {
     fn new(texts: &Stores<Arc<Text>>, check_name: bool) -> Result<Self, TlsError> {
         let identity = texts.keystore.as_ref().map(Identity::read).transpose()?;
         if let Some(identity) = &identity {
@@ -188,7 +189,7 @@ fn system_authorities() -> Result<RootCertStore, TlsError> {
     if authorities.is_empty() {
         let cause = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
         let problem = Problem::NoSystemAuthorities(cause);
-        return Err(TlsError { place: "the system's truststore".to_owned(), problem });
+        return Err(TlsError { origin: "the system's truststore".to_owned(), problem });
     }
     Ok(authorities)
 }

@@ -9,9 +9,9 @@ use x509_cert::der::DateTime;
 
 /// Why TLS can't be used: the file, what is wrong with it, and what to do.
 #[derive(Debug, thiserror::Error)]
-#[error("{place}: {problem}")]
+#[error("{origin}: {problem}")]
 pub struct TlsError {
-    pub(super) place: String,
+    pub(super) origin: String,
     pub(super) problem: Problem,
 }
 

@@ -24,26 +24,26 @@ pub fn test_handshake(
 ) -> Result<(), HandshakeMismatch> {
     let by_client = |error: &dyn std::fmt::Display| HandshakeMismatch::RefusedByClient(error.to_string());
     let name = server_name(address).map_err(|error| by_client(&error))?;
-    let calling = ClientConnection::new(client.config(), name).map_err(|error| by_client(&error))?;
-    let called = ServerConnection::new(server.any_config())
+    let client_side = ClientConnection::new(client.config(), name).map_err(|error| by_client(&error))?;
+    let server_side = ServerConnection::new(server.any_config())
         .map_err(|error| HandshakeMismatch::RefusedByServer(error.to_string()))?;
-    let (mut calling, mut called) = (Connection::from(calling), Connection::from(called));
-    while calling.wants_write() || called.wants_write() {
-        pass(&mut calling, &mut called)
+    let (mut client_side, mut server_side) = (Connection::from(client_side), Connection::from(server_side));
+    while client_side.wants_write() || server_side.wants_write() {
+        transfer(&mut client_side, &mut server_side)
             .map_err(|error| HandshakeMismatch::RefusedByServer(cause_of(&error)))?;
-        pass(&mut called, &mut calling)
+        transfer(&mut server_side, &mut client_side)
             .map_err(|error| HandshakeMismatch::RefusedByClient(cause_of(&error)))?;
     }
     Ok(())
 }
 
 /// Passes on everything that one side has to send.
-fn pass(from: &mut Connection, to: &mut Connection) -> Result<(), Error> {
-    let mut said = Vec::new();
+fn transfer(from: &mut Connection, to: &mut Connection) -> Result<(), Error> {
+    let mut sent = Vec::new();
     while from.wants_write() {
-        from.write_tls(&mut said).map_err(|error| Error::General(error.to_string()))?;
+        from.write_tls(&mut sent).map_err(|error| Error::General(error.to_string()))?;
     }
-    let mut rest = &said[..];
+    let mut rest = &sent[..];
     while !rest.is_empty() {
         to.read_tls(&mut rest).map_err(|error| Error::General(error.to_string()))?;
         to.process_new_packets()?;
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_authority_between_is_missed() {
+    fn a_missing_intermediate_authority_is_reported() {
         let authority = Authority::new();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "between");
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_for_no_name_takes_any() {
+    fn without_the_name_check_any_host_is_accepted() {
         let authority = Authority::new();
         let keystore = authority.issue("node");
         let options = ClientTlsOptions {

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_keystore_is_said() {
+    fn keystore_errors_name_their_cause() {
         let authority = Authority::new();
         let (text, other) = (authority.issue("node"), KeyPair::generate().unwrap().serialize_pem());
         let certificate = authority.certificate();

@@ -4,16 +4,16 @@
 //! | module | contents |
 //! |---|---|
 //! | [`algorithms`] | the signatures that are accepted |
-//! | [`authorities`] | authorities of no use in a truststore |
+//! | [`authorities`] | unusable authorities in a truststore |
 //! | [`pem`] | private keys and certificates from text, as users have it |
 //! | [`identity`] | the own private key with its certificate chain |
-//! | [`ec_key`] | private keys without their public half |
-//! | [`reload`] | settings made of PEM texts, and made anew when the files change |
+//! | [`ec_key`] | private keys without their public key |
+//! | [`reload`] | settings from PEM texts, reloaded when the files change |
 //! | [`server`] | the settings of a listener |
-//! | [`accept`], [`secured`] | a connection that came in: its handshake, and its bytes |
-//! | [`read_ahead`] | bytes that are read before they are asked for |
-//! | [`client`] | the settings for connections to others, and their handshakes |
-//! | [`handshake_test`] | handshakes in memory, to see whether two sides fit |
+//! | [`accept`], [`server_stream`] | an incoming connection: its handshake and its stream |
+//! | [`read_ahead`] | a read buffer below TLS |
+//! | [`client`] | the settings and handshakes of outgoing connections |
+//! | [`handshake_test`] | handshakes in memory, to check a client's and a server's settings together |
 //! | [`subject`] | the subject of a certificate as text |
 //! | [`error`] | errors with cause and remedy: unusable files, failed handshakes |
 
@@ -28,8 +28,8 @@ mod identity;
 mod pem;
 mod read_ahead;
 mod reload;
-mod secured;
 mod server;
+mod server_stream;
 mod subject;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -43,8 +43,8 @@ pub use handshake_test::{HandshakeMismatch, test_handshake};
 pub use server::{ClientAuth, ServerTls, ServerTlsOptions};
 pub use subject::subject_text;
 
-pub(crate) use accept::{Session, TLS};
-pub(crate) use secured::Secured;
+pub(crate) use accept::{Session, TLS_HANDSHAKE_BYTE};
+pub(crate) use server_stream::ServerTlsStream;
 
 use std::fmt;
 use std::path::PathBuf;
@@ -54,7 +54,7 @@ use std::time::Duration;
 use rustls::crypto::CryptoProvider;
 
 /// The time limit for a handshake.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Private keys and certificates in PEM.
 #[derive(Clone, PartialEq, Eq)]

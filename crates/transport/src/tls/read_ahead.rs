@@ -12,48 +12,48 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use crate::ByteStream;
 
 /// Two records of the maximum size.
-const AHEAD: usize = 32 << 10;
+const BUFFER_BYTES: usize = 32 << 10;
 
 /// A stream with a read buffer.
-pub(super) struct Ahead {
-    held: BytesMut,
+pub(super) struct ReadAhead {
+    buffered: BytesMut,
     stream: Box<dyn ByteStream>,
 }
 
-impl Ahead {
-    /// `beginning` was read from the stream already.
-    pub fn new(beginning: &[u8], stream: Box<dyn ByteStream>) -> Self {
-        Self { held: BytesMut::from(beginning), stream }
+impl ReadAhead {
+    /// `first_bytes` was read from the stream already.
+    pub fn new(first_bytes: &[u8], stream: Box<dyn ByteStream>) -> Self {
+        Self { buffered: BytesMut::from(first_bytes), stream }
     }
 }
 
-impl AsyncRead for Ahead {
+impl AsyncRead for ReadAhead {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { held, stream } = self.get_mut();
-        if held.is_empty() {
-            if buffer.remaining() >= AHEAD {
+        let Self { buffered, stream } = self.get_mut();
+        if buffered.is_empty() {
+            if buffer.remaining() >= BUFFER_BYTES {
                 return Pin::new(stream).poll_read(context, buffer);
             }
-            held.reserve(AHEAD);
-            let read = pin!(stream.read_buf(held)).poll(context);
+            buffered.reserve(BUFFER_BYTES);
+            let read = pin!(stream.read_buf(buffered)).poll(context);
             if !matches!(read, Poll::Ready(Ok(1..))) {
                 // An idle connection needs no memory.
-                *held = BytesMut::new();
+                *buffered = BytesMut::new();
                 return read.map_ok(drop);
             }
         }
-        let length = held.len().min(buffer.remaining());
-        buffer.put_slice(&held[..length]);
-        held.advance(length);
+        let length = buffered.len().min(buffer.remaining());
+        buffer.put_slice(&buffered[..length]);
+        buffered.advance(length);
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for Ahead {
+impl AsyncWrite for ReadAhead {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -89,7 +89,7 @@ mod tests {
 
     use super::*;
 
-    /// A socket that always has more bytes, and counts how often it is asked.
+    /// A socket that always has more bytes, and counts how often it is read.
     struct Endless(u64);
 
     impl AsyncRead for Endless {
@@ -98,7 +98,7 @@ mod tests {
             _: &mut Context<'_>,
             buffer: &mut ReadBuf<'_>,
         ) -> Poll<io::Result<()>> {
-            assert!(self.0 < 2, "it is asked too often");
+            assert!(self.0 < 2, "it is read too often");
             self.0 += 1;
             buffer.put_slice(&vec![b'v'; buffer.remaining()]);
             Poll::Ready(Ok(()))
@@ -120,11 +120,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn small_reads_are_few_of_the_socket_and_begin_with_the_beginning() {
-        let mut ahead = Ahead::new(b"begun", Box::new(Endless(0)));
-        let mut read = vec![0; 5 + 2 * AHEAD];
+    async fn small_reads_are_buffered_after_the_first_bytes() {
+        let mut reader = ReadAhead::new(b"begun", Box::new(Endless(0)));
+        let mut read = vec![0; 5 + 2 * BUFFER_BYTES];
         for part in read.chunks_mut(4096) {
-            ahead.read_exact(part).await.unwrap();
+            reader.read_exact(part).await.unwrap();
         }
         assert!(read.starts_with(b"begunv"));
     }
@@ -132,18 +132,18 @@ mod tests {
     #[tokio::test]
     async fn a_connection_that_waits_keeps_no_memory() {
         let (mut far, near) = tokio::io::duplex(64);
-        let mut ahead = Ahead::new(b"", Box::new(near));
+        let mut reader = ReadAhead::new(b"", Box::new(near));
         far.write_all(b"some").await.unwrap();
         let mut read = [0; 64];
-        assert_eq!(ahead.read(&mut read).await.unwrap(), 4);
-        assert!(ahead.held.capacity() > 0);
+        assert_eq!(reader.read(&mut read).await.unwrap(), 4);
+        assert!(reader.buffered.capacity() > 0);
         std::future::poll_fn(|context| {
-            assert!(Pin::new(&mut ahead).poll_read(context, &mut ReadBuf::new(&mut read)).is_pending());
+            assert!(Pin::new(&mut reader).poll_read(context, &mut ReadBuf::new(&mut read)).is_pending());
             Poll::Ready(())
         })
         .await;
-        assert_eq!(ahead.held.capacity(), 0);
+        assert_eq!(reader.buffered.capacity(), 0);
         drop(far);
-        assert_eq!(ahead.read(&mut read).await.unwrap(), 0, "the end is told");
+        assert_eq!(reader.read(&mut read).await.unwrap(), 0, "the end is reported");
     }
 }

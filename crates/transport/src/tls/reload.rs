@@ -16,7 +16,7 @@ const LENGTH_MAX: u64 = 16 << 20;
 
 /// A file that changed less than this before it was read may change again with the same timestamp: file
 /// systems store milliseconds or seconds.
-const SETTLED: Duration = Duration::from_secs(2);
+const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(2);
 
 /// A keystore and a truststore, or their texts.
 #[derive(PartialEq)]
@@ -29,7 +29,7 @@ pub(super) struct Stores<T> {
 pub(super) struct Text {
     pub bytes: Vec<u8>,
     /// Names the file or setting in errors.
-    place: String,
+    origin: String,
     /// The time of the last change and the length of the file; `None` if it has to be read again in any case.
     stamp: Option<(SystemTime, u64)>,
 }
@@ -43,23 +43,23 @@ impl PartialEq for Text {
 impl Text {
     /// An error about this text.
     pub fn error(&self, problem: Problem) -> TlsError {
-        TlsError { place: self.place.clone(), problem }
+        TlsError { origin: self.origin.clone(), problem }
     }
 
     /// Names the file or setting in messages.
-    pub fn place(&self) -> &str {
-        &self.place
+    pub fn origin(&self) -> &str {
+        &self.origin
     }
 
     /// A text that is not from a file.
-    pub fn new(place: &str, text: &[u8]) -> Self {
-        Self { bytes: text.to_vec(), place: place.to_owned(), stamp: None }
+    pub fn new(origin: &str, text: &[u8]) -> Self {
+        Self { bytes: text.to_vec(), origin: origin.to_owned(), stamp: None }
     }
 
     /// The text of a file, or `before` if the file has not changed.
     fn of_file(path: &Path, before: Option<&Arc<Self>>) -> Result<Arc<Self>, TlsError> {
         Self::read(path, before).map_err(|error| TlsError {
-            place: path.display().to_string(),
+            origin: path.display().to_string(),
             problem: match error.kind() {
                 io::ErrorKind::NotFound => Problem::Missing,
                 io::ErrorKind::FileTooLarge => Problem::TooLong(LENGTH_MAX),
@@ -85,17 +85,17 @@ impl Text {
         if let Ok(text) = vltava_model::text::decode(&bytes) {
             bytes = text.into_owned().into_bytes();
         }
-        let is_settled = now.duration_since(stamp.0).is_ok_and(|age| age >= SETTLED);
-        Ok(Arc::new(Self { bytes, place: path.display().to_string(), stamp: is_settled.then_some(stamp) }))
+        let is_settled = now.duration_since(stamp.0).is_ok_and(|age| age >= TIMESTAMP_RESOLUTION);
+        Ok(Arc::new(Self { bytes, origin: path.display().to_string(), stamp: is_settled.then_some(stamp) }))
     }
 }
 
 impl Stores<Pem> {
     pub fn read(&self, before: &Stores<Arc<Text>>) -> Result<Stores<Arc<Text>>, TlsError> {
-        let read = |pem: &Option<Pem>, before: &Option<Arc<Text>>, place| match (pem, before) {
+        let read = |pem: &Option<Pem>, before: &Option<Arc<Text>>, origin| match (pem, before) {
             (None, _) => Ok(None),
             (Some(Pem::Text(_)), Some(before)) => Ok(Some(before.clone())),
-            (Some(Pem::Text(text)), None) => Ok(Some(Arc::new(Text::new(place, text.as_bytes())))),
+            (Some(Pem::Text(text)), None) => Ok(Some(Arc::new(Text::new(origin, text.as_bytes())))),
             (Some(Pem::File(path)), before) => Text::of_file(path, before.as_ref()).map(Some),
         };
         Ok(Stores {
@@ -105,30 +105,30 @@ impl Stores<Pem> {
     }
 }
 
-type Make<T> = Box<dyn Fn(&Stores<Arc<Text>>) -> Result<T, TlsError> + Send + Sync>;
+type Builder<T> = Box<dyn Fn(&Stores<Arc<Text>>) -> Result<T, TlsError> + Send + Sync>;
 
 /// Settings that are made from PEM texts.
-pub(super) struct Reloading<T> {
+pub(super) struct Reloadable<T> {
     pub stores: Stores<Pem>,
-    make: Make<T>,
-    made: ArcSwap<T>,
+    build: Builder<T>,
+    current: ArcSwap<T>,
     /// The texts from which the settings were made. Locked while files are read, but only for other
     /// refreshes.
     texts: Mutex<Stores<Arc<Text>>>,
 }
 
-impl<T> Reloading<T> {
+impl<T> Reloadable<T> {
     pub fn new(
         stores: Stores<Pem>,
-        make: impl Fn(&Stores<Arc<Text>>) -> Result<T, TlsError> + Send + Sync + 'static,
+        build: impl Fn(&Stores<Arc<Text>>) -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
         let texts = stores.read(&Stores { keystore: None, truststore: None })?;
-        let made = ArcSwap::from_pointee(make(&texts)?);
-        Ok(Self { stores, make: Box::new(make), made, texts: Mutex::new(texts) })
+        let current = ArcSwap::from_pointee(build(&texts)?);
+        Ok(Self { stores, build: Box::new(build), current, texts: Mutex::new(texts) })
     }
 
     pub fn get(&self) -> Arc<T> {
-        self.made.load_full()
+        self.current.load_full()
     }
 
     /// Makes the settings again if a file has changed; returns whether it has. After an error the settings
@@ -138,7 +138,7 @@ impl<T> Reloading<T> {
         let now = self.stores.read(&texts)?;
         let has_changed = now != *texts;
         if has_changed {
-            self.made.store(Arc::new((self.make)(&now)?));
+            self.current.store(Arc::new((self.build)(&now)?));
         }
         *texts = now;
         Ok(has_changed)

@@ -10,7 +10,7 @@ use rustls::server::{ClientHello, NoServerSessionStorage, WebPkiClientVerifier};
 
 use super::error::{Problem, TlsError};
 use super::identity::Identity;
-use super::reload::{Reloading, Stores, Text};
+use super::reload::{Reloadable, Stores, Text};
 use super::{Pem, pem, provider};
 
 /// Whether clients need a certificate.
@@ -43,13 +43,13 @@ pub struct ServerTlsOptions {
 /// have expired, or its authority may have been removed.
 #[derive(Clone)]
 pub struct ServerTls {
-    held: Arc<Reloading<Held>>,
+    settings: Arc<Reloadable<ServerSettings>>,
     pub(super) plaintext_too: bool,
-    speaks_http2: bool,
+    has_http2: bool,
 }
 
 /// The settings for new connections.
-struct Held {
+struct ServerSettings {
     identity: Identity,
     /// One for each protocol that clients may ask for, and one for all others.
     http2: Arc<ServerConfig>,
@@ -65,14 +65,14 @@ impl ServerTls {
     pub fn new(options: ServerTlsOptions) -> Result<Self, TlsError> {
         let ServerTlsOptions { keystore, truststore, client_auth, plaintext_too } = options;
         let stores = Stores { keystore: Some(keystore), truststore };
-        let held = Reloading::new(stores, move |texts| Held::new(texts, client_auth))?;
-        Ok(Self { held: Arc::new(held), plaintext_too, speaks_http2: true })
+        let settings = Reloadable::new(stores, move |texts| ServerSettings::new(texts, client_auth))?;
+        Ok(Self { settings: Arc::new(settings), plaintext_too, has_http2: true })
     }
 
     /// For a listener without HTTP/2: clients that offer both versions get HTTP/1.1.
     #[must_use]
     pub fn without_http2(self) -> Self {
-        Self { speaks_http2: false, ..self }
+        Self { has_http2: false, ..self }
     }
 
     /// Reads changed files, which blocks; returns whether new connections use new settings.
@@ -81,52 +81,52 @@ impl ServerTls {
     /// If a changed file can't be used. The earlier settings then stay, and the next call tries again. Also
     /// if the own certificate has expired.
     pub fn refresh(&self) -> Result<bool, TlsError> {
-        let has_changed = self.held.refresh()?;
-        self.held.get().identity.check(SystemTime::now())?;
+        let has_changed = self.settings.refresh()?;
+        self.settings.get().identity.check(SystemTime::now())?;
         Ok(has_changed)
     }
 
     /// The earliest expiration in the own certificate chain.
     pub fn expires(&self) -> SystemTime {
-        self.held.get().identity.expires
+        self.settings.get().identity.expires
     }
 
     pub fn subject(&self) -> Arc<str> {
-        self.held.get().identity.subject.clone()
+        self.settings.get().identity.subject.clone()
     }
 
     /// The settings for clients that ask for no protocol.
     pub(super) fn any_config(&self) -> Arc<ServerConfig> {
-        self.held.get().other.clone()
+        self.settings.get().other.clone()
     }
 
     /// Checks whether the own certificate is for the host of `HOST:PORT`, as clients do.
     pub fn check_name(&self, address: &str) -> Result<(), String> {
-        self.held.get().identity.check_name(address)
+        self.settings.get().identity.check_name(address)
     }
 
     /// The settings for a client, by the first message of its handshake. Kafka's clients ask for no protocol,
     /// and those that ask for an unknown one are not refused for it.
     pub(super) fn config(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
         let offers = |protocol: &[u8]| hello.alpn().is_some_and(|mut all| all.any(|offer| offer == protocol));
-        let held = self.held.get();
-        if self.speaks_http2 && offers(b"h2") {
-            held.http2.clone()
+        let settings = self.settings.get();
+        if self.has_http2 && offers(b"h2") {
+            settings.http2.clone()
         } else if offers(b"http/1.1") {
-            held.http1.clone()
+            settings.http1.clone()
         } else {
-            held.other.clone()
+            settings.other.clone()
         }
     }
 }
 
 impl fmt::Debug for ServerTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServerTls").field("keystore", &self.held.stores.keystore).finish_non_exhaustive()
+        f.debug_struct("ServerTls").field("keystore", &self.settings.stores.keystore).finish_non_exhaustive()
     }
 }
 
-impl Held {
+impl ServerSettings {
     fn new(texts: &Stores<Arc<Text>>, client_auth: ClientAuth) -> Result<Self, TlsError> {
         let identity = Identity::read(texts.keystore.as_ref().expect("a listener has a keystore"))?;
         identity.check(SystemTime::now())?;
@@ -137,12 +137,12 @@ impl Held {
             .with_cert_resolver(identity.key.clone());
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        let speaking = |protocol: &[u8]| {
+        let with_alpn = |protocol: &[u8]| {
             let mut config = config.clone();
             config.alpn_protocols = vec![protocol.to_vec()];
             Arc::new(config)
         };
-        let (http2, http1) = (speaking(b"h2"), speaking(b"http/1.1"));
+        let (http2, http1) = (with_alpn(b"h2"), with_alpn(b"http/1.1"));
         Ok(Self { identity, http2, http1, other: Arc::new(config) })
     }
 }
@@ -155,7 +155,7 @@ fn verifier(
         return Ok(WebPkiClientVerifier::no_client_auth());
     }
     let Some(truststore) = truststore else {
-        return Err(TlsError { place: "the truststore".to_owned(), problem: Problem::NoTruststore });
+        return Err(TlsError { origin: "the truststore".to_owned(), problem: Problem::NoTruststore });
     };
     let authorities = Arc::new(pem::truststore(truststore)?);
     let mut verifier = WebPkiClientVerifier::builder_with_provider(authorities, provider());

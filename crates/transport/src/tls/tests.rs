@@ -35,7 +35,7 @@ async fn listen(tls: Option<ServerTls>) -> (Incoming, SocketAddr) {
     (listener.incoming(ConnectionLimits::new(100)), address)
 }
 
-/// Answers each client that sends five bytes with the name that it has here.
+/// Responds to each client that sends five bytes with the subject of its certificate.
 async fn greeter(tls: ServerTls) -> SocketAddr {
     let (mut incoming, address) = listen(Some(tls)).await;
     tokio::spawn(async move {
@@ -54,19 +54,19 @@ async fn greet(mut connection: Connection) -> io::Result<()> {
     connection.shutdown().await
 }
 
-async fn answer(mut stream: impl ByteStream) -> io::Result<String> {
+async fn request(mut stream: impl ByteStream) -> io::Result<String> {
     stream.write_all(b"hello").await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    Ok(response)
 }
 
-async fn ask(tls: ClientTls, address: SocketAddr) -> io::Result<String> {
-    answer(Dialer::tls(tls).dial(&address.to_string()).await?).await
+async fn request_tls(tls: ClientTls, address: SocketAddr) -> io::Result<String> {
+    request(Dialer::tls(tls).dial(&address.to_string()).await?).await
 }
 
-async fn ask_plainly(address: SocketAddr) -> io::Result<String> {
-    answer(TcpStream::connect(address).await?).await
+async fn request_plaintext(address: SocketAddr) -> io::Result<String> {
+    request(TcpStream::connect(address).await?).await
 }
 
 /// A client with the library's defaults, which resumes sessions, and shows whatever certificate it has.
@@ -99,9 +99,9 @@ async fn a_client_is_known_by_its_certificate_and_does_without_where_none_is_req
     ] {
         let address = greeter(authority.server(authority.issue("node"), client_auth)).await;
         let alice = authority.client(Some(authority.issue("alice")));
-        assert_eq!(ask(alice, address).await.unwrap(), with);
-        match (ask(authority.client(None), address).await, without) {
-            (Ok(answer), Ok(wanted)) => assert_eq!(answer, wanted),
+        assert_eq!(request_tls(alice, address).await.unwrap(), with);
+        match (request_tls(authority.client(None), address).await, without) {
+            (Ok(response), Ok(wanted)) => assert_eq!(response, wanted),
             (Err(error), Err(why)) => assert!(error.to_string().contains(why), "{error}"),
             other => panic!("{client_auth:?}: {other:?}"),
         }
@@ -121,7 +121,7 @@ async fn a_client_with_a_wrong_certificate_is_refused_and_told_why() {
                 let stream = TcpStream::connect(address).await.unwrap();
                 // By TLS 1.3, clients learn it only after their side of the handshake.
                 let refused = match client.connect(localhost(), stream).await {
-                    Ok(stream) => answer(stream).await.map(drop),
+                    Ok(stream) => request(stream).await.map(drop),
                     Err(error) => Err(error),
                 };
                 let error = refused.unwrap_err().to_string();
@@ -132,14 +132,14 @@ async fn a_client_with_a_wrong_certificate_is_refused_and_told_why() {
 }
 
 #[tokio::test]
-async fn a_client_that_comes_again_is_still_known() {
+async fn a_reconnecting_client_is_still_identified() {
     let authority = Authority::new();
     let address = greeter(authority.server(authority.issue("node"), ClientAuth::Required)).await;
     for version in [&version::TLS12, &version::TLS13] {
         let client = other_client(&authority, &authority.issue("alice"), version);
         for _ in 0..3 {
             let stream = client.connect(localhost(), TcpStream::connect(address).await.unwrap()).await;
-            assert_eq!(answer(stream.unwrap()).await.unwrap(), "secretly CN=alice");
+            assert_eq!(request(stream.unwrap()).await.unwrap(), "secretly CN=alice");
         }
     }
 }
@@ -162,7 +162,7 @@ async fn clients_that_offer_no_known_protocol_are_taken_as_kafka_does() {
         let stream = TcpStream::connect(address).await.unwrap();
         let stream = offers.connect(localhost(), stream).await.unwrap();
         assert_eq!(stream.get_ref().1.alpn_protocol(), agreed);
-        assert_eq!(answer(stream).await.unwrap(), "secretly nobody");
+        assert_eq!(request(stream).await.unwrap(), "secretly nobody");
     }
 }
 
@@ -173,11 +173,11 @@ async fn a_server_has_to_be_certified_for_the_host_that_was_called_unless_that_i
         params.subject_alt_names = vec![rcgen::SanType::DnsName("elsewhere".try_into().unwrap())];
     });
     let address = greeter(authority.server(elsewhere, ClientAuth::None)).await;
-    let error = ask(authority.client(None), address).await.unwrap_err().to_string();
+    let error = request_tls(authority.client(None), address).await.unwrap_err().to_string();
     assert!(error.contains("elsewhere") && error.contains(&address.to_string()), "{error}");
     let truststore = Some(Pem::Text(authority.certificate()));
     let careless = ClientTls::new(ClientTlsOptions { keystore: None, truststore, check_name: false });
-    assert_eq!(ask(careless.unwrap(), address).await.unwrap(), "secretly nobody");
+    assert_eq!(request_tls(careless.unwrap(), address).await.unwrap(), "secretly nobody");
 }
 
 #[tokio::test]
@@ -189,7 +189,7 @@ async fn a_server_of_another_authority_is_refused() {
         for check_name in [true, false] {
             let truststore = Some(Pem::Text(known.certificate()));
             let client = ClientTls::new(ClientTlsOptions { keystore: None, truststore, check_name });
-            let error = ask(client.unwrap(), address).await.unwrap_err().to_string();
+            let error = request_tls(client.unwrap(), address).await.unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
     }
@@ -205,9 +205,9 @@ async fn one_port_takes_plain_clients_too_if_it_is_told_to() {
         plaintext_too: true,
     });
     let address = greeter(tls.unwrap()).await;
-    assert_eq!(ask_plainly(address).await.unwrap(), "openly nobody");
+    assert_eq!(request_plaintext(address).await.unwrap(), "openly nobody");
     let alice = authority.client(Some(authority.issue("alice")));
-    assert_eq!(ask(alice, address).await.unwrap(), "secretly CN=alice");
+    assert_eq!(request_tls(alice, address).await.unwrap(), "secretly CN=alice");
 }
 
 #[tokio::test]
@@ -215,27 +215,27 @@ async fn a_client_that_speaks_the_wrong_one_of_tls_and_plain_is_refused_and_the_
     let authority = Authority::new();
     let tls = authority.server(authority.issue("node"), ClientAuth::None);
     let (mut incoming, address) = listen(Some(tls)).await;
-    for (said, spoken) in [
+    for (sent, protocol) in [
         (b"\0\0\0\x1a\0\x12\0\x03".as_slice(), "Kafka's protocol"),
         (b"GET / HTTP/1.1\r\n", "HTTP"),
         (b"PRI * HTTP/2.0\r\n", "HTTP/2 (gRPC)"),
         (b"SSH-2.0-OpenSSH", "an unknown protocol"),
     ] {
         let mut client = TcpStream::connect(address).await.unwrap();
-        client.write_all(said).await.unwrap();
+        client.write_all(sent).await.unwrap();
         let mut connection = incoming.next().await.unwrap().unwrap();
         let error = connection.read(&mut [0; 10]).await.unwrap_err().to_string();
-        assert!(error.contains(spoken), "{error}");
+        assert!(error.contains(protocol), "{error}");
         // The connection is gone, even if its owner still holds on to it.
-        let is_told = matches!(client.read(&mut [0; 10]).await, Ok(1..));
-        assert_eq!(is_told, spoken == "HTTP", "only a browser shows what is said to it");
+        let has_response = matches!(client.read(&mut [0; 10]).await, Ok(1..));
+        assert_eq!(has_response, protocol == "HTTP", "only a browser gets a response");
     }
     let (mut incoming, address) = listen(None).await;
-    let asking = tokio::spawn(ask(authority.client(None), address));
+    let requesting = tokio::spawn(request_tls(authority.client(None), address));
     let mut connection = incoming.next().await.unwrap().unwrap();
     let error = connection.read(&mut [0; 10]).await.unwrap_err().to_string();
     assert!(error.contains("speaks TLS"), "{error}");
-    assert!(asking.await.unwrap().unwrap_err().to_string().contains("no TLS with"));
+    assert!(requesting.await.unwrap().unwrap_err().to_string().contains("no TLS with"));
 }
 
 #[tokio::test]
@@ -243,28 +243,28 @@ async fn a_browser_without_tls_is_told_to_use_it() {
     let authority = Authority::new();
     let address = greeter(authority.server(authority.issue("node"), ClientAuth::None)).await;
     let mut browser = TcpStream::connect(address).await.unwrap();
-    // More than is read to know the protocol: what is left would have the connection reset, and the answer with it.
+    // More than protocol detection reads: unread bytes would reset the connection and lose the response.
     browser
         .write_all(format!("GET / HTTP/1.1\r\nCookie: {}\r\n\r\n", "x".repeat(8000)).as_bytes())
         .await
         .unwrap();
-    let mut answer = String::new();
-    browser.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 400 ") && answer.contains("https://"), "{answer}");
+    let mut response = String::new();
+    browser.read_to_string(&mut response).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 400 ") && response.contains("https://"), "{response}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stranger_who_says_nothing_is_given_up_and_keeps_nobody_waiting() {
+async fn a_stalled_handshake_times_out() {
     let authority = Authority::new();
     let tls = authority.server(authority.issue("node"), ClientAuth::None);
-    for said in [b"".as_slice(), b"\x16\x03\x01"] {
-        let (mut stranger, there) = tokio::io::duplex(100);
-        stranger.write_all(said).await.unwrap();
-        let mut secured = Secured::new(tls.clone(), Box::new(there), None, Arc::default());
+    for sent in [b"".as_slice(), b"\x16\x03\x01"] {
+        let (mut idle_client, there) = tokio::io::duplex(100);
+        idle_client.write_all(sent).await.unwrap();
+        let mut tls_stream = ServerTlsStream::new(tls.clone(), Box::new(there), None, Arc::default());
         let began = tokio::time::Instant::now();
-        assert_eq!(secured.handshake().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
-        assert_eq!(began.elapsed().as_secs(), HANDSHAKE.as_secs());
-        assert_eq!(stranger.read(&mut [0; 10]).await.unwrap(), 0, "the connection is still open");
+        assert_eq!(tls_stream.handshake().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        assert_eq!(began.elapsed().as_secs(), HANDSHAKE_TIMEOUT.as_secs());
+        assert_eq!(idle_client.read(&mut [0; 10]).await.unwrap(), 0, "the connection is still open");
     }
 }
 
@@ -272,11 +272,11 @@ async fn a_stranger_who_says_nothing_is_given_up_and_keeps_nobody_waiting() {
 async fn half_open_connections_do_not_stop_others() {
     let authority = Authority::new();
     let address = greeter(authority.server(authority.issue("node"), ClientAuth::None)).await;
-    let mut strangers = Vec::new();
+    let mut idle_clients = Vec::new();
     for _ in 0..20 {
-        strangers.push(TcpStream::connect(address).await.unwrap());
+        idle_clients.push(TcpStream::connect(address).await.unwrap());
     }
-    assert_eq!(ask(authority.client(None), address).await.unwrap(), "secretly nobody");
+    assert_eq!(request_tls(authority.client(None), address).await.unwrap(), "secretly nobody");
 }
 
 #[tokio::test]
@@ -284,14 +284,14 @@ async fn a_reader_goes_on_when_the_writer_gives_up_during_the_handshake() {
     let authority = Authority::new();
     let tls = authority.server(authority.issue("node"), ClientAuth::None);
     let (here, there) = tokio::io::duplex(10_000);
-    let secured = Secured::new(tls, Box::new(there), None, Arc::default());
-    let (mut reader, mut writer) = tokio::io::split(secured);
+    let tls_stream = ServerTlsStream::new(tls, Box::new(there), None, Arc::default());
+    let (mut reader, mut writer) = tokio::io::split(tls_stream);
     let reading = tokio::spawn(async move {
         let mut word = [0; 5];
         reader.read_exact(&mut word).await.map(|_| word)
     });
     tokio::task::yield_now().await;
-    // It is the last to look at the handshake, and never looks again.
+    // The writer polls the handshake last, and never again.
     let mut writing = Box::pin(writer.write_all(b"x"));
     std::future::poll_fn(|context| {
         assert!(writing.as_mut().poll(context).is_pending());
@@ -308,7 +308,7 @@ async fn much_data_gets_through_a_narrow_stream_in_both_directions() {
     let authority = Authority::new();
     let tls = authority.server(authority.issue("node"), ClientAuth::None);
     let (here, there) = tokio::io::duplex(1000);
-    let server = Secured::new(tls, Box::new(there), None, Arc::default());
+    let server = ServerTlsStream::new(tls, Box::new(there), None, Arc::default());
     let client = authority.client(None);
     let sent: Vec<u8> = (0..1 << 20).map(|n: u32| (n % 251) as u8).collect();
     let exchange = async |stream: Box<dyn ByteStream>| {
@@ -327,7 +327,7 @@ async fn much_data_gets_through_a_narrow_stream_in_both_directions() {
 }
 
 #[tokio::test]
-async fn new_files_hold_for_new_connections_and_broken_ones_for_none() {
+async fn new_files_apply_to_new_connections_and_broken_ones_are_ignored() {
     let dir = tempfile::tempdir().unwrap();
     let [keystore, truststore] = ["keystore.pem", "truststore.pem"].map(|name| dir.path().join(name));
     let (old, new) = (Authority::new(), Authority::new());
@@ -351,22 +351,22 @@ async fn new_files_hold_for_new_connections_and_broken_ones_for_none() {
         let error = tls.refresh().unwrap_err().to_string();
         assert!(error.starts_with(keystore.to_str().unwrap()), "{error}");
     }
-    assert_eq!(ask(alice.clone(), address).await.unwrap(), "secretly CN=alice");
+    assert_eq!(request_tls(alice.clone(), address).await.unwrap(), "secretly CN=alice");
 
     let end = date_time_ymd(2100, 1, 1);
     fs::write(&keystore, new.issue_with("node", |params| params.not_after = end)).unwrap();
     fs::write(&truststore, new.certificate()).unwrap();
     assert!(tls.refresh().unwrap());
     assert_eq!(tls.expires(), std::time::SystemTime::from(end));
-    assert!(!tls.refresh().unwrap(), "it was told already");
-    ask(alice, address).await.unwrap_err();
+    assert!(!tls.refresh().unwrap(), "the change was reported already");
+    request_tls(alice, address).await.unwrap_err();
     let bob = new.client(Some(new.issue("bob")));
-    assert_eq!(ask(bob, address).await.unwrap(), "secretly CN=bob");
-    // Who was connected before stays so.
+    assert_eq!(request_tls(bob, address).await.unwrap(), "secretly CN=bob");
+    // An existing connection stays open.
     open.write_all(b"lo").await.unwrap();
-    let mut answer = String::new();
-    open.read_to_string(&mut answer).await.unwrap();
-    assert_eq!(answer, "secretly CN=alice");
+    let mut response = String::new();
+    open.read_to_string(&mut response).await.unwrap();
+    assert_eq!(response, "secretly CN=alice");
 }
 
 #[tokio::test]
@@ -382,10 +382,10 @@ async fn a_client_takes_new_files_too() {
     })
     .unwrap();
     let address = greeter(authority.server(authority.issue("node"), ClientAuth::Required)).await;
-    assert_eq!(ask(client.clone(), address).await.unwrap(), "secretly CN=alice");
+    assert_eq!(request_tls(client.clone(), address).await.unwrap(), "secretly CN=alice");
     fs::write(&keystore, authority.issue("bob")).unwrap();
     assert!(client.refresh().unwrap());
-    assert_eq!(ask(client, address).await.unwrap(), "secretly CN=bob");
+    assert_eq!(request_tls(client, address).await.unwrap(), "secretly CN=bob");
 }
 
 #[test]
@@ -418,8 +418,8 @@ async fn calls_by_grpc_carry_the_name_of_their_client() {
     for (name, is_known) in [("alice", true), ("bob", false)] {
         let endpoint = Endpoint::from_shared(format!("http://localhost:{}", address.port())).unwrap();
         let dialer = Dialer::tls(authority.client(Some(authority.issue(name))));
-        let answer =
+        let response =
             HealthClient::new(dialer.connect_lazy(&endpoint)).check(HealthCheckRequest::default()).await;
-        assert_eq!(answer.is_ok(), is_known, "{answer:?}");
+        assert_eq!(response.is_ok(), is_known, "{response:?}");
     }
 }

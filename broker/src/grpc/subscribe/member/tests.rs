@@ -41,7 +41,7 @@ async fn coordinate(state: Arc<BrokerState>, mut queue: mpsc::Receiver<Job>, mut
     groups.set_cluster(ClusterView::new(&state.image(), &state.options.groups));
     let mut number = 0;
     let mut waiting = PendingGroupReplies::default();
-    let mut told_at = Time::default();
+    let mut reported_at = Time::default();
     while let Some(job) = queue.recv().await {
         number += 1;
         if refused.pop_front_if(|next| *next == number).is_some() {
@@ -53,10 +53,10 @@ async fn coordinate(state: Arc<BrokerState>, mut queue: mpsc::Receiver<Job>, mut
         let mut output = Output::default();
         let groups = &mut groups;
         let waiting = &mut waiting;
-        let told_at = &mut told_at;
+        let reported_at = &mut reported_at;
         let output = &mut output;
         let markers = &mut Vec::new();
-        let settle = job.run(&mut Turn { groups, context, output, waiting, markers, reported_at: told_at });
+        let settle = job.run(&mut Turn { groups, context, output, waiting, markers, reported_at });
         settle.into_iter().for_each(|settle| settle(Ok(())));
     }
 }

@@ -17,14 +17,14 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// A partition that is led here, with one record that is not committed yet.
 fn led() -> (Log, Arc<PartitionShared>) {
     let partition = TopicPartition::new(TopicId::new(7), PartitionIndex::new(0));
-    let place = LogContext {
+    let context = LogContext {
         files: FilePool::new(Arc::new(MemoryStorage::new()), 100, std::thread::sleep),
         dir: "/data/t-0".into(),
         partition,
         topic_name: "t".to_owned(),
         tail_budget: TailBudget::new(1 << 20),
     };
-    let mut log = Log::open(place, LogConfig::default(), RecoveryInput::default()).unwrap();
+    let mut log = Log::open(context, LogConfig::default(), RecoveryInput::default()).unwrap();
     let mut builder = BatchBuilder::new(Compression::None);
     builder.append(1, None, Some(b"v"), &[]).unwrap();
     let batch = Batch::parse(builder.build()).unwrap().with_position(Offset::ZERO, EPOCH);

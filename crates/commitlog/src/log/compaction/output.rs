@@ -78,7 +78,7 @@ impl SegmentWriter {
 
     /// Adds a batch without some of its records, or with another delete horizon. If its producer has to stay
     /// known, the batch keeps its offsets, because its sequence numbers are counted by them.
-    pub(super) fn thin(
+    pub(super) fn push_filtered(
         &mut self,
         batch: &Batch,
         delete_horizon_ms: Option<i64>,
@@ -88,23 +88,23 @@ impl SegmentWriter {
         self.close_epoch(batch)?;
         let own_base = batch.header().base_offset;
         let mut base = if keeps_producer { own_base } else { self.next };
-        let mut thin =
+        let mut filtered =
             batch.filter_records(FilterOptions { base, keeps_producer, delete_horizon_ms }, &mut keeps);
-        let fits = |thin: &Batch| thin.bytes().len() <= MAX_BATCH_BYTES;
-        if !matches!(&thin, Ok(thin) if thin.as_ref().is_none_or(fits)) {
+        let fits = |filtered: &Batch| filtered.bytes().len() <= MAX_BATCH_BYTES;
+        if !matches!(&filtered, Ok(filtered) if filtered.as_ref().is_none_or(fits)) {
             // Larger deltas make it too large, or a timestamp is too far from the delete horizon. With its
             // own base offset and horizon, the records stay as they are.
             base = own_base;
-            thin = batch
+            filtered = batch
                 .filter_records(FilterOptions { base, keeps_producer, delete_horizon_ms: None }, &mut keeps);
         }
-        match thin {
+        match filtered {
             Err(error) => return Ok(Err(error)),
-            Ok(Some(thin)) => {
+            Ok(Some(filtered)) => {
                 if self.next < base {
                     self.fill(base)?;
                 }
-                self.push(thin)?;
+                self.push(filtered)?;
             }
             Ok(None) if keeps_producer => self.keep(&batch.without_records())?,
             Ok(None) => {}

@@ -465,7 +465,8 @@ impl Compactor {
         let is_change =
             new_horizon.is_some() || was_transactional || (is_left_over && header.producer().is_some());
         group.changes += removed + u64::from(is_change);
-        let written = group.output.thin(batch, new_horizon, keeps_producer, keeps).map_err(write_error)?;
+        let written =
+            group.output.push_filtered(batch, new_horizon, keeps_producer, keeps).map_err(write_error)?;
         written.map_err(|error| self.malformed(header.base_offset, &error))
     }
 
@@ -500,7 +501,8 @@ impl Compactor {
             return group.output.keep(batch).map_err(write_error);
         }
         group.changes += u64::from(is_removed || new_horizon.is_some());
-        let written = group.output.thin(batch, new_horizon, false, |_| !is_removed).map_err(write_error)?;
+        let written =
+            group.output.push_filtered(batch, new_horizon, false, |_| !is_removed).map_err(write_error)?;
         written.map_err(|error| self.malformed(header.base_offset, &error))
     }
 

@@ -116,13 +116,13 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::log::testing::place;
+    use crate::log::testing::log_context;
     use vltava_storage::{MemoryStorage, Storage};
 
     #[test]
     fn progress_reads_back_and_damage_is_detected() {
         let storage = Arc::new(MemoryStorage::new());
-        let location = LogLocation::new(place(storage.clone()), 4096);
+        let location = LogLocation::new(log_context(storage.clone()), 4096);
         storage.create_dir_all(&location.dir).unwrap();
         assert_eq!(read(&location).unwrap(), CompactionProgress::default());
         let at = Offset::new;

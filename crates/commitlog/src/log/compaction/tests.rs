@@ -17,7 +17,7 @@ use vltava_storage::{CrashMode, MemoryStorage, Storage};
 use super::*;
 use crate::durability::{RecoveredBody, RecoveredFrame};
 use crate::log::config::LogConfig;
-use crate::log::testing::{place, positioned};
+use crate::log::testing::{log_context, positioned};
 use crate::log::{Producers, RecoveryInput, RetentionScope, ScanMode};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -36,7 +36,7 @@ fn settings(now_ms: i64) -> CompactionSettings {
 }
 
 fn open(storage: &MemoryStorage, input: RecoveryInput) -> Log {
-    Log::open(place(Arc::new(storage.clone())), config(), input).unwrap()
+    Log::open(log_context(Arc::new(storage.clone())), config(), input).unwrap()
 }
 
 /// Records of a key and a value, or of a key alone.
@@ -156,15 +156,15 @@ fn the_last_record_of_each_key_stays_where_it_was() {
             .map(|record| record.offset)
     );
     // Nothing is left to compact, also after a restart.
-    let dirt = |log: &Log| log.reader().dirty_stats(log.log_end(), None).unwrap();
-    assert_eq!(dirt(&log).dirty_bytes, 0);
+    let stats = |log: &Log| log.reader().dirty_stats(log.log_end(), None).unwrap();
+    assert_eq!(stats(&log).dirty_bytes, 0);
     assert_eq!(compact(&mut log, settings(0)).removed_records, 0);
     let point = log.close_clean().unwrap();
     for clean in [true, false] {
         let log =
             open(&storage, RecoveryInput { recovery_point: Some(point), clean, ..RecoveryInput::default() });
         assert_eq!(records(&log), left);
-        assert_eq!(dirt(&log).dirty_bytes, 0);
+        assert_eq!(stats(&log).dirty_bytes, 0);
         drop(log);
     }
     let log = open(&storage, RecoveryInput { scan: ScanMode::All, ..RecoveryInput::default() });
@@ -246,9 +246,9 @@ fn compaction_uses_no_more_space_than_is_free() {
     let before = records(&log);
     let largest = log.active().extent().unwrap();
     let enough = u64::from(largest.bytes.max(600)) + u64::from(largest.batches.max(8)) * 24;
-    for room in [0, 300, enough] {
+    for space in [0, 300, enough] {
         let mut compactor = log.compactor(log.log_end(), settings(0));
-        compactor.limit_space(move || room);
+        compactor.limit_space(move || space);
         let ended = loop {
             match compactor.step() {
                 Ok((CompactionStep::More, _)) => {}
@@ -257,9 +257,9 @@ fn compaction_uses_no_more_space_than_is_free() {
                 Err(error) => break Err(error),
             }
         };
-        assert_eq!(ended.is_ok(), room == enough, "{room}: {ended:?}");
+        assert_eq!(ended.is_ok(), space == enough, "{space}: {ended:?}");
         assert!(matches!(ended, Ok(()) | Err(CompactError::NoSpace)), "{ended:?}");
-        assert_eq!(records(&log).len() < before.len(), room == enough);
+        assert_eq!(records(&log).len() < before.len(), space == enough);
     }
     // It fills up while a segment is written.
     let calls = std::sync::atomic::AtomicU32::new(0);
@@ -591,8 +591,8 @@ fn a_crash_at_any_moment_loses_nothing() {
                 frames: frames.clone(),
                 ..RecoveryInput::default()
             };
-            let place = place(Arc::new(survivor.clone()));
-            let log = Log::open(place, config(), input()).unwrap_or_else(|error| panic!("{what}: {error}"));
+            let context = log_context(Arc::new(survivor.clone()));
+            let log = Log::open(context, config(), input()).unwrap_or_else(|error| panic!("{what}: {error}"));
             // Appends after the last recorded state may or may not be there.
             assert!(log.log_end() >= *end, "{what}: it ends at {}, not {end}", log.log_end());
             if log.log_end() == *end {
@@ -642,7 +642,7 @@ fn a_truncation_inside_a_merged_batch_survives_repeated_crashes() {
         ..RecoveryInput::default()
     };
     let start = |storage: &MemoryStorage, what: &str| {
-        let opened = Log::open(place(Arc::new(storage.clone())), config(), input());
+        let opened = Log::open(log_context(Arc::new(storage.clone())), config(), input());
         let log = opened.unwrap_or_else(|error| panic!("{what}: {error}"));
         assert_eq!(records(&log)[0].key.as_deref(), Some(&b"first"[..]), "{what}");
     };

@@ -11,7 +11,7 @@ use vltava_model::batch::{Batch, BatchBuilder, Compression, ProducerStamp};
 use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
 use crate::durability::{RecoveredBody, RecoveredFrame};
-use crate::log::testing::{batch_at, place, place_with, positioned};
+use crate::log::testing::{batch_at, log_context, log_context_with, positioned};
 use crate::log::*;
 use vltava_storage::{CrashMode, Fault, FaultPoint, MemoryStorage, Storage};
 
@@ -26,7 +26,7 @@ fn small() -> LogConfig {
 }
 
 fn open_with(storage: &MemoryStorage, config: LogConfig, input: RecoveryInput) -> Log {
-    Log::open(place(Arc::new(storage.clone())), config, input).unwrap()
+    Log::open(log_context(Arc::new(storage.clone())), config, input).unwrap()
 }
 
 fn open(storage: &MemoryStorage) -> Log {
@@ -239,7 +239,7 @@ fn a_truncation_below_the_saved_recovery_point_survives_a_crash() {
     let file = storage.open(&Path::new(DIR).join(last)).unwrap();
     file.set_len(file.len().unwrap() - 1).unwrap();
     let input = RecoveryInput { recovery_point: Some(saved_point), now_ms: 1, ..RecoveryInput::default() };
-    let opened = Log::open(place(Arc::new(storage)), small(), input);
+    let opened = Log::open(log_context(Arc::new(storage)), small(), input);
     assert!(matches!(opened, Err(RecoveryError::Corrupt(_))));
 }
 
@@ -521,7 +521,7 @@ fn a_process_without_descriptors_refuses_and_recovers() {
 fn a_log_needs_one_open_file() {
     let storage = MemoryStorage::new();
     let mut log =
-        Log::open(place_with(Arc::new(storage.clone()), 1), small(), RecoveryInput::default()).unwrap();
+        Log::open(log_context_with(Arc::new(storage.clone()), 1), small(), RecoveryInput::default()).unwrap();
     storage.set_descriptors(Some(2));
     fill(&mut log, 40, 1);
     let expected = all(&log);
@@ -655,9 +655,9 @@ fn released_files_are_opened_again_when_needed() {
 #[test]
 fn idle_logs_take_no_part_of_the_tail_budget() {
     let storage = MemoryStorage::new();
-    let place = place(Arc::new(storage));
-    let budget = place.tail_budget.clone();
-    let mut log = Log::open(place, small(), RecoveryInput::default()).unwrap();
+    let context = log_context(Arc::new(storage));
+    let budget = context.tail_budget.clone();
+    let mut log = Log::open(context, small(), RecoveryInput::default()).unwrap();
     let before = budget.left();
     fill(&mut log, 5, 1);
     assert!(budget.left() < before);

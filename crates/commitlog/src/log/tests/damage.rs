@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use vltava_model::batch::Batch;
 use vltava_model::{Offset, PartitionIndex, TopicPartition};
 
-use crate::log::testing::{batch_at, place};
+use crate::log::testing::{batch_at, log_context};
 use crate::log::*;
 use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint, write_checkpoint};
 use vltava_storage::{CrashMode, MemoryStorage, Storage};
@@ -22,7 +22,8 @@ fn config() -> LogConfig {
 /// A log that was closed cleanly, what it held, and its recovery point.
 fn closed() -> (MemoryStorage, Vec<Batch>, Offset) {
     let storage = MemoryStorage::new();
-    let mut log = Log::open(place(Arc::new(storage.clone())), config(), RecoveryInput::default()).unwrap();
+    let mut log =
+        Log::open(log_context(Arc::new(storage.clone())), config(), RecoveryInput::default()).unwrap();
     let batches: Vec<Batch> = (0..10).map(|n| batch_at(n * 3, 1 + n as u32 / 4, 3)).collect();
     for batch in &batches {
         log.append(batch, 5).unwrap();
@@ -34,7 +35,7 @@ fn closed() -> (MemoryStorage, Vec<Batch>, Offset) {
 
 fn open(storage: &MemoryStorage, point: Offset, clean: bool) -> Result<Log, RecoveryError> {
     let input = RecoveryInput { recovery_point: Some(point), clean, now_ms: 5, ..RecoveryInput::default() };
-    Log::open(place(Arc::new(storage.clone())), config(), input)
+    Log::open(log_context(Arc::new(storage.clone())), config(), input)
 }
 
 /// Reads everything in small and large pieces, and checks what is returned. Returns whether any read reported
@@ -171,7 +172,7 @@ fn a_batch_in_the_wrong_place_is_refused_though_its_own_checksum_is_right() {
 #[test]
 fn the_files_of_another_partition_are_refused() {
     let (storage, _, point) = closed();
-    let mut elsewhere = place(Arc::new(storage));
+    let mut elsewhere = log_context(Arc::new(storage));
     elsewhere.partition = TopicPartition::new(elsewhere.partition.topic, PartitionIndex::new(1));
     let input =
         RecoveryInput { recovery_point: Some(point), clean: true, now_ms: 5, ..RecoveryInput::default() };
@@ -197,7 +198,7 @@ fn without_a_recovery_point_a_torn_tail_is_damage() {
         .filter(|path| path.extension().is_some_and(|suffix| suffix == "log"))
         .collect();
     let unknown = || RecoveryInput { now_ms: 5, ..RecoveryInput::default() };
-    let reopen = || Log::open(place(Arc::new(storage.clone())), config(), unknown());
+    let reopen = || Log::open(log_context(Arc::new(storage.clone())), config(), unknown());
     assert!(!read_all(&reopen().unwrap(), &batches));
     storage.flip_bit(&logs[1], 70, 0);
     assert!(matches!(reopen(), Err(RecoveryError::Corrupt(_))));
@@ -209,7 +210,8 @@ fn without_a_recovery_point_a_torn_tail_is_damage() {
 /// A log of two unsynced batches, of which the second is replaced on disk by `other`.
 fn replaced(other: &Batch, check_entries: u64) -> Log {
     let storage = MemoryStorage::new();
-    let mut log = Log::open(place(Arc::new(storage.clone())), config(), RecoveryInput::default()).unwrap();
+    let mut log =
+        Log::open(log_context(Arc::new(storage.clone())), config(), RecoveryInput::default()).unwrap();
     for base in [0, 3] {
         log.append(&batch_at(base, 5, 3), 5).unwrap();
     }
@@ -342,7 +344,7 @@ fn a_full_scan_reads_the_whole_log() {
             frames: Vec::new(),
             now_ms: 5,
         };
-        Log::open(place(Arc::new(storage.clone())), config(), input)
+        Log::open(log_context(Arc::new(storage.clone())), config(), input)
     };
     let log = read_all().unwrap();
     assert_eq!((log.log_start(), log.log_end()), (Offset::new(2), Offset::new(30)));
@@ -374,14 +376,17 @@ fn without_a_recovery_point_damage_below_the_log_start_is_reported() {
     let storage = MemoryStorage::new();
     let large = LogConfig::default();
     let mut log =
-        Log::open(place(Arc::new(storage.clone())), large.clone(), RecoveryInput::default()).unwrap();
+        Log::open(log_context(Arc::new(storage.clone())), large.clone(), RecoveryInput::default()).unwrap();
     for n in 0..4 {
         log.append(&batch_at(n * 3, 1, 3), 5).unwrap();
     }
     log.advance_log_start(Offset::new(4)).unwrap();
     log.close_clean().unwrap();
     storage.flip_bit(&Path::new(DIR).join("00000000000000000000.log"), 70, 1);
-    let opened =
-        Log::open(place(Arc::new(storage)), large, RecoveryInput { now_ms: 5, ..RecoveryInput::default() });
+    let opened = Log::open(
+        log_context(Arc::new(storage)),
+        large,
+        RecoveryInput { now_ms: 5, ..RecoveryInput::default() },
+    );
     assert!(matches!(opened, Err(RecoveryError::Corrupt(_))), "{:?}", opened.map(|log| log.log_end()));
 }

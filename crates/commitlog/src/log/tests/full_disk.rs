@@ -8,7 +8,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use vltava_model::{LeaderEpoch, Offset};
 
-use crate::log::testing::{batch_at, place};
+use crate::log::testing::{batch_at, log_context};
 use crate::log::*;
 use vltava_storage::{CrashMode, Fault, FaultPoint, MemoryStorage, Storage, create_reserve, is_full};
 
@@ -30,7 +30,7 @@ fn try_open(storage: &MemoryStorage) -> Result<Log, RecoveryError> {
         ..LogConfig::default()
     };
     let input = RecoveryInput { recovery_point: Some(at(0)), now_ms: 5, ..RecoveryInput::default() };
-    Log::open(place(Arc::new(storage.clone())), config, input)
+    Log::open(log_context(Arc::new(storage.clone())), config, input)
 }
 
 /// A disk with a reserve for logs.

@@ -17,7 +17,7 @@ use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use crate::durability::{RecoveredBody, RecoveredFrame};
-use crate::log::testing::{place_with, positioned};
+use crate::log::testing::{log_context_with, positioned};
 use crate::log::*;
 use vltava_storage::{CrashMode, MemoryStorage, Storage};
 
@@ -137,7 +137,8 @@ impl ModelHarness {
         storage.create_dir_all(Path::new("/logs")).unwrap();
         storage.sync_dir(Path::new("/")).unwrap();
         let log =
-            Log::open(place_with(Arc::new(storage.clone()), 3), CONFIG(), RecoveryInput::default()).unwrap();
+            Log::open(log_context_with(Arc::new(storage.clone()), 3), CONFIG(), RecoveryInput::default())
+                .unwrap();
         Self {
             storage,
             flush,
@@ -351,7 +352,7 @@ impl ModelHarness {
             scan: ScanMode::Needed,
             now_ms: 5,
         };
-        let log = Log::open(place_with(Arc::new(self.storage.clone()), 3), CONFIG(), input);
+        let log = Log::open(log_context_with(Arc::new(self.storage.clone()), 3), CONFIG(), input);
         self.log = Some(log.unwrap_or_else(|error| panic!("{error}")));
     }
 

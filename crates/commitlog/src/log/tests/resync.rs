@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 use vltava_model::batch::Batch;
 use vltava_model::{LeaderEpoch, Offset};
 
-use crate::log::testing::{batch_at, place};
+use crate::log::testing::{batch_at, log_context};
 use crate::log::*;
 use vltava_storage::{CrashMode, Fault, FaultPoint, MemoryStorage, Storage};
 
@@ -21,7 +21,7 @@ fn open(storage: &MemoryStorage, recovery_point: Option<Offset>) -> Log {
         ..LogConfig::default()
     };
     let input = RecoveryInput { recovery_point, now_ms: 5, ..RecoveryInput::default() };
-    Log::open(place(Arc::new(storage.clone())), config, input).unwrap()
+    Log::open(log_context(Arc::new(storage.clone())), config, input).unwrap()
 }
 
 fn sync(log: &mut Log) -> Result<(), LogError> {
@@ -204,10 +204,10 @@ fn damage_after_truncations_is_detected() {
     log.recovery_point_saved(point).unwrap();
     drop(log);
     assert_eq!(open(&storage, Some(point)).log_end(), Offset::new(6));
-    let dir = place(Arc::new(storage.clone())).dir;
+    let dir = log_context(Arc::new(storage.clone())).dir;
     let newest = storage.list(&dir).unwrap().into_iter().rfind(|name| name.ends_with(".log")).unwrap();
     storage.flip_bit(&dir.join(newest), 70, 0);
     let input = RecoveryInput { recovery_point: Some(point), now_ms: 5, ..RecoveryInput::default() };
-    let opened = Log::open(place(Arc::new(storage)), LogConfig::default(), input);
+    let opened = Log::open(log_context(Arc::new(storage)), LogConfig::default(), input);
     assert!(matches!(opened, Err(RecoveryError::Corrupt(_))));
 }

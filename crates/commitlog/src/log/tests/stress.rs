@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use vltava_model::batch::Batch;
 use vltava_model::{LeaderEpoch, Offset};
 
-use crate::log::testing::{batch_at, place_with};
+use crate::log::testing::{batch_at, log_context_with};
 use crate::log::*;
 use vltava_storage::{MemoryStorage, RealStorage, Storage};
 
@@ -111,8 +111,8 @@ fn stress(storage: Arc<dyn Storage>, dir: &std::path::Path) {
         tail_bytes_max: 1000,
         ..LogConfig::default()
     };
-    let place = LogContext { dir: dir.into(), ..place_with(storage, 3) };
-    let mut log = Log::open(place, config, RecoveryInput::default()).unwrap();
+    let context = LogContext { dir: dir.into(), ..log_context_with(storage, 3) };
+    let mut log = Log::open(context, config, RecoveryInput::default()).unwrap();
     let published = PublishedOffsets::default();
     let until = Instant::now() + Duration::from_millis(1500);
     std::thread::scope(|scope| {

@@ -14,7 +14,7 @@ use vltava_model::batch::{
 use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use vltava_storage::{CrashMode, MemoryStorage, Storage};
 
-use crate::log::testing::place;
+use crate::log::testing::log_context;
 use crate::log::*;
 
 const DIR: &str = "/logs/topic-0";
@@ -128,7 +128,7 @@ impl ModelHarness {
             retention_ms: None,
             ..LogConfig::default()
         };
-        self.log = Some(Log::open(place(Arc::new(self.storage.clone())), config, input).unwrap());
+        self.log = Some(Log::open(log_context(Arc::new(self.storage.clone())), config, input).unwrap());
     }
 
     fn log(&mut self) -> &mut Log {
@@ -459,6 +459,6 @@ fn no_transaction_stays_open_whose_marker_was_lost_below_the_logs_start() {
     harness.log = None;
     let storage = harness.storage.crash(&mut harness.rng, CrashMode::LoseUnsynced);
     let input = RecoveryInput { recovery_point: Some(harness.persisted), ..RecoveryInput::default() };
-    let log = Log::open(place(Arc::new(storage)), LogConfig::default(), input).unwrap();
+    let log = Log::open(log_context(Arc::new(storage)), LogConfig::default(), input).unwrap();
     assert_eq!((log.log_start(), log.log_end(), log.first_unstable()), (end, end, None));
 }

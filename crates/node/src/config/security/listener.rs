@@ -5,9 +5,9 @@ use vltava_security::principal::MappingRules;
 use vltava_security::sasl::Mechanism;
 use vltava_transport::{ClientAuth, Pem, ServerTlsOptions};
 
-use super::{KEYS_OF_TOKENS, PROTOCOLS};
+use super::{JWKS_URL, PROTOCOLS};
 use crate::config::address::{ListenerName, SecurityProtocol};
-use crate::config::build::Draft;
+use crate::config::build::ConfigBuilder;
 use crate::config::names;
 
 /// The security of a listener.
@@ -23,7 +23,7 @@ pub struct ListenerSecurity {
     pub names: MappingRules,
 }
 
-impl Draft {
+impl ConfigBuilder {
     pub(super) fn listener_security(
         &mut self,
         listener: &ListenerName,
@@ -59,9 +59,9 @@ impl Draft {
             }
             _ => return,
         };
-        let key = self.source_of_protocol(listener);
+        let key = self.protocol_property(listener);
         let problem = format!("{listener} is to use {}: {reason}", protocol.as_str());
-        self.blame(key, problem, format!("write \"{advice}\""));
+        self.reject(key, problem, format!("write \"{advice}\""));
     }
 
     /// `None` without a keystore.
@@ -75,13 +75,13 @@ impl Draft {
         let truststore = self.truststore(listener);
         let (client_auth, key) = self.client_auth(listener, protocol);
         if client_auth != ClientAuth::None && truststore.is_none() {
-            self.blame(
+            self.reject(
                 key,
                 "clients' certificates can't be checked without a truststore",
                 "set `ssl.truststore.location` to a PEM file with those of their authorities",
             );
         }
-        let plaintext_too = self.takes_plaintext(listener);
+        let plaintext_too = self.accepts_plaintext(listener);
         if plaintext_too {
             warnings.push(format!(
                 "{listener} also takes connections without TLS: take out `ssl.plaintext.enable` once nothing needs them"
@@ -114,11 +114,11 @@ impl Draft {
 
     /// Whether a listener with TLS also accepts plaintext connections. The general value is only for
     /// listeners between nodes, while a cluster changes to TLS.
-    pub(super) fn takes_plaintext(&self, listener: &ListenerName) -> bool {
+    pub(super) fn accepts_plaintext(&self, listener: &ListenerName) -> bool {
         const KEY: &str = "ssl.plaintext.enable";
         let key = self.name_for(listener, KEY);
         let is_for_nodes = matches!(listener, ListenerName::Grpc | ListenerName::Controller);
-        self.is_set(key).unwrap_or_default() && (key != KEY || is_for_nodes)
+        self.boolean(key).unwrap_or_default() && (key != KEY || is_for_nodes)
     }
 
     fn mechanisms(
@@ -130,17 +130,17 @@ impl Draft {
         let key = self.name_for(listener, "sasl.enabled.mechanisms");
         let mechanisms = Mechanism::parse_list(&self.list(key).join(",")).unwrap_or_default();
         if mechanisms.is_empty() {
-            self.blame(
+            self.reject(
                 key,
                 format!("is empty, so nobody could log in to {listener}"),
                 "write at least one, as in [\"SCRAM-SHA-512\"]",
             );
         }
-        if mechanisms.contains(&Mechanism::OAuthBearer) && !self.values.contains_key(KEYS_OF_TOKENS) {
-            self.blame(
+        if mechanisms.contains(&Mechanism::OAuthBearer) && !self.values.contains_key(JWKS_URL) {
+            self.reject(
                 key,
                 "has OAUTHBEARER, and there are no keys to check tokens with",
-                format!("set `{KEYS_OF_TOKENS}` to those of the identity provider"),
+                format!("set `{JWKS_URL}` to those of the identity provider"),
             );
         }
         if mechanisms.contains(&Mechanism::Plain) && !protocol.has_tls() {
@@ -160,10 +160,10 @@ impl Draft {
             [None, None, None] => return None,
             [Some(file), None, None] => return Some(self.file(file)),
             [Some(_), Some(text), _] | [Some(_), None, Some(text)] => {
-                self.blame(text, format!("says the same as `{FILE}`"), "keep one of the two");
+                self.reject(text, format!("says the same as `{FILE}`"), "keep one of the two");
             }
-            [None, Some(key), None] => self.blame(key, "has no certificate", format!("add `{CHAIN}`")),
-            [None, None, Some(chain)] => self.blame(chain, "has no private key", format!("add `{KEY}`")),
+            [None, Some(key), None] => self.reject(key, "has no certificate", format!("add `{CHAIN}`")),
+            [None, None, Some(chain)] => self.reject(chain, "has no private key", format!("add `{KEY}`")),
             [None, Some(key), Some(chain)] => {
                 let [key, chain] = [key, chain].map(|name| self.text(name).unwrap_or_default());
                 return Some(Pem::Text(format!("{key}\n{chain}")));
@@ -181,7 +181,7 @@ impl Draft {
             [Some(file), None] => Some(self.file(file)),
             [None, Some(text)] => Some(Pem::Text(self.text(text).unwrap_or_default())),
             [Some(_), Some(text)] => {
-                self.blame(text, format!("says the same as `{FILE}`"), "keep one of the two");
+                self.reject(text, format!("says the same as `{FILE}`"), "keep one of the two");
                 Some(Pem::Text(String::new()))
             }
         }
@@ -218,7 +218,7 @@ impl Draft {
     /// otherwise the general ones.
     fn set_for<const N: usize>(&self, listener: &ListenerName, all: [&str; N]) -> [Option<&'static str>; N] {
         let set = |name: &str| self.values.get_key_value(name).map(|(name, _)| *name);
-        let own = all.map(|name| set(&names::own(listener, name)));
+        let own = all.map(|name| set(&names::for_listener(listener, name)));
         match own.iter().any(Option::is_some) {
             true => own,
             false => all.map(set),

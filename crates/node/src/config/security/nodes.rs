@@ -8,19 +8,19 @@ use vltava_transport::{ClientAuth, ClientTlsOptions};
 use super::listener::ListenerSecurity;
 use super::{PROTOCOLS, SecurityConfig};
 use crate::config::address::{ListenerName, SecurityProtocol};
-use crate::config::build::Draft;
+use crate::config::build::ConfigBuilder;
 
 const PROTOCOL: &str = "security.inter.broker.protocol";
 const AUTHORIZER: &str = "authorizer.class.name";
 
 /// The listeners of this node to which other nodes connect. Other nodes are assumed to have the same ones.
-fn between(
+fn inter_node_listeners(
     listeners: &BTreeMap<ListenerName, ListenerSecurity>,
 ) -> impl Iterator<Item = (&ListenerName, &ListenerSecurity)> {
     listeners.iter().filter(|(name, _)| matches!(name, ListenerName::Grpc | ListenerName::Controller))
 }
 
-impl Draft {
+impl ConfigBuilder {
     /// TLS for connections to other nodes: the same for brokers and controllers.
     pub(super) fn dialing(
         &mut self,
@@ -28,21 +28,21 @@ impl Draft {
     ) -> Option<ClientTlsOptions> {
         const BROKER: &str = "inter.broker.listener.name";
         if self.text(BROKER).is_some_and(|name| !name.eq_ignore_ascii_case("GRPC")) {
-            self.blame(BROKER, "brokers reach each other by the listener GRPC only", "leave it out");
+            self.reject(BROKER, "brokers reach each other by the listener GRPC only", "leave it out");
         }
-        let asked = self.text(PROTOCOL);
-        let by_tls = match asked.as_deref() {
+        let configured = self.text(PROTOCOL);
+        let uses_tls = match configured.as_deref() {
             Some(protocol) => protocol == "SSL",
-            None => between(listeners).any(|(_, listener)| listener.protocol.has_tls()),
+            None => inter_node_listeners(listeners).any(|(_, listener)| listener.protocol.has_tls()),
         };
-        for (name, ListenerSecurity { protocol, .. }) in between(listeners) {
-            let key = if asked.is_some() { PROTOCOL } else { PROTOCOLS };
-            let (problem, advice) = match (by_tls, protocol) {
+        for (name, ListenerSecurity { protocol, .. }) in inter_node_listeners(listeners) {
+            let key = if configured.is_some() { PROTOCOL } else { PROTOCOLS };
+            let (problem, advice) = match (uses_tls, protocol) {
                 (true, SecurityProtocol::Plaintext) => (
                     format!("nodes connect to each other by TLS, which {name} does not have"),
                     "let GRPC and CONTROLLER use SSL both, or neither",
                 ),
-                (false, SecurityProtocol::Ssl) if !self.takes_plaintext(name) => (
+                (false, SecurityProtocol::Ssl) if !self.accepts_plaintext(name) => (
                     format!("nodes connect to each other without TLS, which {name} does not take"),
                     "leave it out, or set `ssl.plaintext.enable = true` until all nodes connect by TLS",
                 ),
@@ -55,9 +55,9 @@ impl Draft {
                 // Logins without TLS were reported already, because nodes can't use them.
                 _ => continue,
             };
-            self.blame(key, problem, advice);
+            self.reject(key, problem, advice);
         }
-        let (own, _) = between(listeners).next().filter(|_| by_tls)?;
+        let (own, _) = inter_node_listeners(listeners).next().filter(|_| uses_tls)?;
         Some(ClientTlsOptions {
             keystore: self.keystore(own),
             truststore: self.truststore(own),
@@ -67,7 +67,7 @@ impl Draft {
 
     /// Checks that nodes are super users. They have to be, because a node gets the access control lists from
     /// other nodes.
-    pub(super) fn check_rights(&mut self, config: &SecurityConfig, warnings: &mut Vec<String>) {
+    pub(super) fn check_node_permissions(&mut self, config: &SecurityConfig, warnings: &mut Vec<String>) {
         if !config.authorizer {
             return;
         }
@@ -80,7 +80,7 @@ impl Draft {
         }
         if let Some((reason, advice)) = obstacle(config) {
             match config.allow_if_no_acl {
-                false => self.blame(AUTHORIZER, format!("nodes could not reach each other: {reason}"), advice),
+                false => self.reject(AUTHORIZER, format!("nodes could not reach each other: {reason}"), advice),
                 true => warnings.push(format!(
                     "nodes can't reach each other any more once an access control list names the cluster: {reason}; {advice}"
                 )),
@@ -106,19 +106,22 @@ fn obstacle(config: &SecurityConfig) -> Option<(String, String)> {
             "add these names, as in `super.users = \"User:CN=vltava-node;User:admin\"`".into(),
         ));
     }
-    let sees_names = |listener: &ListenerSecurity| {
-        let asks = listener.tls.as_ref().is_none_or(|tls| tls.client_auth != ClientAuth::None);
-        asks && config.dialing.is_some()
+    let identifies_nodes = |listener: &ListenerSecurity| {
+        let requests_certificate =
+            listener.tls.as_ref().is_none_or(|tls| tls.client_auth != ClientAuth::None);
+        requests_certificate && config.dialing.is_some()
     };
-    let blind = between(&config.listeners).filter(|(_, listener)| !sees_names(listener));
-    let blind = blind.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(" and ");
-    if blind.is_empty() {
+    let anonymous_listeners =
+        inter_node_listeners(&config.listeners).filter(|(_, listener)| !identifies_nodes(listener));
+    let anonymous_listeners =
+        anonymous_listeners.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(" and ");
+    if anonymous_listeners.is_empty() {
         return None;
     }
     let anonymous = Principal::anonymous();
     Some((
         format!(
-            "they show no certificates at {blind}, so they are {anonymous}, which is none of `super.users`"
+            "they show no certificates at {anonymous_listeners}, so they are {anonymous}, which is none of `super.users`"
         ),
         format!("let GRPC and CONTROLLER use SSL in `{PROTOCOLS}`, with `ssl.client.auth = \"requested\"`"),
     ))

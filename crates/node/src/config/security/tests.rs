@@ -1,4 +1,4 @@
-//! Files with security: what they make, and what is refused before a node starts with it.
+//! Config files with security: the resulting settings, errors and warnings.
 
 use std::path::Path;
 
@@ -98,8 +98,11 @@ fn keys_may_stand_in_the_file_and_are_shown_nowhere() {
     assert!(matches!(keystore, Pem::Text(text) if text.contains("hush") && text.contains("chain")));
     assert!(!format!("{config:?}").contains("hush"), "{config:?}");
     let shown = config.effective_properties();
-    let found = |name: &str| shown.iter().find(|held| held.property.name == name).unwrap().value.clone();
-    assert!(shown.iter().all(|held| !held.value.as_ref().is_some_and(|value| value.contains("hush"))));
+    let found =
+        |name: &str| shown.iter().find(|effective| effective.property.name == name).unwrap().value.clone();
+    assert!(
+        shown.iter().all(|effective| !effective.value.as_ref().is_some_and(|value| value.contains("hush")))
+    );
     assert_eq!(found("first.user.password"), None);
     assert_eq!(found("listener.name.grpc.ssl.keystore.key"), None);
     assert_eq!(found("ssl.truststore.location").as_deref(), Some("/etc/ca.pem"));
@@ -142,7 +145,7 @@ fn nodes_change_over_in_steps() {
 }
 
 #[test]
-fn what_would_keep_somebody_out_or_let_everybody_in_is_told_at_the_start() {
+fn invalid_security_settings_are_errors() {
     let map = |entries: &str| format!("listener.security.protocol.map = \"{entries}\"\n");
     let with_store = "ssl.keystore.location = \"n.pem\"\n";
     let cases = [
@@ -191,13 +194,13 @@ fn what_would_keep_somebody_out_or_let_everybody_in_is_told_at_the_start() {
         ),
     ];
     for (text, expected) in cases {
-        let said = parse(&text).expect_err(&text).to_string();
-        assert!(said.contains(expected), "{text}: {said}");
+        let message = parse(&text).expect_err(&text).to_string();
+        assert!(message.contains(expected), "{text}: {message}");
     }
 }
 
 #[test]
-fn what_is_legal_and_unsafe_is_a_warning() {
+fn legal_but_unsafe_settings_are_warnings() {
     let map = |entries: &str| format!("listener.security.protocol.map = \"{entries}\"\n");
     let open = "metrics.anonymous.enable = true\n";
     let everybody = "authorizer.class.name = \"StandardAuthorizer\"\nsuper.users = \"User:ANONYMOUS\"\n";

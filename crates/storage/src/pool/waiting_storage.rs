@@ -6,20 +6,20 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{FilePool, Patience, Pool};
+use super::{FilePool, OnExhaustion, Pool};
 use crate::{Storage, StorageFile, StorageLock};
 
 /// See [`FilePool::storage`].
-pub(super) struct Patient(pub(super) FilePool);
+pub(super) struct WaitingStorage(pub(super) FilePool);
 
-impl Patient {
+impl WaitingStorage {
     fn wait<T>(&self, act: impl Fn(&dyn Storage) -> io::Result<T>) -> io::Result<T> {
         let pool: &Pool = &self.0.0;
-        pool.with_descriptor(Patience::Wait, || act(&*pool.storage))
+        pool.with_descriptor(OnExhaustion::Wait, || act(&*pool.storage))
     }
 }
 
-impl Storage for Patient {
+impl Storage for WaitingStorage {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn StorageFile>> {
         self.wait(|storage| storage.create(path))
     }

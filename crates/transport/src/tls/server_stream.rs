@@ -9,20 +9,20 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::accept::{Accepted, accept};
+use super::accept::{HandshakeResult, accept};
 use super::{ServerTls, Session};
 use crate::ByteStream;
 
 /// The stream of an incoming TLS connection.
-pub(crate) struct Secured {
-    stage: Stage,
-    waiting: Arc<Waiting>,
+pub(crate) struct ServerTlsStream {
+    state: HandshakeState,
+    wakers: Arc<HandshakeWakers>,
     /// Set by the handshake; stays empty on a plaintext connection.
     session: Arc<OnceLock<Session>>,
 }
 
-enum Stage {
-    Opening(Pin<Box<dyn Future<Output = io::Result<Accepted>> + Send>>),
+enum HandshakeState {
+    Handshaking(Pin<Box<dyn Future<Output = io::Result<HandshakeResult>> + Send>>),
     Open(Box<dyn ByteStream>),
     Refused,
 }
@@ -30,7 +30,7 @@ enum Stage {
 /// The tasks that wait for the handshake: a reader and a writer. Both are woken, because the one that polled
 /// last may have given up.
 #[derive(Default)]
-struct Waiting(Mutex<[Option<Waker>; 2]>);
+struct HandshakeWakers(Mutex<[Option<Waker>; 2]>);
 
 #[derive(Clone, Copy)]
 enum Side {
@@ -38,7 +38,7 @@ enum Side {
     Writer,
 }
 
-impl Waiting {
+impl HandshakeWakers {
     fn add(&self, side: Side, waker: &Waker) {
         let before =
             self.0.lock().unwrap_or_else(PoisonError::into_inner)[side as usize].replace(waker.clone());
@@ -46,14 +46,14 @@ impl Waiting {
     }
 }
 
-impl Wake for Waiting {
+impl Wake for HandshakeWakers {
     fn wake(self: Arc<Self>) {
         let wakers = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         wakers.into_iter().flatten().for_each(Waker::wake);
     }
 }
 
-impl Secured {
+impl ServerTlsStream {
     /// The handshake begins with the first read, write or call of [`Self::handshake`].
     pub fn new(
         tls: ServerTls,
@@ -61,7 +61,11 @@ impl Secured {
         peer: Option<SocketAddr>,
         session: Arc<OnceLock<Session>>,
     ) -> Self {
-        Self { stage: Stage::Opening(Box::pin(accept(tls, stream, peer))), waiting: Arc::default(), session }
+        Self {
+            state: HandshakeState::Handshaking(Box::pin(accept(tls, stream, peer))),
+            wakers: Arc::default(),
+            session,
+        }
     }
 
     pub async fn handshake(&mut self) -> io::Result<()> {
@@ -73,26 +77,26 @@ impl Secured {
         context: &mut Context<'_>,
         side: Side,
     ) -> Poll<io::Result<Pin<&mut Box<dyn ByteStream>>>> {
-        if let Stage::Opening(handshake) = &mut self.stage {
-            self.waiting.add(side, context.waker());
-            let waker = Waker::from(self.waiting.clone());
+        if let HandshakeState::Handshaking(handshake) = &mut self.state {
+            self.wakers.add(side, context.waker());
+            let waker = Waker::from(self.wakers.clone());
             let accepted = ready!(handshake.as_mut().poll(&mut Context::from_waker(&waker)));
             waker.wake();
-            self.stage = Stage::Refused;
-            let Accepted { bytes, session } = accepted?;
+            self.state = HandshakeState::Refused;
+            let HandshakeResult { bytes, session } = accepted?;
             if let Some(session) = session {
                 self.session.set(session).expect("a connection has one handshake");
             }
-            self.stage = Stage::Open(bytes);
+            self.state = HandshakeState::Open(bytes);
         }
-        match &mut self.stage {
-            Stage::Open(bytes) => Poll::Ready(Ok(Pin::new(bytes))),
+        match &mut self.state {
+            HandshakeState::Open(bytes) => Poll::Ready(Ok(Pin::new(bytes))),
             _ => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
     }
 }
 
-impl AsyncRead for Secured {
+impl AsyncRead for ServerTlsStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -102,7 +106,7 @@ impl AsyncRead for Secured {
     }
 }
 
-impl AsyncWrite for Secured {
+impl AsyncWrite for ServerTlsStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -129,6 +133,6 @@ impl AsyncWrite for Secured {
 
     fn is_write_vectored(&self) -> bool {
         // Before the handshake, the same as for TLS.
-        !matches!(&self.stage, Stage::Open(bytes) if !bytes.is_write_vectored())
+        !matches!(&self.state, HandshakeState::Open(bytes) if !bytes.is_write_vectored())
     }
 }
