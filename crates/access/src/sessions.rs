@@ -25,13 +25,20 @@ struct UserSessions {
 
 /// A login with a password. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Session(Arc<(watch::Receiver<()>, Arc<()>)>);
+pub struct Session(Arc<SessionState>);
+
+/// The other ends of [`UserSessions`].
+#[derive(Debug)]
+struct SessionState {
+    user_exists: watch::Receiver<()>,
+    open: Arc<()>,
+}
 
 impl Session {
     /// Whether the user was deleted since the login.
-    fn is_over(&self) -> bool {
+    fn has_ended(&self) -> bool {
         // The sender only closes the channel, and never sends anything.
-        self.0.0.has_changed().is_err()
+        self.0.user_exists.has_changed().is_err()
     }
 }
 
@@ -44,19 +51,25 @@ impl Access {
         let mut users = self.sessions.lock();
         // Checked under the lock: the deletion of a user takes it after the new rules apply.
         if self.rules().image.credentials(user).is_empty() {
-            return Some(Session(Arc::new((watch::channel(()).1, Arc::default()))));
+            return Some(Session(Arc::new(SessionState {
+                user_exists: watch::channel(()).1,
+                open: Arc::default(),
+            })));
         }
         let user = match users.get(user) {
             Some(user) => user,
             None => users.entry(user.into()).or_default(),
         };
-        Some(Session(Arc::new((user.exists.subscribe(), user.open.clone()))))
+        Some(Session(Arc::new(SessionState {
+            user_exists: user.exists.subscribe(),
+            open: user.open.clone(),
+        })))
     }
 }
 
 impl Sessions {
     /// Ends the sessions of deleted users.
-    pub fn follow(&self, image: &AccessImage) {
+    pub fn apply_metadata(&self, image: &AccessImage) {
         self.lock().retain(|user, _| !image.credentials(user).is_empty());
     }
 
@@ -70,13 +83,13 @@ impl Caller {
     pub fn other_logins(&self, user: &str) -> usize {
         let users = self.access.sessions.lock();
         let Some(UserSessions { open, .. }) = users.get(user) else { return 0 };
-        let is_own = self.session.as_ref().is_some_and(|session| Arc::ptr_eq(&session.0.1, open));
+        let is_own = self.session.as_ref().is_some_and(|session| Arc::ptr_eq(&session.0.open, open));
         Arc::strong_count(open) - 1 - usize::from(is_own)
     }
 
     /// Whether the user with whose password the caller has logged in was deleted.
     pub fn is_user_deleted(&self) -> bool {
-        self.session.as_ref().is_some_and(Session::is_over)
+        self.session.as_ref().is_some_and(Session::has_ended)
     }
 
     /// Waits until the user with whose password the caller has logged in is deleted; for ever without such a
@@ -85,7 +98,7 @@ impl Caller {
         let session = self.session.clone();
         async move {
             match session {
-                Some(Session(user)) => while user.0.clone().changed().await.is_ok() {},
+                Some(Session(user)) => while user.user_exists.clone().changed().await.is_ok() {},
                 None => std::future::pending().await,
             }
         }
@@ -135,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_deleted_while_logging_in_has_no_session() {
+    fn a_user_deleted_during_the_login_has_no_session() {
         let access = testing::access(&[]);
         assert!(log_in(&access, "alice", Mechanism::Plain).is_user_deleted());
     }
