@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::JoinSet;
 use vltava_metadata::BrokerState as RegistrationState;
@@ -9,11 +10,13 @@ use vltava_model::{ErrorCode, NodeId, Refusal};
 use vltava_proto::v1::condition_client::ConditionClient;
 use vltava_proto::v1::{DescribeClientsRequest, DescribeClientsResponse, TopicProducer};
 
-use super::condition::PEER_TIMEOUT;
 use crate::requests::{Caller, Operation, Resource, authorise, may};
 use crate::state::BrokerState;
 
 const TOPICS_MAX: usize = 100;
+
+/// A user waits for the response; a broker that takes longer is reported as missing.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Omits the topics that the caller may not describe.
 pub async fn describe(

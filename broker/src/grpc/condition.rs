@@ -22,7 +22,7 @@ use crate::services::Services;
 use crate::state::BrokerState;
 
 /// How long to wait for one broker; the response is sent without its part.
-pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A fenced broker is mostly gone. It is asked since the error may give the cause: an expired certificate.
 const FENCED_TIMEOUT: Duration = Duration::from_millis(500);
