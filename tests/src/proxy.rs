@@ -60,7 +60,8 @@ async fn serve<R: Rules>(
 ) {
     let Ok(here) = near.local_addr() else { return };
     let find = move || {
-        let processes = processes.lock().unwrap_or_else(PoisonError::into_inner);
+        // A copy, so that lookups do not queue: clients give up after a second, and connect again.
+        let processes = processes.lock().unwrap_or_else(PoisonError::into_inner).clone();
         socket_owner::find(peer, here, &processes)
     };
     // A connection that is already gone is dropped.

@@ -32,8 +32,9 @@ fn socket_of(peer: SocketAddr, near: SocketAddr) -> Option<String> {
     let from = table_address(peer)?;
     let to = table_address(near)?;
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    lines.find(|line| line.len() > 9 && line[1] == from && line[2] == to).map(|line| line[9].to_owned())
+    // Only one line is split: with several clusters on the machine the table has many thousands.
+    let (_, rest) = table.split_once(&format!(" {from} {to} "))?;
+    rest.split_whitespace().nth(6).map(str::to_owned)
 }
 
 /// An address in the format of `/proc/net/tcp`.
