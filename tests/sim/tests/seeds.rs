@@ -1,13 +1,16 @@
-//! Runs the regression seeds in the file `seeds`.
+//! Runs the first regression seeds in the file `seeds`.
 
 use std::process::Command;
 use std::sync::Mutex;
+
+/// An unoptimised simulator takes a quarter of a minute for a seed. `.ci/long` runs all of them.
+const SEEDS: usize = 4;
 
 #[test]
 fn kept_seeds_pass() {
     let kept = include_str!("../seeds");
     let lines = kept.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty());
-    let lines: Vec<&str> = lines.collect();
+    let lines: Vec<&str> = lines.take(SEEDS).collect();
     assert!(!lines.is_empty(), "some seeds are kept");
     // One worker for each processor, so that the longest run does not delay the others.
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
