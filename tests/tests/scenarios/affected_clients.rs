@@ -64,9 +64,7 @@ fn the_audit_log_has_resets_of_offsets_and_deletions_of_groups() {
     create(&cluster, "orders", 1, 3, &[]);
     cluster.cli_with(&["produce", "orders"], b"one\ntwo\n").ok();
     cluster.cli(&["consume", "orders", "--group", "billing", "--from-beginning", "--max-messages", "2"]).ok();
-    cluster
-        .cli(&["groups", "reset-offsets", "billing", "--topic", "orders", "--to-earliest", "--execute"])
-        .ok();
+    cluster.cli(&["groups", "reset-offsets", "billing", "--topic", "orders", "--to-earliest"]).ok();
     cluster.cli(&["groups", "delete", "billing"]).ok();
     let changes = wait::until("the lines to be written", RECOVERY, || {
         let logs: String = cluster.ids().into_iter().map(|id| cluster.log(id)).collect();

@@ -1,9 +1,13 @@
 //! Requests as different Kafka clients and their older versions send them.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use vltava_kafka::client::Call;
-use vltava_kafka::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+use vltava_kafka::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
 use vltava_kafka::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use vltava_kafka::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use vltava_kafka::messages::find_coordinator_request::FindCoordinatorRequest;
@@ -18,7 +22,9 @@ use vltava_model::batch::{Batch, BatchBuilder, Compression};
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role, wait};
 
-use crate::support::{RECOVERY, create};
+use crate::inputs::encoded;
+use crate::requests;
+use crate::support::{RECOVERY, create, three, wait_in_sync};
 
 const TOPIC: &str = "orders";
 /// A batch of python-lz4, whose blocks refer to each other: Java's client can't read it.
@@ -220,4 +226,58 @@ fn a_client_that_is_too_old_is_logged_once_with_advice() {
     let lines: Vec<_> = log.lines().filter(|line| line.contains("Produce version 2")).collect();
     assert_eq!(lines.len(), 1, "{log}");
     assert!(lines[0].contains("billing") && lines[0].contains("Config.Version"), "{}", lines[0]);
+}
+
+#[test]
+fn a_follower_names_the_leader_with_its_epoch_and_address() {
+    let cluster = three("");
+    create(&cluster, TOPIC, 1, 3, &[]);
+    wait_in_sync(&cluster, TOPIC, 1, 3);
+    let leader = cluster.node(cluster.leader(TOPIC, 0));
+    let follower = cluster.nodes.iter().find(|node| node.id != leader.id).expect("there are others");
+    let mut connection = Connection::open(follower.kafka[0]).unwrap();
+    let response = connection.call(10, &requests::produce(TOPIC, [0; 16], 0, encoded(b"lost"))).unwrap();
+    let partition = &response.responses[0].partition_responses[0];
+    let hint = &partition.current_leader;
+    assert_eq!((hint.leader_id, hint.leader_epoch), (leader.id as i32, 0), "{response:?}");
+    assert_eq!(response.node_endpoints[0].port, i32::from(leader.kafka[0]));
+}
+
+#[test]
+fn a_topic_that_is_only_validated_is_shown_with_its_own_configs() {
+    let cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
+    let configs =
+        vec![CreatableTopicConfig { name: "retention.ms".to_owned(), value: Some("1234".to_owned()) }];
+    let topic = CreatableTopic {
+        name: TOPIC.to_owned(),
+        num_partitions: 1,
+        replication_factor: 1,
+        configs,
+        ..Default::default()
+    };
+    let request = CreateTopicsRequest { topics: vec![topic], validate_only: true, ..Default::default() };
+    let response = Connection::open(cluster.node(1).kafka[0]).unwrap().call(7, &request).unwrap();
+    let retention = response.topics[0].configs.iter().flatten().find(|config| config.name == "retention.ms");
+    assert_eq!(retention.and_then(|config| config.value.as_deref()), Some("1234"), "{response:?}");
+    assert!(cluster.describe(TOPIC).is_err());
+}
+
+#[test]
+fn health_checks_by_http_at_the_kafka_port_do_not_fill_the_log() {
+    let cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
+    let port = cluster.node(1).kafka[0];
+    let before = cluster.log(1).lines().count();
+    for _ in 0..200 {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stream.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+        // Ends when the broker closes or resets the connection.
+        let _ = stream.read_to_end(&mut Vec::new());
+    }
+    let _open = Connection::open(port).unwrap();
+    let counted = wait::until("the one open connection to be counted", RECOVERY, || {
+        let metrics = cluster.page(1, "/metrics")?;
+        metrics.contains("vltava_connections_open{listener=\"KAFKA\"} 1\n").then_some(()).ok_or(metrics)
+    });
+    counted.unwrap();
+    assert!(cluster.log(1).lines().count() - before <= 40, "{}", cluster.log(1));
 }
