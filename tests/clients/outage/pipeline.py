@@ -6,6 +6,7 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, TimeoutError
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
@@ -43,15 +44,17 @@ def until_done(call: Callable[..., None], *arguments: Any) -> None:
 
 
 def send_offsets(producer: Producer, consumer: Consumer) -> bool:
-    """False if the producer is of no more use: it may wait for ever for a group coordinator that it has dropped while all brokers
-    were down (confluentinc/librdkafka#5511)."""
+    """False if the producer is of no more use: it may wait for a group coordinator that it has dropped while all brokers were down,
+    whatever timeout it is given (confluentinc/librdkafka#5511). So a thread waits for it."""
+    offsets, group = consumer.position(consumer.assignment()), consumer.consumer_group_metadata()
+    sending = ThreadPoolExecutor(1)
     try:
-        producer.send_offsets_to_transaction(consumer.position(consumer.assignment()), consumer.consumer_group_metadata(), OFFSETS_TIMEOUT)
-    except KafkaException as problem:
-        if not problem.args[0].retriable():
-            raise
-        say("another producer:", problem)
+        sending.submit(until_done, producer.send_offsets_to_transaction, offsets, group).result(OFFSETS_TIMEOUT)
+    except TimeoutError:
+        say("the producer hangs: making another one")
         return False
+    finally:
+        sending.shutdown(wait=False)
     return True
 
 
@@ -120,7 +123,7 @@ class Pipeline:
                 until_done(lambda: consumer.commit(asynchronous=False))
 
 
-def start(work: Callable[..., None], *arguments: str) -> None:
+def start(work: Callable[..., None], *arguments: str) -> threading.Thread:
     def run() -> None:
         try:
             work(*arguments)
@@ -129,13 +132,16 @@ def start(work: Callable[..., None], *arguments: str) -> None:
             sys.stderr.flush()
             os._exit(1)
 
-    threading.Thread(target=run).start()
+    thread = threading.Thread(target=run)
+    thread.start()
+    return thread
 
 
 def main(bootstrap: str, protocol: str, group: str, source: str, target: str) -> None:
     pipeline = Pipeline(bootstrap, protocol)
     start(pipeline.process, group, source, target)
-    start(pipeline.read, f"{group}-reader", target)
+    # Executors take no more work once the main thread has ended.
+    start(pipeline.read, f"{group}-reader", target).join()
 
 
 main(*sys.argv[1:])
