@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use vltava_client::{Client, ClientError, Consumer, ConsumerOptions, Isolation, StartAt};
 use vltava_model::Offset;
 
@@ -52,10 +52,12 @@ pub enum LookupEvent {
     Failed(PartitionName, ClientError),
 }
 
+type Attempt = (PartitionName, LookupRequest, Result<PartitionOffsets, ClientError>);
+
 pub struct OffsetLookups {
     client: Client,
     isolation: Isolation,
-    tasks: JoinSet<(PartitionName, LookupRequest, Result<PartitionOffsets, ClientError>)>,
+    tasks: JoinSet<Attempt>,
     /// The last errors of lookups that are being repeated.
     delayed: BTreeMap<PartitionName, ClientError>,
     pending: usize,
@@ -101,25 +103,41 @@ impl OffsetLookups {
     pub async fn next_event(&mut self) -> LookupEvent {
         loop {
             let Some(done) = self.tasks.join_next().await else { return std::future::pending().await };
-            // An error means that the task was cancelled, which happens to all of them together.
-            let Ok((partition, request, found)) = done else { continue };
-            match found {
-                Ok(found) => {
-                    self.pending -= 1;
-                    self.delayed.remove(&partition);
-                    return LookupEvent::Done(partition, found);
-                }
-                Err(error) if error.is_retriable() => {
-                    self.spawn(partition.clone(), request, RETRY_PAUSE);
-                    if self.delayed.insert(partition.clone(), error.clone()).is_none() {
-                        return LookupEvent::Delayed(partition, error);
-                    }
-                }
-                Err(error) => {
-                    self.pending -= 1;
-                    self.delayed.remove(&partition);
-                    return LookupEvent::Failed(partition, error);
-                }
+            if let Some(event) = self.complete(done) {
+                return event;
+            }
+        }
+    }
+
+    /// An event that is there already.
+    pub fn ready_event(&mut self) -> Option<LookupEvent> {
+        loop {
+            let done = self.tasks.try_join_next()?;
+            if let Some(event) = self.complete(done) {
+                return Some(event);
+            }
+        }
+    }
+
+    /// `None` for a lookup that has failed again.
+    fn complete(&mut self, done: Result<Attempt, JoinError>) -> Option<LookupEvent> {
+        // An error means that the task was cancelled, which happens to all of them together.
+        let (partition, request, found) = done.ok()?;
+        match found {
+            Ok(found) => {
+                self.pending -= 1;
+                self.delayed.remove(&partition);
+                Some(LookupEvent::Done(partition, found))
+            }
+            Err(error) if error.is_retriable() => {
+                self.spawn(partition.clone(), request, RETRY_PAUSE);
+                let is_first = self.delayed.insert(partition.clone(), error.clone()).is_none();
+                is_first.then_some(LookupEvent::Delayed(partition, error))
+            }
+            Err(error) => {
+                self.pending -= 1;
+                self.delayed.remove(&partition);
+                Some(LookupEvent::Failed(partition, error))
             }
         }
     }

@@ -132,8 +132,14 @@ impl RecordReader {
                 match event {
                     Event::Records(found) => polled = found,
                     Event::Lookup(event) => {
-                        if self.handle_lookup(event)? {
-                            last = Instant::now();
+                        // All at once: an empty poll lasts until the timer's next millisecond, and a topic may
+                        // have ten thousand partitions.
+                        let mut next = Some(event);
+                        while let Some(event) = next {
+                            if self.handle_lookup(event)? {
+                                last = Instant::now();
+                            }
+                            next = self.lookups.ready_event();
                         }
                     }
                     Event::Discovered(Some(partition)) => self.add(partition, StartAt::Earliest),
