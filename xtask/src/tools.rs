@@ -10,7 +10,7 @@ use crate::cargo;
 /// The optimized profile for tools, unless [`PROFILE_VARIABLE`] names another.
 const PROFILE: &str = "tools";
 
-/// Selects a profile in which nearly everything is already compiled, such as `dev` in CI: the tools are
+/// Selects a profile in which nearly everything is already compiled, such as `dev` after the tests: the tools are
 /// slower, but ready sooner.
 const PROFILE_VARIABLE: &str = "VLTAVA_TOOLS_PROFILE";
 
