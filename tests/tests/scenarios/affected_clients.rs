@@ -74,7 +74,7 @@ fn the_audit_log_has_resets_of_offsets_and_deletions_of_groups() {
         if changes.len() >= 2 { Ok(changes) } else { Err(changes.join("\n")) }
     });
     let changes = changes.unwrap();
-    assert!(changes.iter().all(|line| line.contains("principal=\"User:admin\"")), "{changes:#?}");
+    assert!(changes.iter().all(|line| line.contains("principal=\"User:CN=admin\"")), "{changes:#?}");
     assert!(changes.iter().any(|line| line.contains("orders") && line.contains("2 -> 0")), "{changes:#?}");
     assert!(changes.iter().any(|line| line.contains("deleted")), "{changes:#?}");
 }

@@ -33,8 +33,11 @@ fn begin(cluster: &Cluster, args: &[&str]) -> Child {
 }
 
 /// Waits for all nodes first: replicas are planned only for live brokers.
-fn decommission(cluster: &mut Cluster, id: u32) -> Child {
-    cluster.wait_ready();
+fn decommission(cluster: &mut Cluster, id: u32, leaving: &[u32]) -> Child {
+    // A broker that was decommissioned before may have left by now, and is not ready then.
+    for node in cluster.ids().into_iter().filter(|node| !leaving.contains(node)) {
+        cluster.wait_ready_node(node);
+    }
     begin(cluster, &["brokers", "decommission", &id.to_string()])
 }
 
@@ -83,14 +86,14 @@ fn a_cluster_grows_and_shrinks_under_load_while_each_node_is_killed_once() {
     assert!(new.iter().all(|id| held(&cluster, *id, &topic_id) > 0), "new brokers have their share");
 
     // The command is killed midway; a second run finishes the rest.
-    let mut command = decommission(&mut cluster, new[0]);
+    let mut command = decommission(&mut cluster, new[0], &[]);
     kill(&mut cluster, &load, 2);
     command.kill().expect("it can be killed");
     command.wait().expect("it ends");
-    let again = decommission(&mut cluster, new[0]);
+    let again = decommission(&mut cluster, new[0], &new[..1]);
     finish(&cluster, again);
 
-    let command = decommission(&mut cluster, new[1]);
+    let command = decommission(&mut cluster, new[1], &new[..1]);
     kill(&mut cluster, &load, new[1]);
     kill(&mut cluster, &load, 3);
     finish(&cluster, command);
