@@ -87,11 +87,14 @@ fn a_cluster_grows_and_shrinks_under_load_while_each_node_is_killed_once() {
 
     // The command is killed midway; a second run finishes the rest.
     let mut command = decommission(&mut cluster, new[0], &[]);
-    kill(&mut cluster, &load, 2);
     command.kill().expect("it can be killed");
     command.wait().expect("it ends");
+    kill(&mut cluster, &load, 2);
     let again = decommission(&mut cluster, new[0], &new[..1]);
-    finish(&cluster, again);
+    let again = CommandOutput::from(again.wait_with_output().expect("it ends"));
+    // On a busy machine the first run may have got to its end before it was killed.
+    let had_left = again.err.contains(&format!("no broker {} is registered", new[0]));
+    assert!(again.code == Some(0) || had_left, "{again:?}\n{}", cluster.logs());
 
     let command = decommission(&mut cluster, new[1], &new[..1]);
     kill(&mut cluster, &load, new[1]);
