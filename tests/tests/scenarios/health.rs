@@ -48,8 +48,11 @@ fn a_voter_that_lost_its_disk_is_no_voter_until_its_remedy_was_run() {
     let mut cluster = three("");
     create(&cluster, TOPIC, 3, 3, &["min.insync.replicas=2"]);
     wait_in_sync(&cluster, TOPIC, 3, 3);
-    let well = wait_health(&cluster, "the cluster to be healthy", |health| health["state"] == "healthy");
-    assert_eq!((&well["nodes_that_may_fail"], &*warnings(&well)), (&json!(1), &[][..]), "{well}");
+    // Until their first heartbeats, brokers have not agreed on the time, which is a warning.
+    let well = wait_health(&cluster, "the cluster to be healthy, without warnings", |health| {
+        health["state"] == "healthy" && warnings(health).is_empty()
+    });
+    assert_eq!(well["nodes_that_may_fail"], 1, "{well}");
     let active = cluster.controller();
     let wiped = cluster.ids().into_iter().find(|id| *id != active).expect("there are others");
     assert_eq!(before_stop(&cluster, wiped, &[]).0, Some(0));
@@ -130,10 +133,7 @@ fn a_drained_broker_stays_drained_until_it_is_put_back() {
         (&json!(true), &json!(0))
     );
     let warned = health(&cluster);
-    assert!(
-        (&warned["healthy"], &warned["warnings"][0]["kind"]) == (&json!(true), &json!("drained")),
-        "{warned}"
-    );
+    assert!(warned["healthy"] == true && warnings(&warned).contains(&"drained"), "{warned}");
 
     // It gets no leadership from new topics, a rebalance, the loss of another broker, or its own restart.
     create(&cluster, "later", 6, 3, &[]);
