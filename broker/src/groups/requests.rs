@@ -18,7 +18,7 @@
 
 use tokio::sync::oneshot;
 #[cfg(doc)]
-use vltava_coordinator::Standing;
+use vltava_coordinator::MemberStatus;
 use vltava_coordinator::{
     Client, ConsumerHeartbeat, ConsumerHeartbeatResult, GroupId, Heartbeat, Join, JoinError, JoinResult,
     MemberId, Reply, Sync, SyncResult,
