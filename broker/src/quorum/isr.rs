@@ -3,13 +3,13 @@
 //! If a response is lost, the change is reported as failed. The partition's state machine proposes it again,
 //! and the controller's compare-and-set makes that safe.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tonic::Status;
-use vltava_metadata::PartitionImage;
+use vltava_metadata::{Image, PartitionImage};
 use vltava_model::{BrokerEpoch, ErrorCode, NodeId, TopicPartition};
 use vltava_partition::IsrOutcome;
 use vltava_proto::status;
@@ -33,13 +33,70 @@ pub async fn run(state: Arc<BrokerState>, mut proposals: mpsc::UnboundedReceiver
     while proposals.recv_many(&mut waiting, PARTITIONS_PER_REQUEST).await > 0 {
         let batch: BTreeMap<TopicPartition, Proposal> =
             waiting.drain(..).map(|proposal| (proposal.partition, proposal)).collect();
+        let before = state.image();
         let results = match tokio::time::timeout(CALL_TIMEOUT, call(&state, batch.values())).await {
             Ok(results) => results,
             Err(_) => {
                 Err(status::status(ErrorCode::RequestTimedOut, "the controller did not answer in time"))
             }
         };
+        if let Ok(results) = &results {
+            let applied = batch.values().zip(results).filter(|(_, result)| result.error.is_none());
+            log_removals(state.node_id, &before, applied.map(|(proposal, _)| proposal));
+        }
         deliver(batch, results).await;
+    }
+}
+
+/// Replicas that the proposals of one request took out of ISRs.
+#[derive(Default)]
+struct Removals {
+    partitions: Vec<TopicPartition>,
+    nodes: BTreeSet<u32>,
+}
+
+impl Removals {
+    fn add(&mut self, partition: TopicPartition, nodes: &[NodeId]) {
+        self.partitions.push(partition);
+        self.nodes.extend(nodes.iter().map(|node| node.get()));
+    }
+
+    /// The name of the first partition; `None` if nothing was removed.
+    fn first(&self, image: &Image) -> Option<String> {
+        let first = self.partitions.first()?;
+        Some(format!("{}-{}", image.topic(first.topic)?.name, first.partition))
+    }
+}
+
+/// Only the leader knows why an ISR shrinks. One line stands for all partitions: a stalled disk or link
+/// affects thousands at once.
+fn log_removals<'a>(local: NodeId, before: &Image, applied: impl Iterator<Item = &'a Proposal>) {
+    let (mut followers, mut leader) = (Removals::default(), Removals::default());
+    for proposal in applied {
+        let Some(partition) = before.partition(proposal.partition) else { continue };
+        let is_removed = |node: &NodeId| proposal.isr.iter().all(|(member, _)| member != node);
+        let removed: Vec<NodeId> = partition.isr.iter().copied().filter(is_removed).collect();
+        if removed.contains(&local) {
+            leader.add(proposal.partition, &removed);
+        } else if !removed.is_empty() {
+            followers.add(proposal.partition, &removed);
+        }
+    }
+    if let Some(first) = followers.first(before) {
+        tracing::info!(
+            followers = ?followers.nodes,
+            partitions = followers.partitions.len(),
+            first,
+            "shrinking the ISR: followers have stopped, stalled, or lag too far"
+        );
+    }
+    if let Some(first) = leader.first(before) {
+        tracing::info!(
+            partitions = leader.partitions.len(),
+            first,
+            "stepping down as leader: this broker's disk is full or stalled, or too few followers keep up with it \
+             (replica.stall.time.max.ms)"
+        );
     }
 }
 

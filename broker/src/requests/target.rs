@@ -128,6 +128,8 @@ pub fn explain(state: &BrokerState, partition: TopicPartition, code: ErrorCode) 
     let what = format!("{name}-{}", partition.partition);
     let message = match code {
         ErrorCode::NotLeaderOrFollower => match leader {
+            // Shards act on a change before its image is published.
+            Some(leader) if leader == state.node_id => format!("the leader of {what} is changing"),
             Some(leader) => format!("{what} is led by node {leader}, not by node {}", state.node_id),
             None => format!("{what} has no leader now"),
         },

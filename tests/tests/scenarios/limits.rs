@@ -7,7 +7,7 @@ use vltava_tests::kafka::Connection;
 use crate::api::{Api, append};
 use crate::inputs::encoded;
 use crate::requests;
-use crate::support::{create, three, wait_in_sync};
+use crate::support::{PATIENT, create, three, wait_in_sync};
 
 const TOPIC: &str = "limits";
 
@@ -16,7 +16,7 @@ const LARGEST: usize = 50_000_000;
 
 #[test]
 fn a_batch_of_message_max_bytes_is_accepted_by_both_protocols_replicated_and_read() {
-    let mut cluster = three(&format!("message.max.bytes = {LARGEST}"));
+    let mut cluster = three(&format!("message.max.bytes = {LARGEST}\n{PATIENT}"));
     create(&cluster, TOPIC, 1, 3, &[]);
     wait_in_sync(&cluster, TOPIC, 1, 3);
     let leader = cluster.node(cluster.leader(TOPIC, 0));

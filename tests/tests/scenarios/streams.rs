@@ -20,7 +20,7 @@ use vltava_tests::{Cluster, ClusterOptions, Role};
 
 use crate::api::{Api, append};
 use crate::inputs::encoded;
-use crate::support::{RECOVERY, create, three, wait_in_sync};
+use crate::support::{PATIENT, RECOVERY, create, three, wait_in_sync};
 
 const TOPIC: &str = "streams";
 
@@ -59,8 +59,7 @@ fn a_pipelining_producer_gets_backpressure_without_blocking_other_calls() {
     // Consecutive calls on the same connection during which the producer must make no progress.
     const CALLS: u32 = 200;
     // Long timeouts keep the paused follower in the ISR.
-    let patient = ["broker.session.timeout.ms", "replica.lag.time.max.ms", "replica.stall.time.max.ms"];
-    let mut cluster = three(&patient.map(|name| format!("{name} = 120000")).join("\n"));
+    let mut cluster = three(PATIENT);
     create(&cluster, TOPIC, 1, 3, &[]);
     wait_in_sync(&cluster, TOPIC, 1, 3);
     let busy = [cluster.leader(TOPIC, 0), cluster.controller()];
@@ -100,7 +99,8 @@ fn a_pipelining_producer_gets_backpressure_without_blocking_other_calls() {
 
 #[test]
 fn the_largest_batch_that_is_taken_is_replicated_and_read() {
-    let mut cluster = three("socket.request.max.bytes = 419430400\nmessage.max.bytes = 104857600");
+    let mut cluster =
+        three(&format!("socket.request.max.bytes = 419430400\nmessage.max.bytes = 104857600\n{PATIENT}"));
     create(&cluster, TOPIC, 1, 3, &[]);
     wait_in_sync(&cluster, TOPIC, 1, 3);
     let api = Api::new(cluster.node(cluster.leader(TOPIC, 0)).grpc);

@@ -27,6 +27,10 @@ pub fn three(extra: &str) -> Cluster {
     Cluster::with(ClusterOptions { extra: extra.to_owned(), ..ClusterOptions::default() })
 }
 
+/// Configs under which leadership and ISRs stay as they are while a replica is slow. On a busy machine, one
+/// huge batch takes longer than a replica may stall by default.
+pub const PATIENT: &str = "broker.session.timeout.ms = 120000\nreplica.lag.time.max.ms = 120000\nreplica.stall.time.max.ms = 120000";
+
 pub fn create(cluster: &Cluster, topic: &str, partitions: u32, replicas: u32, configs: &[&str]) {
     let (partitions, replicas) = (partitions.to_string(), replicas.to_string());
     let mut args =
