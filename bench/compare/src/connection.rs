@@ -53,14 +53,6 @@ impl Connection {
         result
     }
 
-    /// Waits for the next response and returns its length without decoding it.
-    pub fn skip_response(&mut self) -> Fallible<usize> {
-        let frame = self.frame()?;
-        let length = frame.len();
-        self.buffer = frame.into();
-        Ok(length)
-    }
-
     /// The next response, without its length prefix.
     fn frame(&mut self) -> Fallible<Bytes> {
         let mut length = [0; 4];

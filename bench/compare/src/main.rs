@@ -6,10 +6,12 @@
 //! | `connection`, `topics` | a minimal Kafka client |
 //! | `load` | the limits of a load, and what it costs the brokers |
 //! | `rows` | the benchmarks |
+//! | `measure` | runs them on each system in turn |
 //! | `report` | figures, ratios, targets |
 
 mod connection;
 mod load;
+mod measure;
 mod process;
 mod report;
 mod rows;
@@ -21,8 +23,10 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use clap::Parser;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use load::{Plan, Span};
+use measure::Contenders;
 use rows::Row;
 use systems::Site;
 
@@ -54,6 +58,7 @@ Examples, in the project's folder:
   cargo run --release --manifest-path bench/compare/Cargo.toml    everything, about 60 minutes
   ... -- --quick                                                  each row once, about 24 minutes
   ... -- --rows backlog,one-in-flight --warm-up 90                some rows; --list names them
+  ... -- --baseline old/vltava --without-kafka                    is a change better or worse?
   ... -- --kafka-config num.io.threads=4 --vltava-config 'num.io.threads = 4'";
 
 /// Vltava beside Apache Kafka on one machine
@@ -81,6 +86,12 @@ struct Args {
     /// The `vltava` binary; must be a release build
     #[arg(long, env = "VLTAVA_BIN", value_name = "FILE", default_value = "target/release/vltava")]
     vltava: PathBuf,
+    /// Another `vltava` binary, such as the last release, that is measured beside it
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
+    /// Leaves Kafka out, to compare two binaries quickly
+    #[arg(long)]
+    without_kafka: bool,
     /// A folder with the jars of a Kafka release; without it Maven downloads them
     #[arg(long, value_name = "DIR")]
     kafka: Option<PathBuf>,
@@ -131,9 +142,16 @@ fn run(args: Args) -> Fallible<()> {
         repetitions: args.repetitions.unwrap_or(repetitions),
     };
     println!("{}", versions(&site)?);
+    let baseline = args.baseline.map(|vltava| Site { vltava, ..site.clone() });
+    if let Some(baseline) = &baseline {
+        println!("baseline: {}", first_line(Command::new(&baseline.vltava).arg("--version"))?);
+    }
     println!("{plan}\n");
+    raise_open_files()?;
+    let kafka = Some(&site).filter(|_| !args.without_kafka);
+    let contenders = Contenders { kafka, vltava: &site, baseline: baseline.as_ref() };
     let chosen = |row: &&Row| args.rows.is_empty() || args.rows.iter().any(|id| id == row.id);
-    let done = rows::measure(&site, &plan, rows::ALL.iter().filter(chosen).collect());
+    let done = measure::all(&contenders, &plan, rows::ALL.iter().filter(chosen).collect());
     println!("\n{}", report::table(&done));
     if let Some(path) = &args.json {
         std::fs::write(path, serde_json::to_string_pretty(&report::json(&done))?)
@@ -172,16 +190,25 @@ fn fetch_kafka() -> Fallible<PathBuf> {
     Ok(jars)
 }
 
+/// Some rows have more connections than the usual soft limit allows.
+fn raise_open_files() -> Fallible<()> {
+    let limit = getrlimit(Resource::Nofile);
+    Ok(setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?)
+}
+
+/// The first line that a program prints.
+fn first_line(command: &mut Command) -> Fallible<String> {
+    let program = command.get_program().display().to_string();
+    let output = command.output().map_err(|error| format!("{program} does not run: {error}"))?;
+    let text = [output.stdout, output.stderr].concat();
+    Ok(String::from_utf8_lossy(&text).lines().next().unwrap_or_default().to_owned())
+}
+
 /// The versions of both systems and of what they run on.
 fn versions(site: &Site) -> Fallible<String> {
-    let first_line = |command: &mut Command, what: &str| -> Fallible<String> {
-        let output = command.output().map_err(|error| format!("{what} does not run: {error}"))?;
-        let text = [output.stdout, output.stderr].concat();
-        Ok(String::from_utf8_lossy(&text).lines().next().unwrap_or_default().to_owned())
-    };
-    let vltava = first_line(Command::new(&site.vltava).arg("--version"), &site.vltava.display().to_string())
+    let vltava = first_line(Command::new(&site.vltava).arg("--version"))
         .map_err(|error| format!("{error}; cargo build --release makes it"))?;
-    let java = first_line(Command::new("java").arg("-version"), "java")?;
+    let java = first_line(Command::new("java").arg("-version"))?;
     let mut kafka = None;
     let jars = std::fs::read_dir(&site.jars).map_err(|error| format!("{}: {error}", site.jars.display()))?;
     for entry in jars {

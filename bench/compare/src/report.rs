@@ -2,11 +2,22 @@
 
 use serde_json::{Value, json};
 
-use crate::rows::{Column, Figure, RowResult, Target};
+use crate::rows::{Column, Figure, Row, Target};
+
+/// A row with its samples.
+pub struct RowResult {
+    pub row: &'static Row,
+    /// Indexed by column, repetition and figure.
+    pub samples: Vec<Vec<Vec<f64>>>,
+    /// Those of the baseline, in the setting of the last column.
+    pub baseline: Vec<Vec<f64>>,
+    /// The error that ended the row early.
+    pub problem: Option<String>,
+}
 
 /// The median (the upper one of two), minimum and maximum; `None` without samples.
 fn spread(samples: impl Iterator<Item = f64>) -> Option<(f64, f64, f64)> {
-    let mut sorted: Vec<f64> = samples.collect();
+    let mut sorted: Vec<f64> = samples.filter(|sample| !sample.is_nan()).collect();
     sorted.sort_by(f64::total_cmp);
     Some((*sorted.get(sorted.len() / 2)?, *sorted.first()?, *sorted.last()?))
 }
@@ -31,7 +42,7 @@ fn with_spread(samples: impl Iterator<Item = f64>) -> String {
 
 /// One sample of all figures.
 pub fn line(figures: &[Figure], values: &[f64]) -> String {
-    let each = figures.iter().zip(values);
+    let each = figures.iter().zip(values).filter(|(_, value)| !value.is_nan());
     each.map(|(figure, value)| format!("{} {} {}", figure.what, short(*value), figure.unit))
         .collect::<Vec<_>>()
         .join(", ")
@@ -50,6 +61,10 @@ fn ratios_to_synced(result: &RowResult, at: usize) -> Vec<f64> {
         (Some(kafka), Some(vltava)) => divide(vltava, kafka, at),
         _ => Vec::new(),
     }
+}
+
+fn ratios_to_baseline(result: &RowResult, at: usize) -> Vec<f64> {
+    result.samples.last().map_or_else(Vec::new, |vltava| divide(vltava, &result.baseline, at))
 }
 
 fn divide(vltava: &[Vec<f64>], kafka: &[Vec<f64>], at: usize) -> Vec<f64> {
@@ -79,12 +94,15 @@ fn judge(result: &RowResult, at: usize) -> (String, Option<bool>) {
 
 /// All rows, in Markdown.
 pub fn table(done: &[RowResult]) -> String {
+    let has_baseline = done.iter().any(|result| !result.baseline.is_empty());
+    let (more, more_lines) =
+        if has_baseline { (" baseline | Vltava by baseline |", "---|---|") } else { ("", "") };
     let mut lines = vec![
         format!(
-            "| row | figure | {} | Vltava by Kafka | wanted |",
+            "| row | figure | {} | Vltava by Kafka | wanted |{more}",
             Column::ALL.map(Column::name).join(" | ")
         ),
-        "|---|---|---|---|---|---|---|---|".to_owned(),
+        format!("|---|---|---|---|---|---|---|---|{more_lines}"),
     ];
     for result in done {
         let of = |wanted: Column, at: usize| {
@@ -100,8 +118,16 @@ pub fn table(done: &[RowResult]) -> String {
             if matches!(figure.target, Target::RatiosAtMost { .. }) {
                 ratio += &format!(", by synced {}", with_spread(ratios_to_synced(result, at).into_iter()));
             }
+            let baseline = match has_baseline {
+                true => format!(
+                    " {} | {} |",
+                    with_spread(result.baseline.iter().map(|sample| sample[at])),
+                    with_spread(ratios_to_baseline(result, at).into_iter())
+                ),
+                false => String::new(),
+            };
             lines.push(format!(
-                "| {} | {} | {} | {ratio} | {wanted}{verdict} |",
+                "| {} | {} | {} | {ratio} | {wanted}{verdict} |{baseline}",
                 if at == 0 { result.row.id } else { "" },
                 [figure.what, figure.unit].join(", ").trim_end_matches(", "),
                 Column::ALL.map(|column| of(column, at)).join(" | "),
@@ -126,7 +152,7 @@ pub fn json(done: &[RowResult]) -> Value {
                 .map(|(column, samples)| (column.name().to_owned(), samples.iter().map(|sample| sample[at]).collect()))
                 .collect();
             let (wanted, is_met) = judge(result, at);
-            json!({ "what": figure.what, "unit": figure.unit, "samples": samples, "ratios": ratios(result, at), "ratios_to_synced": ratios_to_synced(result, at), "wanted": wanted, "met": is_met })
+            json!({ "what": figure.what, "unit": figure.unit, "samples": samples, "ratios": ratios(result, at), "ratios_to_synced": ratios_to_synced(result, at), "ratios_to_baseline": ratios_to_baseline(result, at), "wanted": wanted, "met": is_met })
         });
         json!({ "id": result.row.id, "about": result.row.about, "figures": figures.collect::<Vec<_>>(), "problem": result.problem })
     });
@@ -140,7 +166,7 @@ mod tests {
 
     fn result(id: &str, samples: Vec<Vec<Vec<f64>>>) -> RowResult {
         let row = rows::ALL.iter().find(|row| row.id == id).expect("there is such a row");
-        RowResult { row, samples, problem: None }
+        RowResult { row, samples, baseline: Vec::new(), problem: None }
     }
 
     #[test]
@@ -178,6 +204,13 @@ mod tests {
             "{table}"
         );
         assert!(table.contains("| 0.300 | – | ≤ 0.200: **missed** |"), "{table}");
+    }
+
+    #[test]
+    fn a_baseline_is_compared_with_the_last_column() {
+        let samples = vec![vec![vec![100.0]], vec![vec![120.0]]];
+        let table = table(&[RowResult { baseline: vec![vec![80.0]], ..result("perf-test", samples) }]);
+        assert!(table.contains("| 1.20 | ratio ≥ 1.00: met | 80.0 | 1.50 |"), "{table}");
     }
 
     #[test]

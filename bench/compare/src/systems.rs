@@ -44,6 +44,7 @@ pub enum System {
 }
 
 /// Where the programs are, and where data goes.
+#[derive(Clone)]
 pub struct Site {
     /// The `vltava` binary.
     pub vltava: PathBuf,
@@ -195,6 +196,11 @@ impl<'a> Cluster<'a> {
 
     pub const fn site(&self) -> &'a Site {
         self.site
+    }
+
+    /// The folder with the files of all nodes.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     pub fn count(&self) -> usize {

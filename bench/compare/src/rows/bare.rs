@@ -23,14 +23,14 @@ const PARTITIONS: usize = 6;
 /// Bytes of a record's value.
 pub const RECORD: usize = 1024;
 /// Records of 1 KiB that fill a batch of 16 KiB, as Kafka's producers count.
-const RECORDS_PER_BATCH: usize = 15;
+pub const RECORDS_PER_BATCH: usize = 15;
 /// The total size of a batch's values.
 pub const BATCH: usize = RECORDS_PER_BATCH * RECORD;
 /// As many requests as Kafka's producers keep in flight.
 const IN_FLIGHT: usize = 5;
 const CONNECTIONS: usize = 50;
 /// The last version of Produce that uses topic names.
-const VERSION: i16 = 12;
+pub const VERSION: i16 = 12;
 
 /// A Produce request with `records` records of 1 KiB, with distinct keys or without keys.
 pub fn request(
@@ -54,7 +54,7 @@ pub fn request(
     Ok(connection::frame(VERSION, &request))
 }
 
-fn check(response: &ProduceResponse) -> Fallible<()> {
+pub fn check(response: &ProduceResponse) -> Fallible<()> {
     let failed = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     match failed.into_iter().find(|partition| partition.error_code != 0) {
         Some(refused) => {
@@ -142,7 +142,7 @@ impl RequestLoop {
     }
 
     /// The response, if it has arrived completely.
-    fn response(&mut self) -> Fallible<Option<Bytes>> {
+    pub fn response(&mut self) -> Fallible<Option<Bytes>> {
         let mut part = [0; 4096];
         loop {
             match self.stream.read(&mut part) {
@@ -227,22 +227,4 @@ pub fn latencies() -> Fallible<Histogram<u64>> {
 /// The p50 and p99 in milliseconds.
 pub fn quantiles(latencies: &Histogram<u64>) -> Vec<f64> {
     [0.5, 0.99].map(|quantile| latencies.value_at_quantile(quantile) as f64 / 1e3).to_vec()
-}
-
-/// Latencies with one record in flight at a time.
-pub fn one_in_flight(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
-    let topic = Topic::create(load.cluster, "one", 1, load.is_synced)?;
-    let request = request(&topic.name, 0, -1, 1, false)?;
-    let mut connection = Connection::open(&topic.leaders[0])?;
-    let mut histogram = latencies()?;
-    let until = Instant::now() + load.span.time;
-    while Instant::now() < until {
-        let began = Instant::now();
-        connection.send(&request)?;
-        connection.response::<ProduceRequest, _>(VERSION, |response| check(&response))?;
-        histogram.saturating_record(began.elapsed().as_micros() as u64);
-    }
-    expect(&topic, histogram.len())?;
-    topic.delete(load.cluster)?;
-    Ok(quantiles(&histogram))
 }

@@ -163,18 +163,16 @@ pub fn run_perf_test(load: &Load<'_, '_>, acks: &str, transactions: Option<Durat
     Ok(rate)
 }
 
-/// Latencies of 1,000 records a second.
-pub fn open_1k(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
-    open(load, 1_000, 1)
-}
-
 /// Latencies of 5,000 records a second.
 pub fn open_5k(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
-    open(load, 5_000, PARTITIONS)
+    Ok(bare::quantiles(&steady(load, 5_000, PARTITIONS, &|elapsed| elapsed < load.span.time)?.latencies))
 }
 
-fn open(load: &Load<'_, '_>, rate: u32, partitions: usize) -> Fallible<Vec<f64>> {
-    Ok(bare::quantiles(&steady(load, rate, partitions, &|elapsed| elapsed < load.span.time)?))
+/// What an open loop has measured.
+pub struct OpenLoop {
+    pub latencies: Histogram<u64>,
+    /// How late the client's own thread woke up for each record: the pauses of the machine.
+    pub late_wakeups: Histogram<u64>,
 }
 
 /// Latencies of an open loop of `rate` records per second to a new topic: each record is sent when it is due,
@@ -184,7 +182,7 @@ pub fn steady(
     rate: u32,
     partitions: usize,
     should_continue: &dyn Fn(Duration) -> bool,
-) -> Fallible<Histogram<u64>> {
+) -> Fallible<OpenLoop> {
     let topic = Topic::create(load.cluster, "open", partitions, load.is_synced)?;
     let latencies = Mutex::new(bare::latencies()?);
     let deliveries =
@@ -195,12 +193,21 @@ pub fn steady(
         .create_with_context(TimingContext(deliveries.clone()))?;
     producer.client().fetch_metadata(Some(&topic.name), TIMEOUT)?;
     let value = [b'v'; 1024];
+    // The client connects to a leader only when it has a record for it, and would hold the next ones back.
+    for partition in 0..partitions as i32 {
+        let first = BaseRecord::<[u8], [u8], _>::with_opaque_to(&topic.name, Box::new(Instant::now()));
+        producer.send(first.partition(partition).payload(&value)).map_err(|(error, _)| error)?;
+    }
+    producer.flush(TIMEOUT)?;
+    deliveries.latencies.lock().unwrap_or_else(PoisonError::into_inner).reset();
+    let mut late_wakeups = bare::latencies()?;
     let began = Instant::now();
     for elapsed in
         (0..).map(|at| Duration::from_secs(1) * at / rate).take_while(|elapsed| should_continue(*elapsed))
     {
         let due = began + elapsed;
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
+        late_wakeups.saturating_record(due.elapsed().as_micros() as u64);
         let record = BaseRecord::<[u8], [u8], _>::with_opaque_to(&topic.name, Box::new(due)).payload(&value);
         producer.send(record).map_err(|(error, _)| error)?;
     }
@@ -212,5 +219,5 @@ pub fn steady(
     bare::expect(&topic, deliveries.delivered.load(Ordering::Relaxed))?;
     topic.delete(load.cluster)?;
     let latencies = deliveries.latencies.lock().unwrap_or_else(PoisonError::into_inner);
-    Ok(latencies.clone())
+    Ok(OpenLoop { latencies: latencies.clone(), late_wakeups })
 }

@@ -68,7 +68,7 @@ fn wait_compacted(topic: &Topic) -> Fallible<f64> {
 pub fn beside(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let old = fill(load)?;
     let p99 = |should_continue: &dyn Fn(Duration) -> bool| -> Fallible<f64> {
-        Ok(bare::quantiles(&clients::steady(load, RATE, 1, should_continue)?)[1])
+        Ok(bare::quantiles(&clients::steady(load, RATE, 1, should_continue)?.latencies)[1])
     };
     let before = p99(&|elapsed| elapsed < BEFORE)?;
     configure(load.cluster, &old.name, "cleanup.policy", "compact")?;

@@ -4,7 +4,9 @@
 //! |---|---|
 //! | `bare` | pre-encoded batches over plain sockets: the brokers are the bottleneck |
 //! | `clients` | librdkafka, and Kafka's own tool |
-//! | `backlog` | old records read from the page cache, compared with plain `sendfile` |
+//! | `backlog` | old records, read from the page cache and from the disk |
+//! | `tail` | many consumers that wait at the end of the log |
+//! | `latency` | single records, beside the disk's own syncs |
 //! | `compaction` | a steady load while another topic is compacted |
 //! | `groups`, `loading`, `rebalance` | commits, coordinators, members |
 //! | `tls` | librdkafka's throughput with and without TLS |
@@ -14,15 +16,18 @@ mod backlog;
 mod bare;
 mod clients;
 mod compaction;
+mod fetches;
 mod groups;
+mod latency;
 mod loading;
 mod rebalance;
+mod tail;
 mod tls;
 mod transactions;
 
 use crate::Fallible;
-use crate::load::{Plan, Span};
-use crate::systems::{Cluster, Site, System};
+use crate::load::Span;
+use crate::systems::{Cluster, System};
 
 /// One system in one setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +95,7 @@ pub struct Load<'a, 'b> {
 
 /// What runs before a row is measured.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum WarmUp {
+pub enum WarmUp {
     /// Nothing: the row measures nodes that have just started.
     None,
     /// Small requests to the cluster.
@@ -110,16 +115,23 @@ pub struct Row {
     /// The figures that the load returns, in order.
     pub figures: &'static [Figure],
     /// Lines for the configuration of both systems' nodes.
-    settings: &'static [&'static str],
-    warm_up: WarmUp,
-    take: fn(&mut Load<'_, '_>) -> Fallible<Vec<f64>>,
+    pub settings: &'static [&'static str],
+    pub warm_up: WarmUp,
+    /// Returns NaN for a figure that does not apply to the column.
+    pub take: fn(&mut Load<'_, '_>) -> Fallible<Vec<f64>>,
 }
 
 const UNSYNCED: &[Column] = &[Column::KAFKA, Column::VLTAVA_UNSYNCED];
 const AS_RELEASED: &[Column] = &[Column::KAFKA, Column::VLTAVA];
 const BOTH_SYNCED: &[Column] = &[Column::KAFKA_SYNCED, Column::VLTAVA];
 const VLTAVA_ALONE: &[Column] = &[Column::VLTAVA];
+const SYNCED_OR_NOT: &[Column] = &[Column::KAFKA, Column::VLTAVA_UNSYNCED, Column::VLTAVA];
 const SYNCED_TOO: &[Column] = &[Column::KAFKA, Column::KAFKA_SYNCED, Column::VLTAVA];
+
+const BACKLOG_FIGURES: &[Figure] = &[
+    figure("rate", "MB/s", Target::RatioAtLeast(0.9)),
+    figure("broker's CPU", "CPU-s/GB", Target::RatioAtMost(1.5)),
+];
 
 /// The figures of a client with TLS, compared with the same client without.
 const TLS_FIGURES: &[Figure] = &[
@@ -172,18 +184,61 @@ pub const ALL: &[Row] = &[
     },
     Row {
         id: "backlog",
-        about: "half a GB out of the page cache by 2 bare sockets, 1 MiB a request, beside sendfile alone",
+        about: "half a GB out of the page cache by 2 bare sockets, 1 MiB a request",
+        nodes: 1,
+        columns: UNSYNCED,
+        figures: BACKLOG_FIGURES,
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: backlog::cached,
+    },
+    Row {
+        id: "backlog-many",
+        about: "the same by 50 consumers, each with 1 MiB of each of 6 partitions a request",
+        nodes: 1,
+        columns: UNSYNCED,
+        figures: BACKLOG_FIGURES,
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: backlog::many_consumers,
+    },
+    Row {
+        id: "backlog-disk",
+        about: "a GB from the disk by 2 bare sockets, beside 2 threads that only read the same files",
         nodes: 1,
         columns: UNSYNCED,
         figures: &[
-            figure("rate by sendfile's", "", Target::AtLeast(0.75)),
-            figure("CPU by sendfile's", "", Target::AtMost(1.5)),
+            figure("rate by the disk's", "", Target::AtLeast(0.9)),
             figure("rate", "MB/s", Target::Unset),
             figure("broker's CPU", "CPU-s/GB", Target::Unset),
         ],
         settings: &[],
         warm_up: WarmUp::Load,
-        take: backlog::read,
+        take: backlog::from_disk,
+    },
+    Row {
+        id: "waiting",
+        about: "1,000 consumers of 10 partitions each that get nothing, and fetch again every 500 ms",
+        nodes: 1,
+        columns: UNSYNCED,
+        figures: &[figure("broker's CPU", "% of a processor", Target::RatioAtMost(1.0))],
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: tail::waiting,
+    },
+    Row {
+        id: "tail",
+        about: "1,000 consumers at the ends of 100 partitions, which get 500 records/s: 5,000 small fetches a second",
+        nodes: 1,
+        columns: UNSYNCED,
+        figures: &[
+            figure("broker's CPU", "CPU-s/million", Target::RatioAtMost(1.0)),
+            figure("producer to consumer, p50", "ms", Target::Unset),
+            figure("p99", "ms", Target::Unset),
+        ],
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: tail::small_fetches,
     },
     Row {
         id: "small-records",
@@ -286,20 +341,31 @@ pub const ALL: &[Row] = &[
         about: "3 replicas, acks=all, one record of 1 KiB after the other over a bare socket",
         nodes: 3,
         columns: SYNCED_TOO,
-        figures: &[figure("p50", "ms", Target::Unset), figure("p99", "ms", Target::RatioAtMost(2.0))],
+        figures: &[
+            figure("p50", "ms", Target::RatioAtMost(1.2)),
+            figure("p99", "ms", Target::RatioAtMost(1.5)),
+            figure("the disk's median sync", "ms", Target::Unset),
+        ],
         settings: &[],
         warm_up: WarmUp::Load,
-        take: bare::one_in_flight,
+        take: latency::one_in_flight,
     },
     Row {
         id: "open-1k",
         about: "3 replicas, acks=all, 1,000 records/s to one partition by librdkafka",
         nodes: 3,
-        columns: SYNCED_TOO,
-        figures: &[figure("p50", "ms", Target::Unset), figure("p99", "ms", Target::RatioAtMost(1.0))],
+        columns: SYNCED_OR_NOT,
+        figures: &[
+            figure("p50", "ms", Target::Unset),
+            figure("p99", "ms", Target::RatioAtMost(1.0)),
+            figure("p99.9", "ms", Target::Unset),
+            figure("the disk's slowest sync", "ms", Target::Unset),
+            figure("p99.9 by that, or by 5 ms if that is longer", "", Target::AtMost(1.0)),
+            figure("p99.9 of the client's own late wake-ups", "ms", Target::Unset),
+        ],
         settings: &[],
         warm_up: WarmUp::Load,
-        take: clients::open_1k,
+        take: latency::open_1k,
     },
     Row {
         id: "open-5k",
@@ -393,72 +459,7 @@ pub const ALL: &[Row] = &[
     },
 ];
 
-/// A row with its samples.
-pub struct RowResult {
-    pub row: &'static Row,
-    /// Indexed by column, repetition and figure.
-    pub samples: Vec<Vec<Vec<f64>>>,
-    /// The error that ended the row early.
-    pub problem: Option<String>,
-}
-
-/// Measures rows, which must be in the order of [`ALL`]. A failed row does not stop the others.
-pub fn measure(site: &Site, plan: &Plan, rows: Vec<&'static Row>) -> Vec<RowResult> {
-    let mut done = Vec::new();
-    for rows in rows.chunk_by(|one, next| (one.nodes, one.settings) == (next.nodes, next.settings)) {
-        let mut clusters = start(site, plan, rows);
-        for row in rows {
-            let mut result = RowResult { row, samples: vec![Vec::new(); row.columns.len()], problem: None };
-            let outcome = match &mut clusters {
-                Ok((kafka, vltava)) => {
-                    take(&mut result, plan, kafka, vltava).map_err(|error| error.to_string())
-                }
-                Err(error) => Err(error.to_string()),
-            };
-            if let Err(problem) = outcome {
-                println!("{} FAILED: {problem}", row.id);
-                result.problem = Some(problem);
-            }
-            done.push(result);
-        }
-    }
-    done
-}
-
-/// Starts and warms up a cluster of each system, Kafka's first, for rows that can share them.
-fn start<'a>(site: &'a Site, plan: &Plan, rows: &[&Row]) -> Fallible<(Cluster<'a>, Cluster<'a>)> {
-    let nodes = rows[0].nodes;
-    let settings = rows[0].settings;
-    println!("starting {nodes} node(s) of each");
-    let mut kafka = Cluster::start(site, System::Kafka, nodes, settings)?;
-    let mut vltava = Cluster::start(site, System::Vltava, nodes, settings)?;
-    if rows.iter().any(|row| row.warm_up != WarmUp::None) {
-        println!("warming up");
-        for cluster in [&mut kafka, &mut vltava] {
-            let span = Span { time: plan.warm_up, ..plan.measured };
-            bare::single_records(&mut Load { cluster, is_synced: false, span })?;
-        }
-    }
-    Ok((kafka, vltava))
-}
-
-fn take<'a>(
-    result: &mut RowResult,
-    plan: &Plan,
-    kafka: &mut Cluster<'a>,
-    vltava: &mut Cluster<'a>,
-) -> Fallible<()> {
-    let row = result.row;
-    for repetition in u32::from(row.warm_up != WarmUp::Load)..=plan.repetitions {
-        for (column, samples) in row.columns.iter().zip(&mut result.samples) {
-            let cluster = if column.system == System::Kafka { &mut *kafka } else { &mut *vltava };
-            let mut load = Load { cluster, is_synced: column.is_synced, span: plan.measured };
-            let figures = (row.take)(&mut load).map_err(|error| format!("{}: {error}", column.name()))?;
-            if repetition > 0 {
-                println!("{} {}: {}", row.id, column.name(), crate::report::line(row.figures, &figures));
-                samples.push(figures);
-            }
-        }
-    }
-    Ok(())
+/// The load that warms a cluster up.
+pub fn warm_up(load: &mut Load<'_, '_>) -> Fallible<()> {
+    bare::single_records(load).map(drop)
 }
