@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 use vltava_access::{Caller, ListenerAccess};
@@ -38,6 +38,10 @@ const CONNECTION_KIB_MAX: usize = 32 * 1024;
 /// A connection's only request needs no shared memory up to this size, in KiB, so that small requests get
 /// through whatever other clients do.
 const SMALL_REQUEST_KIB: usize = 64;
+
+/// A small request arrives by one system call, instead of one each for its length, its key and its body. The
+/// body of a larger one bypasses the buffer.
+const INPUT_BUFFER_BYTES: usize = 2048;
 
 /// A request that has started, with its memory permits.
 struct InFlightRequest {
@@ -68,7 +72,8 @@ pub async fn run(server: Arc<KafkaServer>, listener_access: Arc<ListenerAccess>,
     let user_deleted = caller.user_deleted();
     let reauthentication = Reauthentication::new(session);
     let mut peer = ConnectionState { listener_access, caller, reauthentication, mute: Mute::default() };
-    let (mut input, output) = tokio::io::split(connection);
+    let (input, output) = tokio::io::split(connection);
+    let mut input = BufReader::with_capacity(INPUT_BUFFER_BYTES, input);
     let (queue, in_flight) = mpsc::channel(IN_FLIGHT_MAX);
     let reading = async {
         let ended = read_requests(&server, &mut peer, &mut input, queue).await;

@@ -15,6 +15,9 @@ use crate::shard::handle::PartitionHandle;
 pub use crate::shard::shared::Isolation;
 use crate::state::BrokerState;
 
+/// A read from several partitions lets the worker's other connections run after so many bytes.
+const YIELD_BYTES: usize = 512 << 10;
+
 /// Where to read.
 #[derive(Clone)]
 pub struct Position {
@@ -147,7 +150,12 @@ async fn read_all(
 ) -> Vec<Result<Slice, Refusal>> {
     let mut results = Vec::with_capacity(positions.len());
     let mut bytes = 0;
+    let mut yielded_at = 0;
     for position in positions {
+        if bytes - yielded_at >= YIELD_BYTES {
+            tokio::task::yield_now().await;
+            yielded_at = bytes;
+        }
         let remaining = max_bytes.saturating_sub(bytes);
         let empty = Slice::empty(position.offset);
         if remaining == 0 && bytes > 0 {
@@ -258,7 +266,10 @@ async fn read_some(
     max: usize,
     committed: Offset,
 ) -> Result<(Bytes, Offset), ReadError> {
-    if let Some(read) = reader.read_tail(from, max, committed) {
+    // Handing a read to another thread costs more than a small one itself, and a large one would then be sent
+    // from another processor's cache.
+    let at_hand = reader.read_tail(from, max, committed).or_else(|| reader.read_cached(from, max, committed));
+    if let Some(read) = at_hand {
         return Ok((read.bytes, read.end));
     }
     let read = vltava_threads::offload(move || reader.read(from, max, committed)).await;

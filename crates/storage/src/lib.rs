@@ -78,6 +78,13 @@ pub trait StorageFile: Send + Sync {
         Ok(bytes)
     }
 
+    /// Reads exactly `len` bytes from `pos` if the page cache has all of them. Never waits for a disk or for a
+    /// file descriptor, so any thread may call it. `None` also stands for every error: a normal read then
+    /// says what is wrong.
+    fn read_cached(&self, _pos: u64, _len: usize) -> Option<Vec<u8>> {
+        None
+    }
+
     /// Writes all slices one after the other from `pos`. After an error any part of them may have been
     /// written.
     fn write_all_at(&self, pos: u64, slices: &[IoSlice<'_>]) -> io::Result<()>;

@@ -4,11 +4,11 @@
 //! its caller to act on. Single calls are tracked, to detect a disk that hangs; listing or removing a whole
 //! directory is not, because that may take long on a healthy disk.
 
+mod page_cache;
 mod removed;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -68,11 +68,13 @@ impl Storage for RealStorage {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn StorageFile>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
-        Ok(RealFile::shared(tracked(|| options.open(path))?))
+        Ok(RealFile::shared(tracked(|| page_cache::open(&options, path))?))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn StorageFile>> {
-        Ok(RealFile::shared(tracked(|| OpenOptions::new().read(true).write(true).open(path))?))
+        let mut options = OpenOptions::new();
+        options.read(true).write(true);
+        Ok(RealFile::shared(tracked(|| page_cache::open(&options, path))?))
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -150,6 +152,10 @@ impl StorageFile for RealFile {
         Ok(bytes)
     }
 
+    fn read_cached(&self, pos: u64, len: usize) -> Option<Vec<u8>> {
+        page_cache::read(&self.file, pos, len)
+    }
+
     fn write_all_at(&self, from: u64, slices: &[IoSlice<'_>]) -> io::Result<()> {
         let mut pos = from;
         for chunk in slices.chunks(SLICES_MAX) {
@@ -183,7 +189,7 @@ impl StorageFile for RealFile {
         let begun = to.saturating_sub(from);
         if begun > 0 {
             // Nothing depends on it.
-            let _ = tracked(|| begin_writeback(&self.file, from, begun));
+            let _ = tracked(|| page_cache::begin_writeback(&self.file, from, begun));
         }
         begun
     }
@@ -254,25 +260,6 @@ fn disable_copy_on_write(file: &File) {
 #[cfg(not(target_os = "linux"))]
 fn disable_copy_on_write(_file: &File) {}
 
-/// Starts writing a range of the page cache to the disk, without waiting for it. Errors are still reported by
-/// the next sync.
-#[cfg(target_os = "linux")]
-fn begin_writeback(file: &File, from: u64, len: u64) -> io::Result<()> {
-    let range = |value| i64::try_from(value).map_err(|_| io::ErrorKind::InvalidInput);
-    let (from, len) = (range(from)?, range(len)?);
-    // SAFETY: the descriptor is open as long as `file` is borrowed, and the call touches no memory of ours.
-    match unsafe { libc::sync_file_range(file.as_raw_fd(), from, len, libc::SYNC_FILE_RANGE_WRITE) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
-}
-
-/// On other systems the sync does everything.
-#[cfg(not(target_os = "linux"))]
-fn begin_writeback(_file: &File, _from: u64, _len: u64) -> io::Result<()> {
-    Ok(())
-}
-
 /// One vectored write, repeated only when a signal interrupted it.
 fn write_some(file: &File, slices: &[IoSlice<'_>], pos: u64) -> io::Result<usize> {
     loop {
@@ -325,7 +312,7 @@ mod tests {
         assert_eq!([100, 100, 100].map(|bytes| file.write_out(bytes)), [100, 50, 0]);
         file.write_at(40, &[4; 10]).unwrap();
         assert_eq!(file.write_out(1000), 210);
-        assert!(begin_writeback(&File::open(path).unwrap(), 0, 250).is_ok());
+        assert!(page_cache::begin_writeback(&File::open(path).unwrap(), 0, 250).is_ok());
     }
 
     #[test]

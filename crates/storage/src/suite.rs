@@ -28,6 +28,9 @@ fn files(storage: &dyn Storage, dir: &Path) {
     assert_eq!(file.read_new(1, 3).unwrap(), b"ell");
     assert_eq!(file.read_new(11, 1000).unwrap(), b"\0\0x");
     assert_eq!(file.read_new(100, 1000).unwrap(), b"");
+    // Not every file system can read without waiting.
+    assert!(file.read_cached(1, 3).is_none_or(|bytes| bytes == b"ell"));
+    assert_eq!((file.read_cached(11, 4), file.read_cached(100, 1)), (None, None), "all or nothing");
     assert_eq!(
         file.read_exact_at(10, &mut back).err().map(|error| error.kind()),
         Some(ErrorKind::UnexpectedEof)

@@ -17,6 +17,9 @@ use crate::host::{self, HostId};
 use crate::random::{self, Random};
 use crate::trace;
 
+/// How often a read misses the page cache. A fetch reads three times, so about half of all fetches do.
+const EVICTED_PERMILLE: u64 = 200;
+
 /// Depends on the seed and on the current faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SyncLatency {
@@ -57,6 +60,8 @@ struct DiskState {
     hanging: HangingCalls,
     injected: DiskFaults,
     random: Random,
+    /// Decides which reads miss the page cache.
+    evictions: Random,
 }
 
 struct SimFile {
@@ -74,6 +79,7 @@ impl SimDisk {
             hanging: HangingCalls::Nothing,
             injected: DiskFaults::default(),
             random,
+            evictions: random::stream(seed, &format!("page cache {}", host.0)),
         };
         Self(Arc::new(DiskHandle { host, memory: MemoryStorage::new(), state: Arc::new(Mutex::new(state)) }))
     }
@@ -254,6 +260,11 @@ impl Storage for SimDisk {
 impl StorageFile for SimFile {
     fn read_at(&self, pos: u64, buf: &mut [u8]) -> io::Result<usize> {
         self.file.read_at(pos, buf)
+    }
+
+    fn read_cached(&self, pos: u64, len: usize) -> Option<Vec<u8>> {
+        let is_evicted = self.disk.state().evictions.random_range(0..1000) < EVICTED_PERMILLE;
+        if is_evicted { None } else { self.file.read_cached(pos, len) }
     }
 
     fn write_all_at(&self, pos: u64, slices: &[IoSlice<'_>]) -> io::Result<()> {

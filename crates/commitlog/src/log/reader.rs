@@ -187,6 +187,17 @@ impl LogReader {
         Ok(ReadBatches { bytes: segment.read(&span)?, first: span.first, end: span.end })
     }
 
+    /// As [`Self::read`], but from the page cache alone: it never waits, so a runtime's worker may call it.
+    /// `None` if there are no batches to be had that way, for whatever reason, damage included: then
+    /// [`Self::read`] has the answer.
+    pub fn read_cached(&self, from: Offset, bytes_max: usize, end_exclusive: Offset) -> Option<ReadBatches> {
+        let _gate = self.shared.truncation_lock.try_read().ok()?;
+        let view = self.shared.view.load();
+        let segment = &view.segments[view.position_of(from).filter(|_| from >= view.log_start)?];
+        let (span, bytes) = segment.read_cached(from, bytes_max, end_exclusive)?;
+        Some(ReadBatches { bytes, first: span.first, end: span.end })
+    }
+
     /// As [`Self::read`], but returns nothing before `end_there`, the end of a follower's log. That may be
     /// within a batch here, if compaction has removed the records before it.
     pub fn read_for_follower(

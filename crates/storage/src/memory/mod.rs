@@ -468,6 +468,19 @@ impl StorageFile for MemoryFile {
         Ok(state.disk.read(self.inode, pos, buf))
     }
 
+    /// Everything is cached, except in files for which a read fault is injected: that waits for a normal read.
+    fn read_cached(&self, pos: u64, len: usize) -> Option<Vec<u8>> {
+        let state = self.storage.state();
+        let path = self.path.to_string_lossy();
+        let is_due =
+            |fault: &Fault| fault.at == FaultPoint::Read && fault.times > 0 && path.contains(&fault.path);
+        if state.power == Power::Off || state.faults.iter().any(is_due) {
+            return None;
+        }
+        let mut bytes = vec![0; len];
+        (state.disk.read(self.inode, pos, &mut bytes) == len).then_some(bytes)
+    }
+
     fn write_all_at(&self, pos: u64, slices: &[IoSlice<'_>]) -> io::Result<()> {
         let mut state = self.storage.state();
         let mut bytes = Vec::with_capacity(slices.iter().map(|slice| slice.len()).sum());

@@ -143,12 +143,16 @@ impl PooledFile {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The open file. No lock is held while others are closed to make room for it.
-    fn ensure_open(&self, on_exhaustion: OnExhaustion) -> io::Result<Arc<dyn StorageFile>> {
+    fn mark_used(&self) {
         // Written only on a change, because other cores read it.
         if !self.was_used.load(Ordering::Relaxed) {
             self.was_used.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// The open file. No lock is held while others are closed to make room for it.
+    fn ensure_open(&self, on_exhaustion: OnExhaustion) -> io::Result<Arc<dyn StorageFile>> {
+        self.mark_used();
         if let Some(file) = &self.state().file {
             return Ok(file.clone());
         }
@@ -258,6 +262,13 @@ impl StorageFile for PooledFile {
 
     fn read_new(&self, pos: u64, len: usize) -> io::Result<Vec<u8>> {
         self.pin()?.read_new(pos, len)
+    }
+
+    fn read_cached(&self, pos: u64, len: usize) -> Option<Vec<u8>> {
+        // A file is closed under this lock, which may take long.
+        let file = self.state.try_lock().ok()?.file.clone()?;
+        self.mark_used();
+        file.read_cached(pos, len)
     }
 
     fn write_all_at(&self, pos: u64, slices: &[IoSlice<'_>]) -> io::Result<()> {

@@ -109,6 +109,10 @@ pub fn lookups(log: &Log, content: &Content) -> Result<(), AuditError> {
     for batch in &content.batches {
         let header = batch.header();
         for offset in [header.base_offset.get().max(content.start), header.last_offset().get()] {
+            let cached = reader.read_cached(Offset::new(offset), 1, end);
+            if cached.is_some_and(|cached| cached.bytes != *batch.bytes()) {
+                return inconsistent(format!("the page cache returns another batch for offset {offset}"));
+            }
             let read = reader.read(Offset::new(offset), 1, end);
             let read = read.map_err(|error| AuditError::Damaged(error.to_string()))?;
             if read.bytes != *batch.bytes() || read.first != header.base_offset {

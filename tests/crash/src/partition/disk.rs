@@ -76,6 +76,10 @@ impl StorageFile for PreemptingFile {
         self.0.read_at(pos, buf)
     }
 
+    fn read_cached(&self, pos: u64, len: usize) -> Option<Vec<u8>> {
+        self.0.read_cached(pos, len)
+    }
+
     fn write_all_at(&self, pos: u64, slices: &[IoSlice<'_>]) -> io::Result<()> {
         preempt();
         self.0.write_all_at(pos, slices)

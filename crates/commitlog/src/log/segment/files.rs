@@ -24,6 +24,24 @@ pub(crate) struct SegmentFiles {
     names_synced: Arc<AtomicBool>,
 }
 
+/// Whether a read may wait for the disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ReadMode {
+    Blocking,
+    /// What is not in the page cache fails with [`io::ErrorKind::WouldBlock`].
+    Cached,
+}
+
+impl ReadMode {
+    /// Reads `len` bytes; fewer only at the end of the file.
+    pub(super) fn read(self, file: &PooledFile, pos: u64, len: usize) -> io::Result<Vec<u8>> {
+        match self {
+            Self::Blocking => file.read_new(pos, len),
+            Self::Cached => file.read_cached(pos, len).ok_or_else(|| io::ErrorKind::WouldBlock.into()),
+        }
+    }
+}
+
 impl SegmentFiles {
     /// Opens the files of a segment.
     pub(crate) fn open(

@@ -2,13 +2,15 @@
 //!
 //! Every result comes from one extent; nothing beyond it is read.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use vltava_model::Offset;
 use vltava_model::batch::Batch;
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_storage::StorageFile;
 
-use super::Segment;
+use super::files::ReadMode;
+use super::{Segment, SegmentFiles};
 use crate::log::check::CheckEntry;
 use crate::log::damage::SegmentError;
 use crate::log::index::SparseIndex;
@@ -24,6 +26,9 @@ pub(crate) struct Span {
     pub end: Offset,
     pub entries: Vec<CheckEntry>,
 }
+
+/// The most that [`Segment::read_cached`] reads: copying and verifying it takes well below a millisecond.
+const CACHED_READ_MAX: usize = 2 << 20;
 
 /// Where a search for a batch begins.
 struct SearchStart {
@@ -47,11 +52,8 @@ impl Segment {
         lookup: impl Fn(&SparseIndex, Extent) -> R,
     ) -> Result<R, SegmentError> {
         let extent = self.extent()?;
-        {
-            let state = self.read_state();
-            if let (Some(index), Some(extent)) = (&state.index, state.extent) {
-                return Ok(lookup(index, extent));
-            }
+        if let Some(found) = self.with_loaded_index(&lookup) {
+            return Ok(found);
         }
         let mut loaded = self.load_index(extent)?;
         loop {
@@ -71,6 +73,12 @@ impl Segment {
             assert!(loaded.batches < extent.batches, "a segment was truncated while its index was read");
             self.extend_index(&mut loaded, extent.batches)?;
         }
+    }
+
+    /// As [`Self::with_index`]; `None` if the index is not in memory.
+    fn with_loaded_index<R>(&self, lookup: impl Fn(&SparseIndex, Extent) -> R) -> Option<R> {
+        let state = self.read_state();
+        Some(lookup(state.index.as_ref()?, state.extent?))
     }
 
     /// The largest timestamp of any record, -1 if there is none.
@@ -124,13 +132,26 @@ impl Segment {
         Ok(())
     }
 
+    /// An offset as the index and the entries have it.
+    fn relative(&self, offset: Offset) -> u32 {
+        u32::try_from(offset.since(self.base)).unwrap_or(u32::MAX)
+    }
+
     /// Where, according to the index, the search for the batch with the offset `relative` to the base begins.
     fn floor(&self, relative: u32) -> Result<SearchStart, SegmentError> {
-        let (ordinal, extent) = self.with_index(|index, extent| (index.floor_offset(relative), extent))?;
-        let before = match ordinal.checked_sub(1) {
-            Some(before) => Some(self.read_entry(&*self.files()?, before)?),
-            None => None,
-        };
+        let indexed = self.with_index(|index, extent| (index.floor_offset(relative), extent))?;
+        self.check_floor(&*self.files()?, ReadMode::Blocking, indexed, relative)
+    }
+
+    /// Checks what the index says against the entries.
+    fn check_floor(
+        &self,
+        files: &SegmentFiles,
+        mode: ReadMode,
+        (ordinal, extent): (u32, Extent),
+        relative: u32,
+    ) -> Result<SearchStart, SegmentError> {
+        let before = ordinal.checked_sub(1).map(|before| self.entry(files, mode, before)).transpose()?;
         if before.is_some_and(|before| before.last >= relative) {
             let offset = Offset::new(self.base.get() + u64::from(relative));
             return Err(self.damage(FileKind::OffsetIndex, 0, offset, "it leads past this offset").into());
@@ -141,7 +162,7 @@ impl Segment {
     /// The ordinal of the batch that holds `offset`, or of the next one; the number of batches when there is
     /// none.
     pub(crate) fn ordinal_of(&self, offset: Offset) -> Result<u32, SegmentError> {
-        let relative = u32::try_from(offset.since(self.base)).unwrap_or(u32::MAX);
+        let relative = self.relative(offset);
         let SearchStart { ordinal: from, extent, .. } = self.floor(relative)?;
         let mut found = extent.batches;
         self.for_each_entry(&*self.files()?, from, extent.batches, |ordinal, entry| {
@@ -161,30 +182,44 @@ impl Segment {
         bytes_max: usize,
         limit: Offset,
     ) -> Result<Option<Span>, SegmentError> {
-        let relative = u32::try_from(from.since(self.base)).unwrap_or(u32::MAX);
-        let floor = self.floor(relative)?;
+        let floor = self.floor(self.relative(from))?;
+        self.locate_from(&*self.files()?, ReadMode::Blocking, floor, from..limit, bytes_max)
+    }
+
+    /// [`Self::locate`] and [`Self::read`] in one, without waiting for the disk. `None` if that takes the disk,
+    /// if it is too much work for the caller's thread, and whatever goes wrong: those two then tell.
+    pub(crate) fn read_cached(&self, from: Offset, bytes_max: usize, limit: Offset) -> Option<(Span, Bytes)> {
+        let mode = ReadMode::Cached;
+        let files = self.lock_files().clone()?;
+        let relative = self.relative(from);
+        let indexed = self.with_loaded_index(|index, extent| (index.floor_offset(relative), extent))?;
+        let floor = self.check_floor(&files, mode, indexed, relative).ok()?;
         let limit = limit.min(floor.extent.end);
-        let span = self.locate_from(floor, relative, bytes_max, limit)?;
-        if span.as_ref().is_some_and(|span| span.first > from) {
-            return Err(self
-                .damage(FileKind::Log, 0, from, "the batch that holds this offset is missing")
-                .into());
+        let span =
+            self.locate_from(&files, mode, floor, from..limit, bytes_max.min(CACHED_READ_MAX)).ok()??;
+        let is_cut_short = bytes_max > CACHED_READ_MAX && span.end < limit;
+        if is_cut_short || span.bytes as usize > CACHED_READ_MAX {
+            return None;
         }
-        Ok(span)
+        let bytes = self.read_span(&files, mode, &span).ok()?;
+        Some((span, bytes))
     }
 
     fn locate_from(
         &self,
+        files: &SegmentFiles,
+        mode: ReadMode,
         floor: SearchStart,
-        relative: u32,
+        Range { start: from, end: limit }: Range<Offset>,
         bytes_max: usize,
-        limit: Offset,
     ) -> Result<Option<Span>, SegmentError> {
         let SearchStart { ordinal, before: mut previous, extent } = floor;
+        let relative = self.relative(from);
+        let limit = limit.min(extent.end);
         let mut first = self.base;
         let mut entries: Vec<CheckEntry> = Vec::new();
         let mut stop = extent.bytes;
-        self.for_each_entry(&*self.files()?, ordinal, extent.batches, |_, entry| {
+        self.visit_entries(files, mode, ordinal..extent.batches, |_, entry| {
             if let Some(start) = entries.first() {
                 // The batch before this one ends here.
                 if (entry.position - start.position) as usize >= bytes_max || self.end_of(&entry) > limit {
@@ -215,6 +250,11 @@ impl Segment {
         if stop <= last.position {
             return Err(self.damage(FileKind::Check, 0, first, "an entry lies beyond the log's end").into());
         }
+        if first > from {
+            return Err(self
+                .damage(FileKind::Log, 0, from, "the batch that holds this offset is missing")
+                .into());
+        }
         Ok(Some(Span { position, bytes: stop - position, first, end, entries }))
     }
 
@@ -224,8 +264,11 @@ impl Segment {
 
     /// Reads the batches of a span and verifies every one.
     pub(crate) fn read(&self, span: &Span) -> Result<Bytes, SegmentError> {
-        let files = self.files()?;
-        let bytes = Bytes::from(files.log.read_new(u64::from(span.position), span.bytes as usize)?);
+        self.read_span(&*self.files()?, ReadMode::Blocking, span)
+    }
+
+    fn read_span(&self, files: &SegmentFiles, mode: ReadMode, span: &Span) -> Result<Bytes, SegmentError> {
+        let bytes = Bytes::from(mode.read(&files.log, u64::from(span.position), span.bytes as usize)?);
         if bytes.len() < span.bytes as usize {
             let position = u64::from(span.position) + bytes.len() as u64;
             return Err(self.damage(FileKind::Log, position, span.first, "the file is too short").into());

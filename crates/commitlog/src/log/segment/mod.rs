@@ -14,6 +14,7 @@ mod lookup;
 mod write;
 
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -21,6 +22,7 @@ use vltava_model::Offset;
 use vltava_model::batch::{BatchHeader, HEADER_BYTES as BATCH_HEADER_BYTES};
 use vltava_storage::StorageFile;
 
+use files::ReadMode;
 pub(crate) use files::{SegmentFiles, remove_files, remove_if_exists};
 pub(crate) use lookup::Span;
 
@@ -298,8 +300,12 @@ impl Segment {
 
     /// Reads the entry of one batch.
     pub(crate) fn read_entry(&self, files: &SegmentFiles, ordinal: u32) -> Result<CheckEntry, SegmentError> {
+        self.entry(files, ReadMode::Blocking, ordinal)
+    }
+
+    fn entry(&self, files: &SegmentFiles, mode: ReadMode, ordinal: u32) -> Result<CheckEntry, SegmentError> {
         let mut found = None;
-        self.for_each_entry(files, ordinal, ordinal + 1, |_, entry| {
+        self.visit_entries(files, mode, ordinal..ordinal + 1, |_, entry| {
             found = Some(entry);
             true
         })?;
@@ -316,18 +322,26 @@ impl Segment {
         files: &SegmentFiles,
         from: u32,
         to: u32,
+        visit: impl FnMut(u32, CheckEntry) -> bool,
+    ) -> Result<(), SegmentError> {
+        self.visit_entries(files, ReadMode::Blocking, from..to, visit)
+    }
+
+    fn visit_entries(
+        &self,
+        files: &SegmentFiles,
+        mode: ReadMode,
+        Range { start: from, end: to }: Range<u32>,
         mut visit: impl FnMut(u32, CheckEntry) -> bool,
     ) -> Result<(), SegmentError> {
         let mut previous: Option<CheckEntry> = None;
         let mut next = from;
         while next < to {
             let count = (to - next).min(if next == from { LOOKUP_ENTRIES } else { 16 * LOOKUP_ENTRIES });
-            let mut bytes = vec![0; count as usize * ENTRY_BYTES];
-            let read = files.check.read_at(check::entry_position(next), &mut bytes)?;
-            for (at, chunk) in bytes.chunks_exact(ENTRY_BYTES).enumerate() {
-                let ordinal = next + at as u32;
-                let whole = (at + 1) * ENTRY_BYTES <= read;
-                let entry = whole.then(|| CheckEntry::decode(self.seed, ordinal, chunk)).flatten();
+            let bytes = mode.read(&files.check, check::entry_position(next), count as usize * ENTRY_BYTES)?;
+            let mut chunks = bytes.chunks_exact(ENTRY_BYTES);
+            for ordinal in next..next + count {
+                let entry = chunks.next().and_then(|chunk| CheckEntry::decode(self.seed, ordinal, chunk));
                 let Some(entry) = entry else {
                     return Err(self.entry_damage(ordinal, "the entry's checksum does not match").into());
                 };

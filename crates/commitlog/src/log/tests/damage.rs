@@ -45,7 +45,11 @@ fn read_all(log: &Log, expected: &[Batch]) -> bool {
     let mut was_refused = false;
     for bytes_max in [1, 250] {
         for from in log.log_start().get()..log.log_end().get() {
-            match reader.read(Offset::new(from), bytes_max, log.log_end()) {
+            let read = reader.read(Offset::new(from), bytes_max, log.log_end());
+            // That read has loaded all that this one needs.
+            let cached = reader.read_cached(Offset::new(from), bytes_max, log.log_end());
+            assert_eq!(cached.as_ref(), read.as_ref().ok(), "from {from}");
+            match read {
                 Ok(read) => {
                     assert!(read.first <= Offset::new(from) && read.end > Offset::new(from));
                     let first = from as usize / 3;

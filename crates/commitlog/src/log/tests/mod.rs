@@ -2,6 +2,7 @@
 //! concurrent readers.
 
 mod basics;
+mod cached;
 mod damage;
 mod full_disk;
 mod model;

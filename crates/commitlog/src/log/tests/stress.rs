@@ -42,7 +42,7 @@ fn read_for_a_while(reader: &LogReader, published: &PublishedOffsets, seed: u64)
         let limit = published.high_watermark.load(Ordering::Acquire);
         let from = Offset::new(start + (random >> 33) % (limit - start + 1));
         let end = Offset::new(limit);
-        let found = match random % 5 {
+        let found = match (random >> 20) % 5 {
             0 => reader.read_tail(from, 300, end).map(Ok),
             1 => {
                 match reader.base_of(from, end) {
@@ -57,6 +57,7 @@ fn read_for_a_while(reader: &LogReader, published: &PublishedOffsets, seed: u64)
                 assert!(hit.is_none_or(|hit| hit.offset >= from && hit.offset < end));
                 None
             }
+            3 => reader.read_cached(from, 300, end).map(Ok),
             _ => Some(reader.read(from, 300, end)),
         };
         match found {
