@@ -33,7 +33,7 @@ pub use durability::Journaling;
 use last_appends::LastAppends;
 pub use open_log::OpenLogError;
 use placement::Placement;
-use recovery_points::RecoveryPoints;
+use recovery_points::SharedRecoveryPoints;
 use replay::ReplayProgress;
 pub use space::Usage;
 pub use startup::{OpenError, OpenInput};
@@ -45,7 +45,7 @@ struct Directory {
     handle: Mutex<LogDirectory>,
     journal: Mutex<Option<Arc<Journal>>>,
     synced: Arc<SyncedOffsets>,
-    points: Mutex<RecoveryPoints>,
+    points: Arc<SharedRecoveryPoints>,
     appends: Mutex<LastAppends>,
     /// The broker epoch of the previous process, if it shut down cleanly.
     clean_epoch: Option<BrokerEpoch>,

@@ -43,7 +43,7 @@ impl Directories {
         match keep_frames(&*directory.storage, &dir, frames) {
             Err(error) if is_full(&error) || matches!(error.kind(), InvalidData | OutOfMemory) => {
                 tracing::warn!(%partition, %error, "cannot save the journal's frames of a damaged replica");
-                let known = lock(&directory.points).known.get(&partition).copied();
+                let known = directory.points.lock().known.get(&partition).copied();
                 let end = end_of(frames).filter(|end| Some(*end) > known);
                 self.save_recovery_points(
                     &end.map(|end| (id, partition, end)).into_iter().collect::<Vec<_>>(),
@@ -88,7 +88,7 @@ impl Directories {
         lock(&directory.handle).delete_partition(partition)?;
         self.finish_recovery(id, partition);
         // A recovery point of the deleted log would make the next start report lost records.
-        let mut points = lock(&directory.points);
+        let mut points = directory.points.lock();
         if let Some(saved_point) = points.known.remove(&partition)
             && let Err(error) = points.write(&*directory.storage, &directory.path)
         {

@@ -71,7 +71,7 @@ impl Directories {
     /// would appear to have lost records.
     fn remove_recovery_points(&self, id: DirectoryId, partitions: &[TopicPartition]) {
         let directory = self.get(id);
-        let mut points = lock(&directory.points);
+        let mut points = directory.points.lock();
         let removed = partitions.iter().filter(|partition| points.known.remove(partition).is_some()).count();
         if removed == 0 || points.source == CheckpointSource::Lost {
             return;
@@ -90,7 +90,7 @@ impl Directories {
             lock(&self.placed).iter().map(|(partition, _)| partition).filter(is_stray).collect();
         // Recovery points that outlived their partitions.
         let stale_of = |directory: &Directory| -> Vec<_> {
-            lock(&directory.points).known.keys().copied().filter(is_stray).collect()
+            directory.points.lock().known.keys().copied().filter(is_stray).collect()
         };
         let stale_points: Vec<_> =
             self.all.iter().map(|(id, directory)| (*id, stale_of(directory))).collect();

@@ -93,7 +93,7 @@ impl Directories {
             tail_budget: self.tails.clone(),
         };
         let input = RecoveryInput {
-            recovery_point: lock(&directory.points).of(partition),
+            recovery_point: directory.points.lock().of(partition),
             frames: frames.to_vec(),
             clean: directory.are_logs_closed,
             scan,
@@ -129,7 +129,7 @@ impl Directories {
     ) -> std::io::Result<()> {
         let directory = self.get(id);
         let point = log.recovery_point();
-        let mut points = lock(&directory.points);
+        let mut points = directory.points.lock();
         let points = &mut *points;
         match points.known.get_mut(&partition) {
             Some(saved_point) if *saved_point > point && !seeded(SeededBug::BelievesOldClaims) => {

@@ -5,10 +5,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use vltava_model::{Offset, PartitionIndex, TopicId, TopicPartition};
 use vltava_storage::Storage;
 use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint, write_checkpoint};
+use vltava_threads::lock;
 
 pub(super) const FILE: &str = "recovery-point-offset-checkpoint";
 const KIND: CheckpointKind = CheckpointKind(*b"rcvp");
@@ -25,6 +28,41 @@ pub(super) struct RecoveryPoints {
 pub(super) enum CheckpointSource {
     Read,
     Lost,
+}
+
+/// The points of one log directory, which its shards and its journal's background thread save.
+pub(super) struct SharedRecoveryPoints {
+    /// Locked for as long as the file is written.
+    points: Mutex<RecoveryPoints>,
+    /// Points that came without waiting for that lock. Its next holder applies them before anything else, so
+    /// none of them can undo a later truncation or deletion.
+    queued: Mutex<BTreeMap<TopicPartition, Offset>>,
+    /// Whether the checkpoint was [`CheckpointSource::Lost`] when it was last locked.
+    was_lost: AtomicBool,
+}
+
+impl SharedRecoveryPoints {
+    pub(super) fn new(points: RecoveryPoints) -> Arc<Self> {
+        let was_lost = AtomicBool::new(points.source == CheckpointSource::Lost);
+        Arc::new(Self { points: Mutex::new(points), queued: Mutex::default(), was_lost })
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, RecoveryPoints> {
+        let mut points = lock(&self.points);
+        points.known.extend(std::mem::take(&mut *lock(&self.queued)));
+        self.was_lost.store(points.source == CheckpointSource::Lost, Ordering::Relaxed);
+        points
+    }
+
+    /// Adds points for the next write, without waiting for a disk. Refuses them while the checkpoint is lost:
+    /// then somebody has to find out whether they complete it.
+    pub(super) fn queue(&self, points: impl Iterator<Item = (TopicPartition, Offset)>) -> bool {
+        let is_accepted = !self.was_lost.load(Ordering::Relaxed);
+        if is_accepted {
+            lock(&self.queued).extend(points);
+        }
+        is_accepted
+    }
 }
 
 impl RecoveryPoints {

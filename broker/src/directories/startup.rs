@@ -15,7 +15,7 @@ use vltava_threads::lock;
 
 use super::damage::discard_journal;
 use super::last_appends::LastAppends;
-use super::recovery_points::RecoveryPoints;
+use super::recovery_points::{RecoveryPoints, SharedRecoveryPoints};
 use super::synced_offsets::{DirectoryObserver, SyncedOffsets};
 use super::{Directories, Directory};
 
@@ -129,7 +129,7 @@ impl Directories {
         drop(placed);
         lock(&self.frames).extend(frames);
         let directory = Directory {
-            points: Mutex::new(match handle.last_shutdown() {
+            points: SharedRecoveryPoints::new(match handle.last_shutdown() {
                 LastShutdown::Damaged => RecoveryPoints::lost(),
                 LastShutdown::Clean(_) | LastShutdown::CleanButOpen(_) | LastShutdown::Unknown => {
                     RecoveryPoints::read(&**storage, &path)

@@ -65,7 +65,7 @@ impl Directories {
         let ids: BTreeSet<DirectoryId> = points.iter().map(|(id, ..)| *id).collect();
         for id in ids {
             let directory = self.get(id);
-            let mut saved = lock(&directory.points);
+            let mut saved = directory.points.lock();
             for (_, partition, point) in points.iter().filter(|(of, ..)| *of == id) {
                 saved.known.insert(*partition, *point);
             }
@@ -89,5 +89,27 @@ impl Directories {
             durable.extend(own.map(|(_, partition, point)| (*partition, *point)));
         }
         durable
+    }
+
+    /// Has the journal's background thread save recovery points that have only advanced. Nothing may depend
+    /// on when they are durable, or whether.
+    pub fn save_recovery_points_later(&self, points: &[(DirectoryId, TopicPartition, Offset)]) {
+        let ids: BTreeSet<DirectoryId> = points.iter().map(|(id, ..)| *id).collect();
+        for id in ids {
+            let directory = self.get(id);
+            let own = || points.iter().copied().filter(|(of, ..)| *of == id);
+            let (shared, storage, path) =
+                (directory.points.clone(), directory.storage.clone(), directory.path.clone());
+            let save = Box::new(move || {
+                if let Err(error) = shared.lock().write(&*storage, &path) {
+                    tracing::warn!(directory = %path.display(), %error, "cannot save recovery points");
+                }
+            });
+            let is_under_way = directory.points.queue(own().map(|(_, partition, point)| (partition, point)))
+                && self.journal(id).is_some_and(|journal| journal.run_in_background(save).is_ok());
+            if !is_under_way {
+                self.save_recovery_points(&own().collect::<Vec<_>>());
+            }
+        }
     }
 }

@@ -279,7 +279,7 @@ fn lost_recovery_points_are_written_again_only_when_all_are_known() {
     let directories = open(&storage);
     directories.replay_done();
     let id = directories.place(partition(0), None).unwrap();
-    let of = |directories: &Directories, index| lock(&directories.get(id).points).of(partition(index));
+    let of = |directories: &Directories, index| directories.get(id).points.lock().of(partition(index));
     for index in 0..2 {
         let mut log = open_log(&directories, index).unwrap();
         append(&directories, &mut log, index, 3);
@@ -323,8 +323,32 @@ fn an_empty_log_does_not_keep_lost_recovery_points_lost() {
     directories.save_recovery_points(&[(id, partition(0), logs[0].log_end())]);
     drop((logs, directories));
     let points = open(&storage);
-    let of = |index| lock(&points.get(id).points).of(partition(index));
+    let of = |index| points.get(id).points.lock().of(partition(index));
     assert_eq!((of(0), of(1)), (Some(Offset::new(3)), Some(Offset::ZERO)));
+}
+
+#[test]
+fn a_point_that_is_saved_later_keeps_nobody_waiting_and_undoes_no_later_change() {
+    let storage = MemoryStorage::new();
+    let directories = open(&storage);
+    directories.replay_done();
+    let id = directories.place(partition(0), None).unwrap();
+    let later =
+        |index, point| directories.save_recovery_points_later(&[(id, partition(index), Offset::new(point))]);
+    let paused = storage.pause_syncs(recovery_points::FILE);
+    later(0, 5);
+    paused.wait_until_blocked();
+    later(0, 6);
+    later(1, 9);
+    drop(paused);
+    // A truncation.
+    directories.save_recovery_points(&[(id, partition(1), Offset::new(2))]);
+    later(2, 7);
+    let (done, finished) = std::sync::mpsc::channel();
+    directories.journal(id).unwrap().run_in_background(Box::new(move || done.send(()).unwrap())).unwrap();
+    finished.recv().unwrap();
+    let saved = recovery_points::RecoveryPoints::read(&storage, Path::new(DIR));
+    assert_eq!([0, 1, 2].map(|index| saved.of(partition(index)).unwrap().get()), [6, 2, 7]);
 }
 
 /// A shard holds a directory's lock for as long as the disk takes. Registration runs on the runtime, which

@@ -33,6 +33,20 @@ impl Worker {
         }
     }
 
+    /// As [`Self::save_points`], but does not keep clients waiting for the disk, unless a log was truncated
+    /// recently: that one has to know when its point is durable.
+    fn save_points_soon(&mut self) {
+        let hosts = &mut self.hosts;
+        let has_only_advanced = self.points.iter().all(|(_, partition, _)| {
+            hosts.get_mut(partition).is_some_and(|host| !host.log().has_recent_truncations())
+        });
+        if has_only_advanced {
+            self.state.directories.save_recovery_points_later(&std::mem::take(&mut self.points));
+        } else {
+            self.save_points();
+        }
+    }
+
     pub(super) fn maintain(&mut self, retention: bool) {
         let now_ms = self.state.clock.certain_ms().ok();
         let corrected_ms = self.state.clock.corrected_ms();
@@ -40,7 +54,7 @@ impl Worker {
         let restamp_ms = corrected_ms.filter(|_| corrected_ms != self.restamped_ms);
         self.restamped_ms = corrected_ms;
         // Save the recovery points before any of them moves again.
-        self.save_points();
+        self.save_points_soon();
         // Skip logs whose epochs must be saved first. After a start or many leader changes that is all of
         // them, and clients would wait meanwhile.
         let hosts = &self.hosts;
@@ -86,7 +100,7 @@ impl Worker {
                 }
             });
         }
-        self.save_points();
+        self.save_points_soon();
         if retention {
             self.save_last_appends();
         }
