@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use vltava_commitlog::durability::{JournalError, SyncPriority};
 use vltava_commitlog::log::{LogError, NewerFormat, SyncPoint, UnsavedEpochs};
 use vltava_model::{DirectoryId, ErrorCode, NodeId, Offset, TopicPartition};
 use vltava_partition::{AckOffsets, Effect, LogPosition, RequestToken, Time};
@@ -210,16 +211,17 @@ impl Turn<'_> {
         (directory, partition, host): (DirectoryId, TopicPartition, RequestToken),
         point: SyncPoint,
         up_to: LogPosition,
+        priority: SyncPriority,
     ) -> bool {
         let Some(journal) = self.state.directories.journal(directory) else { return false };
         let files = point.files.clone();
         let done = self.resources.done.clone();
-        let callback = move |result: Result<(), vltava_commitlog::durability::JournalError>| {
+        let callback = move |result: Result<(), JournalError>| {
             let outcome = result.map_err(|error| error.to_string());
             // The shard may have exited.
             let _ = done.send(Completion::Sync { directory, partition, host, point, up_to, outcome });
         };
-        journal.sync_files(files, Box::new(callback)).is_ok()
+        journal.sync_files(files, priority, Box::new(callback)).is_ok()
     }
 
     /// Saves a log's epochs on the journal's thread, so that the shard does not block; `false` if the journal

@@ -3,7 +3,7 @@
 //!
 //! A failure ends the step: its remaining effects are dropped. Decides nothing by itself.
 
-use vltava_commitlog::durability::{EntryBody, JournalEntry};
+use vltava_commitlog::durability::{EntryBody, JournalEntry, SyncPriority};
 use vltava_commitlog::log::{AppendError, AppendedBatch, LogError};
 use vltava_model::batch::Batch;
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset};
@@ -182,7 +182,7 @@ impl Host {
             && !self.assign.config.is_synced()
             && records >= self.assign.config.flush_messages
         {
-            self.begin_flush(turn);
+            self.begin_flush(turn, SyncPriority::Urgent);
         }
     }
 

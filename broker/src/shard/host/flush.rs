@@ -6,6 +6,7 @@
 use std::io;
 use std::time::Duration;
 
+use vltava_commitlog::durability::SyncPriority;
 use vltava_commitlog::log::{SyncPoint, UnsavedEpochs};
 use vltava_partition::{Event, LogPosition};
 use vltava_storage::is_full;
@@ -121,7 +122,7 @@ impl Host {
         }
         // A running sync checks again when it finishes.
         if let FlushState::Idle { .. } = self.flush {
-            self.begin_flush(turn);
+            self.begin_flush(turn, SyncPriority::Urgent);
             if self.unsynced_since.is_some() {
                 self.has_flush_timer = true;
                 turn.set_flush_timer(turn.now.after(FLUSH_RETRY_DELAY), self.partition);
@@ -133,15 +134,15 @@ impl Host {
     /// bounds what recovery has to read.
     pub fn flush_unsynced(&mut self, turn: &mut Turn<'_>) {
         if let FlushState::Idle { records: 1.. } = self.flush {
-            self.begin_flush(turn);
+            self.begin_flush(turn, SyncPriority::Routine);
         }
     }
 
-    pub(super) fn begin_flush(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn begin_flush(&mut self, turn: &mut Turn<'_>, priority: SyncPriority) {
         match self.log.sync_point() {
             Ok(point) => {
                 let up_to = self.machine.log_position();
-                if turn.sync((self.directory, self.partition, self.id), point, up_to) {
+                if turn.sync((self.directory, self.partition, self.id), point, up_to, priority) {
                     self.flush = FlushState::InFlight { records: 0 };
                     self.unsynced_since = None;
                 }

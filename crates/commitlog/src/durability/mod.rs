@@ -61,6 +61,7 @@ pub use error::{CompletionCallback, JournalError, RecoverError, RefusedSubmissio
 pub use metrics::{JournalMetrics, JournalMetricsSnapshot};
 pub use options::{JournalObserver, JournalOptions};
 pub use recovery::RecoveredJournal;
+pub use shared::SyncPriority;
 
 /// A running journal. Dropping it finishes what was submitted; [`Journal::close`] also empties it.
 pub struct Journal {
@@ -193,6 +194,7 @@ impl Journal {
     pub fn sync_files(
         &self,
         files: Vec<Arc<dyn StorageFile>>,
+        priority: SyncPriority,
         done: CompletionCallback,
     ) -> Result<(), SubmitError> {
         self.shared.check()?;
@@ -200,7 +202,7 @@ impl Journal {
             if state.syncs.len() >= self.shared.options.queue_max {
                 return Err(SubmitError::Full);
             }
-            state.syncs.push_back(SyncRequest { files, done });
+            state.syncs.push_back(SyncRequest { files, priority, done });
             Ok(())
         })
     }

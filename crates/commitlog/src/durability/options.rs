@@ -13,7 +13,7 @@ pub struct JournalOptions {
     pub file_bytes: u64,
     /// The size of a new file.
     pub first_bytes: u64,
-    /// The step in which a file grows. The sync of a group may have to write that much more.
+    /// The largest step in which a file grows. The sync of a group may have to write that much more.
     pub growth_bytes: u64,
     /// How much zeroed space is kept ready after the newest group.
     pub ahead_bytes: u64,

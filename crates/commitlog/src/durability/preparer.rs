@@ -12,8 +12,12 @@ use super::file::JournalFile;
 use super::format::FileHeader;
 use super::shared::{GrowthRequest, JournalShared, JournalState, ReplayStatus, SpareDemand, Stage};
 
+/// So many of the smallest steps make up the largest.
+const SMALL_STEPS: u64 = 4;
+
 enum Job {
-    Grow(Arc<JournalFile>),
+    /// A file, and the size that is wanted.
+    Grow(Arc<JournalFile>, u64),
     Create,
 }
 
@@ -21,7 +25,7 @@ enum Job {
 pub(super) fn run(shared: &JournalShared) {
     while let Some(job) = next_job(shared) {
         let result = match job {
-            Job::Grow(file) => grow(shared, &file),
+            Job::Grow(file, wanted) => grow(shared, &file, wanted),
             Job::Create => create(shared),
         };
         if let Err(error) = result {
@@ -38,8 +42,8 @@ fn next_job(shared: &JournalShared) -> Option<Job> {
             return None;
         }
         if shared.check().is_ok() {
-            if let GrowthRequest::Wanted { file, .. } = &state.growth {
-                return Some(Job::Grow(Arc::clone(file)));
+            if let GrowthRequest::Wanted { file, bytes } = &state.growth {
+                return Some(Job::Grow(Arc::clone(file), *bytes));
             }
             if state.spares.is_empty() && state.files < files_max(shared, &state) {
                 return Some(Job::Create);
@@ -60,10 +64,13 @@ fn files_max(shared: &JournalShared, state: &JournalState) -> usize {
     }
 }
 
-/// Extends the current file by one step. The step is small because the next sync of a group may have to write
-/// it, too.
-fn grow(shared: &JournalShared, file: &JournalFile) -> Result<(), JournalError> {
-    let next = (file.capacity() + shared.options.growth_bytes).min(shared.options.file_bytes);
+/// Extends the current file by one step towards `wanted`. Groups wait while the step is synced, so it is no
+/// larger than it takes to stay ahead of them.
+fn grow(shared: &JournalShared, file: &JournalFile, wanted: u64) -> Result<(), JournalError> {
+    let largest = shared.options.growth_bytes;
+    let missing = wanted.saturating_sub(file.capacity()).max(1);
+    let step = missing.next_multiple_of(largest.div_ceil(SMALL_STEPS)).min(largest);
+    let next = (file.capacity() + step).min(shared.options.file_bytes);
     let is_disk_full = match file.grow(next) {
         Ok(()) => false,
         Err(error) if is_full(&error.source) => true,

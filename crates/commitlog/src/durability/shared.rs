@@ -105,8 +105,18 @@ pub(super) enum Stage {
 /// A task that waits for the disk, and is not urgent.
 pub type BackgroundTask = Box<dyn FnOnce() + Send>;
 
+/// Whether a sync may take a little longer, to delay others less.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SyncPriority {
+    /// A config says that the records are due.
+    Urgent,
+    /// The files are written out in pieces first, which takes up to a tenth of a second.
+    Routine,
+}
+
 pub(super) struct SyncRequest {
     pub files: Vec<Arc<dyn StorageFile>>,
+    pub priority: SyncPriority,
     pub done: CompletionCallback,
 }
 

@@ -14,7 +14,7 @@ use super::dirty::DirtySegments;
 use super::error::{JournalError, failed};
 use super::format::FileHeader;
 use super::shared::{BackgroundTask, JournalShared, ReplayStatus, SealedFile, Stage, SyncRequest};
-use super::write_out::{WriteOutResult, write_out, write_pieces};
+use super::write_out::{WriteOutResult, write_out, write_out_routine, write_pieces};
 use vltava_storage::StorageFile;
 use vltava_threads::lock;
 
@@ -88,6 +88,7 @@ fn next_job(shared: &JournalShared) -> Option<Job> {
 
 /// Syncs each file once, however many wait for it.
 fn sync(shared: &JournalShared, requests: VecDeque<SyncRequest>) -> Result<(), JournalError> {
+    write_out_routine(shared, &requests);
     let mut synced: Vec<Arc<dyn StorageFile>> = Vec::new();
     let mut result = Ok(());
     for request in requests {

@@ -9,7 +9,7 @@ mod changes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vltava_commitlog::durability::{EntryBody, JournalEntry};
+use vltava_commitlog::durability::{EntryBody, JournalEntry, SyncPriority};
 use vltava_commitlog::log::{SyncPoint, UnsavedEpochs};
 use vltava_model::{BrokerEpoch, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use vltava_storage::MemoryStorage;
@@ -376,7 +376,9 @@ impl<'a> Driver<'a> {
                 drop(sender.send(SyncCompletion { partition: of, point }));
             }
         };
-        journal.sync_files(files, Box::new(done)).expect("the queue has room for a whole run");
+        journal
+            .sync_files(files, SyncPriority::Urgent, Box::new(done))
+            .expect("the queue has room for a whole run");
         self.flushing += 1;
     }
 

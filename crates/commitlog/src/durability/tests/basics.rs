@@ -358,7 +358,9 @@ fn syncs_files_that_were_never_submitted() {
     let journal = start(&storage, tiny());
     files.iter().for_each(|file| file.write_at(0, b"relaxed").unwrap());
     let (send, receive) = mpsc::channel();
-    journal.sync_files(files.clone(), Box::new(move |outcome| send.send(outcome).unwrap())).unwrap();
+    journal
+        .sync_files(files.clone(), SyncPriority::Urgent, Box::new(move |outcome| send.send(outcome).unwrap()))
+        .unwrap();
     receive.recv().unwrap().unwrap();
     let survivor = storage.survivor(&mut StdRng::seed_from_u64(0), CrashMode::LoseUnsynced);
     for i in 0..3 {

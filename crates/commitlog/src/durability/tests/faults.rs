@@ -33,7 +33,10 @@ fn check_failure_is_final(fault: Fault, large: bool) {
     let done = outcomes.iter().position(Result::is_err).unwrap_or(outcomes.len());
     assert!(outcomes[done..].iter().all(Result::is_err), "a success after a failure: {text}");
     assert!(matches!(submit(&journal, vec![]), Err(SubmitError::Failed(_))), "{text}");
-    assert!(matches!(journal.sync_files(vec![], Box::new(|_| ())), Err(SubmitError::Failed(_))));
+    assert!(matches!(
+        journal.sync_files(vec![], SyncPriority::Urgent, Box::new(|_| ())),
+        Err(SubmitError::Failed(_))
+    ));
     let failure = journal.failure().unwrap().to_string();
     assert!(journal.close().is_err());
     // Checked only now: callers see the failure before the observer is notified.
@@ -72,7 +75,13 @@ fn a_failed_background_sync_is_final() {
     let journal = start(&storage, tiny());
     storage.inject(fault(FaultPoint::SyncData, "relaxed", 0));
     let (send, receive) = mpsc::channel();
-    journal.sync_files(vec![file.clone()], Box::new(move |outcome| send.send(outcome).unwrap())).unwrap();
+    journal
+        .sync_files(
+            vec![file.clone()],
+            SyncPriority::Urgent,
+            Box::new(move |outcome| send.send(outcome).unwrap()),
+        )
+        .unwrap();
     assert!(receive.recv().unwrap().is_err());
     assert!(matches!(submit(&journal, vec![append(1, 0, vec![1], &file)]), Err(SubmitError::Failed(_))));
 }
@@ -89,7 +98,13 @@ fn a_file_that_was_deleted_meanwhile_is_no_failure() {
         ..fault(FaultPoint::SyncData, "deleted", 0)
     });
     let (send, receive) = mpsc::channel();
-    journal.sync_files(vec![file.clone()], Box::new(move |outcome| send.send(outcome).unwrap())).unwrap();
+    journal
+        .sync_files(
+            vec![file.clone()],
+            SyncPriority::Urgent,
+            Box::new(move |outcome| send.send(outcome).unwrap()),
+        )
+        .unwrap();
     receive.recv().unwrap().unwrap();
     journal.replay_done();
     // Until full journal files are released.
@@ -131,7 +146,9 @@ fn a_concurrent_failure_fails_the_group() {
     paused.wait_until_blocked();
     storage.inject(fault(FaultPoint::SyncData, "relaxed", 0));
     let (send, receive) = mpsc::channel();
-    journal.sync_files(vec![relaxed], Box::new(move |outcome| send.send(outcome).unwrap())).unwrap();
+    journal
+        .sync_files(vec![relaxed], SyncPriority::Urgent, Box::new(move |outcome| send.send(outcome).unwrap()))
+        .unwrap();
     assert!(receive.recv().unwrap().is_err());
     drop(paused);
     assert!(concurrent.recv().unwrap().is_err());

@@ -122,11 +122,29 @@ fn sync_requests_and_closing_interrupt_the_paced_write_out() {
     let (send, receive) = mpsc::channel();
     let done = Box::new(move |outcome: Outcome| send.send(outcome).unwrap_or_default());
     let other: Arc<dyn StorageFile> = super::segment(&storage, "b");
-    assert!(journal.sync_files(vec![other], done).is_ok());
+    assert!(journal.sync_files(vec![other], SyncPriority::Urgent, done).is_ok());
     receive.recv_timeout(Duration::from_secs(20)).unwrap().unwrap();
     assert!(segment.at_syncs.lock().unwrap().is_empty());
     let left = segment.left();
     wait_until(|| segment.left() < left);
     journal.close().unwrap();
     assert_eq!(segment.at_syncs.lock().unwrap().len(), 1);
+}
+
+#[test]
+fn only_a_routine_sync_is_written_out_first_and_not_without_end() {
+    let storage = MemoryStorage::new();
+    let journal = start(&storage, options());
+    for (priority, bytes, left) in [
+        (SyncPriority::Urgent, 1 << 20, 1 << 20),
+        (SyncPriority::Routine, (1 << 20) + 5, 0),
+        (SyncPriority::Routine, 106 << 20, 100 << 20),
+    ] {
+        let segment = DirtySegment::new(&storage, bytes);
+        let (send, receive) = mpsc::channel();
+        let done = Box::new(move |outcome: Outcome| send.send(outcome).unwrap_or_default());
+        journal.sync_files(vec![segment.clone()], priority, done).unwrap();
+        receive.recv_timeout(Duration::from_secs(20)).unwrap().unwrap();
+        assert_eq!(*segment.at_syncs.lock().unwrap(), [left], "{priority:?}");
+    }
 }
