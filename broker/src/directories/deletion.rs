@@ -116,7 +116,8 @@ impl Directories {
         let Some(journal) = self.journal(id) else { return };
         // A failed journal takes its directory offline by itself.
         if let Err(error) = journal_deletion(&journal, partitions) {
-            tracing::warn!(?partitions, %error, "cannot journal a deletion");
+            let directory = self.get(id).path.display();
+            tracing::warn!(%directory, partitions = partitions.len(), %error, "cannot journal a deletion");
         }
     }
 

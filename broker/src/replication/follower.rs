@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use vltava_metadata::Image;
-use vltava_model::batch::Batch;
+use vltava_model::batch::{Batch, BatchError};
 use vltava_model::{
     BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition,
 };
@@ -338,7 +338,7 @@ async fn connection(
             message = inbound.message() => {
                 let message = message?.ok_or_else(|| Status::unavailable("the leader closed the stream"))?;
                 *backoff = BACKOFF_MIN;
-                receive(stream, slots, message).await?;
+                receive(stream, context, slots, message).await?;
             }
             () = tokio::time::sleep(IDLE_TIMEOUT), if idle => return Ok(StreamEnd::Idle),
         }
@@ -418,7 +418,12 @@ fn suspension(spec: &SuspendSpec) -> Suspension {
     }
 }
 
-async fn receive(stream: &Arc<Stream>, slots: &mut Slots, message: LeaderMessage) -> Result<(), Status> {
+async fn receive(
+    stream: &Arc<Stream>,
+    context: &FollowerContext,
+    slots: &mut Slots,
+    message: LeaderMessage,
+) -> Result<(), Status> {
     for reply in message.replies {
         handle_reply(slots, reply).await;
     }
@@ -428,7 +433,13 @@ async fn receive(stream: &Arc<Stream>, slots: &mut Slots, message: LeaderMessage
             stream.released.add(length(data));
             continue;
         };
-        let command = batches(stream, followed, data)?;
+        let command = batches(stream, followed, data).map_err(|error| {
+            let image = context.image.load();
+            let topic = image.topic(followed.partition.topic).map_or("a deleted topic", |topic| &topic.name);
+            let partition = format!("{topic}-{}", followed.partition.partition);
+            tracing::error!(partition, leader = %stream.leader, %error, "the leader sent a damaged batch");
+            Status::data_loss(error.to_string())
+        })?;
         followed.shard.send_waiting(command).await;
     }
     for mark in message.watermarks {
@@ -469,15 +480,11 @@ fn batches(
     stream: &Arc<Stream>,
     followed: &FollowedPartition,
     pieces: &[ReplicaData],
-) -> Result<Command, Status> {
+) -> Result<Command, BatchError> {
     let permit = WindowPermit::new(length(pieces), stream.released.clone());
     let mut batches = Vec::with_capacity(pieces.len());
     for piece in pieces {
-        let more = Batch::split(piece.batches.clone(), MAX_MESSAGE_BYTES).map_err(|error| {
-            tracing::error!(partition = %followed.partition, %error, "the leader sent a damaged batch");
-            Status::data_loss(error.to_string())
-        })?;
-        batches.extend(more);
+        batches.extend(Batch::split(piece.batches.clone(), MAX_MESSAGE_BYTES)?);
     }
     let marks = |of: fn(&ReplicaData) -> u64| Offset::new(pieces.iter().map(of).max().unwrap_or_default());
     Ok(Command::LeaderData {

@@ -13,6 +13,9 @@ use crate::shard::host::Host;
 /// The time budget at shutdown for closing logs whose records the journal has.
 const CLOSE_BUDGET: Duration = Duration::from_secs(2);
 
+/// How often a long shutdown says how far it is.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
+
 impl Worker {
     pub(super) fn save_points(&mut self) {
         if self.points.is_empty() {
@@ -130,7 +133,12 @@ impl Worker {
         all.sort_unstable();
         let many = all.len();
         let mut left = 0;
-        for (is_journaled, partition) in all {
+        let mut report_at = Instant::now() + PROGRESS_INTERVAL;
+        for (done, (is_journaled, partition)) in all.into_iter().enumerate() {
+            if Instant::now() >= report_at {
+                tracing::info!(done, logs = many, "a shard is still closing its logs");
+                report_at = Instant::now() + PROGRESS_INTERVAL;
+            }
             self.with_host(partition, |host, turn| host.settle(turn));
             let Some(host) = self.hosts.remove(&partition) else { continue };
             let directory = host.directory();
