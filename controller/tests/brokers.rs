@@ -270,13 +270,11 @@ async fn requests_that_wait_together_share_an_entry() {
     for i in 0..200 {
         let mut admin = admin.clone();
         requests.spawn(async move {
-            let topic = NewTopic { name: format!("t{i}"), ..NewTopic::default() };
-            // Every name twice, to provoke errors.
-            let request = CreateTopicsRequest {
-                topics: vec![topic.clone(), topic],
-                validate_only: false,
-                topic_ids: Vec::new(),
-            };
+            // Every name twice: a decision has to see those before it in the same entry.
+            let name = format!("t{}", i / 2);
+            let topic = NewTopic { name, partition_count: 1, replication_factor: 1, ..NewTopic::default() };
+            let request =
+                CreateTopicsRequest { topics: vec![topic], validate_only: false, topic_ids: Vec::new() };
             let response = admin.create_topics(request).await.unwrap().into_inner();
             let done = response.topics.iter().filter(|topic| topic.error.is_none()).count();
             (done, response.metadata_offset)
@@ -290,8 +288,8 @@ async fn requests_that_wait_together_share_an_entry() {
     }
     let metrics = handle.metrics();
     let entries = metrics.last_log_index.unwrap() - before;
-    assert_eq!(metrics.topics, created);
-    assert!(entries < 150, "{entries} entries for 200 requests");
+    assert_eq!((metrics.topics, created), (100, 100));
+    assert!(entries < 100, "{entries} entries for 100 topics");
     broker.until("the feed has it all", |view| view.image.topic_count() == created).await;
     cluster.assert_no_fatal_errors();
 }

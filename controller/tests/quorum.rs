@@ -222,6 +222,20 @@ async fn a_late_joiner_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_is_due_after_many_records_in_few_entries() {
+    let mut cluster =
+        Cluster::start(1, ControllerSettings { records_between_snapshots: 500, ..settings() }).await;
+    let _broker = FakeBroker::start(10, 1, cluster.addresses());
+    let folder = cluster.node(1).directory.path().join("metadata/snapshots");
+    let has_snapshot = || std::fs::read_dir(&folder).is_ok_and(|mut files| files.next().is_some());
+    cluster.create_topic("small", 1).await;
+    assert!(!has_snapshot());
+    cluster.create_topic("large", 600).await;
+    until("a snapshot is written", async || has_snapshot().then_some(())).await;
+    assert!(cluster.handle(1).unwrap().metrics().last_log_index.unwrap() < 100);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_quorum_serves_nobody() {
     let mut cluster = Cluster::start(3, settings()).await;
     let broker = FakeBroker::start(10, 1, cluster.addresses());

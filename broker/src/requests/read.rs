@@ -293,7 +293,7 @@ fn out_of_range(requested: Offset, start: Offset, committed: Offset) -> Refusal 
 
 #[cfg(test)]
 mod tests {
-    use vltava_storage::MemoryStorage;
+    use vltava_storage::{Fault, FaultPoint, MemoryStorage};
 
     use super::*;
     use crate::testing;
@@ -311,6 +311,26 @@ mod tests {
         assert!(read(&state, &at(0)).await.unwrap().bytes.is_empty());
         // Another broker may have led since, and have a record there.
         assert_eq!(read(&state, &at(1)).await.unwrap_err().code, ErrorCode::NotLeaderOrFollower);
+    }
+
+    #[tokio::test]
+    async fn a_cached_read_does_not_leave_its_thread_and_an_unreadable_sector_is_a_storage_error() {
+        let storage = MemoryStorage::new();
+        let (state, handle) = testing::lead_internal(&storage, "orders").await;
+        let first = testing::produce(&handle, &[&[1; 200_000]]).await;
+        // These push the first batch out of the log's tail.
+        for _ in 0..2 {
+            testing::produce(&handle, &[&[2; 200_000]]).await;
+        }
+        let isolation = Isolation::ReadUncommitted;
+        let position = Position { handle, offset: Offset::ZERO, max_bytes: 1, epoch: None, isolation };
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        let polled = std::pin::pin!(read(&state, &position)).poll(&mut context);
+        assert!(matches!(&polled, Poll::Ready(Ok(slice)) if slice.bytes.len() == first));
+
+        let (path, error) = (".log".to_owned(), std::io::ErrorKind::Other);
+        storage.inject(Fault { at: FaultPoint::Read, path, after: 0, times: 1, error });
+        assert_eq!(read(&state, &position).await.unwrap_err().code, ErrorCode::KafkaStorageError);
     }
 
     #[tokio::test]

@@ -20,6 +20,17 @@ fn timed(cluster: &Cluster, args: &[&str]) -> (CommandOutput, Duration) {
 }
 
 #[test]
+fn the_version_names_the_commit_where_there_is_a_checkout() {
+    let printed = vltava_tests::cli::run("", &["--version"], b"").ok();
+    let rest = printed.trim().strip_prefix(concat!("vltava ", env!("CARGO_PKG_VERSION"))).expect(&printed);
+    let is_checkout = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../.git").exists();
+    if is_checkout {
+        let commit = rest.strip_prefix(" (").and_then(|rest| rest.strip_suffix(')')).expect(&printed);
+        assert!(commit.len() >= 7 && commit.bytes().all(|digit| digit.is_ascii_hexdigit()), "{printed}");
+    }
+}
+
+#[test]
 fn commands_explain_what_an_unhealthy_cluster_lacks() {
     let mut cluster = three("");
     create(&cluster, TOPIC, 2, 3, &["min.insync.replicas=3"]);

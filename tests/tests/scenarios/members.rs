@@ -120,6 +120,25 @@ fn assigned(answer: &ConsumerGroupHeartbeatResponse) -> Vec<i32> {
     topics.iter().flat_map(|topic| topic.partitions.clone()).collect()
 }
 
+#[test]
+fn a_pattern_of_a_kafka_client_matches_internal_topics() {
+    let cluster = three("group.consumer.assignment.interval.ms = 0\noffsets.topic.num.partitions = 3\n");
+    let mut group = Coordinator::find(&cluster);
+    let join = ConsumerGroupHeartbeatRequest {
+        group_id: GROUP.to_owned(),
+        member_id: "a".to_owned(),
+        rebalance_timeout_ms: 30_000,
+        subscribed_topic_regex: Some(r"\Q__consumer\E_.*".to_owned()),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let matched = wait::until("the pattern matches", RECOVERY, || match assigned(&group.call(1, &join)) {
+        none if none.is_empty() => Err("nothing is assigned".to_owned()),
+        some => Ok(some),
+    });
+    assert_eq!(matched.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs())), [0, 1, 2]);
+}
+
 /// Two members share a topic. Their coordinator is killed, and they keep their assignments and offsets with
 /// the next one.
 #[test]

@@ -84,6 +84,13 @@ fn each_listener_has_its_own_values_before_those_for_all() {
 }
 
 #[test]
+fn metrics_take_only_the_enabled_mechanisms() {
+    assert!(security("").metrics_mechanisms.contains(&Mechanism::Plain));
+    let mechanisms = security("sasl.enabled.mechanisms = \"SCRAM-SHA-512\"\n").metrics_mechanisms;
+    assert_eq!(mechanisms, [Mechanism::Scram(ScramMechanism::Sha512)]);
+}
+
+#[test]
 fn keys_may_stand_in_the_file_and_are_shown_nowhere() {
     let text = TLS.replace(
         "ssl.keystore.location = \"tls/node.pem\"",
