@@ -55,8 +55,8 @@ does nothing else.
 
 Examples, in the project's folder:
   cargo build --release                                           the binary that is measured
-  cargo run --release --manifest-path bench/compare/Cargo.toml    everything, about 60 minutes
-  ... -- --quick                                                  each row once, about 24 minutes
+  cargo run --release --manifest-path bench/compare/Cargo.toml    everything, about 75 minutes
+  ... -- --quick                                                  each row once, about 30 minutes
   ... -- --rows backlog,one-in-flight --warm-up 90                some rows; --list names them
   ... -- --baseline old/vltava --without-kafka                    is a change better or worse?
   ... -- --kafka-config num.io.threads=4 --vltava-config 'num.io.threads = 4'";
