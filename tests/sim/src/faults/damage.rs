@@ -217,15 +217,18 @@ fn is_repaired(context: &mut FaultContext<'_>, host: HostId) -> bool {
 }
 
 /// Whether the machine's current process is the registered one, and every partition has all replicas in sync.
+/// Those that a reassignment adds don't count: under a throttle they may never catch up with the producers.
 fn has_caught_up(damage: &DamageTracker, machine: &Machine, node: NodeId) -> bool {
     let Some(image) = &damage.image else { return false };
     let handles = machine.handles();
     let Some(broker) = &handles.broker else { return false };
     let registered =
         image.broker(node).is_some_and(|known| known.incarnation == broker.registration.incarnation);
-    let mut partitions = image.partitions();
     registered
-        && partitions.all(|(_, known)| known.leader.is_some() && known.isr.len() == known.replicas.len())
+        && image.partitions().all(|(_, known)| {
+            let is_in_place = |replica| known.isr.contains(replica) || known.adding.contains(replica);
+            known.leader.is_some() && known.replicas.iter().all(is_in_place)
+        })
 }
 
 /// Whether a broker is fenced, and in no ISR, ELR or last known ELR.
