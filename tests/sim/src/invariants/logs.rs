@@ -60,9 +60,10 @@ pub fn compare(machines: &[Machine], agreement: Agreement) -> CheckResult {
                 format!("readable batches: {partition} on broker {}: {problem}", replica.node)
             })?;
         }
+        let Some(newest) = replicas.iter().max_by_key(|replica| replica.high_watermark) else { continue };
         for (at, one) in replicas.iter().enumerate() {
             for other in &replicas[at + 1..] {
-                one.check_agrees(other, agreement).map_err(|problem| {
+                one.check_agrees(other, newest, agreement).map_err(|problem| {
                     format!("equal logs: {partition} on brokers {} and {}: {problem}", one.node, other.node)
                 })?;
             }
@@ -163,7 +164,21 @@ impl Replica {
             || self.stored.iter().any(|batch| batch.delete_horizon_ms().is_some())
     }
 
-    fn check_agrees(&self, other: &Self, agreement: Agreement) -> Result<(), Violation> {
+    /// The committed batches from an offset on; the first is cut there.
+    fn committed_from(&self, offset: Offset) -> Result<Vec<Batch>, Violation> {
+        let is_wanted = |batch: &&Batch| {
+            let end = batch.header().end_offset();
+            offset < end && end <= self.high_watermark
+        };
+        let cut = |batch: &Batch| match batch.header().base_offset < offset {
+            true => batch.clone().from_offset(offset).map_err(|error| error.to_string()),
+            false => Ok(batch.clone()),
+        };
+        self.stored.iter().filter(is_wanted).map(cut).collect()
+    }
+
+    /// `newest` is the replica with the highest high watermark.
+    fn check_agrees(&self, other: &Self, newest: &Self, agreement: Agreement) -> Result<(), Violation> {
         let start = self.log_start.max(other.log_start);
         let last_common = || {
             let theirs: BTreeMap<_, _> =
@@ -182,7 +197,9 @@ impl Replica {
             Agreement::Committed => self.high_watermark.min(other.high_watermark).max(last_common()),
         };
         if self.is_compacted() || other.is_compacted() {
-            return compare_records(&self.stored, &other.stored, start..up_to);
+            // A replica that copies a compacted log lacks records whose successors neither of the two has yet.
+            let beyond = newest.committed_from(self.log_end.max(other.log_end))?;
+            return compare_records(&[&self.stored[..], &beyond].concat(), &other.stored, start..up_to);
         }
         let below = |replica: &Self| -> Vec<BatchId> {
             replica.batches_from(start).take_while(|batch| batch.base < up_to).copied().collect()
@@ -202,6 +219,8 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
+    use vltava_model::batch::{BatchBuilder, Compression};
+
     use super::*;
 
     fn replica(node: u32, batches: &[(u64, u64, u32, u32)], high_watermark: u64) -> Replica {
@@ -226,7 +245,7 @@ mod tests {
     #[test]
     fn tails_may_differ_and_what_is_committed_or_below_a_common_batch_may_not() {
         let one = replica(1, &[(0, 3, 1, 7), (3, 5, 1, 8), (5, 6, 2, 9)], 3);
-        let check_agrees = |other: &Replica| one.check_agrees(other, Agreement::Committed);
+        let check_agrees = |other: &Replica| one.check_agrees(other, &one, Agreement::Committed);
         assert_eq!(check_agrees(&replica(2, &[(0, 3, 1, 7), (3, 6, 3, 1)], 3)), Ok(()));
         assert_eq!(check_agrees(&replica(2, &[(0, 3, 1, 7)], 3)), Ok(()));
         assert!(check_agrees(&replica(2, &[(0, 3, 1, 6)], 3)).is_err(), "another batch that is committed");
@@ -236,11 +255,40 @@ mod tests {
             "below a common one"
         );
         assert!(check_agrees(&replica(2, &[(0, 3, 1, 7), (5, 6, 2, 9)], 3)).is_err(), "one is missing");
-        assert!(one.check_agrees(&replica(2, &[(0, 3, 1, 7)], 3), Agreement::Whole).is_err());
+        assert!(one.check_agrees(&replica(2, &[(0, 3, 1, 7)], 3), &one, Agreement::Whole).is_err());
         assert_eq!(
-            one.check_agrees(&replica(2, &[(0, 3, 1, 7), (3, 5, 1, 8), (5, 6, 2, 9)], 6), Agreement::Whole),
+            one.check_agrees(
+                &replica(2, &[(0, 3, 1, 7), (3, 5, 1, 8), (5, 6, 2, 9)], 6),
+                &one,
+                Agreement::Whole
+            ),
             Ok(())
         );
+    }
+
+    #[test]
+    fn a_copy_may_lack_a_record_only_if_its_key_has_a_later_committed_one() {
+        // A record with this key at each offset; none where it is `None`.
+        let of = |keys: &[Option<&str>], high_watermark| {
+            let epoch = LeaderEpoch::new(1);
+            let batch = |(at, key): (u64, &Option<&str>)| {
+                let Some(key) = key else {
+                    return Batch::gap_filler(Offset::new(at), Offset::new(at + 1), epoch);
+                };
+                let mut builder = BatchBuilder::new(Compression::None);
+                builder.append(1, Some(key.as_bytes()), Some(b"v"), &[]).unwrap();
+                builder.build_batch().with_position(Offset::new(at), epoch)
+            };
+            let offsets: Vec<_> = (0..keys.len() as u64).map(|at| (at, at + 1, 1, 0)).collect();
+            let mut made = replica(1, &offsets, high_watermark);
+            made.batches.iter_mut().zip(keys).for_each(|(id, key)| id.records = key.is_some().into());
+            Replica { stored: (0..).zip(keys).map(batch).collect(), ..made }
+        };
+        let (early, late) = (of(&[Some("a"), Some("b")], 2), of(&[None, Some("b")], 2));
+        let check = |leader: Replica| late.check_agrees(&early, &leader, Agreement::Committed);
+        assert_eq!(check(of(&[None, Some("b"), Some("a")], 3)), Ok(()));
+        assert!(check(of(&[None, Some("b"), Some("a")], 2)).is_err(), "the later one is not committed");
+        assert!(check(of(&[Some("a"), Some("b"), Some("c")], 3)).is_err(), "nothing replaces it");
     }
 
     #[test]
