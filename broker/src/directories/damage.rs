@@ -42,7 +42,7 @@ impl Directories {
         let dir = lock(&directory.handle).partition_path(partition);
         match keep_frames(&*directory.storage, &dir, frames) {
             Err(error) if is_full(&error) || matches!(error.kind(), InvalidData | OutOfMemory) => {
-                tracing::warn!(folder = %dir.display(), %error, "cannot save the journal's frames of a damaged replica");
+                tracing::warn!(directory = %dir.display(), %error, "cannot save the journal's frames of a damaged replica");
                 let known = directory.points.lock().known.get(&partition).copied();
                 let end = end_of(frames).filter(|end| Some(*end) > known);
                 self.save_recovery_points(

@@ -272,6 +272,12 @@ fn a_newer_format_affects_only_its_replica_whose_frames_are_kept() {
     assert_eq!(log.log_end(), Offset::new(5));
 }
 
+fn finish_background_tasks(directories: &Directories, id: DirectoryId) {
+    let (done, finished) = std::sync::mpsc::channel();
+    directories.journal(id).unwrap().run_in_background(Box::new(move || done.send(()).unwrap())).unwrap();
+    finished.recv().unwrap();
+}
+
 /// A log that is missing from the file counts as never synced, so an incomplete file must not be written.
 #[test]
 fn lost_recovery_points_are_written_again_only_when_all_are_known() {
@@ -291,6 +297,8 @@ fn lost_recovery_points_are_written_again_only_when_all_are_known() {
 
     let directories = open(&storage);
     directories.save_recovery_points(&[(id, partition(0), Offset::new(3))]);
+    directories.save_recovery_points_later(&[(id, partition(0), Offset::new(3))]);
+    finish_background_tasks(&directories, id);
     drop(directories);
     let directories = open(&storage);
     assert_eq!((of(&directories, 0), of(&directories, 1)), (None, None));
@@ -344,9 +352,7 @@ fn a_point_that_is_saved_later_keeps_nobody_waiting_and_undoes_no_later_change()
     // A truncation.
     directories.save_recovery_points(&[(id, partition(1), Offset::new(2))]);
     later(2, 7);
-    let (done, finished) = std::sync::mpsc::channel();
-    directories.journal(id).unwrap().run_in_background(Box::new(move || done.send(()).unwrap())).unwrap();
-    finished.recv().unwrap();
+    finish_background_tasks(&directories, id);
     let saved = recovery_points::RecoveryPoints::read(&storage, Path::new(DIR));
     assert_eq!([0, 1, 2].map(|index| saved.of(partition(index)).unwrap().get()), [6, 2, 7]);
 }

@@ -38,7 +38,7 @@ impl Worker {
 
     /// As [`Self::save_points`], but does not keep clients waiting for the disk, unless a log was truncated
     /// recently: that one has to know when its point is durable.
-    fn save_points_soon(&mut self) {
+    fn save_points_later(&mut self) {
         let hosts = &mut self.hosts;
         let has_only_advanced = self.points.iter().all(|(_, partition, _)| {
             hosts.get_mut(partition).is_some_and(|host| !host.log().has_recent_truncations())
@@ -57,7 +57,7 @@ impl Worker {
         let restamp_ms = corrected_ms.filter(|_| corrected_ms != self.restamped_ms);
         self.restamped_ms = corrected_ms;
         // Save the recovery points before any of them moves again.
-        self.save_points_soon();
+        self.save_points_later();
         // Skip logs whose epochs must be saved first. After a start or many leader changes that is all of
         // them, and clients would wait meanwhile.
         let hosts = &self.hosts;
@@ -103,7 +103,7 @@ impl Worker {
                 }
             });
         }
-        self.save_points_soon();
+        self.save_points_later();
         if retention {
             self.save_last_appends();
         }
