@@ -1,6 +1,8 @@
 //! A cluster of `vltava server` processes for scenarios, with its ports, directories and proxies.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -78,6 +80,7 @@ pub struct Cluster {
     wires: Option<Wires>,
     /// The file for `--command-config`; `None` to connect without TLS or login.
     command_config: Option<PathBuf>,
+    paused: Mutex<BTreeSet<u32>>,
 }
 
 impl Cluster {
@@ -109,7 +112,8 @@ impl Cluster {
         }
         let dir = TempDir::with_prefix("vltava-test-").expect("a temporary directory can be made");
         let processes = Processes::new(dir.path(), POLL_INTERVAL);
-        let mut cluster = Self { processes, dir, options, nodes, wires, command_config: None };
+        let mut cluster =
+            Self { processes, dir, options, nodes, wires, command_config: None, paused: Mutex::default() };
         for id in cluster.ids() {
             cluster.write_config(id, &[]);
             cluster.shift_clock(id, 0);

@@ -1,8 +1,10 @@
 //! Starts, stops, pauses and kills nodes, and reads their logs. Every failure panics with the logs of all
 //! nodes.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
+use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -96,18 +98,30 @@ impl Cluster {
         self.processes.is_running(id)
     }
 
+    /// Whether it runs, and is not paused.
+    pub fn responds(&self, id: u32) -> bool {
+        self.runs(id) && !self.paused().contains(&id)
+    }
+
+    fn paused(&self) -> MutexGuard<'_, BTreeSet<u32>> {
+        self.paused.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Sends SIGKILL and waits for the exit.
     pub fn kill(&mut self, id: u32) {
+        self.paused().remove(&id);
         let result = self.processes.kill(id);
         self.or_panic(result);
     }
 
     pub fn pause(&self, id: u32) {
         self.or_panic(self.processes.signal(id, Signal::STOP));
+        self.paused().insert(id);
     }
 
     pub fn resume(&self, id: u32) {
         self.or_panic(self.processes.signal(id, Signal::CONT));
+        self.paused().remove(&id);
     }
 
     /// Sends SIGTERM, then [`Self::wait_end`].

@@ -9,11 +9,11 @@ use crate::cli::{self, CommandOutput};
 use crate::wait;
 
 impl Cluster {
-    /// All brokers' addresses, comma-separated; running ones first.
+    /// All brokers' addresses, comma-separated; those that respond first.
     pub fn servers(&self) -> String {
         let mut brokers: Vec<&Node> =
             self.nodes.iter().filter(|node| node.role != Role::Controller).collect();
-        brokers.sort_by_key(|node| !self.runs(node.id));
+        brokers.sort_by_key(|node| !self.responds(node.id));
         brokers.iter().map(|node| format!("127.0.0.1:{}", node.grpc)).collect::<Vec<_>>().join(",")
     }
 
@@ -60,11 +60,11 @@ impl Cluster {
         found.unwrap_or_else(|error| panic!("{error}\n{}", self.logs()))
     }
 
-    /// Waits until a partition's leader is a running node.
+    /// Waits until a partition's leader is a node that responds.
     pub fn leader(&self, topic: &str, partition: usize) -> u32 {
         self.wait_partition(topic, partition, "a running leader", |partition| {
             let leader = u32::try_from(partition["leader"].as_u64()?).ok()?;
-            self.runs(leader).then_some(leader)
+            self.responds(leader).then_some(leader)
         })
     }
 
@@ -75,14 +75,17 @@ impl Cluster {
         });
     }
 
-    /// Waits until the active controller is a running node.
+    /// Waits until the active controller is a node that responds.
     pub fn controller(&self) -> u32 {
         let found = wait::until("an active controller", READY, || {
             let ran = self.cli(&["quorum", "describe", "--output", "json"]);
             let all: Value =
                 serde_json::from_str(&ran.out).map_err(|error| format!("{error}: {}", ran.err))?;
             let id = all["leader_id"].as_u64().ok_or("no leader")?;
-            u32::try_from(id).ok().filter(|id| self.runs(*id)).ok_or_else(|| "it is not running".to_owned())
+            u32::try_from(id)
+                .ok()
+                .filter(|id| self.responds(*id))
+                .ok_or_else(|| "it is not running".to_owned())
         });
         found.unwrap_or_else(|error| panic!("{error}\n{}", self.logs()))
     }

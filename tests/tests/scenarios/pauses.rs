@@ -19,14 +19,15 @@ fn a_stopped_leader_is_replaced_and_acknowledges_nothing_when_it_wakes_up() {
         let leader = cluster.leader(TOPIC, 0);
         load.longest_gap();
         cluster.pause(leader);
+        // Progress alone shows no election: acknowledgements may have been on their way.
+        let other = cluster.wait_partition(TOPIC, 0, "another leader", |partition| {
+            partition["leader"].as_u64().filter(|id| *id != u64::from(leader))
+        });
         progress(&cluster, &load, SOME);
         eprintln!("leader {leader} was stopped: no acks for {:?}", load.longest_gap());
         // Appends from producers with stale metadata wait in its socket: it must not acknowledge them as
         // leader.
         cluster.resume(leader);
-        let other = cluster.wait_partition(TOPIC, 0, "another leader", |partition| {
-            partition["leader"].as_u64().filter(|id| *id != u64::from(leader))
-        });
         wait_in_sync(&cluster, TOPIC, 1, 3);
         progress(&cluster, &load, SOME);
         eprintln!("leader {leader} woke up beside {other}");
@@ -73,6 +74,7 @@ fn a_stopped_active_controller_is_replaced_and_decides_nothing_when_it_wakes_up(
     let old = cluster.controller();
     load.longest_gap();
     cluster.pause(old);
+    assert_ne!(cluster.controller(), old, "a paused node does not count");
     progress(&cluster, &load, SOME);
     eprintln!("active controller {old} was stopped: no acks for {:?}", load.longest_gap());
     cluster.resume(old);
