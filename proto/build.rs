@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "raft",
         "access",
         "condition",
+        "activity",
     ]
     .map(|name| format!("proto/vltava/v1/{name}.proto"));
     for file in &files {

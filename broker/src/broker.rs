@@ -17,7 +17,7 @@ use vltava_proto::v1::DirectoryAssignment;
 use vltava_proto::v1::{AssignDirectoriesRequest, log_server};
 use vltava_storage::FilePoolMetrics;
 use vltava_threads::{JoinHandle, Notifier, queue};
-use vltava_transport::{ConnectionLimits, Listener};
+use vltava_transport::{ConnectionLimits, Listener, OpenConnections};
 
 use crate::admission::{Admission, AdmissionPhase};
 use crate::clock::Clock;
@@ -134,6 +134,7 @@ impl Broker {
         spawn(Box::pin(TRANSACTIONS.keep_replicated(state.clone())));
         spawn(Box::pin(open::run(transactions)));
         spawn(Box::pin(producer_ids::keep_reserve(state.producer_ids.clone())));
+        spawn(Box::pin(crate::sampler::run(services.clone())));
         let permanent_tasks = tasks.len();
         let (stopping, stop) = watch::channel(false);
         tasks.spawn(listen(services.clone(), listener, stop));
@@ -173,6 +174,7 @@ pub(crate) fn new_state(
         producer_ids: Arc::new(ProducerIds::new(controller.clone(), registration.clone())),
         controller,
         connection_limits,
+        open_connections: OpenConnections::default(),
         admission: Admission::default(),
         memory: RequestMemory::new(options.queued_max_bytes),
         followers: Followers::new(registration.clone(), image.clone(), options.dialer.clone(), window),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tonic::transport::{Channel, Endpoint};
+use vltava_access::grpc::BROKER_USER_AGENT;
 use vltava_metadata::Image;
 use vltava_model::NodeId;
 use vltava_transport::Dialer;
@@ -55,6 +56,7 @@ fn with_keepalive(
 ) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
     let endpoint = endpoint
+        .user_agent(BROKER_USER_AGENT)?
         .connect_timeout(Duration::from_secs(1))
         .tcp_nodelay(true)
         .http2_keep_alive_interval(interval)

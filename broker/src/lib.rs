@@ -55,6 +55,7 @@ pub mod replication;
 pub mod replication_window;
 pub mod request_memory;
 pub mod requests;
+mod sampler;
 pub mod scrubber;
 pub mod services;
 pub mod shard;

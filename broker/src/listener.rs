@@ -9,6 +9,7 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use vltava_access::grpc::AuthenticationLayer;
 use vltava_proto::codec::ADMIN_REQUEST_BYTES;
 use vltava_proto::v1::access_server::AccessServer;
+use vltava_proto::v1::activity_server::ActivityServer;
 use vltava_proto::v1::admin_server::AdminServer;
 use vltava_proto::v1::condition_server::ConditionServer;
 use vltava_proto::v1::consumer_group_server::ConsumerGroupServer;
@@ -25,6 +26,7 @@ use crate::channel::GRPC;
 use crate::channel::{CONNECTION_WINDOW, FRAME_BYTES, KEEPALIVE, MAX_MESSAGE_BYTES, REQUEST_WINDOW};
 use crate::connections;
 use crate::grpc::access::AccessService;
+use crate::grpc::activity::ActivityService;
 use crate::grpc::admin::AdminService;
 use crate::grpc::admission::AdmissionLayer;
 use crate::grpc::condition::ConditionService;
@@ -49,6 +51,7 @@ pub async fn serve(
 ) -> Result<(), tonic::transport::Error> {
     let state = services.state.clone();
     let connection_limits = connections::listener_limits(&state.connection_limits, GRPC);
+    let incoming = listener.incoming(connection_limits).listed_in(&state.open_connections, GRPC);
     let authentication = AuthenticationLayer::new(state.options.listener_access.clone());
     Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
@@ -61,7 +64,7 @@ pub async fn serve(
         .layer(AdmissionLayer::new(state))
         .layer(authentication)
         .add_routes(routes(services, health))
-        .serve_with_incoming_shutdown(listener.incoming(connection_limits), stop)
+        .serve_with_incoming_shutdown(incoming, stop)
         .await
 }
 
@@ -93,6 +96,9 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
     let access = AccessServer::new(AccessService::new(state.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let activity = ActivityServer::new(ActivityService::new(services.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let condition = ConditionServer::new(ConditionService::new(services))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -113,6 +119,7 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
         .add_service(groups)
         .add_service(admin)
         .add_service(access)
+        .add_service(activity)
         .add_service(condition)
         .add_service(group_admin)
         .add_service(group_peer)

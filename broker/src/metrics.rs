@@ -5,22 +5,26 @@
 //! | [`traffic`] | client traffic, counted for partitions and topics |
 //! | [`topics`] | its export to `/metrics`, by topic |
 //! | [`load`] | the recent rate in bytes per second |
+//! | [`rates`], [`history`] | the last ten minutes by topic, client and group |
 //! | [`free_space`] | when a disk will be full |
 
 pub mod free_space;
+pub mod history;
 pub mod load;
 pub mod producers;
+pub mod rates;
 pub mod topics;
 pub mod traffic;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use vltava_node::metrics::{Distribution, MetricValue, Sample};
 
 use self::free_space::FreeSpace;
+use self::rates::Rates;
 
 /// A monotonic counter.
 #[derive(Default)]
@@ -75,9 +79,15 @@ pub struct BrokerMetrics {
     pub recreated: Counter,
     /// The free space of the log directories' disks.
     pub free_space: Mutex<BTreeMap<PathBuf, FreeSpace>>,
+    rates: Mutex<Rates>,
 }
 
 impl BrokerMetrics {
+    /// No request that writes or reads records takes this lock.
+    pub fn rates(&self) -> MutexGuard<'_, Rates> {
+        self.rates.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub fn samples(&self) -> Vec<Sample> {
         vec![
             counter(

@@ -17,7 +17,7 @@ use vltava_model::configs::TopicConfig;
 use vltava_model::{
     BrokerEpoch, ClusterId, DirectoryId, ErrorCode, MetadataOffset, NodeId, Refusal, TopicId, TopicPartition,
 };
-use vltava_transport::ConnectionLimits;
+use vltava_transport::{ConnectionLimits, OpenConnections};
 
 use crate::admission::{Admission, AdmissionPhase};
 use crate::clock::Clock;
@@ -55,6 +55,7 @@ pub struct BrokerState {
     pub read_index: ReadIndex,
     /// The connection slots of all listeners.
     pub connection_limits: ConnectionLimits,
+    pub open_connections: OpenConnections,
     pub admission: Admission,
     pub memory: RequestMemory,
     /// Connections for requests to other brokers.

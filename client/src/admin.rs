@@ -2,6 +2,7 @@
 //! consumer groups, transactions and access control.
 
 mod access;
+mod activity;
 mod condition;
 mod groups;
 mod retry;

@@ -8,6 +8,7 @@ use vltava_client::{Admin, ClientError};
 use vltava_proto::v1::{DescribeGroupResponse, GroupMember, GroupPartition, LagReason, ListedGroup};
 
 use crate::list::{Cell, Columns, Page, count, page};
+use crate::overview::reason_text;
 use crate::response::{ApiError, Json};
 use crate::sessions::ApiRequest;
 
@@ -198,16 +199,6 @@ impl From<DescribeGroupResponse> for Group {
         let lag_reason = oldest.and_then(|at| reason_text(at.lag_reason()));
         let members = Some(found.members.len());
         Self { members, lag, lag_reason, lag_by_topic, ..found.group.unwrap_or_default().into() }
-    }
-}
-
-const fn reason_text(reason: LagReason) -> Option<&'static str> {
-    match reason {
-        LagReason::None => None,
-        LagReason::NoMembers => Some("no members"),
-        LagReason::OpenTransaction => Some("open transaction"),
-        LagReason::Throttled => Some("throttled"),
-        LagReason::NotFetched => Some("paused or busy"),
     }
 }
 

@@ -10,6 +10,7 @@
 //! | `records` | the records of a topic, read from either end |
 //! | `cache` | responses of the cluster that several requests share |
 //! | [`health`] | whether a cluster does its work, also for the command line |
+//! | [`overview`] | what is busy, falls behind or runs out, also for the command line |
 //!
 //! The console is a client like any other, and knows nothing of the node that serves it. Everything that
 //! users wrote, such as a group's id or a record's value, is sent as JSON and shown as text, never as markup.
@@ -25,6 +26,7 @@ pub mod health;
 mod list;
 mod moves;
 mod origin_check;
+pub mod overview;
 mod query;
 mod records;
 mod response;

@@ -41,7 +41,7 @@ const LAYERS: &[&[&str]] = &[
     &["groups"],
     &["transactions"],
     &["services"],
-    &["grpc", "kafka"],
+    &["grpc", "kafka", "sampler"],
     &["listener"],
     &["broker"],
 ];

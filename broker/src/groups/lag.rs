@@ -1,4 +1,4 @@
-//! Lag of consumer groups for `/metrics`, and its reasons: committed offsets come from the coordinators on
+//! Lag of consumer groups for `/metrics` and rates, and its reasons: committed offsets come from the coordinators on
 //! this broker, log ends from the partitions' leaders.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use vltava_access::ThrottledClient;
 use vltava_coordinator::{Coordinator, GroupId, OffsetAndMetadata, OffsetKey};
 use vltava_model::{Offset, TopicPartition};
 use vltava_node::metrics::{MetricValue, Sample};
-use vltava_proto::v1::{AbandonedGroup, LagReason};
+use vltava_proto::v1::{AbandonedGroup, GroupRates, LagReason};
 
 use super::reader::{Reader, Readers};
 use super::{GroupCoordinators, requests, topic};
@@ -39,11 +39,13 @@ const CLIENT_LABELS: &[&str] = &["user", "client_id"];
 /// The result of the last measurement.
 #[derive(Default)]
 pub struct Lags {
+    /// By group and partition.
     all: Vec<Lag>,
     /// How many partitions of groups exceed the limit on series.
     left_out: usize,
     /// Clients that were throttled by their quotas.
     throttled: Vec<ThrottledClient>,
+    measured_at: Option<Instant>,
 }
 
 struct Lag {
@@ -53,6 +55,8 @@ struct Lag {
     offset: Offset,
     reader: Reader,
     backlog: Backlog,
+    /// By how much `offset` has advanced since the measurement before, per second.
+    committed_rate: f32,
 }
 
 /// Measures periodically, for as long as the broker runs.
@@ -98,6 +102,7 @@ fn commits(groups: &Coordinator) -> (Commits, usize) {
 
 async fn measure(groups: &GroupCoordinators, last: &Lags) -> Lags {
     let state = &groups.state;
+    let now = Instant::now();
     let mut all = Commits::new();
     let mut count = 0;
     for (_, found) in requests::ask_each(groups, |turn| commits(turn.groups)).await {
@@ -135,9 +140,15 @@ async fn measure(groups: &GroupCoordinators, last: &Lags) -> Lags {
         if let Some(before) = before {
             backlog.add(before.unread());
         }
-        Some(Lag { group, key, partition, offset, reader, backlog })
+        let committed_rate = last.committed_rate(&group, &key, offset, now).unwrap_or(0.0);
+        Some(Lag { group, key, partition, offset, reader, backlog, committed_rate })
     });
-    Lags { all: lags.collect(), left_out, throttled: state.access().throttled_clients() }
+    Lags {
+        all: lags.collect(),
+        left_out,
+        throttled: state.access().throttled_clients(),
+        measured_at: Some(now),
+    }
 }
 
 /// A record's timestamp never changes, so it is looked up once, unless its transaction was open and
@@ -157,6 +168,38 @@ impl Lag {
 }
 
 impl Lags {
+    /// How fast a group's offset has advanced since this measurement.
+    fn committed_rate(&self, group: &GroupId, key: &OffsetKey, offset: Offset, now: Instant) -> Option<f32> {
+        let index = self.all.binary_search_by(|lag| (&lag.group, &lag.key).cmp(&(group, key))).ok()?;
+        let records = offset.get().saturating_sub(self.all[index].offset.get());
+        Some(records as f32 / (now - self.measured_at?).max(MIN_INTERVAL).as_secs_f32())
+    }
+
+    /// The groups that have lag or commit, by id; without trend and history.
+    pub fn active_groups(&self, now_ms: i64) -> Vec<GroupRates> {
+        let summarise = |lags: &[Lag]| {
+            let age_ms = |lag: &Lag| lag.backlog.age_ms(lag.offset, now_ms).unwrap_or(0);
+            let reasons =
+                lags.iter().map(|lag| (age_ms(lag), lag.reader.lag_reason(lag.offset, &lag.backlog)));
+            let oldest = reasons.filter(|(_, reason)| *reason != LagReason::None).max();
+            GroupRates {
+                group_id: lags[0].group.to_string(),
+                lag: lags.iter().map(Lag::records).sum(),
+                lag_ms: lags.iter().map(age_ms).max().unwrap_or(0),
+                reason: oldest.map_or(LagReason::None, |(_, reason)| reason).into(),
+                committed_records: lags.iter().map(|lag| lag.committed_rate).sum(),
+                ..GroupRates::default()
+            }
+        };
+        let groups = self.all.chunk_by(|a, b| a.group == b.group).map(summarise);
+        groups.filter(|group| group.lag > 0 || group.committed_records > 0.0).collect()
+    }
+
+    /// Whether partitions of groups are left out.
+    pub const fn is_partial(&self) -> bool {
+        self.left_out > 0
+    }
+
     /// The samples for `/metrics`.
     pub fn samples(&self, now_ms: i64) -> Vec<Sample> {
         let seconds =
@@ -252,9 +295,13 @@ mod tests {
             offset: Offset::new(offset),
             reader: Reader::NoMembers,
             backlog: Backlog { timestamp_ms, ..super::super::reader::tests::backlog(10) },
+            committed_rate: 0.5,
         };
         let all = vec![lag(0, 4, Some(1_000)), lag(1, 10, None), lag(2, 9, None)];
-        let lags = Lags { all, left_out: 7, throttled: Vec::new() };
+        let lags = Lags { all, left_out: 7, ..Lags::default() };
+        let [active] = &lags.active_groups(3_500)[..] else { panic!("there is one group") };
+        assert_eq!((active.lag, active.lag_ms, active.committed_records), (7, 2_500, 1.5));
+        assert_eq!(active.reason(), LagReason::NoMembers);
         assert_eq!(lags.abandoned(3_500), [], "it may only have restarted");
         let group = AbandonedGroup { group_id: "g\"".into(), lag: 7, lag_ms: 600_000 };
         assert_eq!(lags.abandoned(601_000), [group]);

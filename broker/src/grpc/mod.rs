@@ -13,6 +13,7 @@ macro_rules! unary {
 }
 
 pub mod access;
+pub mod activity;
 pub mod admin;
 pub mod admission;
 pub mod clients;

@@ -140,6 +140,7 @@ async fn admit(
         listener: listener_access.listener.clone(),
         host,
         connection: Caller::next_connection(),
+        open_connection: connection.open_connection().cloned(),
         expires: None,
         session: None,
         access: listener_access.access.clone(),

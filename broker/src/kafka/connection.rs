@@ -69,6 +69,7 @@ pub async fn run(server: Arc<KafkaServer>, listener_access: Arc<ListenerAccess>,
             Ok(authenticated) => authenticated,
             Err(cause) => return log_rejection(&client, host, &cause),
         };
+    caller.identify_connection();
     let user_deleted = caller.user_deleted();
     let reauthentication = Reauthentication::new(session);
     let mut peer = ConnectionState { listener_access, caller, reauthentication, mute: Mute::default() };

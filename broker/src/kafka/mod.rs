@@ -82,6 +82,7 @@ pub async fn serve(
     // some assume that the port requires TLS, or stay with this broker.
     let mut incoming = listener
         .incoming(connections::listener_limits(&server.connection_limits, &listener_access.listener))
+        .listed_in(&state.open_connections, &listener_access.listener)
         .reset_while(move || state.admit_client().is_err());
     let listener_access = Arc::new(listener_access);
     let mut connections = JoinSet::new();
@@ -103,13 +104,15 @@ pub async fn serve(
     connections.shutdown().await;
 }
 
-/// Serves a connection until this broker leaves the cluster.
+/// Serves a connection until this broker leaves the cluster, or an operator closes it.
 async fn run(server: Arc<KafkaServer>, listener_access: Arc<ListenerAccess>, connection: Connection) {
     let left = admission::wait_until_left(server.services.state.admission.phases());
+    let listed = connection.open_connection().cloned().expect("the listener lists its connections");
     tokio::select! {
         // Polled first, so that no request that arrives afterwards gets a response.
         biased;
         () = left => {}
+        () = listed.closed() => {}
         () = connection::run(server, listener_access, connection) => {}
     }
 }

@@ -64,6 +64,7 @@ pub fn decode(
     let header = decode_header(&mut frame)?;
     if header.client_id.as_deref() != caller.client_id.as_deref() {
         caller.client_id = header.client_id.as_deref().map(Into::into);
+        caller.identify_connection();
     }
     let context = Context {
         state: server.services.state.clone(),

@@ -68,6 +68,8 @@ struct TopicTable {
 struct Topic {
     traffic: TopicTraffic,
     series: Series,
+    /// The totals at the last [`TopicMetrics::take_traffic`].
+    taken: Figures,
 }
 
 /// The series that a topic's new traffic goes to.
@@ -189,13 +191,25 @@ impl TopicMetrics {
             Series::Others { own: nothing }
         };
         let traffic = TopicTraffic::new(name.clone());
-        table.topics.insert(name.clone(), Topic { traffic: traffic.clone(), series });
+        table.topics.insert(name.clone(), Topic { traffic: traffic.clone(), series, taken: nothing });
         traffic
     }
 
     /// `None` if this broker has no replica of the topic.
     pub fn get(&self, name: &str) -> Option<TopicTraffic> {
         self.lock().topics.get(name).map(|topic| topic.traffic.clone())
+    }
+
+    /// What was counted since the last call, for the topics of which clients wrote or read anything.
+    pub fn take_traffic(&self) -> Vec<(Arc<str>, Figures)> {
+        let mut table = self.lock();
+        let new = table.topics.iter_mut().filter_map(|(name, topic)| {
+            let total = topic.traffic.read();
+            let new = difference(total, std::mem::replace(&mut topic.taken, total));
+            let bytes = new[Figure::ProducedBytes as usize] + new[Figure::FetchedBytes as usize];
+            (bytes > 0).then(|| (name.clone(), new))
+        });
+        new.collect()
     }
 
     /// Drops deleted topics, for brokers whose metrics are never scraped.

@@ -171,6 +171,7 @@ async fn authorise_metrics(
         listener: listener_access.listener.clone(),
         host,
         connection: Caller::next_connection(),
+        open_connection: None,
         expires: None,
         session: None,
         access: listener_access.access.clone(),

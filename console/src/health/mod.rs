@@ -27,6 +27,8 @@ use vltava_model::ErrorCode;
 use crate::response::is_forbidden;
 
 pub use snapshot::ClusterSnapshot;
+pub(crate) use warnings::CERTIFICATE_WARNING_MS;
+pub use warnings::duration_text;
 
 /// The kind of a problem that only means that the user lacks the permission to see a part of the cluster.
 pub const FORBIDDEN: &str = "forbidden";
@@ -123,7 +125,7 @@ impl Problem {
     }
 
     /// Whether it only means that something could not be examined.
-    fn is_unknown(&self) -> bool {
+    pub fn is_unknown(&self) -> bool {
         self.kind == UNKNOWN || self.kind == FORBIDDEN
     }
 }

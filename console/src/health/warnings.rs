@@ -18,9 +18,8 @@ const METADATA_VERSION: &str = "metadata.version";
 /// The user of clients without a login.
 const ANONYMOUS: &str = "ANONYMOUS";
 
-/// Warn so many days before a certificate expires.
-const CERTIFICATE_DAYS: i64 = 30;
-const DAY_MS: i64 = 24 * 60 * 60 * 1000;
+/// Warn 30 days before a certificate expires.
+pub const CERTIFICATE_WARNING_MS: i64 = 30 * 24 * 60 * 60 * 1000;
 
 /// A smaller difference between clocks is no warning.
 const CLOCK_ERROR_MAX_MS: u64 = 10_000;
@@ -61,7 +60,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
 }
 
 /// Formats a duration as `3 hours` or `2 days`, rounded down.
-pub(super) fn duration_text(seconds: u64) -> String {
+pub fn duration_text(seconds: u64) -> String {
     let (count, unit) = match seconds {
         0..120 => (seconds, "second"),
         120..7_200 => (seconds / 60, "minute"),
@@ -104,7 +103,7 @@ fn filling_disks<'a>(
 }
 
 fn expiring_certificate(node: u32, certificates: &[CertificateExpiry], now_ms: i64) -> Option<Problem> {
-    let is_expiring = |it: &&CertificateExpiry| it.expires_ms - now_ms < CERTIFICATE_DAYS * DAY_MS;
+    let is_expiring = |it: &&CertificateExpiry| it.expires_ms - now_ms < CERTIFICATE_WARNING_MS;
     let expiring: Vec<_> = certificates.iter().filter(is_expiring).collect();
     let first = expiring.iter().map(|it| it.expires_ms).min()?;
     let listeners: Vec<String> = expiring.iter().map(|it| it.listener.clone()).collect();

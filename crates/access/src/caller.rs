@@ -11,6 +11,7 @@ use vltava_model::access::{ResourceType, acl};
 use vltava_model::{ErrorCode, Refusal};
 use vltava_security::acls::Decision;
 use vltava_security::principal::Principal;
+use vltava_transport::OpenConnection;
 
 use crate::access::Rules;
 use crate::{Access, Operation, Session};
@@ -29,6 +30,8 @@ pub struct Caller {
     pub host: IpAddr,
     /// From [`Self::next_connection`]. 0 for gRPC calls, which do not depend on earlier ones.
     pub connection: u64,
+    /// Where operators see who uses the connection, and how much. `None` if the listener keeps no list.
+    pub open_connection: Option<Arc<OpenConnection>>,
     /// When the token or the session ends with which the caller has logged in. Longer streams have to end
     /// then.
     pub expires: Option<Instant>,
@@ -46,6 +49,7 @@ static NODE: LazyLock<Caller> = LazyLock::new(|| Caller {
     listener: "".into(),
     host: UNKNOWN_HOST,
     connection: 0,
+    open_connection: None,
     expires: None,
     session: None,
     access: Access::for_node(),
@@ -59,6 +63,17 @@ impl Caller {
 
     pub fn is_node(&self) -> bool {
         self.access.is_node()
+    }
+
+    /// Shows the caller as the user of its connection.
+    pub fn identify_connection(&self) {
+        if let Some(connection) = &self.open_connection {
+            connection.identify(
+                self.principal.as_str(),
+                self.client_id.as_deref().unwrap_or_default(),
+                false,
+            );
+        }
     }
 
     /// A number for a new connection, unique in this process.

@@ -16,7 +16,7 @@ use std::task::{Context, Poll};
 use std::time::SystemTime;
 
 use tokio::time::Instant;
-use tonic::codegen::http::header::AUTHORIZATION;
+use tonic::codegen::http::header::{AUTHORIZATION, USER_AGENT};
 use tonic::codegen::http::{self, HeaderValue};
 use tonic::metadata::{Binary, MetadataValue};
 use tonic::{Request, Status};
@@ -30,7 +30,7 @@ use vltava_transport::PeerInfo;
 use crate::caller::UNKNOWN_HOST;
 use crate::listener_access::anonymous;
 use crate::logins::mechanism_of;
-use crate::{Access, AuthenticatedUser, Caller, ListenerAccess, Operation, Resource, authorise};
+use crate::{Access, AuthenticatedUser, Caller, ListenerAccess, Operation, Resource, authorise, may};
 
 /// The metadata with the principal for whom a broker calls a controller. Trusted only from callers with the
 /// permission for cluster actions.
@@ -43,6 +43,9 @@ const ON_BEHALF_CLIENT: &str = "vltava-on-behalf-client-bin";
 /// The length to which client ids are cut, which is enough to tell clients apart in quotas. Too much metadata
 /// would make the call fail.
 const CLIENT_ID_MAX: usize = 256;
+
+/// The start of the user agent by which a broker tells another one what it is.
+pub const BROKER_USER_AGENT: &str = "vltava-broker";
 
 /// These calls need no login, because they are for systems that start and stop nodes.
 const HEALTH: &str = "/grpc.health.v1.Health/";
@@ -103,7 +106,7 @@ where
         let Some(authorization) = authorization else {
             return match self.listener_access.principal_without_login(certificate.as_deref()) {
                 Ok(principal) => {
-                    request.extensions_mut().insert(self.listener_access.caller(principal, host, None));
+                    attach(self.listener_access.caller(principal, host, None), &mut request);
                     Box::pin(self.inner.call(request))
                 }
                 Err(status) => Box::pin(std::future::ready(Ok(status.into_http()))),
@@ -116,13 +119,28 @@ where
         Box::pin(async move {
             match listener_access.log_in(&authorization, host).await {
                 Ok(caller) => {
-                    request.extensions_mut().insert(caller);
+                    attach(caller, &mut request);
                     inner.call(request).await
                 }
                 Err(status) => Ok(status.into_http()),
             }
         })
     }
+}
+
+/// Adds the caller to its call, and shows it as the user of its connection. gRPC has no client id: the user
+/// agent stands for it there.
+fn attach<A>(mut caller: Caller, request: &mut http::Request<A>) {
+    caller.open_connection = request.extensions().get().and_then(PeerInfo::open_connection).cloned();
+    if let Some(connection) = &caller.open_connection {
+        let agent =
+            request.headers().get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+        // Anybody can send that user agent.
+        let is_broker = agent.starts_with(BROKER_USER_AGENT)
+            && may(&caller, Operation::ClusterAction, &Resource::Cluster);
+        connection.identify(caller.principal.as_str(), agent, is_broker);
+    }
+    request.extensions_mut().insert(caller);
 }
 
 impl ListenerAccess {
@@ -139,6 +157,7 @@ impl ListenerAccess {
             listener: self.listener.clone(),
             host,
             connection: 0,
+            open_connection: None,
             expires: expires.and_then(|end| Instant::now().checked_add(remaining(end))),
             session: None,
             access: self.access.clone(),
@@ -194,6 +213,7 @@ pub fn caller_of<T>(request: &Request<T>) -> Caller {
         listener: "".into(),
         host: UNKNOWN_HOST,
         connection: 0,
+        open_connection: None,
         expires: None,
         session: None,
         access: Access::closed(),

@@ -70,6 +70,12 @@ impl Access {
     ///
     /// Partitions and connections are counted by [`Self::record_change`] and [`Self::record_connection`].
     pub fn record_usage(&self, key: QuotaKey, caller: &Caller, amount: f64) -> Duration {
+        // The casts make 0 of a negative amount.
+        match (key, &caller.open_connection) {
+            (QuotaKey::ProducerByteRate, Some(connection)) => connection.count_produced(amount as u64),
+            (QuotaKey::ConsumerByteRate, Some(connection)) => connection.count_fetched(amount as u64),
+            _ => {}
+        }
         let rules = self.rules();
         let Some(limits) = &rules.limits else { return Duration::ZERO };
         let now = self.usage.now();

@@ -4,18 +4,11 @@ use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 use std::str::FromStr;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::client::conn::http1;
-use hyper::http::uri::{Authority, Scheme};
-use hyper::{Request, StatusCode, Uri, header};
-use hyper_util::rt::TokioIo;
 use vltava_security::sasl::jwks::{Jwks, JwksError, MAX_DOCUMENT};
-use vltava_transport::{ClientTls, Dialer, Pem, TlsError};
+use vltava_transport::{ClientTls, Dialer, Pem, TlsError, WebAddress, WebError};
 
 /// The time limit for the issuer's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,8 +20,7 @@ pub struct KeySource(Location);
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Location {
     File(PathBuf),
-    /// An `http` or `https` URL with a host, and without a user.
-    Address(Uri, Authority),
+    Address(WebAddress),
 }
 
 /// Neither a file nor a supported URL.
@@ -45,12 +37,8 @@ pub(crate) enum ReadError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Tls(#[from] TlsError),
-    #[error("the server's answer is no HTTP: {0}")]
-    Http(#[from] hyper::Error),
-    #[error("the server answers {0}")]
-    Status(StatusCode),
-    #[error("the answer breaks off, or has more than {MAX_DOCUMENT} bytes: {0}")]
-    Body(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Web(#[from] WebError),
     #[error("the server has not answered within {} s", RESPONSE_TIMEOUT.as_secs())]
     Timeout,
     #[error(transparent)]
@@ -70,14 +58,7 @@ impl FromStr for KeySource {
                 Ok(Self(Location::File(path.into())))
             };
         }
-        let address: Uri = text.parse().map_err(|_| InvalidKeySource)?;
-        let is_supported = [Some(&Scheme::HTTP), Some(&Scheme::HTTPS)].contains(&address.scheme());
-        match address.authority().cloned() {
-            Some(server) if is_supported && !server.as_str().contains('@') => {
-                Ok(Self(Location::Address(address, server)))
-            }
-            _ => Err(InvalidKeySource),
-        }
+        text.parse().map(|address| Self(Location::Address(address))).map_err(|_| InvalidKeySource)
     }
 }
 
@@ -85,7 +66,7 @@ impl fmt::Display for KeySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
             Location::File(path) => path.display().fmt(f),
-            Location::Address(address, _) => address.fmt(f),
+            Location::Address(address) => address.fmt(f),
         }
     }
 }
@@ -99,8 +80,8 @@ impl KeySource {
                 let path = path.clone();
                 vltava_threads::offload(move || read_file(&path)).await.map_err(io::Error::other)??
             }
-            Location::Address(address, server) => {
-                let dialer = if address.scheme() == Some(&Scheme::HTTPS) {
+            Location::Address(address) => {
+                let dialer = if address.is_https() {
                     // Created for each read, so that it uses the current authorities.
                     let truststore = truststore.cloned();
                     let tls = vltava_threads::offload(|| ClientTls::for_web(truststore)).await;
@@ -108,7 +89,8 @@ impl KeySource {
                 } else {
                     Dialer::default()
                 };
-                let response = tokio::time::timeout(RESPONSE_TIMEOUT, get(&dialer, address, server)).await;
+                let response =
+                    tokio::time::timeout(RESPONSE_TIMEOUT, address.get_json(&dialer, MAX_DOCUMENT)).await;
                 response.map_err(|_| ReadError::Timeout)??
             }
         };
@@ -123,35 +105,6 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut document = Vec::new();
     File::open(path)?.take(MAX_DOCUMENT as u64 + 1).read_to_end(&mut document)?;
     Ok(document)
-}
-
-/// Gets a document from a server on a separate connection.
-async fn get(dialer: &Dialer, address: &Uri, server: &Authority) -> Result<Vec<u8>, ReadError> {
-    let port = server.port_u16().unwrap_or(if dialer.is_encrypted() { 443 } else { 80 });
-    let stream = dialer.dial(&format!("{}:{port}", server.host())).await?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let request = Request::get(address.path_and_query().map_or("/", |path| path.as_str()))
-        .header(header::HOST, server.as_str())
-        .header(header::ACCEPT, "application/json")
-        .body(Empty::<Bytes>::new())
-        .expect("its parts were read from a URL");
-    let responding = async {
-        let response = sender.send_request(request).await?;
-        if response.status() != StatusCode::OK {
-            return Err(ReadError::Status(response.status()));
-        }
-        let body = Limited::new(response.into_body(), MAX_DOCUMENT).collect().await;
-        Ok(body.map_err(ReadError::Body)?.to_bytes().into())
-    };
-    let (mut responding, mut connection) = (pin!(responding), pin!(connection));
-    tokio::select! {
-        response = &mut responding => response,
-        ended = &mut connection => {
-            ended?;
-            // The server may have sent the whole response before it closed the connection.
-            responding.await
-        }
-    }
 }
 
 #[cfg(test)]
@@ -205,9 +158,10 @@ mod tests {
         let response = format!("HTTP/1.1 200 OK\r\n\r\n{KEYS}");
         let (address, _server) = serve(response.into(), Some(server.server(&client))).await;
         let source: KeySource = format!("https://{address}/keys").parse().unwrap();
-        let Location::Address(address, authority) = &source.0 else { panic!("{source}") };
+        let Location::Address(address) = &source.0 else { panic!("{source}") };
         let read = async |trusted: &Identity| {
-            get(&Dialer::tls(client.client(trusted)), address, authority)
+            address
+                .get_json(&Dialer::tls(client.client(trusted)), MAX_DOCUMENT)
                 .await
                 .map_err(|error| error.to_string())
         };

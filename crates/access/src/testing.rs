@@ -81,6 +81,7 @@ pub fn caller(access: &Arc<Access>, user: &str) -> Caller {
         listener: "KAFKA".into(),
         host: [10, 0, 0, 1].into(),
         connection: Caller::next_connection(),
+        open_connection: None,
         expires: None,
         session: None,
         access: access.clone(),

@@ -14,6 +14,7 @@ use tonic::transport::server::Connected;
 use crate::ByteStream;
 use crate::client_log;
 use crate::connection_limits::{AddressPermit, ConnectionPermit};
+use crate::open_connections::{Listing, OpenConnection};
 use crate::tls::{ServerTls, ServerTlsStream, Session, TLS_HANDSHAKE_BYTE};
 
 /// An incoming connection. Dropping it makes room for another one.
@@ -23,6 +24,7 @@ pub struct Connection {
     socket: Socket,
     peer: PeerInfo,
     _permits: (ConnectionPermit, AddressPermit),
+    _listing: Option<Listing>,
 }
 
 pub(crate) enum Socket {
@@ -50,6 +52,7 @@ pub struct PeerInfo {
     address: Option<SocketAddr>,
     /// Set once the TLS handshake is done.
     session: Option<Arc<OnceLock<Session>>>,
+    open: Option<Arc<OpenConnection>>,
 }
 
 impl PeerInfo {
@@ -66,6 +69,11 @@ impl PeerInfo {
     /// Known once the handshake is done.
     pub fn is_encrypted(&self) -> bool {
         self.session().is_some()
+    }
+
+    /// `None` unless the listener's connections are [listed](crate::Incoming::listed_in).
+    pub fn open_connection(&self) -> Option<&Arc<OpenConnection>> {
+        self.open.as_ref()
     }
 
     fn session(&self) -> Option<&Session> {
@@ -85,9 +93,12 @@ impl Connection {
         address: Option<SocketAddr>,
         tls: Option<&ServerTls>,
         permits: (ConnectionPermit, AddressPermit),
+        listing: Option<Listing>,
     ) -> Self {
+        let open = listing.as_ref().map(|listing| listing.connection.clone());
         let Some(tls) = tls else {
-            return Self { socket, peer: PeerInfo { address, session: None }, _permits: permits };
+            let peer = PeerInfo { address, session: None, open };
+            return Self { socket, peer, _permits: permits, _listing: listing };
         };
         let stream: Box<dyn ByteStream> = match socket {
             Socket::NewTcp(stream) | Socket::Tcp(stream) => Box::new(stream),
@@ -96,8 +107,8 @@ impl Connection {
         };
         let session = Arc::default();
         let tls_stream = ServerTlsStream::new(tls.clone(), stream, address, Arc::clone(&session));
-        let peer = PeerInfo { address, session: Some(session) };
-        Self { socket: Socket::Tls(Box::new(tls_stream)), peer, _permits: permits }
+        let peer = PeerInfo { address, session: Some(session), open };
+        Self { socket: Socket::Tls(Box::new(tls_stream)), peer, _permits: permits, _listing: listing }
     }
 
     /// `None` on a network without addresses.
@@ -128,6 +139,28 @@ impl Connection {
         self.peer.is_encrypted()
     }
 
+    /// See [`PeerInfo::open_connection`].
+    pub fn open_connection(&self) -> Option<&Arc<OpenConnection>> {
+        self.peer.open_connection()
+    }
+
+    /// Fails once somebody has [closed](OpenConnection::close) the connection.
+    fn check_open(&self, context: &Context<'_>) -> io::Result<()> {
+        match self.open_connection() {
+            Some(open) if open.must_close(context.waker()) => {
+                Err(io::Error::new(io::ErrorKind::ConnectionAborted, "closed on request"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn count_sent(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let (Poll::Ready(Ok(bytes)), Some(open)) = (&written, self.open_connection()) {
+            open.count_sent(*bytes);
+        }
+        written
+    }
+
     /// The first read from a socket. Closes the connection if the client speaks TLS to a plaintext listener.
     fn poll_first(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
@@ -155,22 +188,31 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        match &mut this.socket {
+        this.check_open(context)?;
+        let before = buffer.filled().len();
+        ready!(match &mut this.socket {
             Socket::Tcp(stream) => Pin::new(stream).poll_read(context, buffer),
             Socket::Other(stream) => Pin::new(stream).poll_read(context, buffer),
             Socket::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
             Socket::NewTcp(_) => this.poll_first(context, buffer),
+        })?;
+        if let Some(open) = this.open_connection() {
+            open.count_received(buffer.filled().len() - before);
         }
+        Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match &mut self.get_mut().socket {
+        let this = self.get_mut();
+        this.check_open(context)?;
+        let written = match &mut this.socket {
             Socket::NewTcp(stream) | Socket::Tcp(stream) => Pin::new(stream).poll_write(context, bytes),
             Socket::Other(stream) => Pin::new(stream).poll_write(context, bytes),
             Socket::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
-        }
+        };
+        this.count_sent(written)
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -194,13 +236,16 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.get_mut().socket {
+        let this = self.get_mut();
+        this.check_open(context)?;
+        let written = match &mut this.socket {
             Socket::NewTcp(stream) | Socket::Tcp(stream) => {
                 Pin::new(stream).poll_write_vectored(context, parts)
             }
             Socket::Other(stream) => Pin::new(stream).poll_write_vectored(context, parts),
             Socket::Tls(stream) => Pin::new(stream).poll_write_vectored(context, parts),
-        }
+        };
+        this.count_sent(written)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -12,8 +12,10 @@ mod dial;
 mod lazy_service;
 mod listen;
 mod messages;
+mod open_connections;
 mod response_guards;
 mod tls;
+mod web;
 
 pub use connection::{Connection, PeerInfo};
 pub use connection_limits::{ConnectionLimits, ListenerUsage};
@@ -21,11 +23,13 @@ pub use dial::{DialFuture, Dialer, Network, connect_lazy, dial, install, probe};
 pub use lazy_service::LazyService;
 pub use listen::{Accept, Incoming, Listener};
 pub use messages::{MessageSplitBody, WithRequests, WithResponses};
+pub use open_connections::{ClientIdentity, OpenConnection, OpenConnections, RecordBytes};
 pub use response_guards::{GuardedBody, ResponseGuards, WithResponseGuards};
 pub use tls::{
     ClientAuth, ClientTls, ClientTlsOptions, HandshakeMismatch, Pem, ServerTls, ServerTlsOptions, TlsError,
     subject_text, test_handshake, unusable_authorities,
 };
+pub use web::{InvalidWebAddress, WebAddress, WebError};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 

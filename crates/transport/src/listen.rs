@@ -4,6 +4,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use tokio_stream::Stream;
 use crate::ByteStream;
 use crate::connection::{Connection, Socket};
 use crate::connection_limits::{AddressPermit, ConnectionLimits, ConnectionPermit};
+use crate::open_connections::OpenConnections;
 use crate::tls::ServerTls;
 
 /// A source of connections other than a TCP socket.
@@ -65,7 +67,16 @@ impl Listener {
             Self::Tls(_, tls) => Some(tls.clone()),
             Self::Tcp(_) | Self::Other(_) => None,
         };
-        Incoming { listener: self, tls, limits, resets: None, waiting: None, pause: None, failures: 0 }
+        Incoming {
+            listener: self,
+            tls,
+            limits,
+            list: None,
+            resets: None,
+            waiting: None,
+            pause: None,
+            failures: 0,
+        }
     }
 
     fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<io::Result<(Socket, Option<SocketAddr>)>> {
@@ -106,6 +117,8 @@ pub struct Incoming {
     listener: Listener,
     tls: Option<ServerTls>,
     limits: ConnectionLimits,
+    /// Where connections are listed, and under which name of their listener.
+    list: Option<(OpenConnections, Arc<str>)>,
     /// Whether new connections are reset at the moment.
     resets: Option<Box<dyn Fn() -> bool + Send>>,
     /// A connection that came when there was no permit. No permit is taken before there is a connection,
@@ -129,8 +142,17 @@ impl Incoming {
         self
     }
 
+    /// Keeps each connection in `list` while it is open.
+    #[must_use]
+    pub fn listed_in(mut self, list: &OpenConnections, listener: &str) -> Self {
+        self.list = Some((list.clone(), listener.into()));
+        self
+    }
+
     fn connection(&self, accepted: NewConnection, permit: ConnectionPermit) -> Connection {
-        Connection::new(accepted.socket, accepted.peer, self.tls.as_ref(), (permit, accepted.address_permit))
+        let NewConnection { socket, peer, address_permit } = accepted;
+        let listing = self.list.as_ref().map(|(list, name)| list.add(name.clone(), peer, self.tls.is_some()));
+        Connection::new(socket, peer, self.tls.as_ref(), (permit, address_permit), listing)
     }
 
     /// The waiting connection, once it has a permit.
@@ -202,8 +224,6 @@ impl Stream for Incoming {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
     use tokio_stream::StreamExt;

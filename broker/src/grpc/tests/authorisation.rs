@@ -14,14 +14,20 @@ use vltava_proto::v1::subscribe_response::Event;
 use vltava_proto::v1::*;
 use vltava_security::acls;
 use vltava_security::principal::Principal;
+use vltava_transport::RecordBytes;
 
 use super::*;
+use crate::metrics::history::step_ended_by;
+use crate::metrics::rates::{ClientKey, RateSample};
 
 /// Services that only controllers have.
 const CONTROLLER_SERVICES: [&str; 2] = ["Controller", "Raft"];
 
 /// A group with a [`Member`].
 const READERS: &str = "readers";
+
+/// The id of a client that has traffic.
+const SHOP: &str = "shop";
 
 pub(super) type Grant = (Operation, ResourceType, &'static str);
 
@@ -120,7 +126,13 @@ fn cluster_rows() -> Vec<Row> {
     let group = || target(ConfigResource::Group, WORKERS);
     let broker = || target(ConfigResource::Broker, "1");
     let log_dirs = DescribeLogDirsRequest { broker_ids: vec![1], ..Default::default() };
+    let rates = DescribeRatesRequest { all: true, here: true, ..Default::default() };
+    let filter = Some(ConnectionFilter { client_id: Some("app".into()), ..Default::default() });
     vec![
+        row("Activity/DescribeRates", [orders(Describe)], rates.clone()).shows(ORDERS),
+        row("Activity/DescribeRates", [cluster(Describe)], rates).shows(SHOP),
+        row("Activity/ListConnections", [cluster(Describe)], ListConnectionsRequest::default()),
+        row("Activity/CloseConnections", [cluster(Alter)], CloseConnectionsRequest { here: true, filter }),
         row("Condition/DescribeClients", [cluster(Describe)], DescribeClientsRequest::default()),
         row("Condition/DescribeBrokers", [cluster(Describe)], DescribeBrokersRequest::default()),
         row("Admin/ElectLeaders", [cluster(Alter)], ElectLeadersRequest::default()),
@@ -309,6 +321,20 @@ pub(super) async fn start() -> Broker {
     Broker::start(AccessSettings { acls, ..AccessSettings::default() }).await
 }
 
+/// Gives [`ORDERS`] and [`SHOP`] traffic that lasts for longer than a test.
+fn record_rates(broker: &Broker) {
+    let client =
+        ClientKey { principal: "User:bob".into(), client_id: SHOP.into(), host: [10, 0, 0, 1].into() };
+    let sample = RateSample {
+        elapsed: 3 * TEST_TIMEOUT,
+        topics: vec![(ORDERS.into(), [1; 6])],
+        clients: vec![(client, RecordBytes { produced: 1, fetched: 0 })],
+        groups: Vec::new(),
+    };
+    let end_ms = broker.state.clock.now_ms() + TEST_TIMEOUT.as_millis() as i64;
+    broker.state.metrics.rates().record(step_ended_by(end_ms), sample);
+}
+
 /// What a client sees of a call: its first message or its error.
 async fn first_response(broker: &Broker, method: &str, request: Bytes) -> String {
     let response = async {
@@ -364,6 +390,7 @@ async fn assert_refused(broker: &Broker, row: &Row) {
 async fn each_method_needs_its_permissions_and_no_others() {
     with_timeout(async {
         let broker = start().await;
+        record_rates(&broker);
         let rows = [
             access_rows(),
             topic_rows(),

@@ -1,0 +1,42 @@
+//! Reads the broker's counters at the end of each step, and records them as rates.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::metrics::history::{STEP_MS, step_ended_by};
+use crate::metrics::rates::{ClientKey, RateSample};
+use crate::services::Services;
+
+/// Keeps a timer that is a little early by the cluster's clock from ending a step twice.
+const MARGIN_MS: i64 = 20;
+
+/// Runs for as long as the broker does.
+pub async fn run(services: Services) {
+    let state = &services.state;
+    let mut sampled_at = Instant::now();
+    loop {
+        let left_ms = STEP_MS - state.clock.now_ms().rem_euclid(STEP_MS) + MARGIN_MS;
+        tokio::time::sleep(Duration::from_millis(left_ms.unsigned_abs())).await;
+        let now = Instant::now();
+        let sample = sample(&services, now - std::mem::replace(&mut sampled_at, now));
+        state.metrics.rates().record(step_ended_by(state.clock.now_ms()), sample);
+    }
+}
+
+fn sample(services: &Services, elapsed: Duration) -> RateSample {
+    let state = &services.state;
+    let clients = state.open_connections.take_usage().into_iter().map(|(connection, bytes)| {
+        let identity = connection.identity();
+        let host = connection.address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip());
+        (ClientKey { principal: identity.principal, client_id: identity.client_id, host }, bytes)
+    });
+    let groups = services.groups.lags.load().active_groups(state.clock.now_ms()).into_iter();
+    RateSample {
+        elapsed,
+        topics: state.topics.take_traffic(),
+        clients: clients.collect(),
+        groups: groups.map(|it| (it.group_id.into(), [it.lag as f32, it.committed_records])).collect(),
+    }
+}

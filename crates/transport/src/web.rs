@@ -1,0 +1,130 @@
+//! Single HTTP requests to servers outside the cluster, each on a connection of its own.
+
+use std::fmt;
+use std::io;
+use std::pin::pin;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper::http::uri::{Authority, Scheme};
+use hyper::{Method, Request, Response, StatusCode, Uri, header};
+use hyper_util::rt::TokioIo;
+
+use crate::Dialer;
+
+const JSON: &str = "application/json";
+
+/// An `http` or `https` URL with a host, and without a user.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct WebAddress {
+    url: Uri,
+    server: Authority,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("a URL is https://HOST/PATH or http://HOST/PATH, without a user's name")]
+pub struct InvalidWebAddress;
+
+/// Why a request failed. Redirections are not followed.
+#[derive(Debug, thiserror::Error)]
+pub enum WebError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("the server's answer is no HTTP: {0}")]
+    Http(#[from] hyper::Error),
+    #[error("the server answers {0}")]
+    Status(StatusCode),
+    #[error("the answer breaks off, or has more than {0} bytes: {1}")]
+    Body(usize, Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl FromStr for WebAddress {
+    type Err = InvalidWebAddress;
+
+    fn from_str(text: &str) -> Result<Self, InvalidWebAddress> {
+        let url: Uri = text.parse().map_err(|_| InvalidWebAddress)?;
+        let is_supported = [Some(&Scheme::HTTP), Some(&Scheme::HTTPS)].contains(&url.scheme());
+        match url.authority().cloned() {
+            Some(server) if is_supported && !server.as_str().contains('@') => Ok(Self { url, server }),
+            _ => Err(InvalidWebAddress),
+        }
+    }
+}
+
+impl fmt::Display for WebAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.url.fmt(f)
+    }
+}
+
+impl WebAddress {
+    /// Whether requests need a dialer with TLS.
+    pub fn is_https(&self) -> bool {
+        self.url.scheme() == Some(&Scheme::HTTPS)
+    }
+
+    /// Host and port, without the path, which may be a secret.
+    pub fn server(&self) -> &str {
+        self.server.as_str()
+    }
+
+    /// Gets a JSON document of at most `bytes_max` bytes.
+    pub async fn get_json(&self, dialer: &Dialer, bytes_max: usize) -> Result<Vec<u8>, WebError> {
+        let read = async |response: Response<Incoming>| {
+            if response.status() != StatusCode::OK {
+                return Err(WebError::Status(response.status()));
+            }
+            let body = Limited::new(response.into_body(), bytes_max).collect().await;
+            Ok(body.map_err(|error| WebError::Body(bytes_max, error))?.to_bytes().into())
+        };
+        self.send(dialer, None, read).await
+    }
+
+    /// Posts a JSON document. Any status from 200 to 299 is a success.
+    pub async fn post_json(&self, dialer: &Dialer, document: Bytes) -> Result<(), WebError> {
+        let check = async |response: Response<Incoming>| match response.status() {
+            status if status.is_success() => Ok(()),
+            status => Err(WebError::Status(status)),
+        };
+        self.send(dialer, Some(document), check).await
+    }
+
+    async fn send<T, F: Future<Output = Result<T, WebError>>>(
+        &self,
+        dialer: &Dialer,
+        document: Option<Bytes>,
+        read: impl FnOnce(Response<Incoming>) -> F,
+    ) -> Result<T, WebError> {
+        let port = self.server.port_u16().unwrap_or(if self.is_https() { 443 } else { 80 });
+        let stream = dialer.dial(&format!("{}:{port}", self.server.host())).await?;
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+        let (method, type_header) = match document {
+            Some(_) => (Method::POST, header::CONTENT_TYPE),
+            None => (Method::GET, header::ACCEPT),
+        };
+        let path = self
+            .url
+            .query()
+            .map_or_else(|| self.url.path().to_owned(), |query| format!("{}?{query}", self.url.path()));
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(header::HOST, self.server.as_str())
+            .header(type_header, JSON)
+            .body(Full::new(document.unwrap_or_default()))
+            .expect("its parts were read from a URL");
+        let mut responding = pin!(async { read(sender.send_request(request).await?).await });
+        let mut connection = pin!(connection);
+        tokio::select! {
+            response = &mut responding => response,
+            ended = &mut connection => {
+                ended?;
+                // The server may have sent the whole response before it closed the connection.
+                responding.await
+            }
+        }
+    }
+}
