@@ -12,8 +12,8 @@ use vltava_node::config::parse_duration;
 use crate::exit::{CliError, CliResult, EXIT_CODES};
 use crate::output::Format;
 use crate::{
-    acls, brokers, cluster, completions, configs, consume, dev, files, groups, inspect, perf, produce,
-    quorum, quotas, rebalance, security, server, topics, transactions, upgrade, users,
+    acls, brokers, cluster, completions, configs, connections, consume, dev, files, groups, inspect, perf,
+    produce, quorum, quotas, rebalance, security, server, top, topics, transactions, upgrade, users,
 };
 
 /// The release, and the commit if it is known.
@@ -129,6 +129,10 @@ pub enum Command {
     Quotas(quotas::QuotasArgs),
     /// Show the cluster, and whether it is healthy
     Cluster(cluster::ClusterArgs),
+    /// Show what is busy, and which groups fall behind
+    Top(top::TopArgs),
+    /// Show who is connected, and close connections
+    Connections(connections::ConnectionsArgs),
     /// Finish an upgrade to a new release
     Upgrade(upgrade::UpgradeArgs),
     /// Measure throughput and latency

@@ -11,14 +11,15 @@ use crate::args::Context;
 use crate::brokers::state;
 use crate::client;
 use crate::exit::CliResult;
-use crate::health;
 use crate::output::{self, Rows, or_dash};
+use crate::{health, watch};
 
 /// Show the cluster, and whether it is healthy
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   vltava cluster health
+  vltava cluster watch --url https://chat.example.com/hooks/abc
   vltava cluster describe
   vltava cluster describe --output json | jq -r .cluster_id")]
 pub struct ClusterArgs {
@@ -33,6 +34,14 @@ enum ClusterCommand {
     Describe,
     /// Say whether clients can work, how many more nodes may fail, and what to do
     Health(health::HealthArgs),
+    /// Report when a problem or a warning begins and ends: here, to a URL, or to a command
+    Watch(watch::WatchArgs),
+}
+
+impl ClusterArgs {
+    pub const fn runs_until_stopped(&self) -> bool {
+        matches!(self.command, ClusterCommand::Watch(_))
+    }
 }
 
 #[derive(Serialize)]
@@ -55,11 +64,14 @@ struct Broker {
 }
 
 pub async fn run(args: ClusterArgs, context: &Context) -> CliResult {
-    if let ClusterCommand::Health(args) = args.command {
-        return health::run(args, context).await;
+    match args.command {
+        ClusterCommand::Health(args) => health::run(args, context).await,
+        ClusterCommand::Watch(args) => watch::run(args, context).await,
+        ClusterCommand::Describe => {
+            let cluster = Cluster::from(client::admin(context)?.describe_cluster().await?);
+            output::print(context.format, &cluster, table)
+        }
     }
-    let cluster = Cluster::from(client::admin(context)?.describe_cluster().await?);
-    output::print(context.format, &cluster, table)
 }
 
 impl From<DescribeClusterResponse> for Cluster {

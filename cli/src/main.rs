@@ -12,6 +12,7 @@ mod command_timeout;
 mod completions;
 mod configs;
 mod confirmation;
+mod connections;
 mod consume;
 mod dev;
 mod disk_usage;
@@ -33,10 +34,12 @@ mod server;
 mod signals;
 mod text;
 mod times;
+mod top;
 mod topics;
 mod transactions;
 mod upgrade;
 mod users;
+mod watch;
 
 use std::process::ExitCode;
 
@@ -134,6 +137,23 @@ fn run(cli: Cli, on_wait: impl FnMut(&str)) -> CliResult {
         Command::Quotas(args) => {
             block_on(run_with_timeout(context, Response, exit_on_signal(quotas::run(args, context)), on_wait))
         }
+        // These go on while the cluster does not answer, and say so themselves.
+        Command::Top(args) if args.is_live(context) => block_on(top::show_live(args, context)),
+        Command::Cluster(args) if args.runs_until_stopped() => {
+            block_on(exit_on_signal(cluster::run(args, context)))
+        }
+        Command::Top(args) => block_on(run_with_timeout(
+            context,
+            Response,
+            exit_on_signal(top::print_once(args, context)),
+            on_wait,
+        )),
+        Command::Connections(args) => block_on(run_with_timeout(
+            context,
+            Stream,
+            exit_on_signal(connections::run(args, context)),
+            on_wait,
+        )),
         Command::Cluster(args) => block_on(run_with_timeout(
             context,
             Response,

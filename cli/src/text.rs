@@ -68,6 +68,11 @@ pub fn one_line(text: &str) -> String {
     text.chars().map(shown).collect()
 }
 
+/// `alice` for the principal `User:alice`.
+pub fn user_name(principal: &str) -> &str {
+    principal.strip_prefix("User:").unwrap_or(principal)
+}
+
 /// Quotes a name for commands that people copy into a shell.
 pub fn shell_word(name: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-@=,:/".contains(c);

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use vltava_tests::{Cluster, wait};
 
 use crate::support::{RECOVERY, create, three, wait_in_sync};
+use crate::warnings::{wait_cleared, wait_warned};
 
 const TOPIC: &str = "orders";
 
@@ -80,10 +81,12 @@ fn a_voter_that_lost_its_disk_is_no_voter_until_its_remedy_was_run() {
     assert_eq!(before_stop(&cluster, wiped, &[]).0, Some(0), "this one is not missed");
     let remedy = lost["problems"][0]["remedy"].as_str().expect("it is a text");
     let commands = commands(remedy);
-    assert_eq!(commands.len(), 2, "{remedy}");
-    for command in commands {
-        cluster.cli(&command.iter().map(String::as_str).collect::<Vec<_>>()).ok();
-    }
+    let [remove, add] = &commands[..] else { panic!("{remedy}") };
+    let run = |command: &[String]| cluster.cli(&command.iter().map(String::as_str).collect::<Vec<_>>()).ok();
+    run(remove);
+    wait_warned(&cluster, "no-vote", &format!("controller {wiped} has no vote"));
+    run(add);
+    wait_cleared(&cluster, "no-vote");
     cluster.cli(&["cluster", "health", "--wait", "--timeout", "60s"]).ok();
     assert_eq!(before_stop(&cluster, active, &["--wait", "--timeout", "60s"]).0, Some(0));
     cluster.assert_healthy();

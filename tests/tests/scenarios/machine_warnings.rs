@@ -6,6 +6,7 @@ use serde_json::Value;
 use vltava_tests::{Clocks, Cluster, ClusterOptions, Role, wait};
 
 use crate::support::RECOVERY;
+use crate::warnings::wait_cleared;
 
 /// Waits for an entry of `list` whose `field` contains the text.
 #[track_caller]
@@ -31,12 +32,15 @@ fn clocks_and_certificates_of_brokers_and_of_controllers_are_watched() {
     cluster.shift_clock(1, 3 * 3600 + 60);
     wait_for(&cluster, "warnings", "what", "the clock of controller 1's machine is 3 hours ahead");
     cluster.shift_clock(1, 0);
+    wait_cleared(&cluster, "clock");
 
     let dir = cluster.scratch().display().to_string();
     cluster.cli(&["security", "renew", "--dir", &dir, "--days", "2"]).ok();
     for node in cluster.ids() {
         wait_for(&cluster, "warnings", "what", &format!("the certificate of node {node} expires in"));
     }
+    cluster.cli(&["security", "renew", "--dir", &dir]).ok();
+    wait_cleared(&cluster, "certificate");
 
     // Broker 4 alone gets a certificate that has expired, and a clock by which it still starts with that.
     cluster.kill(4);

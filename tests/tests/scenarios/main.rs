@@ -53,6 +53,7 @@
 //! `VLTAVA_BIN` runs another binary, `VLTAVA_ROUNDS` makes loops longer, `VLTAVA_SEED` repeats a run,
 //! `VLTAVA_KEEP` keeps the nodes' files of a scenario that failed.
 
+mod activity;
 mod addresses;
 mod affected_clients;
 mod api;
@@ -103,4 +104,5 @@ mod transactional_offsets;
 mod transactional_producer;
 mod transactions;
 mod upgrades;
+mod warnings;
 mod watermarks;

@@ -103,9 +103,19 @@ pub struct Producer {
 impl Producer {
     /// Initializes the producer, which fences all others with this transactional id.
     pub fn begin(cluster: &Cluster, protocol: Protocol, id: &str, topic: &'static str) -> Self {
+        Self::with_timeout(cluster, protocol, id, topic, 600_000)
+    }
+
+    pub fn with_timeout(
+        cluster: &Cluster,
+        protocol: Protocol,
+        id: &str,
+        topic: &'static str,
+        transaction_timeout_ms: i32,
+    ) -> Self {
         let request = InitProducerIdRequest {
             transactional_id: Some(id.to_owned()),
-            transaction_timeout_ms: 600_000,
+            transaction_timeout_ms,
             producer_id: -1,
             producer_epoch: -1,
             ..InitProducerIdRequest::default()
