@@ -1,5 +1,5 @@
 //! Consumer groups as a pure state machine: membership, assignments of partitions, committed offsets.
-//! Transactions are another one: [`transactions`].
+//! Others are [`transactions`], and the record states of share groups: [`share_partition`].
 //!
 //! A [`Coordinator`] has all groups of one partition of `__consumer_offsets`. It takes requests and the time,
 //! and returns responses and the [`Record`]s to store. It does no I/O, reads no clock and draws no random
@@ -57,6 +57,7 @@ mod output;
 mod record;
 mod request;
 mod settings;
+pub mod share_partition;
 pub mod transactions;
 
 pub use assignors::Assignor;

@@ -1,0 +1,151 @@
+//! Checks and applies a member's acknowledgements: all of a request, or none.
+
+use vltava_model::{Offset, Time};
+
+use super::partition::SharePartition;
+use super::stored::Version;
+use super::window::{DeadLetterCause, MemberNumber, RecordState};
+use crate::MemberId;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AcknowledgeType {
+    /// The batch has no record at this offset.
+    Gap,
+    Accept,
+    /// For another attempt.
+    Release,
+    /// It is not tried again.
+    Reject,
+    /// The lock begins anew.
+    Renew,
+}
+
+/// For the offsets from `first` to `last`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Acknowledgement {
+    pub first: Offset,
+    pub last: Offset,
+    /// One for all offsets, or one for each.
+    pub types: Vec<AcknowledgeType>,
+}
+
+/// The first three are Kafka's `INVALID_REQUEST`, the others `INVALID_RECORD_STATE`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum AcknowledgeError {
+    #[error("acknowledgements have to be in the order of their offsets, and must not overlap")]
+    OutOfOrder,
+    #[error("an acknowledgement has one type for all its offsets, or one for each")]
+    WrongTypeCount,
+    #[error("offset {0} has not been fetched")]
+    NeverFetched(Offset),
+    #[error("the member does not hold offset {0}: its lock has expired, or it has acknowledged it before")]
+    NotHeld(Offset),
+    #[error("the group does not allow locks to be renewed: see share.renew.acknowledge.enable")]
+    RenewalOff,
+}
+
+impl Acknowledgement {
+    fn type_of(&self, offset: Offset) -> AcknowledgeType {
+        match self.types[..] {
+            [for_all] => for_all,
+            _ => self.types[offset.since(self.first) as usize],
+        }
+    }
+}
+
+impl SharePartition {
+    /// Returns the version that has to be stored before the member is told. Offsets below the first
+    /// unfinished record are ignored.
+    pub fn acknowledge(
+        &mut self,
+        member: &MemberId,
+        acknowledgements: &[Acknowledgement],
+        now: Time,
+    ) -> Result<Version, AcknowledgeError> {
+        self.check_form(acknowledgements)?;
+        // Whether a lock has expired must not depend on how late the timer is.
+        self.tick(now);
+        let number = self.members.get(member).map(|member| member.number);
+        acknowledgements.iter().try_for_each(|acknowledgement| self.check_held(number, acknowledgement))?;
+        // One that has not joined holds nothing, so all its offsets are ignored.
+        let Some(mut holder) = self.members.get(member).cloned() else { return Ok(Version::default()) };
+        let mut must_be_stored = Version::default();
+        for acknowledgement in acknowledgements {
+            for place in self.window.places(acknowledgement.first, acknowledgement.last) {
+                let record = self.window.records[place];
+                let RecordState::Acquired { until, .. } = record.state else {
+                    unreachable!("it was checked")
+                };
+                holder.allowance.measure(until, now, self.settings.lock_duration);
+                match acknowledgement.type_of(record.offset) {
+                    AcknowledgeType::Renew => {
+                        let until = now.after(self.settings.lock_duration);
+                        self.window.records[place].state =
+                            RecordState::Acquired { member: holder.number, until };
+                        continue;
+                    }
+                    AcknowledgeType::Gap => self.change(place, RecordState::Finished),
+                    AcknowledgeType::Accept => {
+                        self.counters.accepted += 1;
+                        self.change(place, RecordState::Finished);
+                    }
+                    AcknowledgeType::Release => {
+                        self.counters.released += 1;
+                        let delay = self.settings.backoff.delay(record.offset, record.deliveries);
+                        let next = if delay.is_zero() {
+                            RecordState::Available
+                        } else {
+                            RecordState::Delayed(now.after(delay))
+                        };
+                        self.retry(place, next);
+                    }
+                    AcknowledgeType::Reject => {
+                        self.counters.rejected += 1;
+                        self.give_up(place, DeadLetterCause::Rejected);
+                    }
+                }
+                holder.allowance.give_back();
+                must_be_stored = self.version();
+            }
+        }
+        self.members.insert(member.clone(), holder);
+        Ok(must_be_stored)
+    }
+
+    fn check_form(&self, acknowledgements: &[Acknowledgement]) -> Result<(), AcknowledgeError> {
+        let mut previous = None;
+        for Acknowledgement { first, last, types } in acknowledgements {
+            if first > last || previous.replace(last) >= Some(first) {
+                return Err(AcknowledgeError::OutOfOrder);
+            }
+            if types.len() != 1 && (types.len() as u64).checked_sub(1) != Some(last.since(*first)) {
+                return Err(AcknowledgeError::WrongTypeCount);
+            }
+            if *last >= self.window.end {
+                return Err(AcknowledgeError::NeverFetched(*last));
+            }
+            if !self.settings.allows_renewal && types.contains(&AcknowledgeType::Renew) {
+                return Err(AcknowledgeError::RenewalOff);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes time by the records of the window, however many offsets are named.
+    fn check_held(
+        &self,
+        holder: Option<MemberNumber>,
+        acknowledgement: &Acknowledgement,
+    ) -> Result<(), AcknowledgeError> {
+        let mut next = acknowledgement.first.max(self.window.start());
+        for record in &self.window.records[self.window.places(acknowledgement.first, acknowledgement.last)] {
+            let is_held =
+                matches!(record.state, RecordState::Acquired { member, .. } if Some(member) == holder);
+            if record.offset != next || !is_held {
+                break;
+            }
+            next = Offset::new(next.get() + 1);
+        }
+        if next > acknowledgement.last { Ok(()) } else { Err(AcknowledgeError::NotHeld(next)) }
+    }
+}

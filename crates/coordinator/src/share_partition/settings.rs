@@ -1,0 +1,86 @@
+//! The configs of a share group that concern its records.
+
+use std::time::Duration;
+
+use vltava_model::Offset;
+
+/// A delay varies by up to this many percent, so that records that failed together do not return together.
+const JITTER_PERCENT: u64 = 20;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Settings {
+    /// `share.record.lock.duration.ms`.
+    pub lock_duration: Duration,
+    /// `share.delivery.count.limit`.
+    pub delivery_limit: u16,
+    /// `share.partition.max.record.locks`: the most records that are read and not finished.
+    pub window_max: usize,
+    /// `share.renew.acknowledge.enable`.
+    pub allows_renewal: bool,
+    /// `share.key.order`.
+    pub keeps_key_order: bool,
+    /// Whether `errors.deadletterqueue.topic.name` is set.
+    pub has_dead_letters: bool,
+    pub backoff: Backoff,
+}
+
+/// `share.release.backoff.mode`: how long a record waits that a member has released.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Backoff {
+    Off,
+    Fixed(Duration),
+    /// Doubles with each attempt.
+    Exponential {
+        first: Duration,
+        max: Duration,
+    },
+}
+
+/// Kafka's defaults.
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            lock_duration: Duration::from_secs(30),
+            delivery_limit: 5,
+            window_max: 2_000,
+            allows_renewal: true,
+            keeps_key_order: false,
+            has_dead_letters: false,
+            backoff: Backoff::Off,
+        }
+    }
+}
+
+impl Backoff {
+    pub(super) fn delay(self, offset: Offset, deliveries: u16) -> Duration {
+        match self {
+            Self::Off => Duration::ZERO,
+            Self::Fixed(delay) => delay,
+            Self::Exponential { first, max } => {
+                let doubled =
+                    first.saturating_mul(2_u32.saturating_pow(u32::from(deliveries.saturating_sub(1))));
+                // Fibonacci hashing spreads neighbouring offsets, and needs no source of random numbers.
+                let hash =
+                    (offset.get() ^ u64::from(deliveries) << 48).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+                let percent = 100 - JITTER_PERCENT + hash % (2 * JITTER_PERCENT + 1);
+                (doubled.min(max) / 100).saturating_mul(percent as u32).min(max)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delay_doubles_varies_and_never_passes_its_maximum() {
+        let backoff = Backoff::Exponential { first: Duration::from_secs(2), max: Duration::from_secs(60) };
+        let range = |deliveries| {
+            let delays = || (0..500).map(|offset| backoff.delay(Offset::new(offset), deliveries).as_millis());
+            (delays().min().unwrap(), delays().max().unwrap())
+        };
+        assert_eq!([1, 2, 3].map(range), [(1_600, 2_400), (3_200, 4_800), (6_400, 9_600)]);
+        assert_eq!(range(u16::MAX), (48_000, 60_000));
+    }
+}

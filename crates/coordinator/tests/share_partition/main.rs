@@ -1,0 +1,5 @@
+//! The record states of a share partition: each rule by itself, and all of them under failures.
+
+mod queue;
+mod rules;
+mod simulation;

@@ -1,0 +1,100 @@
+//! A share partition with a log, a clock and a store around it, as a leader has them.
+
+use std::time::Duration;
+
+use vltava_coordinator::MemberId;
+use vltava_coordinator::share_partition::{
+    AcknowledgeError, AcknowledgeType, Acknowledgement, Key, LogRecord, LogSlice, Settings, SharePartition,
+    StoredState, Version,
+};
+use vltava_model::{Offset, Time};
+
+pub struct Queue {
+    pub partition: SharePartition,
+    pub settings: Settings,
+    /// By offset; `None` where there is nothing to deliver.
+    pub log: Vec<Option<Key>>,
+    pub log_start: u64,
+    /// The most offsets of one read.
+    pub read_max: u64,
+    pub stored: StoredState,
+    pub now: Time,
+}
+
+impl Queue {
+    pub fn new(settings: Settings, log: impl IntoIterator<Item = Option<Key>>) -> Self {
+        let mut queue = Self {
+            partition: SharePartition::starting_at(Offset::ZERO, settings),
+            settings,
+            log: log.into_iter().collect(),
+            log_start: 0,
+            read_max: 1_000,
+            stored: StoredState { end: Offset::ZERO, unfinished: Vec::new() },
+            now: Time::default(),
+        };
+        queue.store();
+        queue
+    }
+
+    pub fn log_end(&self) -> Offset {
+        Offset::new(self.log.len() as u64)
+    }
+
+    pub fn store(&mut self) {
+        if let Some((version, state)) = self.partition.unstored() {
+            self.stored = state;
+            self.partition.stored(version);
+        }
+    }
+
+    pub fn change_leader(&mut self) {
+        self.partition =
+            SharePartition::load(&self.stored, self.log_end(), self.settings).expect("it is valid");
+    }
+
+    pub fn pass(&mut self, time: Duration) {
+        self.now = self.now.after(time);
+        if self.partition.next_tick().is_some_and(|next| next <= self.now) {
+            self.partition.tick(self.now);
+        }
+    }
+
+    /// Offsets with their delivery counts.
+    pub fn fetch(&mut self, member: &str, records_max: usize) -> Vec<(u64, u16)> {
+        let member = MemberId::from(member);
+        self.partition.join(&member);
+        let mut tried = None;
+        while let Some(from) =
+            self.partition.next_offset(&member).filter(|from| tried.replace(*from) != Some(*from))
+        {
+            if from.get() < self.log_start {
+                self.partition.log_starts_at(Offset::new(self.log_start));
+                continue;
+            }
+            let end = (from.get() + self.read_max).min(self.log_end().get());
+            let key = |key| if self.settings.keeps_key_order { key } else { Key::Unread };
+            let record = |at| Some(LogRecord { offset: Offset::new(at), key: key(self.log[at as usize]?) });
+            let records: Vec<_> = (from.get()..end).filter_map(record).collect();
+            let slice = LogSlice { offsets: from..Offset::new(end), records: &records };
+            let runs = self.partition.acquire(&member, &slice, records_max, self.now);
+            if !runs.is_empty() {
+                let each = runs
+                    .iter()
+                    .flat_map(|run| (run.first.get()..=run.last.get()).map(|at| (at, run.deliveries)));
+                return each.collect();
+            }
+        }
+        Vec::new()
+    }
+
+    pub fn acknowledge(
+        &mut self,
+        member: &str,
+        offsets: impl IntoIterator<Item = (u64, AcknowledgeType)>,
+    ) -> Result<Version, AcknowledgeError> {
+        let one =
+            |(at, kind)| Acknowledgement { first: Offset::new(at), last: Offset::new(at), types: vec![kind] };
+        let acknowledgements: Vec<_> = offsets.into_iter().map(one).collect();
+        self.partition.acknowledge(&member.into(), &acknowledgements, self.now)
+    }
+}
