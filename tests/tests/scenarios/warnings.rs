@@ -57,7 +57,7 @@ fn each_warning_comes_with_its_cause_and_goes_with_it() {
     }
     let hour_ago =
         SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970").as_millis() - 3_600_000;
-    let old = json!({"value": "old", "timestamp": hour_ago as u64}).to_string();
+    let old = json!({"value": "old", "timestamp_ms": hour_ago as u64}).to_string();
     cluster.cli_with(&["produce", "near", "--input", "json"], old.as_bytes()).ok();
 
     // First, since it takes longest to go.
