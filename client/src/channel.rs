@@ -41,6 +41,9 @@ pub(crate) fn lazy(address: &str, dialer: &Dialer, origin: &'static str) -> Resu
         ClientError::new(ErrorCode::InvalidRequest, format!("'{address}' is not HOST:PORT: {error}"))
     })?;
     let endpoint = endpoint
+        // Operators see it in place of a client id.
+        .user_agent("vltava-client")
+        .expect("it is a valid header")
         .connect_timeout(Duration::from_secs(2))
         .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEPALIVE)
