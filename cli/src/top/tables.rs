@@ -192,7 +192,7 @@ fn groups(overview: &Overview, name: impl Fn(&str) -> String) -> Table {
         ]
     });
     Table {
-        headings: &["group", "lag", "behind", "commits/s", "state", "ten minutes"],
+        headings: &["group", "lag", "behind", "records/s", "state", "ten minutes"],
         rows: rows.collect(),
         count: overview.active_groups,
         when_empty: "No group has lag or commits.",

@@ -11,10 +11,13 @@ use vltava_proto::v1::{
 
 use crate::moves::Moves;
 
-/// The replication factor of `__consumer_offsets`, and its default. The topic is created with fewer replicas
-/// on fewer brokers.
+/// The replication factors of the internal topics, and their default. The topics are created with fewer
+/// replicas on fewer brokers.
 const GROUPS_REPLICAS: &str = "offsets.topic.replication.factor";
-const GROUPS_REPLICAS_DEFAULT: usize = 3;
+const TRANSACTIONS_REPLICAS: &str = "transaction.state.log.replication.factor";
+const REPLICAS_DEFAULT: usize = 3;
+
+const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 const VOTERS: &str = "controller.quorum.voters";
 
@@ -38,13 +41,19 @@ pub struct ClusterSnapshot {
 pub(super) struct ConfigValues {
     /// [`GROUPS_REPLICAS`].
     pub groups_replicas: usize,
+    /// [`TRANSACTIONS_REPLICAS`].
+    pub transactions_replicas: usize,
     /// The `node.id`s in [`VOTERS`].
     pub voters: BTreeSet<u32>,
 }
 
 impl Default for ConfigValues {
     fn default() -> Self {
-        Self { groups_replicas: GROUPS_REPLICAS_DEFAULT, voters: BTreeSet::new() }
+        Self {
+            groups_replicas: REPLICAS_DEFAULT,
+            transactions_replicas: REPLICAS_DEFAULT,
+            voters: BTreeSet::new(),
+        }
     }
 }
 
@@ -102,6 +111,11 @@ impl ClusterSnapshot {
 }
 
 impl ConfigValues {
+    /// How many replicas an internal topic is to have.
+    pub fn replicas_of(&self, topic: &str) -> usize {
+        if topic == TRANSACTIONS_TOPIC { self.transactions_replicas } else { self.groups_replicas }
+    }
+
     /// Asks an active broker.
     async fn ask(admin: &Admin, cluster: &Result<DescribeClusterResponse, ClientError>) -> Option<Self> {
         let mut brokers = cluster.as_ref().ok()?.brokers.iter();
@@ -113,8 +127,9 @@ impl ConfigValues {
         let mut config = Self::default();
         for entry in entries {
             match entry.name.as_str() {
-                GROUPS_REPLICAS => {
-                    config.groups_replicas = entry.value.parse().unwrap_or(GROUPS_REPLICAS_DEFAULT);
+                GROUPS_REPLICAS => config.groups_replicas = entry.value.parse().unwrap_or(REPLICAS_DEFAULT),
+                TRANSACTIONS_REPLICAS => {
+                    config.transactions_replicas = entry.value.parse().unwrap_or(REPLICAS_DEFAULT);
                 }
                 VOTERS => config.voters = voters(&entry.value),
                 _ => {}

@@ -9,6 +9,7 @@ use vltava_proto::v1::{
     TopicDescription,
 };
 
+use super::snapshot::ConfigValues;
 use super::{ClusterSnapshot, Problem, brokers, named_nodes, quorum, some_of};
 use crate::moves::{Moves, obstacle};
 
@@ -45,10 +46,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
         warnings.extend(unfinished_upgrade(cluster, &snapshot.conditions));
         if let Ok(topics) = &snapshot.topics {
             let brokers = cluster.brokers.len();
-            warnings.extend(internal_topics_with_few_replicas(
-                brokers.min(snapshot.config.groups_replicas),
-                topics,
-            ));
+            warnings.extend(internal_topics_with_few_replicas(brokers, &snapshot.config, topics));
             warnings.extend(topics_without_spare_replica(brokers, topics, &snapshot.moves));
         }
     }
@@ -209,10 +207,15 @@ fn unfinished_upgrade(cluster: &DescribeClusterResponse, conditions: &[BrokerCon
 }
 
 /// Internal topics that were created when there were fewer brokers, and have yet to get more replicas.
-fn internal_topics_with_few_replicas(wanted: usize, topics: &[TopicDescription]) -> Vec<Problem> {
+fn internal_topics_with_few_replicas(
+    brokers: usize,
+    config: &ConfigValues,
+    topics: &[TopicDescription],
+) -> Vec<Problem> {
     let few = topics.iter().filter(|it| it.internal).filter_map(|it| Some((it, fewest_replicas(it)?)));
-    few.filter(|(_, replicas)| *replicas < wanted)
-        .map(|(topic, replicas)| {
+    few.map(|(topic, replicas)| (topic, replicas, brokers.min(config.replicas_of(&topic.name))))
+        .filter(|(_, replicas, wanted)| replicas < wanted)
+        .map(|(topic, replicas, wanted)| {
             let what = format!("{} has partitions with {replicas} of {wanted} replicas", topic.name);
             let remedy = "brokers add them by themselves: if that lasts, see the log of the one that leads the topic's first partition";
             Problem::new("few-replicas", what, remedy)

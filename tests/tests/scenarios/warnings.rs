@@ -10,6 +10,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, thread};
 
 use serde_json::{Value, json};
+use vltava_client::{Admin, Client};
+use vltava_proto::v1::{NamedPartition, PartitionReassignment, ReassignPartitionsRequest, ReplicaAssignment};
 use vltava_tests::{Cluster, ClusterOptions, Role, cli, wait};
 
 use crate::groups::Member;
@@ -46,6 +48,18 @@ pub fn wait_cleared(cluster: &Cluster, kind: &str) {
 fn two_brokers(extra: &str) -> Cluster {
     let nodes = vec![Role::Both, Role::Broker];
     Cluster::with(ClusterOptions { nodes, extra: extra.into(), ..ClusterOptions::default() })
+}
+
+/// By the API, since the command refuses a broker that is down.
+fn add_replica_on_broker_2(cluster: &Cluster, topic: &str) {
+    let partition = Some(NamedPartition { topic: topic.into(), partition: 0 });
+    let target = Some(ReplicaAssignment { brokers: vec![1, 2] });
+    let partitions = vec![PartitionReassignment { partition, target }];
+    let response = tokio::runtime::Runtime::new().expect("threads can be started").block_on(async {
+        let admin = Admin::new(Client::connect(&cluster.servers()).expect("the addresses are well formed"));
+        admin.reassign_partitions(ReassignPartitionsRequest { partitions, ..Default::default() }).await
+    });
+    assert_eq!(response.expect("the controller is there").results[0].error, None);
 }
 
 #[test]
@@ -85,7 +99,7 @@ fn each_warning_comes_with_its_cause_and_goes_with_it() {
 
     producer.write(&cluster, 1, "open");
     cluster.kill(2);
-    cluster.cli(&["topics", "reassign", "near", "--partition", "0", "--to", "1,2", "--no-wait"]).ok();
+    add_replica_on_broker_2(&cluster, "near");
     wait_warned(&cluster, "held-up-move", "broker 2 is down: near-0");
     wait_warned(&cluster, "overdue-transaction", "pay");
 
