@@ -130,7 +130,7 @@ async fn alter(args: &AlterArgs, admin: &Admin) -> CliResult<AlterReport> {
 
 impl AlterReport {
     fn sentence(&self) -> String {
-        let verb = if self.altered { "AlterReport" } else { "Nothing is wrong with the change of" };
+        let verb = if self.altered { "Altered" } else { "Nothing is wrong with the change of" };
         format!("{verb} topic {}.\n", self.name)
     }
 }
