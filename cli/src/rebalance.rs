@@ -20,7 +20,7 @@ Examples:
   vltava rebalance --cancel
 
 After a broker has joined, this fills it. A broker's share is that of its disks in those of all brokers. Replicas stay in as many racks as they are in; cordoned brokers get none. \
-Only what brokers have too much is copied, and a fifth more at most.
+Only what brokers have too much is copied, and a fifth more at most. Small differences are left alone, so a second run moves nothing.
 
 It goes on by itself when this command is interrupted, whatever becomes of brokers and controllers: `vltava topics reassign --list` \
 shows it.")]
@@ -45,6 +45,11 @@ pub async fn run(args: RebalanceArgs, context: &Context) -> CliResult {
     let mover = Mover::new(context, &args.moves, "vltava rebalance --cancel")?;
     let input = mover.load_cluster().await?;
     let plan = Plan::of(&input, &goal)?;
+    if input.has_new_leaders {
+        eprintln!(
+            "vltava: load is not evened out: leaders changed within the last minute, and still measure it"
+        );
+    }
     mover.execute(&input, plan).await?.print(context)
 }
 

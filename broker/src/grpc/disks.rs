@@ -111,6 +111,7 @@ async fn describe_local(state: &Arc<BrokerState>, request: &DescribeLogDirsReque
                 size_bytes: replica.bytes,
                 lag: replica.lag,
                 client_bytes_per_second: replica.client_bytes_per_second,
+                measured_seconds: Some(replica.measured_seconds),
             })
             .collect(),
     });

@@ -90,6 +90,7 @@ pub struct Traffic {
 /// Periodic measurements while this broker leads a partition.
 struct LeaderStats {
     load: Load,
+    begun_at: Time,
     /// The fetch count at the last measurement, and the time of the measurement that last saw it change.
     fetches: (u64, Time),
     now: Time,
@@ -139,7 +140,8 @@ impl Traffic {
         let mut leading = self.leading();
         let bytes = self.bytes.get();
         let fetches = self.fetches.get();
-        let begin = || LeaderStats { load: Load::begin(bytes, now), fetches: (fetches, now), now };
+        let begin =
+            || LeaderStats { load: Load::begin(bytes, now), begun_at: now, fetches: (fetches, now), now };
         match &mut *leading {
             Some(leading) if is_leader => leading.measure(bytes, fetches, now),
             _ => *leading = is_leader.then(begin),
@@ -149,6 +151,11 @@ impl Traffic {
     /// The recent rate of client writes and reads, as of the last measurement; 0 unless this broker leads.
     pub fn bytes_per_second(&self) -> u64 {
         self.leading().as_ref().map_or(0, |leading| leading.load.bytes_per_second())
+    }
+
+    /// For how long [`Self::bytes_per_second`] has been measured; zero unless this broker leads.
+    pub fn measured_for(&self) -> Duration {
+        self.leading().as_ref().map_or(Duration::ZERO, |leading| leading.now.since(leading.begun_at))
     }
 
     /// The time since the last fetch, as of the last measurement; zero unless this broker leads.
@@ -182,7 +189,7 @@ mod tests {
         traffic.measure(true, at(30));
         traffic.fetched(1, 40_000);
         traffic.measure(true, at(50));
-        assert_eq!(traffic.bytes_per_second(), 2_000);
+        assert_eq!((traffic.bytes_per_second(), traffic.measured_for().as_secs()), (2_000, 20));
     }
 
     #[test]

@@ -39,6 +39,8 @@ pub struct Replica {
     pub lag: u64,
     /// Recent client throughput, writes and reads together, where this broker leads.
     pub client_bytes_per_second: u64,
+    /// For how long that has been measured.
+    pub measured_seconds: u64,
 }
 
 /// Describes this broker's log directories, with the replicas that `is_wanted` selects.
@@ -60,6 +62,7 @@ pub async fn describe_directories(
                     bytes: reader.size_bytes().ok(),
                     lag: shared.high_watermark().get().saturating_sub(shared.log_end().get()),
                     client_bytes_per_second: shared.traffic().bytes_per_second(),
+                    measured_seconds: shared.traffic().measured_for().as_secs(),
                 });
             }
         }

@@ -85,7 +85,7 @@ impl Plan {
     /// When the goal can't be reached.
     pub fn of(input: &PlannerInput, goal: &Goal) -> CliResult<Self> {
         input.check_disks_for(goal)?;
-        let moves = plan(&input.cluster, goal).map_err(|impossible| input.refusal(&impossible))?;
+        let moves = plan(&input.cluster_for(goal), goal).map_err(|impossible| input.refusal(&impossible))?;
         Ok(Self::from_moves(input, &moves))
     }
 

@@ -1,5 +1,6 @@
 //! The cluster as the planner takes it, with the names of topics.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::Admin;
@@ -15,11 +16,17 @@ use crate::args::Context;
 use crate::exit::{CliError, CliResult, Failure};
 use crate::{client, disk_usage};
 
+/// A leader measures a partition's load from when it begins to lead. For so long after a change of leader,
+/// the partition may seem idle, or busy with clients that catch up.
+const LOAD_SETTLES_SECONDS: u64 = 60;
+
 #[derive(Debug, Default)]
 pub struct PlannerInput {
     /// Partitions that are being moved have their future replicas here.
     pub cluster: Cluster,
     pub reassignments: Vec<Reassignment>,
+    /// Whether some partition has changed its leader so recently that its load is not known.
+    pub has_new_leaders: bool,
     names: BTreeMap<TopicId, String>,
     /// Active brokers whose disks could not be examined, with the reason.
     without_disks: Vec<(u32, String)>,
@@ -43,7 +50,12 @@ impl PlannerInput {
             reassignments.iter().map(|it| (partition_name(it), new_assignment(it))).collect();
         let replicas = disks.iter().flat_map(|broker| &broker.log_dirs).flat_map(|dir| &dir.replicas);
         let mut carried: BTreeMap<(&str, u32), (u64, u64)> = BTreeMap::new();
+        let mut measured: BTreeMap<(&str, u32), u64> = BTreeMap::new();
         for replica in replicas {
+            if let Some(seconds) = replica.measured_seconds {
+                let longest = measured.entry((&replica.topic, replica.partition)).or_default();
+                *longest = seconds.max(*longest);
+            }
             let (bytes, load) = carried.entry((&replica.topic, replica.partition)).or_default();
             *bytes = replica.size_bytes.unwrap_or(0).max(*bytes);
             *load += replica.client_bytes_per_second;
@@ -56,6 +68,11 @@ impl PlannerInput {
                 let index = partition.partition;
                 let target = targets.get(&(topic.name.clone(), index)).unwrap_or(&partition.replicas);
                 let (bytes, load) = carried.get(&(topic.name.as_str(), index)).copied().unwrap_or_default();
+                let seconds = measured.get(&(topic.name.as_str(), index));
+                // The first leader has seen all load that there was.
+                input.has_new_leaders |= partition.leader.is_some()
+                    && partition.leader_epoch > 0
+                    && seconds.is_some_and(|seconds| *seconds < LOAD_SETTLES_SECONDS);
                 input.cluster.partitions.push(Partition {
                     of: TopicPartition::new(id, PartitionIndex::new(index)),
                     replicas: target.iter().copied().map(NodeId::new).collect(),
@@ -133,6 +150,16 @@ impl PlannerInput {
             CliError::new(Failure::NotFound, message)
         };
         self.cluster.brokers.iter().find(|broker| broker.node.get() == id).ok_or_else(missing)
+    }
+
+    /// The cluster to plan with. Loads are not evened out while some are unknown: the partitions that the last
+    /// plan has moved would seem idle, and be moved again.
+    pub fn cluster_for(&self, goal: &Goal) -> Cow<'_, Cluster> {
+        let mut cluster = Cow::Borrowed(&self.cluster);
+        if self.has_new_leaders && matches!(goal, Goal::Balance | Goal::Leaders) {
+            cluster.to_mut().partitions.iter_mut().for_each(|partition| partition.load = 0);
+        }
+        cluster
     }
 
     /// Plans as if a broker were drained, or were not.
@@ -309,6 +336,24 @@ mod tests {
         assert_eq!((partition.replicas.as_slice(), partition.bytes), ([NodeId::new(2)].as_slice(), 100));
         assert_eq!(input.copy_job(|_| true), CopyJob(BTreeMap::from([(("t".into(), 0), vec![(2, 100)])])));
         assert_eq!(input.copy_job(|_| false), CopyJob::default());
+    }
+
+    #[test]
+    fn load_counts_only_when_new_leaders_have_measured_it() {
+        let load = |leader_epoch, measured_seconds| {
+            let partition = PartitionMetadata { leader: Some(1), leader_epoch, ..Default::default() };
+            let topic_id = TopicId::new(7).to_bytes().to_vec().into();
+            let topic = TopicMetadata { topic_id, partitions: vec![partition], ..Default::default() };
+            let leader = LogDirReplica { client_bytes_per_second: 9, measured_seconds, ..Default::default() };
+            let follower =
+                LogDirReplica { measured_seconds: measured_seconds.and(Some(0)), ..Default::default() };
+            let log_dirs = vec![LogDir { replicas: vec![leader, follower], ..Default::default() }];
+            let disks = [BrokerLogDirs { broker_id: 1, log_dirs, error: None }];
+            let metadata = MetadataResponse { topics: vec![topic], ..Default::default() };
+            PlannerInput::of(metadata, &disks, Vec::new()).cluster_for(&Goal::Balance).partitions[0].load
+        };
+        assert_eq!(load(1, Some(59)), 0);
+        assert_eq!([load(1, Some(60)), load(0, Some(5)), load(1, None)], [9; 3]);
     }
 
     #[test]

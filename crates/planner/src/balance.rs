@@ -5,6 +5,8 @@
 //! reduces the imbalance. Among those, replicas are preferred that also even out the replica counts. The
 //! imbalance that racks, free space and rounding leave is then reduced as far as the limit on copied bytes
 //! allows.
+//!
+//! Such passes are repeated until one gains too little. That one is dropped, as it will be in the next plan.
 
 use std::collections::BTreeSet;
 
@@ -17,11 +19,55 @@ const EXTRA_COPY_DIVISOR: u64 = 5;
 const TOLERANCE_DIVISOR: u64 = 50;
 /// Two brokers are left alone if their fill differs by less than the average divided by this.
 const IMBALANCE_DIVISOR: u128 = 20;
+/// Nothing is copied unless some broker's bytes or replicas change by more than their number divided by this.
+const CHANGE_DIVISOR: u64 = 20;
+/// Fewer bytes are no reason to copy: while a cluster is nearly empty, even light load soon makes it uneven.
+const CHANGE_BYTES_MIN: u64 = 16 << 20;
+/// Bounds the time of a plan; nearly all need one or two passes.
+const PASSES_MAX: usize = 16;
+
+/// Whether a pass gains enough. Partitions grow and shrink, so there is always a little left to even out.
+fn is_worth_copying(before: &Layout, after: &Layout) -> bool {
+    let changes_bytes = before.open().any(|at| {
+        let bytes = before.brokers[at].bytes;
+        bytes.abs_diff(after.brokers[at].bytes) > CHANGE_BYTES_MIN.max(bytes / CHANGE_DIVISOR)
+    });
+    let shares = Shares::of(before, ShareScope::All, |broker| broker.replicas);
+    let off_share = |layout: &Layout, at: usize| {
+        let replicas = layout.brokers[at].replicas;
+        replicas.abs_diff(replicas.clamp(shares.floor(at), shares.ceil(at)))
+    };
+    let total = |layout: &Layout| layout.open().map(|at| off_share(layout, at)).sum::<u64>();
+    let gains =
+        |at| off_share(before, at).saturating_sub(off_share(after, at)) > shares.floor(at) / CHANGE_DIVISOR;
+    changes_bytes && unevenness(after) < unevenness(before)
+        || total(after) < total(before) && before.open().any(gains)
+}
+
+/// Smallest when all brokers are equally full. Passes that have to lower it can't undo each other.
+fn unevenness(layout: &Layout) -> f64 {
+    let brokers = layout.open().map(|at| &layout.brokers[at]);
+    brokers.map(|broker| (broker.bytes as f64).powi(2) / broker.capacity as f64).sum()
+}
 
 /// Balances the brokers that may be given replicas.
 pub(crate) fn even_out(layout: &mut Layout) {
     let bytes = Shares::of(layout, ShareScope::All, |broker| broker.bytes);
     let excess: u64 = layout.open().map(|at| layout.brokers[at].bytes.saturating_sub(bytes.floor(at))).sum();
+    let limit = layout.copied + excess + excess / EXTRA_COPY_DIVISOR;
+    for _ in 0..PASSES_MAX {
+        let mut after = layout.clone();
+        pass(&mut after, limit);
+        if !is_worth_copying(layout, &after) {
+            return;
+        }
+        *layout = after;
+    }
+}
+
+/// `limit` is for the bytes that the whole plan copies.
+fn pass(layout: &mut Layout, limit: u64) {
+    let bytes = Shares::of(layout, ShareScope::All, |broker| broker.bytes);
     let mut by_size = vec![BTreeSet::new(); layout.brokers.len()];
     for (partition, it) in layout.partitions.iter().enumerate() {
         for at in layout.replicas(partition) {
@@ -29,7 +75,6 @@ pub(crate) fn even_out(layout: &mut Layout) {
         }
     }
     let replicas = Shares::of(layout, ShareScope::All, |broker| broker.replicas);
-    let limit = layout.copied + excess + excess / EXTRA_COPY_DIVISOR;
     let mut balance = Balancer { layout, by_size, bytes, replicas, limit };
     for scope in [ShareScope::All, ShareScope::Racks] {
         balance.bytes = Shares::of(balance.layout, scope, |broker| broker.bytes);
@@ -77,7 +122,7 @@ impl Balancer<'_, '_> {
                 };
                 let fill = |to: &usize| self.layout.brokers[*to].relative(self.layout.brokers[*to].bytes);
                 let to = self.layout.open().filter(has_need).min_by_key(fill);
-                if let Some(to) = to {
+                if let Some(to) = to.filter(|_| self.layout.copied + replica.0 <= self.limit) {
                     self.move_replica(replica, from, to);
                 }
             }

@@ -38,7 +38,7 @@ pub struct Partition {
     pub leader: Option<NodeId>,
     /// The size of one replica.
     pub bytes: u64,
-    /// The load on its leader, in any unit, for example bytes per second.
+    /// The load on its leader, in bytes per second.
     pub load: u64,
 }
 

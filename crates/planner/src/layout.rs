@@ -8,6 +8,7 @@ use crate::cluster::{Cluster, Move, Obstacle, Partition, PlanError};
 
 /// A broker with its usage. Brokers are identified by their index in [`Layout::brokers`], partitions by their
 /// index in the input.
+#[derive(Clone)]
 pub(crate) struct BrokerSlot {
     pub(crate) node: NodeId,
     /// `None` for a broker that is not registered.
@@ -34,6 +35,7 @@ impl BrokerSlot {
     }
 }
 
+#[derive(Clone)]
 pub(crate) struct Layout<'a> {
     pub(crate) partitions: &'a [Partition],
     pub(crate) brokers: Vec<BrokerSlot>,

@@ -1,5 +1,8 @@
 //! Moves leaderships off a broker, or evens out their number and then their load. This copies nothing,
 //! because any replica of a partition can lead it.
+//!
+//! Load is measured, and differs a little each time. So it takes a large difference to begin with swaps
+//! ([`BEGIN`]), and they go on to a much smaller one ([`GO_ON`]): the next plan finds nothing to begin with.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
@@ -11,7 +14,24 @@ use crate::layout::Layout;
 use crate::shares::{ShareScope, Shares};
 
 /// The maximum number of passes over all pairs of brokers when evening out load.
-const ROUNDS: usize = 8;
+const ROUNDS: usize = 64;
+
+/// When a swap of two leaderships between two brokers is worth it.
+struct SwapRule {
+    /// The brokers' loads differ by more than this, in bytes per second,
+    difference_min: u64,
+    /// and by more than the share of the busier one divided by this.
+    share_divisor: u64,
+    /// The swap moves at least the load of an average partition divided by this,
+    average_divisor: u64,
+    /// and at most so many eighths of the difference: four make the brokers equal.
+    eighths_max: u64,
+}
+
+const BEGIN: SwapRule =
+    SwapRule { difference_min: 1 << 20, share_divisor: 4, average_divisor: 2, eighths_max: 5 };
+const GO_ON: SwapRule =
+    SwapRule { difference_min: 1 << 18, share_divisor: 10, average_divisor: 4, eighths_max: 7 };
 
 /// Moves all leaderships off a broker.
 pub(crate) fn drain(layout: &mut Layout, node: NodeId) -> Result<(), PlanError> {
@@ -62,8 +82,10 @@ pub(crate) fn even_out(layout: &mut Layout) {
     let brokers = layout.brokers.len();
     let leaders = Shares::of(layout, ShareScope::Leaders, |broker| broker.leaders);
     let load = Shares::of(layout, ShareScope::Leaders, |broker| broker.load);
-    let mut balancer =
-        LeaderBalancer { layout, between: vec![BTreeSet::new(); brokers * brokers], leaders, load };
+    let total_load = layout.partitions.iter().map(|partition| partition.load).sum::<u64>();
+    let average_load = total_load / layout.partitions.len().max(1) as u64;
+    let between = vec![BTreeSet::new(); brokers * brokers];
+    let mut balancer = LeaderBalancer { layout, between, leaders, load, average_load };
     for partition in 0..balancer.layout.partitions.len() {
         balancer.index(partition);
     }
@@ -89,6 +111,8 @@ struct LeaderBalancer<'l, 'a> {
     between: Vec<ByLoad>,
     leaders: Shares,
     load: Shares,
+    /// Of a partition.
+    average_load: u64,
 }
 
 impl LeaderBalancer<'_, '_> {
@@ -173,18 +197,22 @@ impl LeaderBalancer<'_, '_> {
         }
     }
 
-    /// Swaps leaderships with high load for ones with low load.
+    /// Swaps leaderships with high load for ones with low load, if that is worth it or the plan changes
+    /// something anyway.
     fn even_out_load(&mut self) {
         let brokers: Vec<usize> = self.layout.leading().collect();
+        let pairs = || brokers.iter().flat_map(|from| brokers.iter().map(move |to| (*from, *to)));
+        let is_uneven = pairs().any(|(from, to)| self.find_swap(from, to, &BEGIN).is_some());
+        if !is_uneven && self.layout.moves().next().is_none() {
+            return;
+        }
         for _ in 0..ROUNDS {
             let mut is_even = true;
-            for from in &brokers {
-                for to in &brokers {
-                    while let Some((heavy, light)) = self.find_swap(*from, *to) {
-                        self.lead(heavy, *to);
-                        self.lead(light, *from);
-                        is_even = false;
-                    }
+            for (from, to) in pairs() {
+                while let Some((heavy, light)) = self.find_swap(from, to, &GO_ON) {
+                    self.lead(heavy, to);
+                    self.lead(light, from);
+                    is_even = false;
                 }
             }
             if is_even {
@@ -194,15 +222,19 @@ impl LeaderBalancer<'_, '_> {
     }
 
     /// Two partitions whose swap narrows a large difference in load between two brokers.
-    fn find_swap(&self, from: usize, to: usize) -> Option<(usize, usize)> {
+    fn find_swap(&self, from: usize, to: usize, rule: &SwapRule) -> Option<(usize, usize)> {
         let above = |at: usize| i128::from(self.layout.brokers[at].load) - i128::from(self.load.floor(at));
         let difference = u64::try_from(above(from) - above(to)).ok()?;
-        if difference <= self.load.floor(from) / 10 {
+        if difference <= rule.difference_min.max(self.load.floor(from) / rule.share_divisor) {
             return None;
         }
         let light = self.between(to, from).first()?;
-        let max_load = light.0.saturating_add(difference / 2);
-        let heavy = self.between(from, to).range(..=(max_load, usize::MAX)).next_back()?;
-        (heavy.0 > light.0).then_some((heavy.1, light.1))
+        let min_load = light.0.saturating_add((self.average_load / rule.average_divisor).max(1));
+        let ideal_load = light.0.saturating_add(difference / 2);
+        let max_load = light.0.saturating_add(difference / 8 * rule.eighths_max);
+        let candidates = self.between(from, to);
+        let lighter = candidates.range(..=(ideal_load, usize::MAX)).next_back().filter(|it| it.0 >= min_load);
+        let heavier = || candidates.range((min_load, 0)..).next().filter(|it| it.0 <= max_load);
+        lighter.or_else(heavier).map(|heavy| (heavy.1, light.1))
     }
 }

@@ -22,6 +22,8 @@
 //! - A drained broker leads only what no other active broker can lead.
 //! - New replicas go only to active brokers that are not cordoned, and fit into their free space in whatever
 //!   order the moves are made.
+//! - Leaderships that were evened out stay where they are in the next plan, also if loads differ a little by
+//!   then.
 //!
 //! For an explicit assignment ([`Goal::Exactly`]) only the free space is checked.
 //!

@@ -2,5 +2,6 @@
 
 mod examples;
 mod properties;
+mod repetition;
 mod scale;
 mod table;

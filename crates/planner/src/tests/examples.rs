@@ -89,10 +89,10 @@ fn busy_partitions_are_led_by_different_brokers() {
     check(
         &Goal::Balance,
         "broker  1 2
-         a-0     L x  10  100
-         a-1     L x  10  100
-         a-2     x L  10  1
-         a-3     x L  10  1",
+         a-0     L x  10  10000000
+         a-1     L x  10  10000000
+         a-2     x L  10  100000
+         a-3     x L  10  100000",
         "a-1     x L  0
          a-2     L x  0",
     );

@@ -9,6 +9,9 @@ use vltava_model::{NodeId, PartitionIndex, TopicId, TopicPartition};
 use crate::cluster::{Broker, Cluster, Goal, Move, Obstacle, Partition, PlanError};
 use crate::plan;
 
+/// Of sizes: large enough to be worth a copy.
+const UNIT: u64 = 1 << 24;
+
 /// A small deterministic random number generator.
 pub(super) struct Lcg(pub(super) u64);
 
@@ -21,7 +24,7 @@ impl Lcg {
 
 /// Some brokers in some racks, one in eight of them down, with partitions of very different sizes. The first
 /// brokers have most.
-fn random(seed: u64, brokers: u64, racks: u64, partitions: u64) -> Cluster {
+pub(super) fn random(seed: u64, brokers: u64, racks: u64, partitions: u64) -> Cluster {
     let mut source = Lcg(seed);
     let broker = |node: u64| Broker {
         node: NodeId::new(node as u32),
@@ -30,7 +33,7 @@ fn random(seed: u64, brokers: u64, racks: u64, partitions: u64) -> Cluster {
         is_cordoned: source.below(8) == 0,
         is_drained: node % 7 == 6,
         capacity: 100 * (1 + source.below(2)),
-        free_bytes: if source.below(4) == 0 { source.below(2_000) } else { 1_000_000 },
+        free_bytes: if source.below(4) == 0 { source.below(2_000) * UNIT } else { 1_000_000 * UNIT },
     };
     let brokers: Vec<Broker> = (0..brokers).map(broker).collect();
     let partition = |number: u64| {
@@ -47,8 +50,8 @@ fn random(seed: u64, brokers: u64, racks: u64, partitions: u64) -> Cluster {
             ),
             leader: replicas.first().copied(),
             replicas,
-            bytes: source.below(10_u64.pow(order)),
-            load: source.below(100),
+            bytes: source.below(10_u64.pow(order)) * UNIT,
+            load: source.below(100) << 18,
         }
     };
     let partitions = (0..partitions).map(partition).collect();
