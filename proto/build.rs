@@ -15,6 +15,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "replica",
         "controller",
         "raft",
+        "diagnostics",
         "access",
         "condition",
     ]

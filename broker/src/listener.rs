@@ -12,6 +12,7 @@ use vltava_proto::v1::access_server::AccessServer;
 use vltava_proto::v1::admin_server::AdminServer;
 use vltava_proto::v1::condition_server::ConditionServer;
 use vltava_proto::v1::consumer_group_server::ConsumerGroupServer;
+use vltava_proto::v1::diagnostics_server::DiagnosticsServer;
 use vltava_proto::v1::group_admin_server::GroupAdminServer;
 use vltava_proto::v1::group_peer_server::GroupPeerServer;
 use vltava_proto::v1::log_server::LogServer;
@@ -28,6 +29,7 @@ use crate::grpc::access::AccessService;
 use crate::grpc::admin::AdminService;
 use crate::grpc::admission::AdmissionLayer;
 use crate::grpc::condition::ConditionService;
+use crate::grpc::diagnostics::DiagnosticsService;
 use crate::grpc::groups::GroupService;
 use crate::grpc::log::{LogService, ReplicaService};
 use crate::grpc::subscribe::ConsumerGroupService;
@@ -90,6 +92,8 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
     let transaction_admin = TransactionAdminServer::new(TransactionService::new(transactions))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let diagnostics = DiagnosticsServer::new(DiagnosticsService::new(services.clone()))
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let access = AccessServer::new(AccessService::new(state.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -116,6 +120,7 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
         .add_service(condition)
         .add_service(group_admin)
         .add_service(group_peer)
+        .add_service(diagnostics)
         .add_service(transaction_admin)
         .add_service(transaction_peer)
         .add_service(transactional_producer)

@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 use vltava_access::ListenerAccess;
 use vltava_model::{ClusterId, NodeId};
 use vltava_node::config::EffectiveProperty;
+use vltava_proto::diagnostics::DiagnosticsHook;
 use vltava_storage::FilePool;
 use vltava_transport::Dialer;
 
@@ -127,6 +128,7 @@ pub struct BrokerOptions {
     /// Who may connect to the GRPC listener, and as whom. All listeners share its
     /// [`Access`](vltava_access::Access).
     pub listener_access: ListenerAccess,
+    pub diagnostics: DiagnosticsHook,
     /// Connects to other nodes.
     pub dialer: Dialer,
     /// The current expiry of the listeners' certificates.

@@ -90,6 +90,7 @@ pub fn options(storage: &MemoryStorage) -> BrokerOptions {
         listener_access: ListenerAccess::open(GRPC),
         dialer: Dialer::default(),
         certificates: Arc::new(Vec::new),
+        diagnostics: Arc::new(|part| part.as_str_name().to_owned()),
         fatal: Arc::new(|reason, what| panic!("{reason:?}: {what}")),
     }
 }

@@ -3,6 +3,7 @@
 
 mod access;
 mod condition;
+mod diagnostics;
 mod groups;
 mod retry;
 mod transactions;

@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use tonic_health::pb::health_server::{Health, HealthServer};
 use vltava_access::ListenerAccess;
 use vltava_model::IncarnationId;
+use vltava_proto::diagnostics::DiagnosticsHook;
 use vltava_raft_store::{OpenedStore, RaftOptions, VoterId, raft_config};
 use vltava_storage::hang_detection::{DiskStatus, HangDetector};
 use vltava_transport::Listener;
@@ -39,6 +40,7 @@ use crate::raft::{Raft, discovery, formation, heartbeats, observer};
 use crate::services::access::AccessService;
 use crate::services::admin::AdminService;
 use crate::services::controller::ControllerService;
+use crate::services::diagnostics::DiagnosticsService;
 use crate::services::raft::Server as RaftServer;
 use crate::session::Sessions;
 use crate::timing::Timing;
@@ -89,7 +91,7 @@ impl Controller {
     async fn start_unboxed(options: ControllerOptions) -> Result<ControllerHandle, StartError> {
         let ControllerOptions { node_id, storage, directory, log_engine, cluster_id, .. } = options;
         let ControllerOptions { voters, listen, advertised, settings, fatal, .. } = options;
-        let ControllerOptions { listener_access, dialer, first_user, condition, .. } = options;
+        let ControllerOptions { listener_access, dialer, first_user, condition, diagnostics, .. } = options;
         if let Some(user) = &first_user {
             user.check().map_err(|refusal| {
                 StartError::Settings(format!("the first user {}: {}", user.name, refusal.message))
@@ -123,7 +125,8 @@ impl Controller {
         let access_updates =
             listener::update_access(listener_access.access.clone(), components.local.published.clone());
         let (disconnect, disconnect_receiver) = watch::channel(false);
-        let listener = components.serve(socket, listener_access, condition, stopping, disconnect_receiver);
+        let listener =
+            components.serve(socket, listener_access, condition, diagnostics, stopping, disconnect_receiver);
         let mut tasks = components.spawn(ends, voters, first_user);
         tasks.push(spawn_critical(components.fatal.clone(), access_updates));
         tracing::info!(voter = %components.local.voter, %address, "the controller runs");
@@ -188,6 +191,7 @@ impl Components {
         socket: Listener,
         listener_access: ListenerAccess,
         condition: Option<ConditionHook>,
+        diagnostics: DiagnosticsHook,
         mut stop: watch::Receiver<bool>,
         disconnect: watch::Receiver<bool>,
     ) -> JoinHandle<()> {
@@ -196,8 +200,13 @@ impl Components {
             // A dropped sender also means stop.
             let _ = stop.wait_for(|stop| *stop).await;
         };
-        let serving =
-            listener::serve(self.services(health, condition), socket, listener_access, stop, disconnect);
+        let serving = listener::serve(
+            self.services(health, condition, diagnostics),
+            socket,
+            listener_access,
+            stop,
+            disconnect,
+        );
         let fatal = self.fatal.clone();
         tokio::spawn(async move {
             if let Err(error) = serving.await {
@@ -210,6 +219,7 @@ impl Components {
         &self,
         health: HealthServer<H>,
         condition: Option<ConditionHook>,
+        diagnostics: DiagnosticsHook,
     ) -> Services<HealthServer<H>> {
         let sessions = Sessions {
             local: self.local.clone(),
@@ -240,6 +250,7 @@ impl Components {
                 condition,
             },
             access: AccessService { queue: self.queue.clone(), published: self.local.published.clone() },
+            diagnostics: DiagnosticsService { me: self.local.node(), read: diagnostics },
             health,
         }
     }

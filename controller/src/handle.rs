@@ -278,6 +278,7 @@ mod tests {
             dialer: Dialer::default(),
             first_user: None,
             condition: None,
+            diagnostics: Arc::new(|_| String::new()),
             fatal: Arc::new(move |why| sink.lock().unwrap().push(why)),
         };
         let handle = Controller::start(options).await.unwrap();

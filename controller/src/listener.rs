@@ -20,6 +20,7 @@ use vltava_proto::codec::ADMIN_REQUEST_BYTES;
 use vltava_proto::v1::access_server::AccessServer;
 use vltava_proto::v1::admin_server::AdminServer;
 use vltava_proto::v1::controller_server::ControllerServer;
+use vltava_proto::v1::diagnostics_server::DiagnosticsServer;
 use vltava_proto::v1::raft_server::RaftServer;
 use vltava_transport::{Connection, ConnectionLimits, LazyService, Listener, PeerInfo};
 
@@ -27,6 +28,7 @@ use crate::raft::network::{KEEPALIVE, MAX_MESSAGE_BYTES};
 use crate::services::access::AccessService;
 use crate::services::admin::AdminService;
 use crate::services::controller::ControllerService;
+use crate::services::diagnostics::DiagnosticsService;
 use crate::services::raft::Server as RaftService;
 use crate::state_machine::PublishedMetadata;
 
@@ -141,6 +143,7 @@ pub(crate) struct Services<H> {
     pub controller: ControllerService,
     pub admin: AdminService,
     pub access: AccessService,
+    pub diagnostics: DiagnosticsService,
     pub health: H,
 }
 
@@ -189,6 +192,7 @@ pub(crate) async fn serve<H: Health>(
         .add_service(controller)
         .add_service(admin)
         .add_service(access)
+        .add_service(DiagnosticsServer::new(services.diagnostics))
         .serve_with_incoming_shutdown(incoming, stop)
         .await
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use vltava_access::ListenerAccess;
 use vltava_model::{ClusterId, LevelRange, NodeId};
+use vltava_proto::diagnostics::DiagnosticsHook;
 use vltava_proto::v1::ControllerCondition;
 use vltava_raft_store::LogEngine;
 use vltava_storage::Storage;
@@ -68,6 +69,7 @@ pub struct ControllerOptions {
     /// A user that the cluster begins with, if this controller forms it.
     pub first_user: Option<FirstUser>,
     pub condition: Option<ConditionHook>,
+    pub diagnostics: DiagnosticsHook,
     /// Called on an error after which the process must not continue.
     pub fatal: FatalHook,
 }

@@ -72,6 +72,8 @@ const METHODS: &[(&str, Operation, &[&str])] = &[
     ),
     ("Admin", Operation::AlterConfigs, &["AlterConfigs"]),
     ("Admin", Operation::DescribeConfigs, &["DescribeConfigs"]),
+    // The part of an empty request.
+    ("Diagnostics", Operation::Describe, &["ReadDiagnostics"]),
     ("Access", Operation::Alter, &["CreateAcls", "DeleteAcls", "AlterUsers"]),
     ("Access", Operation::Describe, &["DescribeAcls", "CheckAccess", "DescribeUsers"]),
     ("Access", Operation::AlterConfigs, &["AlterQuotas"]),

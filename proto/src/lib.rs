@@ -5,6 +5,7 @@
 #![warn(missing_docs)]
 
 pub mod codec;
+pub mod diagnostics;
 mod endpoint;
 mod level;
 pub mod plain;

@@ -29,6 +29,8 @@ const ALWAYS_SERVED: &[&str] = &[
     "/vltava.v1.GroupPeer/",
     "/vltava.v1.Replica/",
     "/vltava.v1.TransactionPeer/",
+    // `vltava support-bundle`
+    "/vltava.v1.Diagnostics/",
     // `vltava quorum`
     "/vltava.v1.Admin/AddVoter",
     "/vltava.v1.Admin/DescribeQuorum",

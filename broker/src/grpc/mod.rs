@@ -21,6 +21,7 @@ pub mod condition;
 pub mod configs;
 pub mod consume;
 pub mod describe;
+pub mod diagnostics;
 pub mod disks;
 pub mod fetch;
 pub mod groups;

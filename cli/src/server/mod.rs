@@ -3,6 +3,7 @@
 mod certificates;
 mod condition;
 mod console_access;
+mod diagnostics;
 mod disk_metrics;
 mod file_access;
 mod metrics;

@@ -30,7 +30,7 @@ use super::console_access::ConsoleAccess;
 use super::disk_metrics::{self, DiskMetrics};
 use super::file_access::{self, ForbiddenFiles};
 use super::security::{Security, SecurityError};
-use super::{metrics, options};
+use super::{diagnostics, metrics, options};
 
 /// The interval of readiness checks while a component is not ready.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(100);
@@ -146,6 +146,7 @@ pub async fn run_node(
     let broker_health = grpc.is_some().then(|| health.component("broker"));
     let metrics = Metrics::new();
     let watchdog = Watchdog::start(&Handle::current(), &metrics)?;
+    let diagnostics = diagnostics::hook(&config, health.clone(), metrics.clone());
     // One each, since controller and broker follow the metadata by themselves.
     let control = control.map(|listener| (listener, security.access()));
     let grpc = grpc.map(|listener| (listener, security.access()));
@@ -171,7 +172,15 @@ pub async fn run_node(
 
     let files = FilePool::new(RealStorage::shared(), descriptors.files, std::thread::sleep);
     if let Some((listener, access)) = control {
-        let options = options::controller(&config, &security, &access, files.storage(), listener, &fatal)?;
+        let options = options::controller(
+            &config,
+            &security,
+            &access,
+            files.storage(),
+            listener,
+            &diagnostics,
+            &fatal,
+        )?;
         controller.set(Controller::start(options).await?);
     }
     if let Some(component) = controller_health {
@@ -184,8 +193,15 @@ pub async fn run_node(
     let broker = SharedComponent::new(match grpc {
         None => None,
         Some((listener, access)) => {
-            let options =
-                options::broker(&config, &security, &access, files, descriptors.connections, &fatal);
+            let options = options::broker(
+                &config,
+                &security,
+                &access,
+                files,
+                descriptors.connections,
+                &diagnostics,
+                &fatal,
+            );
             let listener = certificates.secure(&ListenerName::Grpc, listener);
             // Reads journals, which blocks.
             let start = tokio::task::spawn_blocking(move || Broker::start(options, listener));

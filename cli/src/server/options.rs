@@ -18,6 +18,7 @@ use vltava_node::config::{
     StorageConfig,
 };
 use vltava_node::fatal::{Fatal, FatalHandler};
+use vltava_proto::diagnostics::DiagnosticsHook;
 use vltava_raft_store::LogEngine;
 use vltava_storage::{FilePool, Storage};
 
@@ -31,6 +32,7 @@ pub fn controller(
     access: &Arc<Access>,
     storage: Arc<dyn Storage>,
     listener: TcpListener,
+    diagnostics: &DiagnosticsHook,
     fatal: &FatalHandler,
 ) -> io::Result<ControllerOptions> {
     let fatal = fatal.clone();
@@ -60,6 +62,7 @@ pub fn controller(
         settings: settings(config),
         listener_access: security.listener_access(&ListenerName::Controller, access),
         dialer: security.certificates.dialer(),
+        diagnostics: diagnostics.clone(),
         first_user: security.first_user(),
         condition: Some(condition::hook(security.certificates.clone(), config.storage.metadata_dir.clone())),
         fatal: Arc::new(move |why| fatal.die(Fatal::Controller, why)),
@@ -94,6 +97,7 @@ pub fn broker(
     access: &Arc<Access>,
     files: FilePool,
     connections_max: usize,
+    diagnostics: &DiagnosticsHook,
     fatal: &FatalHandler,
 ) -> BrokerOptions {
     let fatal = fatal.clone();
@@ -158,6 +162,7 @@ pub fn broker(
         transactions: TransactionOptions::from(&config.transactions),
         static_configs: BTreeMap::clone(&config.shared),
         properties: config.effective_properties(),
+        diagnostics: diagnostics.clone(),
         journal_file_bytes: *journal_file_bytes,
         listener_access: security.listener_access(&ListenerName::Grpc, access),
         dialer: security.certificates.dialer(),
@@ -210,14 +215,16 @@ log.retention.ms = "1d"
         let files = FilePool::new(RealStorage::shared(), 10, std::thread::sleep);
         let security = Security::open(&config).unwrap();
         let access = security.access();
-        let broker = broker(&config, &security, &access, files.clone(), 7, &fatal);
+        let diagnostics: DiagnosticsHook = Arc::new(|_| String::new());
+        let broker = broker(&config, &security, &access, files.clone(), 7, &diagnostics, &fatal);
         assert_eq!(broker.node_id.get(), 2);
         assert_eq!(broker.controllers, ["a:7093", "127.0.0.1:7093"]);
         assert_eq!(broker.static_configs["log.retention.ms"], "86400000");
         let told: Vec<_> = broker.advertised.iter().map(|told| (told.listener.as_str(), told.port)).collect();
         assert_eq!(told, [("KAFKA", 9092), ("GRPC", 7092)]);
         assert!(broker.max_batch_bytes as u64 >= config.topics.max_message_bytes);
-        let controller = controller(&config, &security, &access, files.storage(), listener, &fatal).unwrap();
+        let controller =
+            controller(&config, &security, &access, files.storage(), listener, &diagnostics, &fatal).unwrap();
         assert_eq!(controller.directory, Path::new("/base/d/__metadata"));
         assert_eq!(controller.advertised, "127.0.0.1:7093");
         assert_eq!(controller.settings.decisions.file["leader.imbalance.check.interval.seconds"], "7");

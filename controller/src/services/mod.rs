@@ -22,6 +22,7 @@ pub(crate) mod authorisation;
 pub(crate) mod changes;
 pub(crate) mod controller;
 pub(crate) mod describe;
+pub(crate) mod diagnostics;
 pub(crate) mod raft;
 
 use tonic::Status;

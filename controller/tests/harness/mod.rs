@@ -262,6 +262,7 @@ impl Cluster {
             dialer,
             first_user,
             condition: None,
+            diagnostics: Arc::new(|_| String::new()),
             fatal,
         };
         node.handle = Some(Controller::start(options).await?);

@@ -1,8 +1,12 @@
-//! Logs on standard error, for people or as JSON.
+//! Logs on standard error, for people or as JSON. The last lines also stay in memory, for support bundles.
 
-use std::io::IsTerminal;
+use std::collections::VecDeque;
+use std::io::{self, IsTerminal, Write};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::time::SystemTime;
 
 /// The environment variable with the log filter, as in `info,vltava_broker=debug`.
@@ -12,6 +16,14 @@ pub const FILTER_VARIABLE: &str = "VLTAVA_LOG";
 /// or that Raft has stopped, while openraft logs the former as an error at each election and each read.
 const QUIET: &str = "h2=warn,hyper=warn,tonic=warn,tower=warn,sled=warn,\
     openraft=error,openraft::replication=off,openraft::core::raft_core=off";
+
+/// How much of the log stays in memory: some thousand lines.
+const RECENT_BYTES: usize = 1 << 20;
+/// A longer line is cut there, so that it does not displace many others.
+const LINE_BYTES_MAX: usize = 8 << 10;
+
+/// One for the process, like the log itself.
+static RECENT: Mutex<RecentLines> = Mutex::new(RecentLines::new());
 
 /// The format of log lines.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -40,7 +52,7 @@ pub fn init(format: LogFormat, default_level: &str) -> Result<(), TelemetryError
     let filter = filter(set.as_deref(), default_level)?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
+        .with_writer(Output)
         .with_timer(SystemTime)
         .with_ansi(std::io::stderr().is_terminal());
     let result = match format {
@@ -48,6 +60,90 @@ pub fn init(format: LogFormat, default_level: &str) -> Result<(), TelemetryError
         LogFormat::Json => builder.json().flatten_event(true).with_span_list(false).try_init(),
     };
     result.map_err(|_| TelemetryError::AlreadyInitialized)
+}
+
+/// The last lines of this process's log, the oldest first, without colours.
+pub fn recent_log() -> String {
+    let text: String = recent().lines.iter().map(|line| &**line).collect();
+    without_colours(&text)
+}
+
+fn recent() -> MutexGuard<'static, RecentLines> {
+    RECENT.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+struct RecentLines {
+    lines: VecDeque<Box<str>>,
+    bytes: usize,
+}
+
+impl RecentLines {
+    const fn new() -> Self {
+        Self { lines: VecDeque::new(), bytes: 0 }
+    }
+
+    fn push(&mut self, line: &[u8]) {
+        let line: Box<str> = match line.len() > LINE_BYTES_MAX {
+            true => format!("{}…\n", String::from_utf8_lossy(&line[..LINE_BYTES_MAX])).into(),
+            false => String::from_utf8_lossy(line).into(),
+        };
+        self.bytes += line.len();
+        self.lines.push_back(line);
+        while self.bytes > RECENT_BYTES
+            && let Some(oldest) = self.lines.pop_front()
+        {
+            self.bytes -= oldest.len();
+        }
+    }
+}
+
+/// Standard error, and [`RECENT`].
+struct Output;
+
+/// Gets one whole line with each write.
+struct LineWriter {
+    is_kept: bool,
+}
+
+impl MakeWriter<'_> for Output {
+    type Writer = LineWriter;
+
+    fn make_writer(&self) -> LineWriter {
+        LineWriter { is_kept: false }
+    }
+
+    fn make_writer_for(&self, line: &Metadata<'_>) -> LineWriter {
+        LineWriter { is_kept: is_kept(*line.level(), line.target()) }
+    }
+}
+
+/// What libraries log for debugging may quote headers with passwords, and stays on the machine.
+fn is_kept(level: Level, target: &str) -> bool {
+    level <= Level::INFO || target.starts_with("vltava")
+}
+
+impl Write for LineWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        if self.is_kept {
+            recent().push(line);
+        }
+        io::stderr().write_all(line).map(|()| line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
+}
+
+/// Removes the sequences `ESC [ … m`, which lines have when standard error is a terminal.
+fn without_colours(text: &str) -> String {
+    let mut parts = text.split("\x1b[");
+    let first = parts.next().unwrap_or_default();
+    let others = parts.map(|part| {
+        let rest = part.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';');
+        rest.strip_prefix('m').unwrap_or(rest)
+    });
+    std::iter::once(first).chain(others).collect()
 }
 
 fn filter(set: Option<&str>, default_level: &str) -> Result<EnvFilter, TelemetryError> {
@@ -62,6 +158,27 @@ fn filter(set: Option<&str>, default_level: &str) -> Result<EnvFilter, Telemetry
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_oldest_lines_make_room_and_long_ones_are_cut() {
+        let mut recent = RecentLines::new();
+        for number in 0..50_000 {
+            recent.push(format!("{number:>99}\n").as_bytes());
+        }
+        assert_eq!(recent.lines.len(), RECENT_BYTES / 100);
+        assert!(recent.lines.back().unwrap().ends_with(" 49999\n"));
+        recent.push("é".repeat(RECENT_BYTES).as_bytes());
+        assert_eq!(recent.lines.back().unwrap().len(), LINE_BYTES_MAX + "…\n".len());
+        assert_eq!(recent.bytes, recent.lines.iter().map(|line| line.len()).sum::<usize>());
+        assert!(recent.bytes <= RECENT_BYTES && recent.lines.len() > 10_000);
+    }
+
+    #[test]
+    fn debugging_lines_of_libraries_and_colours_are_not_handed_out() {
+        assert!(is_kept(Level::WARN, "h2::codec") && is_kept(Level::TRACE, "vltava_broker::shard"));
+        assert!(!is_kept(Level::DEBUG, "h2::codec") && !is_kept(Level::TRACE, "hyper"));
+        assert_eq!(without_colours("\x1b[2m10:00\x1b[0m \x1b[1;32mINFO\x1b[0m more\n"), "10:00 INFO more\n");
+    }
 
     #[test]
     fn filters_are_checked() {

@@ -136,6 +136,7 @@ fn controller(
             dialer: Dialer::default(),
             first_user: None,
             condition: None,
+            diagnostics: Arc::new(|_| String::new()),
             fatal: Arc::new(move |message| fatal(host, message)),
         };
         match Controller::start(options).await {
@@ -257,6 +258,7 @@ fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, sto
             listener_access,
             dialer: Dialer::default(),
             certificates: Arc::new(Vec::new),
+            diagnostics: Arc::new(|_| String::new()),
             fatal: Arc::new(move |reason, message| fatal(host, format!("{reason:?}: {message}"))),
         };
         let mut handle = match Broker::start(options, listener) {

@@ -80,6 +80,7 @@ const GRPC: &[&str] = &[
     "vltava.v1.Log",
     "vltava.v1.ConsumerGroup",
     "vltava.v1.Admin",
+    "vltava.v1.Diagnostics",
     "vltava.v1.Replica",
     "vltava.v1.TransactionPeer",
     "vltava.v1.TransactionalProducer",

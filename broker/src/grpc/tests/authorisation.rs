@@ -120,6 +120,7 @@ fn cluster_rows() -> Vec<Row> {
     let group = || target(ConfigResource::Group, WORKERS);
     let broker = || target(ConfigResource::Broker, "1");
     let log_dirs = DescribeLogDirsRequest { broker_ids: vec![1], ..Default::default() };
+    let diagnostics = |part: DiagnosticsPart| ReadDiagnosticsRequest { part: part.into(), node: None };
     vec![
         row("Condition/DescribeClients", [cluster(Describe)], DescribeClientsRequest::default()),
         row("Condition/DescribeBrokers", [cluster(Describe)], DescribeBrokersRequest::default()),
@@ -132,6 +133,10 @@ fn cluster_rows() -> Vec<Row> {
         row("Admin/AlterConfigs", [orders(AlterConfigs)], alter(topic())),
         row("Admin/AlterConfigs", [workers(AlterConfigs)], alter(group())),
         row("Admin/AlterConfigs", [cluster(AlterConfigs)], alter(broker())),
+        row("Diagnostics/ReadDiagnostics", [cluster(Describe)], diagnostics(DiagnosticsPart::Status)),
+        row("Diagnostics/ReadDiagnostics", [cluster(Describe)], diagnostics(DiagnosticsPart::Metrics)),
+        row("Diagnostics/ReadDiagnostics", [cluster(DescribeConfigs)], diagnostics(DiagnosticsPart::Configs)),
+        row("Diagnostics/ReadDiagnostics", [cluster(Alter)], diagnostics(DiagnosticsPart::Log)),
         row("Admin/DescribeCluster", [cluster(Describe)], DescribeClusterRequest {}),
         row("Admin/UnregisterBroker", [cluster(Alter)], UnregisterBrokerRequest::default()),
         row("Admin/DescribeQuorum", [cluster(Describe)], DescribeQuorumRequest {}),

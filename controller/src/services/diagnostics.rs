@@ -1,0 +1,38 @@
+//! The `Diagnostics` service on a controller: status, metrics, configs and log of its node. Any controller
+//! serves it, active or not.
+
+use tonic::{Request, Response, Status};
+use vltava_model::{ErrorCode, NodeId};
+use vltava_proto::diagnostics::DiagnosticsHook;
+use vltava_proto::status;
+use vltava_proto::v1::diagnostics_server::Diagnostics;
+use vltava_proto::v1::read_diagnostics_request::Node;
+use vltava_proto::v1::{ReadDiagnosticsRequest, ReadDiagnosticsResponse};
+
+use super::authorisation::admit;
+use super::refused;
+
+pub(crate) struct DiagnosticsService {
+    pub me: NodeId,
+    pub read: DiagnosticsHook,
+}
+
+#[tonic::async_trait]
+impl Diagnostics for DiagnosticsService {
+    async fn read_diagnostics(
+        &self,
+        request: Request<ReadDiagnosticsRequest>,
+    ) -> Result<Response<ReadDiagnosticsResponse>, Status> {
+        let part = request.get_ref().known_part().map_err(|refusal| refused(&refusal))?;
+        admit(&request, part.operation())?;
+        let node_id = self.me.get();
+        match request.get_ref().node {
+            Some(Node::BrokerId(id) | Node::ControllerId(id)) if id != node_id => {
+                let text =
+                    "a controller responds for its own node only: send this to a broker's GRPC listener";
+                Err(status::status(ErrorCode::InvalidRequest, text))
+            }
+            _ => Ok(Response::new(ReadDiagnosticsResponse { node_id, text: (self.read)(part) })),
+        }
+    }
+}
