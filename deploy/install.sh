@@ -175,6 +175,8 @@ listeners = ["KAFKA://0.0.0.0:9092", "GRPC://0.0.0.0:7092", "CONTROLLER://0.0.0.
 advertised.listeners = ["KAFKA://$host:9092", "GRPC://$host:7092", "CONTROLLER://$host:7093"]
 default.replication.factor = $((${#voter_list[@]} < 3 ? ${#voter_list[@]} : 3))
 min.insync.replicas = $((${#voter_list[@]} < 2 ? 1 : 2))
+# For the console at port 8092 (docs/console.md):
+# console.enable = true
 CONFIG
     if [ -n "$rack" ]; then
         echo "broker.rack = \"$rack\""

@@ -5,16 +5,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use vltava_client::{Client, Security, Waiting};
 use vltava_node::config::parse_duration;
 
+use crate::contexts::Invocation;
 use crate::exit::{CliError, CliResult, EXIT_CODES};
+use crate::home::Home;
 use crate::output::Format;
+use crate::text::shell_word;
 use crate::{
     acls, brokers, cluster, completions, configs, consume, dev, files, groups, inspect, perf, produce,
     quorum, quotas, rebalance, security, server, topics, transactions, upgrade, users,
 };
+use crate::{aliases, contexts, support_bundle};
 
 /// The release, and the commit if it is known.
 pub const VERSION: &str = env!("VLTAVA_VERSION");
@@ -31,6 +35,8 @@ Examples:
 Environment:
   VLTAVA_SERVER          as --server
   VLTAVA_COMMAND_CONFIG  as --command-config
+  VLTAVA_CONTEXT         as --context, unless VLTAVA_SERVER is set
+  VLTAVA_HOME            another directory for contexts and for offsets from before a reset
   VLTAVA_LOG             what servers log, as in info,vltava_broker=debug";
 
 const COMMAND_CONFIG: &str = "\
@@ -52,7 +58,8 @@ A file for --command-config, where a cluster has encryption and logins. Kafka's 
     arg_required_else_help = true,
     propagate_version = true,
     infer_subcommands = false,
-    mut_subcommands(hide_command_config)
+    mut_subcommands(hide_command_config),
+    mut_subcommands(aliases::add)
 )]
 pub struct Cli {
     /// Nodes to ask, comma-separated; the first one that answers is enough
@@ -80,6 +87,13 @@ pub struct Cli {
         hide_env_values = true
     )]
     pub command_config: Option<PathBuf>,
+
+    /// The cluster to ask, by its name in `vltava context list`
+    #[arg(long = "context", global = true, value_name = "NAME", help_heading = "Global options")]
+    pub context_name: Option<String>,
+
+    #[arg(skip)]
+    pub invocation: Invocation,
 
     /// Print tables for people, or JSON for scripts
     #[arg(long, global = true, value_enum, default_value_t, help_heading = "Global options")]
@@ -131,6 +145,10 @@ pub enum Command {
     Cluster(cluster::ClusterArgs),
     /// Finish an upgrade to a new release
     Upgrade(upgrade::UpgradeArgs),
+    /// Collect configs, logs, metrics and state of all nodes in one file
+    SupportBundle(support_bundle::SupportBundleArgs),
+    /// Keep several clusters under names, and choose one
+    Context(contexts::ContextArgs),
     /// Measure throughput and latency
     Perf(perf::PerfArgs),
     /// Explain what lies on the disk of a stopped node
@@ -144,7 +162,12 @@ impl Command {
     const fn uses_cluster(&self) -> bool {
         !matches!(
             self,
-            Self::Dev(_) | Self::Server(_) | Self::Security(_) | Self::Inspect(_) | Self::Completions(_)
+            Self::Dev(_)
+                | Self::Server(_)
+                | Self::Security(_)
+                | Self::Inspect(_)
+                | Self::Completions(_)
+                | Self::Context(_)
         )
     }
 }
@@ -152,11 +175,16 @@ impl Command {
 /// The global flags for commands that use a cluster.
 #[derive(Clone, Default)]
 pub struct Context {
+    /// The name in `vltava context list`, if the servers and the login come from there.
+    pub name: Option<String>,
+    pub home: Home,
     pub servers: Vec<String>,
     pub format: Format,
     /// `--timeout`; `None` for the default of each request.
     pub timeout: Option<Duration>,
     pub security: Security,
+    /// The file that `security` is from.
+    pub command_config: Option<PathBuf>,
     /// All clients of the command, for [`Self::waiting`].
     pub(crate) clients: Arc<Mutex<Vec<Client>>>,
 }
@@ -164,6 +192,24 @@ pub struct Context {
 impl Context {
     fn clients(&self) -> MutexGuard<'_, Vec<Client>> {
         self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds the name of the context to an error: the user may have forgotten which one is in use.
+    pub fn named(&self, error: CliError) -> CliError {
+        match &self.name {
+            Some(name) => error.context(format_args!("context {name}")),
+            None => error,
+        }
+    }
+
+    /// The flags for a command to copy, by which it goes to the same cluster from any terminal.
+    pub fn cluster_flags(&self) -> String {
+        if let Some(name) = &self.name {
+            return format!("--context {name}");
+        }
+        let login = self.command_config.iter().map(|file| shell_word(&file.to_string_lossy()));
+        let login: String = login.map(|file| format!(" --command-config {file}")).collect();
+        format!("--server {}{login}", shell_word(&self.servers.join(",")))
     }
 
     /// Registers a client, so that [`Self::waiting`] includes it.
@@ -182,8 +228,16 @@ impl Context {
 }
 
 impl Cli {
+    /// The command line and environment of this process. Ends the process if they are wrong.
+    pub fn of_process() -> Self {
+        let matches = Self::command().get_matches();
+        let cli = Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+        Self { invocation: Invocation::of_process(&matches), ..cli }
+    }
+
     pub fn context(&self) -> Context {
         Context {
+            home: self.invocation.home.clone(),
             servers: self.server.clone(),
             format: self.output,
             timeout: self.timeout,
@@ -191,22 +245,31 @@ impl Cli {
         }
     }
 
-    /// With the security settings of `--command-config`, if the command uses a cluster. Reads files.
+    /// With the servers of the context in force and the security settings, if the command uses a cluster.
+    /// Reads files.
     ///
     /// # Errors
-    /// When a file can't be read, or a setting is invalid.
+    /// When a file can't be read, a setting is invalid, or the context does not exist.
     pub fn secured_context(&self) -> CliResult<Context> {
         let mut context = self.context();
-        // An empty environment variable counts as unset.
-        let file = self.command_config.as_deref().filter(|file| !file.as_os_str().is_empty());
-        if let Some(file) = file.filter(|_| self.command.uses_cluster()) {
-            let base = file.parent().unwrap_or(Path::new(""));
-            let read = Security::from_properties(&files::read(file)?, base);
-            context.security =
-                read.map_err(|error| CliError::usage(format!("{}: {error}", file.display())))?;
+        if self.command.uses_cluster() {
+            let selection = contexts::select(self)?;
+            context.name = selection.name;
+            context.servers = selection.connection.servers;
+            if let Some(file) = &selection.connection.command_config {
+                context.security = read_security(file).map_err(|error| context.named(error))?;
+            }
+            context.command_config = selection.connection.command_config;
         }
         Ok(context)
     }
+}
+
+/// Reads a file for `--command-config`.
+pub fn read_security(file: &Path) -> CliResult<Security> {
+    let base = file.parent().unwrap_or(Path::new(""));
+    let read = Security::from_properties(&files::read(file)?, base);
+    read.map_err(|error| CliError::usage(format!("{}: {error}", file.display())))
 }
 
 /// Parses a duration in seconds, or with a unit.
@@ -223,16 +286,18 @@ pub fn hide_server_flag() -> clap::Arg {
     clap::Arg::new("server").long("server").global(true).hide(true)
 }
 
-/// Hides `--command-config` wherever `--server` is hidden.
+/// Hides `--command-config` and `--context` wherever `--server` is hidden.
 fn hide_command_config(command: clap::Command) -> clap::Command {
     let is_hidden = command.get_arguments().any(|arg| arg.get_id() == "server");
     match is_hidden {
-        true => command.arg(clap::Arg::new("command_config").long("command-config").global(true).hide(true)),
+        true => command
+            .arg(clap::Arg::new("command_config").long("command-config").global(true).hide(true))
+            .arg(clap::Arg::new("context_name").long("context").global(true).hide(true)),
         false => command,
     }
 }
 
-fn server_address(text: &str) -> Result<String, String> {
+pub fn server_address(text: &str) -> Result<String, String> {
     let text = text.trim();
     let bare = text.strip_prefix("http://").unwrap_or(text);
     let address = vltava_node::config::Address::parse(bare)?;
@@ -245,7 +310,6 @@ fn server_address(text: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_command_line_is_consistent() {
@@ -278,6 +342,7 @@ mod tests {
             let hide_server_flag = local.contains(&command.get_name());
             let help = command.render_long_help().to_string();
             assert_eq!(help.contains("--server <"), !hide_server_flag, "{}", command.get_name());
+            assert_eq!(help.contains("--context <"), !hide_server_flag, "{}", command.get_name());
             assert_eq!(help.contains("--command-config <"), !hide_server_flag, "{}", command.get_name());
         }
         assert!(Cli::try_parse_from(["vltava", "--server", "a:1", "inspect", "journal", "d"]).is_ok());

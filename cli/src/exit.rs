@@ -41,7 +41,7 @@ Exit codes:
   0   done
   1   failed; the message says why
   2   a flag or a config file is wrong
-  3   a topic, partition, group, broker or voter that was named does not exist
+  3   a topic, partition, group, broker, voter or context that was named does not exist
   4   what was to be made exists already
   5   no server could be reached, or none answered in time
   6   no: the answer of `vltava acls can-i`

@@ -1,13 +1,14 @@
-//! Reads text files that flags name.
+//! Reads text files that flags name, and writes new files.
 
-use std::fs::File;
-use std::io::Read;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use vltava_model::text;
 use zeroize::Zeroizing;
 
-use crate::exit::{CliError, CliResult};
+use crate::exit::{CliError, CliResult, Failure};
 
 /// A larger file was probably named by mistake.
 const MAX_BYTES: u64 = 1 << 20;
@@ -28,6 +29,25 @@ pub fn read_up_to(path: &Path, max_bytes: u64) -> CliResult<String> {
         return Err(failed(&format_args!("it is longer than {} MiB", max_bytes >> 20)));
     }
     Ok(text::decode(&bytes).map_err(|error| failed(&error))?.into_owned())
+}
+
+/// Writes and syncs a file that only its owner may read. Replaces none, and leaves no half of one behind.
+pub fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(bytes).and_then(|()| file.sync_all()).inspect_err(|_| {
+        // The error of the write says more than this one would.
+        let _ = fs::remove_file(path);
+    })
+}
+
+/// The error of [`write_new`] for a file that `flag` names.
+pub fn write_error(path: &Path, flag: &str, error: &io::Error) -> CliError {
+    let failure =
+        if error.kind() == io::ErrorKind::AlreadyExists { Failure::Exists } else { Failure::Failed };
+    CliError::new(
+        failure,
+        format!("{} can't be written: {error}; name another file with {flag}", path.display()),
+    )
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! Commands use a cluster through `vltava-client` only; `server` and `dev` assemble nodes.
 
 mod acls;
+mod aliases;
 mod allocator;
 mod args;
 mod brokers;
@@ -13,12 +14,14 @@ mod completions;
 mod configs;
 mod confirmation;
 mod consume;
+mod contexts;
 mod dev;
 mod disk_usage;
 mod exit;
 mod files;
 mod groups;
 mod health;
+mod home;
 mod inspect;
 mod moves;
 mod output;
@@ -31,6 +34,8 @@ mod rebalance;
 mod security;
 mod server;
 mod signals;
+mod support_bundle;
+mod table;
 mod text;
 mod times;
 mod topics;
@@ -40,9 +45,7 @@ mod users;
 
 use std::process::ExitCode;
 
-use clap::Parser;
-
-use crate::args::{Cli, Command};
+use crate::args::{Cli, Command, Context};
 use crate::command_timeout::WaitMode::{Response, Stream};
 use crate::command_timeout::{WaitMessage, run_with_timeout};
 use crate::exit::{CliError, CliResult};
@@ -50,7 +53,7 @@ use crate::signals::{cancel_on_signal, exit_on_signal};
 
 fn main() -> ExitCode {
     let mut message = WaitMessage::default();
-    let result = run(Cli::parse(), |reason| message.show(reason));
+    let result = run(Cli::of_process(), |reason| message.show(reason));
     drop(message);
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -64,12 +67,24 @@ fn main() -> ExitCode {
 /// Runs a command. `on_wait` gets the reason while it waits.
 fn run(cli: Cli, on_wait: impl FnMut(&str)) -> CliResult {
     let context = &cli.secured_context()?;
+    if let Some(name) = &context.name {
+        confirmation::name_context(name);
+        if cli.invocation.is_read_only {
+            return dispatch(cli, context, on_wait).map_err(|error| context.named(error));
+        }
+        eprintln!("vltava: context {name} ({})", context.servers.join(","));
+    }
+    dispatch(cli, context, on_wait)
+}
+
+fn dispatch(cli: Cli, context: &Context, on_wait: impl FnMut(&str)) -> CliResult {
     match cli.command {
         // These have their own runtime, or need none.
         Command::Server(args) => server::run(args),
         Command::Dev(args) => dev::run(args),
         Command::Inspect(args) => inspect::run(args, context.format),
         Command::Completions(args) => completions::run(&args),
+        Command::Context(ref args) => contexts::run(args, &cli),
         Command::Security(args) => security::run(args, context.format),
         Command::Topics(args) if args.moves_replicas() => {
             block_on(run_with_timeout(context, Stream, cancel_on_signal(topics::run(args, context)), on_wait))
@@ -144,6 +159,12 @@ fn run(cli: Cli, on_wait: impl FnMut(&str)) -> CliResult {
             context,
             Response,
             exit_on_signal(upgrade::run(args, context)),
+            on_wait,
+        )),
+        Command::SupportBundle(args) => block_on(run_with_timeout(
+            context,
+            Stream,
+            exit_on_signal(support_bundle::run(args, context)),
             on_wait,
         )),
         Command::Perf(args) => {

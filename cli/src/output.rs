@@ -1,13 +1,13 @@
 //! Prints tables for people and JSON for scripts. A closed pipe is no error.
 
+use std::cell::RefCell;
 use std::io::{self, IsTerminal, Write};
 
 use clap::ValueEnum;
-use comfy_table::presets::NOTHING;
-use comfy_table::{ContentArrangement, Table};
 use serde::Serialize;
 
 use crate::exit::{CliError, CliResult};
+pub use crate::table::Rows;
 use crate::text::one_line;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, ValueEnum)]
@@ -19,35 +19,9 @@ pub enum Format {
     Json,
 }
 
-/// A table with aligned columns.
-#[derive(Debug)]
-pub struct Rows {
-    table: Table,
-}
-
-impl Rows {
-    pub fn new(headings: &[&str]) -> Self {
-        let mut table = Table::new();
-        // Lines are not wrapped, so that `grep` and `awk` get whole rows.
-        table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-        table.set_header(headings.iter().map(|heading| heading.to_uppercase()));
-        Self { table }
-    }
-
-    pub fn add<T: ToString>(&mut self, cells: impl IntoIterator<Item = T>) {
-        self.table.add_row(cells.into_iter().map(|cell| cell.to_string()));
-    }
-
-    /// Without trailing blanks.
-    pub fn render(&self) -> String {
-        let mut text = String::new();
-        for line in self.table.lines() {
-            // The style pads the first column with a blank.
-            text.push_str(line.strip_prefix(' ').unwrap_or(&line).trim_end());
-            text.push('\n');
-        }
-        text
-    }
+tokio::task_local! {
+    /// Replaces standard output within [`capture`].
+    static CAPTURED: RefCell<Vec<u8>>;
 }
 
 /// Prints `value` as JSON, or the text that `table` returns.
@@ -80,8 +54,20 @@ pub fn json<T: Serialize>(value: &T) -> CliResult<String> {
 
 /// Writes to standard output.
 pub fn write_out(bytes: &[u8]) -> CliResult {
+    if CAPTURED.try_with(|captured| captured.borrow_mut().extend_from_slice(bytes)).is_ok() {
+        return Ok(());
+    }
     let mut out = io::stdout().lock();
     check_write(out.write_all(bytes).and_then(|()| out.flush()))
+}
+
+/// Runs a command, and returns what it would have written by [`write_out`].
+pub async fn capture(command: impl Future<Output = CliResult>) -> (Vec<u8>, CliResult) {
+    let run = async {
+        let result = command.await;
+        (CAPTURED.with(RefCell::take), result)
+    };
+    CAPTURED.scope(RefCell::default(), run).await
 }
 
 /// Handles the result of a write to standard output. A closed pipe ends the process without an error, as
@@ -129,17 +115,6 @@ pub fn or_dash<T: ToString>(value: Option<T>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn tables_are_lines_of_aligned_columns() {
-        let mut rows = Rows::new(&["name", "partitions"]);
-        rows.add(["a-long-topic-name", "1"]);
-        rows.add(["b", "12"]);
-        assert_eq!(
-            rows.render(),
-            "NAME               PARTITIONS\na-long-topic-name  1\nb                  12\n"
-        );
-    }
 
     #[test]
     fn numbers_are_readable() {

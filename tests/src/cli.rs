@@ -125,6 +125,9 @@ pub fn command(servers: &str, args: &[&str]) -> Command {
     let mut command = Command::new(binary());
     command.args(args).env("VLTAVA_SERVER", servers);
     command.env_remove("VLTAVA_COMMAND_CONFIG").env_remove("VLTAVA_LOG");
+    // Never the contexts and saved offsets of whoever runs the tests.
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests lie below the workspace");
+    command.env("VLTAVA_HOME", target(root).join("test-home")).env_remove("VLTAVA_CONTEXT");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }

@@ -152,7 +152,12 @@ fn introduction(args: &DevArgs, nodes: &[NodeHandle]) -> String {
     let (count, noun) = (nodes.len(), if nodes.len() == 1 { "node" } else { "nodes" });
     let table: String = rows.render().lines().map(|line| format!("  {line}\n")).collect();
     let grpc = nodes.first().and_then(|node| node.listeners().get(&ListenerName::Grpc));
-    let commands = suggestions(args.nodes, grpc.map_or(GRPC_PORT, |grpc| grpc.port), &program());
+    let commands = suggestions(
+        args.nodes,
+        grpc.map_or(GRPC_PORT, |grpc| grpc.port),
+        &program(),
+        crate::contexts::is_default_replaced(),
+    );
     let console = nodes.first().and_then(|node| node.listeners().get(&ListenerName::Http));
     let console = console.map(ToString::to_string).unwrap_or_default();
     format!(
@@ -163,10 +168,10 @@ fn introduction(args: &DevArgs, nodes: &[NodeHandle]) -> String {
     )
 }
 
-/// Three commands that can be copied.
-fn suggestions(nodes: u16, grpc_port: u16, program: &str) -> String {
+/// Three commands that can be copied. They must not go to the cluster of the user's context.
+fn suggestions(nodes: u16, grpc_port: u16, program: &str, is_default_replaced: bool) -> String {
     let server = match grpc_port {
-        GRPC_PORT => String::new(),
+        GRPC_PORT if !is_default_replaced => String::new(),
         port => format!(" --server 127.0.0.1:{port}"),
     };
     let replicas = nodes.min(3);
@@ -198,12 +203,13 @@ mod tests {
 
     #[test]
     fn suggestions_work_as_printed() {
-        let plain = suggestions(3, GRPC_PORT, "vltava");
+        let plain = suggestions(3, GRPC_PORT, "vltava", false);
         assert!(
             plain.contains("  vltava topics create my-topic --partitions 3 --replication-factor 3\n"),
             "{plain}"
         );
-        let other = suggestions(1, 7192, "target/release/vltava");
+        assert!(suggestions(3, GRPC_PORT, "vltava", true).contains("vltava --server 127.0.0.1:7092 topics"));
+        let other = suggestions(1, 7192, "target/release/vltava", false);
         assert!(other.contains("release/vltava --server 127.0.0.1:7192 topics create"), "{other}");
         assert!(other.contains("--replication-factor 1\n"), "{other}");
         assert_eq!(other.lines().count(), 3);

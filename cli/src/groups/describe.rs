@@ -17,7 +17,7 @@ use crate::output::{self, Rows, grouped, or_dash, seconds};
 use crate::text::one_line;
 
 /// Requests at the same time.
-const CONCURRENCY: usize = 16;
+pub const CONCURRENCY: usize = 16;
 
 /// Show consumer groups: members, committed offsets, lag
 #[derive(Args, Debug)]

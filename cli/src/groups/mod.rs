@@ -3,6 +3,8 @@
 mod delete;
 mod describe;
 mod list;
+mod offsets_file;
+mod old_offsets;
 pub mod partition_selection;
 mod reset;
 
@@ -25,7 +27,7 @@ pub struct GroupsArgs {
 
 #[derive(Subcommand, Debug)]
 enum GroupsCommand {
-    /// List consumer groups
+    /// List consumer groups, with members and lag
     List(list::ListArgs),
     /// Show consumer groups: members, committed offsets, lag
     Describe(describe::DescribeArgs),

@@ -47,7 +47,7 @@ impl PartitionSelection {
             .collect()
     }
 
-    fn has(&self, partition: &NamedPartition) -> bool {
+    pub fn has(&self, partition: &NamedPartition) -> bool {
         self.topic == partition.topic
             && (self.partitions.is_empty() || self.partitions.contains(&partition.partition))
     }

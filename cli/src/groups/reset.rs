@@ -1,15 +1,24 @@
 //! `vltava groups reset-offsets`.
 
+use std::path::{Path, PathBuf};
+
 use clap::Args;
 use serde::Serialize;
+use vltava_client::Admin;
 use vltava_proto::v1::new_group_offset::To;
 use vltava_proto::v1::{AlteredGroupOffset, NamedPartition, NewGroupOffset};
 
 use super::partition_selection::{self, PartitionSelection};
+use super::{offsets_file, old_offsets};
 use crate::args::Context;
-use crate::exit::CliResult;
+use crate::exit::{CliError, CliResult};
+use crate::moves::copy_progress::PartitionName;
 use crate::output::{self, Rows, or_dash};
-use crate::{client, times};
+use crate::text::shell_word;
+use crate::{client, files, times};
+
+/// Enough for some hundred thousand partitions.
+const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// Reset the committed offsets of a group without members
 #[derive(Args, Debug)]
@@ -19,14 +28,18 @@ Examples:
   vltava groups reset-offsets billing --topic orders:0,3 --to-datetime 2026-12-01T10:00
   vltava groups reset-offsets billing --all-topics --by-duration 2h
   vltava groups reset-offsets billing --topic orders:0 --shift-by -100
+  vltava groups reset-offsets billing --from-file billing.csv
 
 Stop the group's members first: they would go on from where they are, so it is refused while there are any. Offsets that lie \
 outside of the log become its start or end. A group that does not exist yet begins with these offsets.
 
+Before anything changes, the old offsets are written to a file in ~/.local/state/vltava/offsets/, which is kept for 30 days. --from-file \
+takes it back. Its lines are topic,partition,offset as in Kafka's tool; without an offset, the group has none there afterwards.
+
 {}", times::FORMS_IN_UTC))]
-#[command(group = clap::ArgGroup::new("which").required(true).args(["topics", "all_topics"]))]
+#[command(group = clap::ArgGroup::new("which").required(true).multiple(true).args(["topics", "all_topics", "from_file"]))]
 #[command(group = clap::ArgGroup::new("where").required(true).args([
-    "to_earliest", "to_latest", "to_datetime", "to_offset", "shift_by", "by_duration",
+    "to_earliest", "to_latest", "to_datetime", "to_offset", "shift_by", "by_duration", "from_file",
 ]))]
 pub struct ResetArgs {
     /// Which group
@@ -37,7 +50,7 @@ pub struct ResetArgs {
     topics: Vec<PartitionSelection>,
 
     /// All partitions that the group has committed offsets of
-    #[arg(long)]
+    #[arg(long, conflicts_with = "topics")]
     all_topics: bool,
 
     /// Read everything that there is again
@@ -64,6 +77,15 @@ pub struct ResetArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_ago)]
     by_duration: Option<i64>,
 
+    /// Take the offsets from a file that an earlier reset, or Kafka's tool, has written; --topic selects among
+    /// them
+    #[arg(long, value_name = "FILE")]
+    from_file: Option<PathBuf>,
+
+    /// Write the old offsets to this new file, also in a dry run; if that fails, change nothing
+    #[arg(long, value_name = "FILE")]
+    save_to: Option<PathBuf>,
+
     /// Show what would change, change nothing
     #[arg(long)]
     dry_run: bool,
@@ -84,6 +106,8 @@ struct ResetReport {
     /// The time whose offsets were looked up, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     time_ms: Option<i64>,
+    /// For `--from-file`; `None` if they were not saved.
+    old_offsets_file: Option<String>,
     partitions: Vec<Partition>,
 }
 
@@ -92,7 +116,8 @@ struct Partition {
     topic: String,
     partition: u32,
     old_offset: Option<u64>,
-    new_offset: u64,
+    /// `None` only where the file of `--from-file` has none.
+    new_offset: Option<u64>,
 }
 
 impl From<AlteredGroupOffset> for Partition {
@@ -101,7 +126,7 @@ impl From<AlteredGroupOffset> for Partition {
             topic: altered.topic,
             partition: altered.partition,
             old_offset: altered.before,
-            new_offset: altered.offset,
+            new_offset: Some(altered.offset),
         }
     }
 }
@@ -121,24 +146,121 @@ impl ResetArgs {
 
 pub async fn run(args: ResetArgs, context: &Context) -> CliResult {
     let admin = client::admin(context)?;
+    let partitions = match &args.from_file {
+        Some(file) => plan_from_file(&admin, &args, file).await?,
+        None => plan(&admin, &args, context).await?,
+    };
+    let old_offsets_file = save(&args, context, &partitions)?;
+    if !args.dry_run {
+        apply(&admin, &args.group, &partitions).await?;
+    }
+    let time_ms = args.time_ms();
+    let reset =
+        ResetReport { group: args.group, changed: !args.dry_run, time_ms, old_offsets_file, partitions };
+    output::print(context.format, &reset, table)
+}
+
+/// The old and new offsets. Changes nothing.
+async fn plan(admin: &Admin, args: &ResetArgs, context: &Context) -> CliResult<Vec<Partition>> {
     let wanted = match args.all_topics {
-        true => partition_selection::with_committed_offsets(&admin, &args.group, &[]).await?,
+        true => partition_selection::with_committed_offsets(admin, &args.group, &[]).await?,
         false => partition_selection::resolve(context, &args.topics).await?,
     };
-    let (to, time_ms) = (args.to(), args.time_ms());
+    let to = args.to();
     let new = |NamedPartition { topic, partition }| NewGroupOffset { topic, partition, to: Some(to) };
-    let wanted = wanted.into_iter().map(new).collect();
-    let altered = admin.alter_group_offsets(&args.group, wanted, args.dry_run).await?;
-    let partitions = altered.into_iter().map(Partition::from).collect();
-    let reset = ResetReport { group: args.group, changed: !args.dry_run, time_ms, partitions };
-    output::print(context.format, &reset, table)
+    let planned = admin.alter_group_offsets(&args.group, wanted.into_iter().map(new).collect(), true).await?;
+    Ok(planned.into_iter().map(Partition::from).collect())
+}
+
+async fn plan_from_file(admin: &Admin, args: &ResetArgs, file: &Path) -> CliResult<Vec<Partition>> {
+    let wrong = |why: &str| CliError::usage(format!("{}: {why}", file.display()));
+    let text = files::read_up_to(file, FILE_BYTES_MAX)?;
+    let mut offsets = offsets_file::parse(&text, &args.group).map_err(|why| wrong(&why))?;
+    offsets.retain(|(topic, partition), _| {
+        let named = NamedPartition { topic: topic.clone(), partition: *partition };
+        args.topics.is_empty() || args.topics.iter().any(|selection| selection.has(&named))
+    });
+    if offsets.is_empty() {
+        return Err(wrong("it has no partition that --topic selects"));
+    }
+    // Partitions that are to have no offset are asked for, too: for their old ones.
+    let new = |((topic, partition), offset): (&PartitionName, &Option<u64>)| NewGroupOffset {
+        topic: topic.clone(),
+        partition: *partition,
+        to: Some(offset.map_or(To::Latest(true), To::Offset)),
+    };
+    let planned = admin.alter_group_offsets(&args.group, offsets.iter().map(new).collect(), true).await?;
+    let partition = |(planned, wanted): (AlteredGroupOffset, &Option<u64>)| {
+        let AlteredGroupOffset { topic, partition, offset, .. } = &planned;
+        if let Some(wanted) = wanted.filter(|wanted| wanted != offset) {
+            let end = if wanted < *offset { "begins" } else { "ends" };
+            eprintln!("vltava: {topic}-{partition} has no offset {wanted}: its log {end} at {offset}");
+        }
+        Partition { new_offset: wanted.and(Some(*offset)), ..planned.into() }
+    };
+    Ok(planned.into_iter().zip(offsets.values()).map(partition).collect())
+}
+
+/// Writes the old offsets, and says how to get them back: now, since the reset may fail halfway. Scripts run
+/// where nothing can be written, so only a file that the user has named must succeed.
+fn save(args: &ResetArgs, context: &Context, partitions: &[Partition]) -> CliResult<Option<String>> {
+    let old = partitions.iter().map(|at| ((at.topic.clone(), at.partition), at.old_offset));
+    let csv = offsets_file::to_csv(&old.collect());
+    let saved = match (&args.save_to, context.home.offsets_directory()) {
+        (Some(path), _) => {
+            files::write_new(path, csv.as_bytes())
+                .map_err(|error| files::write_error(path, "--save-to", &error))?;
+            Ok(path.clone())
+        }
+        (None, _) if args.dry_run => return Ok(None),
+        (None, Some(directory)) => old_offsets::keep(&directory, context.name.as_deref(), &args.group, &csv)
+            .map_err(|error| format!("{}: {error}", directory.display())),
+        (None, None) => Err("neither HOME nor VLTAVA_HOME is set".to_owned()),
+    };
+    let path = match saved {
+        Ok(path) => path.display().to_string(),
+        Err(why) => {
+            eprintln!("vltava: the old offsets are not saved: {why}; --save-to names another place");
+            return Ok(None);
+        }
+    };
+    let cluster = context.cluster_flags();
+    let end_of_flags = if args.group.starts_with('-') { "-- " } else { "" };
+    eprintln!(
+        "vltava: the old offsets are saved; to go back to them:\n  vltava {cluster} groups reset-offsets --from-file {} {end_of_flags}{}",
+        shell_word(&path),
+        shell_word(&args.group),
+    );
+    Ok(Some(path))
+}
+
+async fn apply(admin: &Admin, group: &str, partitions: &[Partition]) -> CliResult {
+    let commit = |at: &Partition| {
+        let to = Some(To::Offset(at.new_offset?));
+        Some(NewGroupOffset { topic: at.topic.clone(), partition: at.partition, to })
+    };
+    let commits: Vec<_> = partitions.iter().filter_map(commit).collect();
+    if !commits.is_empty() {
+        admin.alter_group_offsets(group, commits, false).await?;
+    }
+    let deletions = partitions.iter().filter(|at| at.new_offset.is_none() && at.old_offset.is_some());
+    let named = |at: &Partition| NamedPartition { topic: at.topic.clone(), partition: at.partition };
+    let deletions: Vec<_> = deletions.map(named).collect();
+    if deletions.is_empty() {
+        return Ok(());
+    }
+    let unfinished =
+        |error: CliError| error.context("the file's offsets are set, but its empty ones are not deleted");
+    let deleted =
+        admin.delete_group_offsets(group, deletions).await.map_err(|error| unfinished(error.into()))?;
+    let refusal = deleted.iter().find_map(|deleted| deleted.error.as_ref());
+    refusal.map_or(Ok(()), |detail| Err(unfinished(client::resource_error(detail))))
 }
 
 fn table(reset: &ResetReport) -> String {
     let mut rows = Rows::new(&["topic", "partition", "old offset", "new offset"]);
     for at in &reset.partitions {
-        let (partition, new) = (at.partition.to_string(), at.new_offset.to_string());
-        rows.add([&at.topic, &partition, &or_dash(at.old_offset), &new]);
+        rows.add([&at.topic, &at.partition.to_string(), &or_dash(at.old_offset), &or_dash(at.new_offset)]);
     }
     let time =
         reset.time_ms.map(|time| format!("The time is {}.\n", times::time_text(time))).unwrap_or_default();
@@ -178,5 +300,7 @@ mod tests {
         }
         assert!(parse(&["--to-latest"]).unwrap_err().contains("--all-topics"));
         assert!(parse(&["--to-latest", "--all-topics", "--topic", "t"]).is_err());
+        assert!(parse(&["--from-file", "f"]).is_ok() && parse(&["--from-file", "f", "--topic", "t"]).is_ok());
+        assert!(parse(&["--from-file", "f", "--to-latest"]).is_err());
     }
 }

@@ -1,6 +1,7 @@
 //! `vltava topics describe`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
@@ -11,7 +12,12 @@ use crate::args::Context;
 use crate::client::{self, FirstError};
 use crate::disk_usage::{self, DiskUsage};
 use crate::exit::CliResult;
+use crate::moves::copy_progress::PartitionName;
+use crate::moves::planner_input::{new_replicas, partition_name};
 use crate::output::{self, Rows, numbers, or_dash};
+
+/// Only the active controller lists moves, and problems are also looked for when there is none.
+const MOVES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Show topics: leaders, replicas, ISR, offsets
 #[derive(Args, Debug)]
@@ -19,6 +25,7 @@ use crate::output::{self, Rows, numbers, or_dash};
 Examples:
   vltava topics describe                      all topics
   vltava topics describe orders payments
+  vltava topics describe --only-problems      partitions without a leader, or with replicas that are behind or damaged
   vltava topics describe orders --output json | jq '.topics[0].partitions[0].leader'
 
 ISR are the replicas in sync; ELR those that may lead although they are not (KIP-966). A damaged replica is not served; \
@@ -26,6 +33,10 @@ it is copied anew as soon as another one leads.")]
 pub struct DescribeArgs {
     /// Which topics; all without one
     names: Vec<String>,
+
+    /// Show only partitions without a leader, or with replicas that are not in sync or damaged
+    #[arg(long)]
+    only_problems: bool,
 }
 
 #[derive(Serialize)]
@@ -61,6 +72,9 @@ struct Partition {
     size_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     damaged: Vec<DamagedReplicaView>,
+    /// The worst one, with `--only-problems`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<&'static str>,
 }
 
 #[derive(Serialize)]
@@ -75,15 +89,54 @@ pub async fn run(args: DescribeArgs, context: &Context) -> CliResult {
     let admin = client::admin(context)?;
     let (described, disks) = tokio::join!(admin.describe_topics(args.names), disk_usage::ask(&admin));
     let (described, disks) = (described?, disk_usage::or_unknown(disks));
+    let mut moves = Vec::new();
+    if args.only_problems {
+        // A user who may not list moves, or a cluster without a controller, has new replicas shown as behind.
+        let listed = tokio::time::timeout(MOVES_TIMEOUT, admin.list_reassignments(Vec::new())).await;
+        moves = listed.ok().and_then(Result::ok).unwrap_or_default();
+    }
+    let arriving = moves.iter().map(|it| (partition_name(it), new_replicas(it).collect())).collect();
     for topic in described {
         match &topic.error {
             Some(detail) => errors.add(client::resource_error(detail)),
+            None if args.only_problems => topics.extend(problems(topic, &disks, &arriving)),
             None => topics.push(view(topic, &disks)),
         }
     }
     topics.sort_by(|a, b| a.name.cmp(&b.name));
-    output::print(context.format, &Topics { topics }, table)?;
-    errors.into_result()
+    let result = errors.into_result();
+    let is_well = args.only_problems && topics.is_empty() && result.is_ok();
+    output::print(context.format, &Topics { topics }, |view| match is_well {
+        true => "No partition has a problem.\n".to_owned(),
+        false => table(view),
+    })?;
+    result
+}
+
+/// A topic with only those partitions that have a problem, if there are any. Replicas that are `arriving` by a
+/// move are not expected to be in sync.
+fn problems(
+    topic: TopicDescription,
+    disks: &DiskUsage,
+    arriving: &BTreeMap<PartitionName, Vec<u32>>,
+) -> Option<Topic> {
+    let min_in_sync = topic.min_insync_replicas.unwrap_or(1) as usize;
+    let mut topic = view(topic, disks);
+    topic.partitions.retain_mut(|partition| {
+        let arriving = arriving.get(&(topic.name.clone(), partition.partition));
+        let is_behind = |broker: &u32| {
+            !partition.isr.contains(broker) && !arriving.is_some_and(|new| new.contains(broker))
+        };
+        let has_behind = partition.replicas.iter().any(is_behind);
+        partition.problem = match partition.leader {
+            None => Some("no-leader"),
+            Some(_) if has_behind && partition.isr.len() < min_in_sync => Some("below-min-insync"),
+            Some(_) if !partition.damaged.is_empty() => Some("damaged"),
+            Some(_) => has_behind.then_some("under-replicated"),
+        };
+        partition.problem.is_some()
+    });
+    (!topic.partitions.is_empty()).then_some(topic)
 }
 
 fn view(topic: TopicDescription, disks: &DiskUsage) -> Topic {
@@ -117,6 +170,7 @@ impl From<PartitionDescription> for Partition {
             log_start_offset: description.log_start_offset,
             high_watermark: description.high_watermark,
             size_bytes: None,
+            problem: None,
             damaged: description
                 .damaged_replicas
                 .into_iter()
@@ -140,9 +194,11 @@ fn block(topic: &Topic) -> String {
     };
     let headings =
         ["partition", "leader", "epoch", "replicas", "isr", "elr", "log start", "high watermark", "size"];
+    let has_problems = topic.partitions.iter().any(|partition| partition.problem.is_some());
+    let headings: Vec<&str> = headings.into_iter().chain(has_problems.then_some("problem")).collect();
     let mut rows = Rows::new(&headings);
     for partition in &topic.partitions {
-        rows.add([
+        let cells = [
             partition.partition.to_string(),
             or_dash(partition.leader),
             partition.leader_epoch.to_string(),
@@ -152,7 +208,8 @@ fn block(topic: &Topic) -> String {
             or_dash(partition.log_start_offset),
             or_dash(partition.high_watermark),
             disk_usage::size_text(partition.size_bytes),
-        ]);
+        ];
+        rows.add(cells.into_iter().chain(partition.problem.map(str::to_owned)));
     }
     let mut table: String = rows.render().lines().map(|line| format!("  {line}\n")).collect();
     for partition in &topic.partitions {
@@ -247,6 +304,43 @@ mod tests {
             ),
         );
         assert_eq!(serde_json::to_string(&topics()).unwrap(), expected);
+    }
+
+    #[test]
+    fn only_partitions_with_a_problem_are_left_each_with_its_worst() {
+        let states: [(Option<u32>, &[u32]); 6] = [
+            (Some(1), &[1, 2, 3]),
+            (None, &[1]),
+            (Some(1), &[1]),
+            (Some(1), &[1, 2]),
+            (Some(1), &[1, 2]),
+            (Some(1), &[1, 2]),
+        ];
+        let partition = |(partition, (leader, isr)): (u32, (Option<u32>, &[u32]))| {
+            let (replicas, isr) = (vec![1, 2, 3], isr.to_vec());
+            PartitionDescription {
+                metadata: Some(PartitionMetadata { partition, leader, replicas, isr, ..Default::default() }),
+                damaged_replicas: (partition == 4).then(DamagedReplica::default).into_iter().collect(),
+                ..Default::default()
+            }
+        };
+        let mut topic = TopicDescription {
+            name: "t".into(),
+            partitions: (0..).zip(states).map(partition).collect(),
+            min_insync_replicas: Some(2),
+            ..Default::default()
+        };
+        let arriving = [(("t".to_owned(), 5), vec![3])].into();
+        let found = problems(topic.clone(), &DiskUsage::default(), &arriving).unwrap();
+        let listed: Vec<_> = found.partitions.iter().map(|it| (it.partition, it.problem.unwrap())).collect();
+        assert_eq!(
+            listed,
+            [(1, "no-leader"), (2, "below-min-insync"), (3, "under-replicated"), (4, "damaged")]
+        );
+        let text = block(&found);
+        assert!(text.contains("Partitions: 6") && text.contains("SIZE  PROBLEM\n"), "{text}");
+        topic.partitions.truncate(1);
+        assert!(problems(topic, &DiskUsage::default(), &arriving).is_none());
     }
 
     #[test]

@@ -21,6 +21,8 @@
 //! | `upgrades` | feature levels, and internal topics |
 //! | `health` | `vltava cluster health` while nodes come and go; drained brokers |
 //! | `commands` | the command line's output while a cluster is unhealthy |
+//! | `operator_commands` | contexts, undoing a reset of offsets, a second rebalance, partitions with problems |
+//! | `support_bundle` | support bundles without secrets, permissions, some nodes, or a quorum |
 //! | `inputs` | bad input from the command line, config files and requests |
 //! | `streams` | records that are large when decompressed; backpressure on streams |
 //! | `limits` | a large `message.max.bytes` |
@@ -44,6 +46,7 @@
 //! | `machine_warnings` | wrong clocks and expiring certificates in `cluster health` |
 //! | `cross_protocol` | records that are written by one protocol and read by the other |
 //! | `security` | encryption, logins, ACLs and quotas; securing a running cluster |
+//! | `acls_from_kafka` | the script that turns the ACLs of a Kafka cluster into commands |
 //! | `console` | the browser console of a secured cluster |
 //! | `null_lists` | null and empty lists in requests of Kafka's protocol |
 //! | `malformed_messages` | random bytes and mutated messages on every listener |
@@ -53,6 +56,7 @@
 //! `VLTAVA_BIN` runs another binary, `VLTAVA_ROUNDS` makes loops longer, `VLTAVA_SEED` repeats a run,
 //! `VLTAVA_KEEP` keeps the nodes' files of a scenario that failed.
 
+mod acls_from_kafka;
 mod addresses;
 mod affected_clients;
 mod api;
@@ -83,6 +87,7 @@ mod members;
 mod move_commands;
 mod moves;
 mod null_lists;
+mod operator_commands;
 mod pauses;
 mod pipes;
 mod quick_start;
@@ -96,6 +101,7 @@ mod stale_metadata;
 mod streams;
 mod subscribers;
 mod support;
+mod support_bundle;
 mod topics;
 mod transaction_commands;
 mod transactional;
