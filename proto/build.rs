@@ -18,6 +18,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "diagnostics",
         "access",
         "condition",
+        "activity",
     ]
     .map(|name| format!("proto/vltava/v1/{name}.proto"));
     for file in &files {

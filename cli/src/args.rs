@@ -15,8 +15,8 @@ use crate::home::Home;
 use crate::output::Format;
 use crate::text::shell_word;
 use crate::{
-    acls, brokers, cluster, completions, configs, consume, dev, files, groups, inspect, perf, produce,
-    quorum, quotas, rebalance, security, server, topics, transactions, upgrade, users,
+    acls, brokers, cluster, completions, configs, connections, consume, dev, files, groups, inspect, perf,
+    produce, quorum, quotas, rebalance, security, server, top, topics, transactions, upgrade, users,
 };
 use crate::{aliases, contexts, support_bundle};
 
@@ -143,6 +143,10 @@ pub enum Command {
     Quotas(quotas::QuotasArgs),
     /// Show the cluster, and whether it is healthy
     Cluster(cluster::ClusterArgs),
+    /// Show what is busy, and which groups fall behind
+    Top(top::TopArgs),
+    /// Show who is connected, and close connections
+    Connections(connections::ConnectionsArgs),
     /// Finish an upgrade to a new release
     Upgrade(upgrade::UpgradeArgs),
     /// Collect configs, logs, metrics and state of all nodes in one file

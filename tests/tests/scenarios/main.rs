@@ -57,6 +57,7 @@
 //! `VLTAVA_KEEP` keeps the nodes' files of a scenario that failed.
 
 mod acls_from_kafka;
+mod activity;
 mod addresses;
 mod affected_clients;
 mod api;
@@ -109,4 +110,5 @@ mod transactional_offsets;
 mod transactional_producer;
 mod transactions;
 mod upgrades;
+mod warnings;
 mod watermarks;
