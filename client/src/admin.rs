@@ -4,6 +4,7 @@
 mod access;
 mod activity;
 mod condition;
+mod diagnostics;
 mod groups;
 mod retry;
 mod transactions;
