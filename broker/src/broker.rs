@@ -34,7 +34,7 @@ use crate::options::{BrokerOptions, FatalReason};
 use crate::peers::Peers;
 use crate::quorum::reconcile::{FEED_QUEUE, Reconciler};
 use crate::quorum::session::{self, SessionControl};
-use crate::quorum::{damage, isr};
+use crate::quorum::{damage, deleted_topics, isr};
 use crate::registration::Registration;
 use crate::replication::follower::Followers;
 use crate::request_memory::RequestMemory;
@@ -120,6 +120,7 @@ impl Broker {
         let control = SessionControl { wants_shutdown: shutdown_requests, may_shut_down: allowed };
         spawn(Box::pin(session::run(state.clone(), feed, control)));
         spawn(Box::pin(damage::run(state.clone())));
+        spawn(Box::pin(deleted_topics::run(state.clone())));
         let services = Services::new(state.clone());
         let Services { groups, transactions, .. } = services.clone();
         spawn(Box::pin(maintain(groups.clone(), shards.clone())));
@@ -384,8 +385,18 @@ impl BrokerHandle {
         let image = self.state.image();
         samples.extend(self.state.topics.samples(|topic| image.topic_named(topic).is_some()));
         let partitions = self.state.partitions();
+        let deleted = partitions.values().filter(|handle| handle.shared().is_deleted()).count();
         let leading = leader_count(&self.state);
-        samples.push(gauge("vltava_broker_partitions", "Partitions held here.", partitions.len() as f64));
+        samples.push(gauge(
+            "vltava_broker_partitions",
+            "Partitions held here.",
+            (partitions.len() - deleted) as f64,
+        ));
+        samples.push(gauge(
+            "vltava_broker_deleted_partitions",
+            "Partitions of deleted topics that are kept here, so that they can be restored.",
+            deleted as f64,
+        ));
         samples.push(gauge("vltava_broker_leaders", "Partitions led here.", leading as f64));
         let offset = image.offset().get() as f64;
         samples.push(gauge(
@@ -512,7 +523,9 @@ impl BrokerHandle {
 }
 
 fn leader_count(state: &BrokerState) -> usize {
-    state.partitions().values().filter(|handle| handle.shared().leader_epoch().is_some()).count()
+    let partitions = state.partitions();
+    let live = partitions.values().filter(|handle| !handle.shared().is_deleted());
+    live.filter(|handle| handle.shared().leader_epoch().is_some()).count()
 }
 
 fn file_samples(files: &FilePoolMetrics) -> Vec<Sample> {

@@ -18,13 +18,17 @@ use crate::options::groups;
 /// value was recorded by a later release; the defaults replace it.
 pub fn resolve(image: &Image, options: &BrokerOptions, topic: &TopicImage) -> TopicConfig {
     let file = |name: &str| options.static_configs.get(name).map(String::as_str);
-    let mut config = image.topic_config(&topic.name, Some(options.node_id), &file).unwrap_or_else(|error| {
+    let mut config = image.topic_config(topic, Some(options.node_id), &file).unwrap_or_else(|error| {
         tracing::error!(topic = %topic.name, %error, "unreadable configuration, using defaults");
         TopicConfig::default()
     });
     if image.level() < Level::COMPACTION {
         // The config file may ask for compaction, but no other node would know.
         config.cleanup = CleanupPolicy::DELETE;
+    }
+    if topic.is_deleted() {
+        // It is to come back as it was.
+        config.cleanup = CleanupPolicy::KEEP;
     }
     config
 }

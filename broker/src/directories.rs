@@ -69,6 +69,8 @@ pub struct Directories {
     tails: TailBudget,
     files: FilePool,
     min_free_bytes: u64,
+    /// Each batch of deleted files holds a clone until its space is free.
+    freeing: Arc<()>,
 }
 
 impl Directories {

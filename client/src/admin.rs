@@ -3,6 +3,7 @@
 
 mod access;
 mod condition;
+mod deleted_topics;
 mod groups;
 mod retry;
 mod transactions;
@@ -14,6 +15,7 @@ use vltava_model::{ErrorCode, TopicId};
 use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::*;
 
+pub use self::deleted_topics::DeleteOptions;
 use self::retry::{CallKind, SHORT_RETRY_TIMEOUT, call};
 use crate::backoff::Backoff;
 use crate::channel::MAX_MESSAGE_BYTES;
@@ -81,15 +83,13 @@ impl Admin {
         }
     }
 
-    /// Deletes topics with all their records; check each result for an error.
+    /// Deletes topics with all their records; check each result for an error. For a while
+    /// [`Self::undelete_topic`] can restore them.
     ///
     /// # Errors
     /// When no server responds, or it rejects the request as a whole.
     pub async fn delete_topics(&self, names: Vec<String>) -> Result<DeleteTopicsResponse, ClientError> {
-        let deleted: DeleteTopicsResponse =
-            call!(self, delete_topics, DeleteTopicsRequest { names: names.clone(), ..Default::default() })?;
-        self.note_deletions(&deleted);
-        Ok(deleted)
+        self.delete_topics_with(names, DeleteOptions::default()).await
     }
 
     /// Deletes the topic with this id, and never a newer topic of the same name.
@@ -98,7 +98,7 @@ impl Admin {
     /// `UNKNOWN_TOPIC_ID` when no topic has this id; when no server responds, or it rejects the request.
     pub async fn delete_topic_with_id(&self, id: TopicId) -> Result<(), ClientError> {
         let request =
-            DeleteTopicsRequest { names: Vec::new(), topic_ids: vec![id.to_bytes().to_vec().into()] };
+            DeleteTopicsRequest { topic_ids: vec![id.to_bytes().to_vec().into()], ..Default::default() };
         let deleted: DeleteTopicsResponse = call!(self, delete_topics, request.clone())?;
         self.note_deletions(&deleted);
         match deleted.topics.into_iter().find_map(|topic| topic.error) {

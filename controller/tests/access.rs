@@ -45,6 +45,7 @@ const METHODS: &[(&str, Operation, &[&str])] = &[
             "AssignDirectories",
             "CreateInternalTopic",
             "ReportReplicas",
+            "ExpireDeletedTopics",
             "Identify",
             "Observe",
         ],
@@ -55,6 +56,8 @@ const METHODS: &[(&str, Operation, &[&str])] = &[
         &[
             "CreateTopics",
             "DeleteTopics",
+            "UndeleteTopic",
+            "PurgeTopic",
             "CreatePartitions",
             "DeleteRecords",
             "ElectLeaders",
@@ -68,7 +71,14 @@ const METHODS: &[(&str, Operation, &[&str])] = &[
     (
         "Admin",
         Operation::Describe,
-        &["DescribeTopics", "DescribeCluster", "DescribeQuorum", "DescribeLogDirs", "ListReassignments"],
+        &[
+            "DescribeTopics",
+            "DescribeCluster",
+            "DescribeQuorum",
+            "DescribeLogDirs",
+            "ListReassignments",
+            "ListDeletedTopics",
+        ],
     ),
     ("Admin", Operation::AlterConfigs, &["AlterConfigs"]),
     ("Admin", Operation::DescribeConfigs, &["DescribeConfigs"]),

@@ -309,6 +309,7 @@ listeners = [\"KAFKA://127.0.0.1:{}\", \"CONTROLLER://127.0.0.1:{}\", \"GRPC://1
 listener.security.protocol.map = [\"SECURED:SSL\"]
 ssl.keystore.location = \"{dir}/{CERTIFICATES}/node-{HOST}.pem\"
 offsets.topic.replication.factor = {}
+deleted.topic.retention.ms = 0
 {more}
 ",
         port(0),

@@ -21,7 +21,10 @@ const DELETIONS_PER_WAIT: usize = 512;
 
 /// The files of deleted partitions, by directory: see [`Directories::free`].
 #[must_use]
-pub struct DeletedFiles(Vec<(DirectoryId, DeletedPartitions)>);
+pub struct DeletedFiles {
+    by_directory: Vec<(DirectoryId, DeletedPartitions)>,
+    freeing: Arc<()>,
+}
 
 impl Directories {
     /// Durably deletes partitions with their frames and recovery points. Their disk space is not freed yet.
@@ -45,12 +48,19 @@ impl Directories {
             self.handle_deletion_result(id, done);
             (id, deleted)
         };
-        DeletedFiles(placed.into_iter().map(delete).collect())
+        DeletedFiles { by_directory: placed.into_iter().map(delete).collect(), freeing: self.freeing.clone() }
     }
 
     /// Frees the disk space of deleted partitions. This is slow for many or large ones.
     pub fn free(&self, remains: DeletedFiles) {
-        remains.0.into_iter().for_each(|(id, deleted)| self.handle_deletion_result(id, deleted.free()));
+        let DeletedFiles { by_directory, freeing } = remains;
+        by_directory.into_iter().for_each(|(id, deleted)| self.handle_deletion_result(id, deleted.free()));
+        drop(freeing);
+    }
+
+    /// Whether deleted partitions still take up space that is about to be free.
+    pub fn is_freeing(&self) -> bool {
+        Arc::strong_count(&self.freeing) > 1
     }
 
     fn handle_deletion_result(&self, id: DirectoryId, done: io::Result<()>) {

@@ -1,6 +1,7 @@
 //! Free space of the log directories: how much there is, whether it is enough for appends, and the reserve
 //! that lets deletions run on a full disk.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -65,6 +66,15 @@ impl Directories {
     /// How many bytes can be written before appends are refused. Queries the disk.
     pub fn spare_bytes(&self, id: DirectoryId) -> u64 {
         free_bytes(&self.get(id).path).saturating_sub(self.min_free_bytes.max(1))
+    }
+
+    /// The working directories that have too little space to keep deleted topics, each with the bytes that it
+    /// lacks. The margin is twice `log.dir.free.bytes.min`, so that they go before appends are refused.
+    /// Queries the disks.
+    pub fn shortfalls(&self) -> BTreeMap<DirectoryId, u64> {
+        let wanted = self.min_free_bytes.max(1).saturating_mul(2);
+        let lacks = |id: DirectoryId| (id, wanted.saturating_sub(free_bytes(&self.get(id).path)));
+        self.working().into_iter().map(lacks).filter(|(_, bytes)| *bytes > 0).collect()
     }
 
     /// Whether a partition's disk was too full at the last measurement. Does no I/O.

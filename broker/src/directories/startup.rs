@@ -60,6 +60,7 @@ impl Directories {
             tails: TailBudget::new(input.tail_bytes),
             files: input.files.clone(),
             min_free_bytes: input.min_free_bytes,
+            freeing: Arc::default(),
         };
         let mut refused = Vec::new();
         let storage = input.files.storage();

@@ -24,8 +24,9 @@ use vltava_transport::client_log;
 
 use super::cluster::ClusterView;
 use super::consumed;
+use super::deleted_topics::{self, Misplaced};
 use super::job::{Job, MarkerRequest, PendingGroupReplies, Turn};
-use super::{records, store, topic};
+use super::{records, store};
 use crate::coordinators::host::{Host, RETRY_BACKOFF};
 use crate::coordinators::job::ExecutedJob;
 use crate::coordinators::log::{AppendOutcome, StateLog};
@@ -167,6 +168,7 @@ impl GroupHost {
         let mut published = self.state.metadata_published();
         let mut applied_image = self.state.image();
         groups.set_cluster(ClusterView::new(&applied_image, &self.state.options.groups));
+        let mut misplaced = Misplaced::All;
         loop {
             if jobs.is_empty() {
                 let due = groups.next_tick().map(|due| self.started_at + due.since_start());
@@ -196,14 +198,18 @@ impl GroupHost {
             let image = self.state.image();
             let mut resized = image.topics_resized_since(&applied_image);
             resized.extend(image.topics_reauthorised_since(&applied_image));
+            // A commit may have arrived after the offsets of its topic were moved.
+            let mut still_misplaced = if is_expiry_due { Misplaced::All } else { misplaced.clone() };
+            still_misplaced.note(&applied_image, &image, &resized);
             let TurnResult { output, mut executed, markers } =
-                self.turn(&mut groups, &mut jobs, is_expiry_due, (&image, &resized));
+                self.turn(&mut groups, &mut jobs, is_expiry_due, (&image, &resized), &mut still_misplaced);
             if seeded(SeededBug::AnswersCommitsEarly) {
                 executed.drain(..).for_each(|executed| executed.complete(Ok(())));
             }
             match self.store(output.records).await {
                 AppendOutcome::Durable => {
                     applied_image = image;
+                    misplaced = still_misplaced;
                     self.set_member_count(groups.member_count());
                     executed.into_iter().for_each(|executed| executed.complete(Ok(())));
                     for (token, reply) in output.replies {
@@ -243,6 +249,7 @@ impl GroupHost {
         jobs: &mut VecDeque<Job>,
         is_expiry_due: bool,
         (image, resized): (&Arc<Image>, &[Arc<str>]),
+        misplaced: &mut Misplaced,
     ) -> TurnResult {
         let mut output = Output::default();
         let mut all_executed = Vec::new();
@@ -253,6 +260,8 @@ impl GroupHost {
         let wall_ms = self.state.clock.now_ms();
         let mut context = Context { now, wall_ms, random: &mut random, members };
         groups.set_cluster(ClusterView::new(image, &self.state.options.groups));
+        // Before the requests: a commit for a new topic would overwrite the offset of a deleted one.
+        misplaced.resolve(groups, image, &mut output);
         if !resized.is_empty() {
             groups.topics_changed(&mut context, resized, &mut output);
         }
@@ -297,10 +306,16 @@ impl GroupHost {
             groups.tick(&mut context, out);
         }
         if is_expiry_due {
-            groups.expire(context.wall_ms, is_waited_for, out);
             let image = self.state.image();
+            let is_kept = |group: &GroupId, key: &OffsetKey| {
+                is_waited_for(group, key) || deleted_topics::is_dormant(&image, key)
+            };
+            groups.expire(context.wall_ms, is_kept, out);
             if self.state.check_current(&image).is_ok() {
-                groups.delete_obsolete_offsets(|key, committed| topic::is_gone(&image, key, committed), out);
+                groups.delete_obsolete_offsets(
+                    |key, committed| deleted_topics::is_obsolete(&image, key, committed),
+                    out,
+                );
             }
         }
         for group in &output.oversized_groups {

@@ -20,6 +20,7 @@
 pub mod cluster;
 pub mod consumed;
 pub mod consumer_records;
+pub mod deleted_topics;
 pub mod host;
 pub mod job;
 pub mod lag;

@@ -37,6 +37,27 @@ impl Admin for AdminService {
         unary!(&self.state, request, quotas::delete_topics)
     }
 
+    async fn list_deleted_topics(
+        &self,
+        request: Request<ListDeletedTopicsRequest>,
+    ) -> Result<Response<ListDeletedTopicsResponse>, Status> {
+        unary!(&self.state, request, admin::list_deleted_topics)
+    }
+
+    async fn undelete_topic(
+        &self,
+        request: Request<UndeleteTopicRequest>,
+    ) -> Result<Response<UndeleteTopicResponse>, Status> {
+        unary!(&self.state, request, admin::undelete_topic)
+    }
+
+    async fn purge_topic(
+        &self,
+        request: Request<PurgeTopicRequest>,
+    ) -> Result<Response<PurgeTopicResponse>, Status> {
+        unary!(&self.state, request, admin::purge_topic)
+    }
+
     async fn create_partitions(
         &self,
         request: Request<CreatePartitionsRequest>,

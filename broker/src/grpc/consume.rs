@@ -132,7 +132,7 @@ async fn run(
         }
         let pause = not_before.filter(|at| *at > Instant::now());
         if grant.is_open() && pause.is_none() {
-            check(&caller, shared.topic_name())?;
+            check(&caller, &shared.topic_name())?;
             rest_permit = None;
             let mut permit = None;
             params.position.max_bytes = state.memory.take_for_records(max_bytes, &mut permit);

@@ -58,6 +58,9 @@ const ORDERS: &str = "orders";
 const WORKERS: &str = "workers";
 const PAYER: &str = "payer";
 
+/// A deleted topic that can be restored.
+const GONE: &str = "gone";
+
 /// The `authorization` header of the only user: `alice` with the password `secret`.
 const ALICE: &str = "Basic YWxpY2U6c2VjcmV0";
 static PASSWORD: LazyLock<MetadataRecord> = LazyLock::new(|| {
@@ -204,6 +207,14 @@ async fn lead_topics(state: &Arc<BrokerState>) -> Vec<PartitionHandle> {
         records.push(record::partition(partition, &testing::single_replica()));
         records.push(record::topic_of_kind(partition.topic, name, internal));
     }
+    let gone = TopicId::new(4);
+    let deletion = vltava_metadata::Deletion {
+        offset: MetadataOffset::ZERO,
+        time_ms: None,
+        is_by_hand: false,
+        configs: Default::default(),
+    };
+    records.extend([record::topic(gone, GONE), record::topic_state(gone, GONE, Some(&deletion), &[])]);
     let mut image = Image::empty();
     image.apply(MetadataOffset::ZERO, &records).unwrap();
     state.image.store(Arc::new(image));

@@ -141,6 +141,8 @@ async fn create_missing(context: &Context, requested: &[MetadataRequestTopic]) -
         may_describe(&context.caller, name)
             && image.topic_named(name).is_none()
             && topic_name::validate(name).is_ok()
+            // The clients of a topic that was deleted by mistake would take its name at once.
+            && !image.deleted_topics_named(name).any(|(_, deletion)| deletion.holds_name(state.clock.now_ms()))
     });
     let topics: Vec<_> =
         missing.map(|name| NewTopic { name: name.to_owned(), ..NewTopic::default() }).collect();

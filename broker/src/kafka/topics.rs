@@ -242,8 +242,11 @@ pub async fn delete(context: &Context, request: DeleteTopicsRequest) -> DeleteTo
         (topic.filter(is_visible).map(|topic| topic.name.to_string()), *id, topic)
     });
     let requested: Vec<_> = by_name.chain(by_id).collect();
-    let forwarded =
-        v1::DeleteTopicsRequest { names, topic_ids: topic_ids.iter().map(|id| id.to_vec().into()).collect() };
+    let forwarded = v1::DeleteTopicsRequest {
+        names,
+        topic_ids: topic_ids.iter().map(|id| id.to_vec().into()).collect(),
+        ..Default::default()
+    };
     let outcomes: Vec<_> = match context.admit_mutation(STRICT_DELETION) {
         Ok(()) => match admin::delete_topics(&context.state, &context.caller, forwarded).await {
             Ok(response) => response.topics.into_iter().map(|topic| outcome(topic.error)).collect(),

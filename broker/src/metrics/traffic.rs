@@ -6,6 +6,7 @@ use std::array;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use arc_swap::{ArcSwap, Guard};
 use vltava_model::Time;
 
 use super::Counter;
@@ -41,7 +42,8 @@ struct TopicCounters {
 }
 
 impl TopicTraffic {
-    pub(super) fn new(topic: Arc<str>) -> Self {
+    /// Counters that appear in no metrics by themselves.
+    pub fn new(topic: Arc<str>) -> Self {
         Self(Arc::new(TopicCounters {
             topic,
             figures: array::from_fn(|_| Counter::default()),
@@ -80,7 +82,8 @@ impl From<&str> for TopicTraffic {
 
 /// The counters of one partition, and those of its topic.
 pub struct Traffic {
-    topic: TopicTraffic,
+    /// Replaced when the topic is deleted or restored.
+    topic: ArcSwap<TopicTraffic>,
     bytes: Counter,
     fetches: Counter,
     /// Set while this broker leads the partition.
@@ -107,30 +110,38 @@ impl LeaderStats {
 
 impl Traffic {
     pub fn of(topic: TopicTraffic) -> Self {
+        let topic = ArcSwap::from_pointee(topic);
         Self { topic, bytes: Counter::default(), fetches: Counter::default(), leading: Mutex::default() }
     }
 
-    pub fn topic(&self) -> &TopicTraffic {
-        &self.topic
+    pub fn topic(&self) -> Guard<Arc<TopicTraffic>> {
+        self.topic.load()
+    }
+
+    /// Counts in another topic from now on.
+    pub fn set_topic(&self, topic: TopicTraffic) {
+        self.topic.store(Arc::new(topic));
     }
 
     /// Counts a batch that a client appended.
     pub fn produced(&self, records: u32, bytes: usize) {
-        self.topic.add(Figure::ProducedBatches, 1);
-        self.topic.add(Figure::ProducedRecords, records.into());
-        self.topic.add(Figure::ProducedBytes, bytes as u64);
+        let topic = self.topic();
+        topic.add(Figure::ProducedBatches, 1);
+        topic.add(Figure::ProducedRecords, records.into());
+        topic.add(Figure::ProducedBytes, bytes as u64);
         self.bytes.add(bytes as u64);
     }
 
     /// Counts a client's fetch.
     pub fn fetched(&self, records: u64, bytes: usize) {
-        self.topic.add(Figure::Fetches, 1);
+        let topic = self.topic();
+        topic.add(Figure::Fetches, 1);
         self.fetches.add(1);
         if bytes == 0 {
             return;
         }
-        self.topic.add(Figure::FetchedRecords, records);
-        self.topic.add(Figure::FetchedBytes, bytes as u64);
+        topic.add(Figure::FetchedRecords, records);
+        topic.add(Figure::FetchedBytes, bytes as u64);
         self.bytes.add(bytes as u64);
     }
 

@@ -104,23 +104,24 @@ async fn call(
     state: &BrokerState,
     batch: impl Iterator<Item = &Proposal>,
 ) -> Result<Vec<AlterPartitionResult>, Status> {
-    let partitions: Vec<_> = batch.map(request).collect();
-    let request = AlterPartitionsRequest {
-        broker_id: state.node_id.get(),
-        broker_epoch: state.broker_epoch().get(),
-        partitions,
-    };
+    let local = (state.node_id, state.broker_epoch());
+    let partitions: Vec<_> = batch.map(|proposal| request(proposal, local)).collect();
+    let request =
+        AlterPartitionsRequest { broker_id: local.0.get(), broker_epoch: local.1.get(), partitions };
     let mut controller = state.controller.controller().await?;
     Ok(controller.alter_partitions(request).await?.into_inner().partitions)
 }
 
-fn request(proposal: &Proposal) -> AlterPartition {
+/// `local` is this broker's current registration. A partition knows the one under which it was opened, and
+/// the replica of a deleted topic stays open while its broker is decommissioned and taken back.
+fn request(proposal: &Proposal, local: (NodeId, BrokerEpoch)) -> AlterPartition {
+    let members = proposal.isr.iter().map(|member| if member.0 == local.0 { &local } else { member });
     AlterPartition {
         topic_id: proposal.partition.topic.to_bytes().to_vec().into(),
         partition: proposal.partition.partition.get(),
         leader_epoch: proposal.leader_epoch.get(),
         partition_epoch: proposal.partition_epoch.get(),
-        new_isr: proposal.isr.iter().map(isr_member).collect(),
+        new_isr: members.map(isr_member).collect(),
         ..AlterPartition::default()
     }
 }

@@ -4,6 +4,7 @@
 //! Nothing here decides anything about the cluster: it acts on committed metadata only.
 
 pub mod damage;
+pub mod deleted_topics;
 pub mod isr;
 pub mod locate;
 pub mod reconcile;

@@ -9,13 +9,14 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
 use vltava_metadata::{
-    BrokerState as BrokerStatus, Delta, Image, LocalChanges, LocalPartition, PartitionImage,
+    BrokerState as BrokerStatus, Delta, Image, LocalChanges, LocalPartition, PartitionImage, TopicImage,
 };
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicPartition};
 use vltava_proto::v1::{MetadataRecord, MetadataSnapshot};
 
 use crate::configs;
+use crate::metrics::traffic::TopicTraffic;
 use crate::options::FatalReason;
 use crate::shard::Shards;
 use crate::shard::command::{Assign, Command};
@@ -194,14 +195,14 @@ impl Reconciler {
             of.insert(*partition, after.clone());
         }
         let me = self.state.node_id;
-        for topic in changes.reconfigured.iter().filter_map(|id| self.image.topic(*id)) {
+        for topic in changes.reconfigured.iter().filter_map(|id| self.image.stored_topic(*id)) {
             for (index, partition) in topic.partitions().filter(|(_, partition)| partition.has_replica(me)) {
                 of.insert(topic.topic_partition(index), partition.clone());
             }
         }
         if self.is_level_raised() {
             // Some values of the config file take effect at the new level.
-            for topic in self.image.topics() {
+            for topic in self.image.stored_topics() {
                 for (index, partition) in
                     topic.partitions().filter(|(_, partition)| partition.has_replica(me))
                 {
@@ -231,7 +232,7 @@ impl Reconciler {
         configs: &mut BTreeMap<TopicId, Arc<TopicConfig>>,
         cluster: ClusterConfig,
     ) -> Option<Assign> {
-        let topic = self.image.topic(partition.topic)?;
+        let topic = self.image.stored_topic(partition.topic)?;
         let config = configs
             .entry(topic.id)
             .or_insert_with(|| Arc::new(configs::resolve(&self.image, &self.state.options, topic)))
@@ -246,13 +247,24 @@ impl Reconciler {
                     // A full queue may drop the report: the next reader finds the same damage.
                     let _ = shard.send(Command::Damaged { partition, reader, cause, what });
                 });
-                Arc::new(PartitionShared::new(partition, self.state.topics.of(&topic.name), hook))
+                Arc::new(PartitionShared::new(partition, self.traffic_of(topic), hook))
             }
         };
+        if shared.is_deleted() != topic.is_deleted() || shared.topic_name() != topic.name {
+            shared.set_topic(self.traffic_of(topic), topic.is_deleted());
+        }
         let recorded = image.directory_of(self.state.node_id);
         let directory = self.state.directories.place(partition, recorded);
         let topic_name = topic.name.clone();
         Some(Assign { partition, topic_name, image, eligible, config, cluster, shared, directory })
+    }
+
+    /// A deleted topic has no metrics, and shares none with a new topic of its name.
+    fn traffic_of(&self, topic: &TopicImage) -> TopicTraffic {
+        match topic.is_deleted() {
+            true => TopicTraffic::new(topic.name.clone()),
+            false => self.state.topics.of(&topic.name),
+        }
     }
 
     fn eligible(&self, node: NodeId) -> Option<(NodeId, BrokerEpoch)> {
@@ -299,7 +311,7 @@ impl Reconciler {
                 .iter()
                 .any(|target| !matches!(target, vltava_metadata::ConfigTarget::Topic(_)));
         let mut resolved = (*self.state.configs.load_full()).clone();
-        let mut resolve = |id: TopicId| match image.topic(id) {
+        let mut resolve = |id: TopicId| match image.stored_topic(id) {
             Some(topic) => {
                 resolved.insert(id, Arc::new(configs::resolve(image, &self.state.options, topic)));
             }
@@ -308,7 +320,7 @@ impl Reconciler {
             }
         };
         if everything {
-            image.topics().for_each(|topic| resolve(topic.id));
+            image.stored_topics().for_each(|topic| resolve(topic.id));
         }
         delta.topics().keys().copied().for_each(&mut resolve);
         for target in delta.configs() {

@@ -11,7 +11,7 @@ use vltava_transport::client_log;
 
 use super::item_results::{merge_in_order, remove_refused};
 use super::{Caller, Operation, Resource, TopicRef, authorise, may, target};
-use crate::configs::{check_allowed, check_changeable};
+use crate::configs::{self, check_allowed, check_changeable};
 use crate::controller_client::controller_channel;
 use crate::quorum::survey;
 use crate::state::BrokerState;
@@ -162,13 +162,77 @@ pub async fn delete_topics(
         let metadata_offset = image.offset().get();
         return Ok(v1::DeleteTopicsResponse { topics: merge_in_order(refused, Vec::new()), metadata_offset });
     }
+    request.time_ms = state.clock.certain_ms().ok();
     let deleted: Result<_, Refusal> = forward_and_wait!(state, caller, request, admin::delete_topics);
     let v1::DeleteTopicsResponse { topics, metadata_offset } = deleted?;
     Ok(v1::DeleteTopicsResponse { topics: merge_in_order(refused, topics), metadata_offset })
 }
 
 fn failed_topic(name: &str, refusal: Refusal) -> v1::TopicResult {
-    v1::TopicResult { name: name.to_owned(), error: Some(refusal.into()) }
+    v1::TopicResult { name: name.to_owned(), error: Some(refusal.into()), restorable_ms: None }
+}
+
+/// Lists the deleted topics that the caller may describe, the most recently deleted first.
+///
+/// # Errors
+/// When this broker's metadata are not current.
+pub async fn list_deleted_topics(
+    state: &BrokerState,
+    caller: &Caller,
+    _: v1::ListDeletedTopicsRequest,
+) -> Result<v1::ListDeletedTopicsResponse, Refusal> {
+    // Whoever has just deleted a topic through another broker must not be told that it is gone for good.
+    state.read_index.catch_up_once().await;
+    let image = state.image();
+    state.check_current(&image)?;
+    let retention_ms = configs::cluster(&image, &state.options).deleted_topic_retention_ms;
+    let now_ms = state.clock.certain_ms().ok();
+    let deleted = image.deleted_topics_oldest_first().into_iter().rev();
+    let visible =
+        deleted.filter(|(topic, _)| may(caller, Operation::Describe, &Resource::Topic(&topic.name)));
+    let topics = visible.map(|(topic, deletion)| v1::DeletedTopic {
+        name: topic.name.to_string(),
+        topic_id: topic.id.to_bytes().to_vec().into(),
+        partition_count: topic.partition_count(),
+        replication_factor: topic.replication_factor(),
+        deleted_at_ms: deletion.time_ms,
+        time_left_ms: deletion.time_left_ms(retention_ms, now_ms),
+        is_name_taken: image.topic_named(&topic.name).is_some(),
+        leaderless_partitions: topic.leaderless_count(),
+    });
+    Ok(v1::ListDeletedTopicsResponse { topics: topics.collect() })
+}
+
+/// Restores a deleted topic.
+///
+/// # Errors
+/// When it was not restored, or the outcome is unknown.
+pub async fn undelete_topic(
+    state: &BrokerState,
+    caller: &Caller,
+    request: v1::UndeleteTopicRequest,
+) -> Result<v1::UndeleteTopicResponse, Refusal> {
+    let old = Resource::Topic(&request.name);
+    authorise(caller, Operation::Delete, &old)?;
+    if !request.new_name.is_empty() && request.new_name != request.name {
+        // Under the new name other ACLs apply, which may let the caller read the records.
+        authorise(caller, Operation::Read, &old)?;
+        authorise_create(caller, &request.new_name)?;
+    }
+    forward_and_wait!(state, caller, request, admin::undelete_topic)
+}
+
+/// Removes deleted topics for good.
+///
+/// # Errors
+/// When none was removed, or the outcome is unknown.
+pub async fn purge_topic(
+    state: &BrokerState,
+    caller: &Caller,
+    request: v1::PurgeTopicRequest,
+) -> Result<v1::PurgeTopicResponse, Refusal> {
+    authorise(caller, Operation::Delete, &Resource::Topic(&request.name))?;
+    forward_and_wait!(state, caller, request, admin::purge_topic)
 }
 
 /// Raises a topic's number of partitions.

@@ -53,9 +53,9 @@ pub async fn describe_directories(
             let (Some(directory), Some(reader)) = (state.directories.of(*partition), shared.reader()) else {
                 continue;
             };
-            if is_wanted(shared.topic_name(), partition.partition) {
+            if !shared.is_deleted() && is_wanted(&shared.topic_name(), partition.partition) {
                 replicas.entry(directory).or_default().push(Replica {
-                    topic: shared.topic_name().clone(),
+                    topic: shared.topic_name(),
                     partition: partition.partition,
                     bytes: reader.size_bytes().ok(),
                     lag: shared.high_watermark().get().saturating_sub(shared.log_end().get()),

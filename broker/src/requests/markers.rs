@@ -46,7 +46,11 @@ pub async fn begin(
     timeout: Duration,
 ) -> Result<PendingMarker, Refusal> {
     let topic = TopicRef::with_id(partition.topic);
-    let handle = target::partition(state, &Caller::node(), Operation::Write, topic, partition.partition)?;
+    let handle = match state.partition(partition) {
+        // Clients can't reach a deleted topic, but its transactions have to end before it is restored.
+        Some(handle) if handle.shared().is_deleted() => handle,
+        _ => target::partition(state, &Caller::node(), Operation::Write, topic, partition.partition)?,
+    };
     let (reply, receiver) = oneshot::channel();
     let produce = Produce {
         partition,

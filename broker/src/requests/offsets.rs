@@ -134,7 +134,7 @@ pub async fn delete_records(
             _ => explain(code),
         })?;
     // Kafka Streams does this constantly with the records that it has processed.
-    let topic = Resource::Topic(handle.shared().topic_name()).to_string();
+    let topic = Resource::Topic(&handle.shared().topic_name()).to_string();
     let change = format!("records of partition {partition} below {deleted} deleted");
     caller.log_change_of_series("delete_records", &topic, &change);
     Ok(deleted)

@@ -74,7 +74,11 @@ fn find<'i>(
     let Some(id) = requested.id else {
         authorise(caller, operation, &Resource::Topic(requested.name))?;
         return image.topic_named(requested.name).ok_or_else(|| {
-            let message = format!("no topic is named '{}': see `vltava topics list`", requested.name);
+            let name = requested.name;
+            let message = match image.last_deleted(name) {
+                Some(_) => format!("no topic is named '{name}': it was deleted, and `vltava topics undelete {name}` restores it"),
+                None => format!("no topic is named '{name}': see `vltava topics list`"),
+            };
             state.not_found_error(image, ErrorCode::UnknownTopicOrPartition, message)
         });
     };

@@ -96,6 +96,8 @@ pub(super) fn settings(assign: &Assign) -> PartitionSettings {
         auto_create_topics: _,
         num_partitions: _,
         default_replication_factor: _,
+        // Read by `quorum/deleted_topics.rs`, and the controller.
+        deleted_topic_retention_ms: _,
         // Read by the controller.
         auto_leader_rebalance: _,
         leader_imbalance_check_interval_ms: _,

@@ -1,12 +1,12 @@
 //! The state of a partition that can be read without asking its shard: role, epoch, offsets, and access to
 //! its log.
 //!
-//! Written by the owning shard only. Readers see a consistent snapshot of (role, epoch, log) and watermarks
-//! that only rise within it.
+//! Written by the owning shard only, except for its topic. Readers see a consistent snapshot of (role, epoch,
+//! log) and watermarks that only rise within it.
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
@@ -62,6 +62,8 @@ pub fn is_missing(error: &io::Error) -> bool {
 pub struct PartitionShared {
     partition: TopicPartition,
     traffic: Traffic,
+    /// Whether its topic is deleted and kept.
+    is_deleted: AtomicBool,
     role: ArcSwap<ReplicaRole>,
     log_start: AtomicU64,
     high_watermark: AtomicU64,
@@ -78,6 +80,7 @@ impl PartitionShared {
         Self {
             partition,
             traffic: Traffic::of(topic),
+            is_deleted: AtomicBool::new(false),
             role: ArcSwap::from_pointee(ReplicaRole::Offline),
             log_start: AtomicU64::new(0),
             high_watermark: AtomicU64::new(0),
@@ -93,8 +96,20 @@ impl PartitionShared {
         self.partition
     }
 
-    pub fn topic_name(&self) -> &Arc<str> {
-        self.traffic.topic().topic()
+    pub fn topic_name(&self) -> Arc<str> {
+        self.traffic.topic().topic().clone()
+    }
+
+    /// Whether its topic is deleted and kept: it is replicated, but not served to clients.
+    pub fn is_deleted(&self) -> bool {
+        self.is_deleted.load(Ordering::Acquire)
+    }
+
+    /// Called by the reconciler when the topic is deleted or restored. Wakes readers, so that they notice.
+    pub fn set_topic(&self, topic: TopicTraffic, is_deleted: bool) {
+        self.traffic.set_topic(topic);
+        self.is_deleted.store(is_deleted, Ordering::Release);
+        self.moved.notify_waiters();
     }
 
     /// `topic-partition`, for log lines.
@@ -223,6 +238,10 @@ impl PartitionShared {
         &self,
         expected: Option<LeaderEpoch>,
     ) -> Result<(LeaderEpoch, Offset, LogReader), ErrorCode> {
+        if self.is_deleted() {
+            // Streams and waiting reads found the partition before the deletion.
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         match &**self.role.load() {
             ReplicaRole::Leading { epoch, epoch_start, reader } => match expected {
                 Some(asked) if asked < *epoch => Err(ErrorCode::FencedLeaderEpoch),

@@ -67,5 +67,5 @@ pub async fn admit(
 }
 
 fn partition_key(handle: &PartitionHandle) -> OffsetKey {
-    OffsetKey { topic: handle.shared().topic_name().clone(), partition: handle.partition().partition }
+    OffsetKey { topic: handle.shared().topic_name(), partition: handle.partition().partition }
 }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use vltava_coordinator::transactions::{Context, Output, Producer, Settings, Transactions};
 use vltava_model::{ErrorCode, Refusal, Time};
 
+use super::deleted_topics::TransactionTimes;
 use super::job::{Job, Turn};
 use super::markers::{self, MarkerOutcomes};
 use super::{TransactionCoordinators, records};
@@ -141,7 +142,12 @@ impl TransactionHost {
                     }
                     let coordinators = &self.coordinators;
                     let epoch = self.log.epoch;
-                    let markers = output.markers.into_iter();
+                    let markers = output.markers.into_iter().map(|marker| {
+                        let record = transactions.describe(&marker.id);
+                        let started_ms = record.and_then(|record| record.started_ms);
+                        let decided_ms = record.map_or(0, |record| record.updated_ms);
+                        (marker, TransactionTimes { started_ms, decided_ms })
+                    });
                     written.extend(
                         markers.filter_map(|marker| markers::write(coordinators, epoch, marker, &reports)),
                     );

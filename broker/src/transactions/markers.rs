@@ -18,6 +18,7 @@ use vltava_model::{ErrorCode, LeaderEpoch, NodeId, PartitionIndex, Refusal, Topi
 use vltava_proto::v1::transaction_peer_client::TransactionPeerClient;
 use vltava_proto::v1::{EndTransactionRequest, EndTransactionResponse, TransactionPartition};
 
+use super::deleted_topics::{Recipient, TransactionTimes, former_recipients};
 use super::{TransactionCoordinators, group_offsets};
 use crate::groups::topic::OFFSETS;
 use crate::requests::markers;
@@ -88,7 +89,7 @@ fn destination(image: &Image, is_current: bool, key: &OffsetKey) -> Destination 
 pub fn write(
     coordinators: &Arc<TransactionCoordinators>,
     epoch: LeaderEpoch,
-    marker: Marker,
+    (marker, times): (Marker, TransactionTimes),
     written: &mpsc::Sender<MarkerOutcomes>,
 ) -> Option<MarkerOutcomes> {
     let Marker { id, number, producer, is_commit, version, partitions } = marker;
@@ -109,8 +110,16 @@ pub fn write(
     let is_current = state.check_current(&image).is_ok();
     let mut known = Vec::new();
     let mut by_leader: BTreeMap<NodeId, (Vec<OffsetKey>, Vec<TopicPartition>)> = BTreeMap::new();
+    let mut ambiguous = Vec::new();
+    let now_ms = state.clock.now_ms();
     for key in partitions {
+        let mut recipients = former_recipients(&image, &key, times, now_ms);
         match destination(&image, is_current, &key) {
+            Destination::Leader(leader, partition) if !recipients.is_empty() => {
+                recipients.push(Recipient { partition, leader: Some(leader), is_required: true });
+                ambiguous.push((key, recipients));
+            }
+            Destination::Deleted if !recipients.is_empty() => ambiguous.push((key, recipients)),
             Destination::Leader(leader, partition) => {
                 let (keys, partitions) = by_leader.entry(leader).or_default();
                 keys.push(key);
@@ -129,17 +138,67 @@ pub fn write(
         let written = written.clone();
         let id = id.clone();
         tokio::spawn(async move {
-            let results = match leader == coordinators.state.node_id {
-                true => end_local(&coordinators, end, partitions).await,
-                false => end_remote(&coordinators.state, leader, end, &partitions).await,
-            };
+            let results = end_at(&coordinators, leader, end, partitions).await;
             let outcomes = keys.into_iter().zip(results.into_iter().map(outcome)).collect();
             // The coordinator may have stopped.
             let _ = written.send(MarkerOutcomes { id, number, outcomes }).await;
             drop(permit);
         });
     }
+    if !ambiguous.is_empty() {
+        let (coordinators, written, id) = (coordinators.clone(), written.clone(), id.clone());
+        tokio::spawn(async move {
+            let outcomes = end_in_all(&coordinators, end, ambiguous).await;
+            // The coordinator may have stopped.
+            let _ = written.send(MarkerOutcomes { id, number, outcomes }).await;
+        });
+    }
     (!known.is_empty()).then_some(MarkerOutcomes { id, number, outcomes: known })
+}
+
+/// Writes a marker for names that may mean several partitions. It counts as written for a name once all
+/// required recipients have it.
+async fn end_in_all(
+    coordinators: &Arc<TransactionCoordinators>,
+    end: MarkerSpec,
+    names: Vec<(OffsetKey, Vec<Recipient>)>,
+) -> Vec<(OffsetKey, Outcome)> {
+    let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
+    for recipient in names.iter().flat_map(|(_, recipients)| recipients) {
+        if let Some(leader) = recipient.leader {
+            by_leader.entry(leader).or_default().push(recipient.partition);
+        }
+    }
+    let mut requests = JoinSet::new();
+    for (leader, partitions) in by_leader {
+        let Some(permit) = coordinators.in_flight.try_acquire(leader) else { continue };
+        let coordinators = coordinators.clone();
+        requests.spawn(async move {
+            let results = end_at(&coordinators, leader, end, partitions.clone()).await;
+            drop(permit);
+            partitions.into_iter().zip(results.into_iter().map(outcome))
+        });
+    }
+    let outcomes: BTreeMap<_, _> = requests.join_all().await.into_iter().flatten().collect();
+    let is_done = |recipient: &Recipient| {
+        !recipient.is_required || outcomes.get(&recipient.partition) == Some(&Outcome::Written)
+    };
+    let of_name = |(key, recipients): (OffsetKey, Vec<Recipient>)| {
+        (key, if recipients.iter().all(is_done) { Outcome::Written } else { Outcome::Failed })
+    };
+    names.into_iter().map(of_name).collect()
+}
+
+async fn end_at(
+    coordinators: &Arc<TransactionCoordinators>,
+    leader: NodeId,
+    end: MarkerSpec,
+    partitions: Vec<TopicPartition>,
+) -> Vec<Result<(), ErrorCode>> {
+    match leader == coordinators.state.node_id {
+        true => end_local(coordinators, end, partitions).await,
+        false => end_remote(&coordinators.state, leader, end, &partitions).await,
+    }
 }
 
 fn outcome(result: Result<(), ErrorCode>) -> Outcome {

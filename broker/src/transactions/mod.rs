@@ -15,6 +15,7 @@
 //! | [`records`] | stored records, in Kafka's format |
 
 pub mod admission;
+mod deleted_topics;
 pub mod group_offsets;
 pub mod hanging;
 pub mod host;

@@ -20,6 +20,8 @@ pub struct ImageView {
     next_producer_id: u64,
     brokers: Vec<Broker>,
     topics: Vec<Topic>,
+    /// Those that can be restored, the oldest first.
+    deleted_topics: Vec<DeletedTopic>,
     configs: Vec<Config>,
     acls: Vec<acls::Entry>,
     users: Vec<User>,
@@ -51,6 +53,14 @@ struct Topic {
 }
 
 #[derive(Serialize)]
+struct DeletedTopic {
+    #[serde(flatten)]
+    topic: Topic,
+    deleted_at_ms: Option<i64>,
+    configs: BTreeMap<String, String>,
+}
+
+#[derive(Serialize)]
 struct Partition {
     partition: u32,
     leader: Option<u32>,
@@ -78,6 +88,9 @@ impl From<&Image> for ImageView {
             next_producer_id: image.next_producer_id().get(),
             brokers: image.brokers().map(|broker| view_broker(broker)).collect(),
             topics: image.topics().map(|topic| view_topic(topic)).collect(),
+            deleted_topics: (image.deleted_topics_oldest_first().into_iter())
+                .map(|(topic, deletion)| view_deleted_topic(topic, deletion))
+                .collect(),
             configs: configs
                 .targets()
                 .flat_map(|target| {
@@ -127,6 +140,14 @@ fn view_topic(topic: &vltava_metadata::TopicImage) -> Topic {
     Topic { name: topic.name.to_string(), topic_id: topic.id.to_string(), partitions: partitions.collect() }
 }
 
+fn view_deleted_topic(
+    topic: &vltava_metadata::TopicImage,
+    deletion: &vltava_metadata::Deletion,
+) -> DeletedTopic {
+    let configs = deletion.configs.iter().map(|(name, value)| (name.to_string(), value.to_string()));
+    DeletedTopic { topic: view_topic(topic), deleted_at_ms: deletion.time_ms, configs: configs.collect() }
+}
+
 impl ImageView {
     /// For people.
     pub fn text(&self) -> String {
@@ -142,6 +163,15 @@ impl ImageView {
         text.push_str(&self.brokers_table());
         text.push('\n');
         text.push_str(&self.topics_table());
+        if !self.deleted_topics.is_empty() {
+            let mut rows = Rows::new(&["deleted topic", "id", "partitions", "deleted at"]);
+            for DeletedTopic { topic, deleted_at_ms, .. } in &self.deleted_topics {
+                let deleted_at = or_dash(deleted_at_ms.map(crate::times::time_text));
+                rows.add([&topic.name, &topic.topic_id, &topic.partitions.len().to_string(), &deleted_at]);
+            }
+            text.push('\n');
+            text.push_str(&rows.render());
+        }
         if !self.configs.is_empty() {
             let mut rows = Rows::new(&["configs of", "name", "value"]);
             self.configs.iter().for_each(|config| rows.add([&config.target, &config.name, &config.value]));

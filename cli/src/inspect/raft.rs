@@ -226,6 +226,8 @@ fn kind(record: &MetadataRecord) -> &'static str {
         Some(Record::BrokerRemoved(_)) => "broker removed",
         Some(Record::Topic(_)) => "topic",
         Some(Record::TopicRemoved(_)) => "topic removed",
+        Some(Record::TopicState(state)) if state.deletion.is_some() => "topic deleted",
+        Some(Record::TopicState(_)) => "topic restored",
         Some(Record::Partition(_)) => "partition",
         Some(Record::Config(_)) => "config",
         Some(Record::ProducerIds(_)) => "producer ids",

@@ -17,9 +17,14 @@ use crate::output::{self, Rows};
 Examples:
   vltava topics list
   vltava topics list --output json
+  vltava topics list --deleted
 
 The size is that of the records, each counted once: on the disks they take as much for each replica.")]
-pub struct ListArgs {}
+pub struct ListArgs {
+    /// List the deleted topics that can be restored, with the time that is left
+    #[arg(long)]
+    pub(super) deleted: bool,
+}
 
 #[derive(Serialize)]
 struct Topics {

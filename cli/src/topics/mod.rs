@@ -4,11 +4,14 @@
 mod alter;
 mod create;
 mod delete;
+mod deleted;
 mod describe;
 mod elect;
 mod list;
+mod purge;
 mod reassign;
 mod records;
+mod undelete;
 mod usage;
 
 use clap::{Args, Subcommand};
@@ -40,6 +43,10 @@ enum TopicsCommand {
     Alter(alter::AlterArgs),
     /// Delete topics with all their records
     Delete(delete::DeleteArgs),
+    /// Restore a deleted topic
+    Undelete(undelete::UndeleteArgs),
+    /// Free the disk space of a deleted topic: it can't be restored any more
+    Purge(purge::PurgeArgs),
     /// Delete the oldest records of a partition
     DeleteRecords(records::DeleteRecordsArgs),
     /// Move leaderships, to the preferred replica for one
@@ -56,17 +63,24 @@ impl TopicsArgs {
 
     /// Whether it may wait for a confirmation on the terminal.
     pub fn asks_for_confirmation(&self) -> bool {
-        matches!(&self.command, TopicsCommand::Delete(args) if args.asks_for_confirmation())
+        match &self.command {
+            TopicsCommand::Delete(args) => args.asks_for_confirmation(),
+            TopicsCommand::Purge(args) => args.asks_for_confirmation(),
+            _ => false,
+        }
     }
 }
 
 pub async fn run(args: TopicsArgs, context: &Context) -> CliResult {
     match args.command {
         TopicsCommand::Create(args) => create::run(args, context).await,
+        TopicsCommand::List(args) if args.deleted => deleted::list(context).await,
         TopicsCommand::List(_) => list::run(context).await,
         TopicsCommand::Describe(args) => describe::run(args, context).await,
         TopicsCommand::Alter(args) => alter::run(args, context).await,
         TopicsCommand::Delete(args) => delete::run(args, context).await,
+        TopicsCommand::Undelete(args) => undelete::run(args, context).await,
+        TopicsCommand::Purge(args) => purge::run(args, context).await,
         TopicsCommand::DeleteRecords(args) => records::run(args, context).await,
         TopicsCommand::ElectLeaders(args) => elect::run(args, context).await,
         TopicsCommand::Reassign(args) => reassign::run(args, context).await,

@@ -225,7 +225,7 @@ fn records_for(
     let affected: Vec<&Arc<TopicImage>> = match target {
         _ if !affects_elections => Vec::new(),
         ConfigTarget::Topic(name) => view.image.topic_named(name).into_iter().collect(),
-        ConfigTarget::Cluster => view.image.topics().collect(),
+        ConfigTarget::Cluster => view.image.stored_topics().collect(),
         ConfigTarget::Broker(_) | ConfigTarget::Group(_) => Vec::new(),
     };
     let mut first = Vec::new();
@@ -276,7 +276,10 @@ fn rules_after(
         Some(changed) if of == target => *changed,
         _ => view.image.configs().value(of, name),
     };
-    let of_topic = |name: &str| layer(&own, name);
+    let of_topic = |name: &str| match topic.is_deleted() {
+        true => view.image.own_config(topic, name),
+        false => layer(&own, name),
+    };
     let of_cluster = |name: &str| layer(&ConfigTarget::Cluster, name);
     let of_file = |name: &str| view.settings.in_file(name);
     let config = TopicConfig::resolve(&of_topic, &[&of_cluster, &of_file]).ok()?;

@@ -84,7 +84,7 @@ fn alter(view: &View, node: NodeId, proposal: &AlterPartition) -> Result<AlterOu
     let of = TopicPartition::new(id, PartitionIndex::new(proposal.partition));
     let topic = view
         .image
-        .topic(id)
+        .stored_topic(id)
         .ok_or_else(|| Refusal::new(ErrorCode::UnknownTopicId, format!("no topic has the id {id}")))?;
     let image = topic.partition(of.partition).ok_or_else(|| {
         Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("partition {of} does not exist"))

@@ -11,7 +11,7 @@ use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View};
 use crate::elections::LogDefect;
 
-/// Records directories. Partitions that are deleted, or no longer on the broker, are skipped.
+/// Records directories. Partitions that are gone, or no longer on the broker, are skipped.
 ///
 /// # Errors
 /// STALE_BROKER_EPOCH; INVALID_REQUEST for a directory that is not the broker's, or a partition named twice.
@@ -62,7 +62,7 @@ fn with_directory(
     of: TopicPartition,
     directory: DirectoryId,
 ) -> Option<PartitionImage> {
-    let topic = view.image.topic(of.topic)?;
+    let topic = view.image.stored_topic(of.topic)?;
     let image = topic.partition(of.partition)?;
     let position = image.replicas.iter().position(|replica| *replica == node)?;
     let before = image.directory_of(node);

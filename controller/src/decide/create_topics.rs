@@ -59,6 +59,12 @@ pub(super) fn internal(view: &View, new_topic: &NewTopic) -> Result<Vec<Metadata
     Ok(TopicCreator::new(view, std::slice::from_ref(new_topic)).create(new_topic, None, true)?.records)
 }
 
+/// Whether a topic may be given a name.
+pub(super) fn check_name(view: &View, name: &str) -> Result<(), Refusal> {
+    check_not_reserved(name)?;
+    TopicNames::of(view.image, std::iter::once(name)).check(name)
+}
+
 fn check_not_reserved(name: &str) -> Result<(), Refusal> {
     if topic_name::RESERVED.contains(&name) {
         let what = format!("{name} is a topic of the cluster's own, which makes it when it needs it");
@@ -209,7 +215,7 @@ impl<'a> TopicCreator<'a> {
 
     fn is_free(&self, id: TopicId) -> bool {
         let image = self.view.image;
-        let is_taken = image.topic(id).is_some() || image.unfinished_topics().any(|other| other == id);
+        let is_taken = image.stored_topic(id).is_some() || image.unfinished_topics().any(|other| other == id);
         id != TopicId::default() && !is_taken
     }
 }

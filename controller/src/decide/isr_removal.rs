@@ -26,7 +26,7 @@ pub(super) enum ReplicaAction {
     MarkDefective(LogDefect),
 }
 
-/// All partitions that a broker holds, topic by topic.
+/// All partitions that a broker holds, topic by topic; those of deleted topics too.
 pub(super) fn hosted_partitions<'a>(
     view: View<'a>,
     node: NodeId,
@@ -36,7 +36,8 @@ pub(super) fn hosted_partitions<'a>(
         let (topic, rules) = match current {
             Some(known) if known.0.id == partition.topic => known,
             _ => {
-                let topic = view.image.topic(partition.topic).expect("indexed partitions have a topic");
+                let topic =
+                    view.image.stored_topic(partition.topic).expect("indexed partitions have a topic");
                 (&**topic, TopicRules::of(&view, topic))
             }
         };

@@ -5,6 +5,7 @@
 //! controller or broker. A request for a partition that is being reassigned replaces its target.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use vltava_metadata::{BrokerState, PartitionImage, TopicImage, record};
 use vltava_model::{ErrorCode, Level, NodeId, PartitionIndex, TopicId, TopicPartition};
@@ -69,6 +70,28 @@ pub fn decide(
         Decision { records, response: ReassignPartitionsResponse { results, metadata_offset: 0 } };
     decision.response.metadata_offset = decision.offset_after(view).get();
     Ok(decision)
+}
+
+/// The records that cancel all reassignments of a topic.
+pub(super) fn cancel_all(view: &View, topic: &TopicImage) -> Vec<MetadataRecord> {
+    let rules = TopicRules::of(view, topic).elections();
+    let cancel = |(index, image): (PartitionIndex, &Arc<PartitionImage>)| {
+        let after = with_target(view, image, rules, &image.original().collect::<Vec<_>>())?;
+        Some(record::partition(topic.topic_partition(index), &after))
+    };
+    topic.partitions().filter(|(_, image)| image.is_reassigning()).filter_map(cancel).collect()
+}
+
+/// The partition on its way to `target`; `None` if nothing changes.
+fn with_target(
+    view: &View,
+    image: &PartitionImage,
+    rules: ElectionRules,
+    target: &[NodeId],
+) -> Option<PartitionImage> {
+    let may_lead = |node: NodeId| view.may_lead(node, image);
+    let reassigned = reassignment::towards(image, target, |node| only_directory(view, node));
+    view.change(image, rules, &may_lead).reassigned(reassigned).build()
 }
 
 /// The state shared by all partitions of a request.
@@ -166,9 +189,7 @@ impl<'a> Reassigner<'a> {
             }
         };
         let rules = self.rules_of(topic);
-        let may_lead = |node: NodeId| view.may_lead(node, image);
-        let reassigned = reassignment::towards(image, &target, |node| only_directory(view, node));
-        let after = view.change(image, rules, &may_lead).reassigned(reassigned).build();
+        let after = with_target(view, image, rules, &target);
         Ok(after.map(|after| record::partition(topic.topic_partition(index), &after)))
     }
 

@@ -76,7 +76,7 @@ pub fn decide(view: &View, request: &RegisterBroker) -> Result<Decision<Registra
     let clean_shutdown_epoch = request.previous_broker_epoch.map(BrokerEpoch::new);
     let predecessor = match known {
         Some(known) if clean_shutdown_epoch != Some(known.broker_epoch) => Predecessor::Crashed,
-        None if view.image.replica_count(node) > 0 => Predecessor::Crashed,
+        None if view.image.partitions_on(node).next().is_some() => Predecessor::Crashed,
         _ => Predecessor::Clean,
     };
     let before = known.map_or(&[][..], |known| &known.directories);

@@ -62,7 +62,7 @@ fn apply_report(
     let of = TopicPartition::new(id, PartitionIndex::new(report.partition));
     let topic = view
         .image
-        .topic(id)
+        .stored_topic(id)
         .ok_or_else(|| Refusal::new(ErrorCode::UnknownTopicId, format!("no topic has the id {id}")))?;
     let image = topic.partition(of.partition).filter(|image| image.has_replica(node)).ok_or_else(|| {
         let what = format!("broker {node} holds no replica of partition {of}");

@@ -5,6 +5,7 @@ mod brokers;
 mod cluster;
 mod configs;
 mod damage;
+mod deleted_topics;
 mod elections;
 mod isr;
 mod levels;

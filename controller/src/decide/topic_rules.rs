@@ -26,7 +26,7 @@ impl TopicRules {
     /// Resolves a topic's configs. If this version does not understand a recorded value, the defaults apply,
     /// and no log is trusted after a crash.
     pub(super) fn of(view: &View, topic: &TopicImage) -> Self {
-        Self::resolved(view.image.topic_config(&topic.name, None, &|name| view.settings.in_file(name)))
+        Self::resolved(view.image.topic_config(topic, None, &|name| view.settings.in_file(name)))
     }
 
     /// Resolves the rules of a topic that is being created with these configs.

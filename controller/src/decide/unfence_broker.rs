@@ -29,8 +29,8 @@ pub(super) fn elect_leaderless(
     may_lead: impl Fn(NodeId, &PartitionImage) -> bool,
 ) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
-    for of in view.image.leaderless_partitions() {
-        let topic = view.image.topic(of.topic).expect("indexed partitions have a topic");
+    for of in view.image.stored_leaderless_partitions() {
+        let topic = view.image.stored_topic(of.topic).expect("indexed partitions have a topic");
         let image = topic.partition(of.partition).expect("indexed partitions exist");
         if !image.replicas.iter().any(|node| may_lead(*node, image)) {
             continue;

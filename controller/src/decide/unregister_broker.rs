@@ -2,7 +2,8 @@
 //! nothing.
 //!
 //! A running broker can be removed if it is cordoned and has no replicas. It stays cordoned, which is how its
-//! process is recognised when it tries to register again ([`super::register_broker`]).
+//! process is recognised when it tries to register again ([`super::register_broker`]). Replicas of deleted
+//! topics don't hold it up.
 
 use vltava_metadata::{BrokerState, ConfigTarget, record};
 use vltava_model::configs::table::CORDONED_LOG_DIRS;

@@ -52,6 +52,29 @@ impl Admin for AdminService {
         decide!(self, request, delete_topics, Alter)
     }
 
+    async fn list_deleted_topics(
+        &self,
+        request: Request<ListDeletedTopicsRequest>,
+    ) -> Result<Response<ListDeletedTopicsResponse>, Status> {
+        admit(&request, Operation::Describe)?;
+        let text = "a controller does not know how much time is left: send this to a broker's GRPC listener";
+        Err(status::status(ErrorCode::InvalidRequest, text))
+    }
+
+    async fn undelete_topic(
+        &self,
+        request: Request<UndeleteTopicRequest>,
+    ) -> Result<Response<UndeleteTopicResponse>, Status> {
+        decide!(self, request, undelete_topic, Alter)
+    }
+
+    async fn purge_topic(
+        &self,
+        request: Request<PurgeTopicRequest>,
+    ) -> Result<Response<PurgeTopicResponse>, Status> {
+        decide!(self, request, purge_topic, Alter)
+    }
+
     async fn create_partitions(
         &self,
         request: Request<CreatePartitionsRequest>,

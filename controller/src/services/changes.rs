@@ -77,10 +77,15 @@ impl ChangeCollector {
                 self.created.insert(id, topic.name.clone());
             }
             Record::TopicRemoved(topic) => {
-                let found = TopicId::from_slice(&topic.topic_id).and_then(|id| image.topic(id));
+                let found = TopicId::from_slice(&topic.topic_id).and_then(|id| image.stored_topic(id));
                 let name = found.map_or("?", |topic| &*topic.name);
-                self.push(format!("topic {name}"), "deleted".into());
+                let change = match found.filter(|topic| topic.is_deleted()) {
+                    Some(topic) => format!("purged, id {}", topic.id),
+                    None => "deleted".into(),
+                };
+                self.push(format!("topic {name}"), change);
             }
+            Record::TopicState(state) => self.add_topic_state(image, state),
             Record::Partition(partition) => {
                 // A malformed record is refused when it is applied.
                 self.partitions.extend(PartitionImage::from_record(partition).ok());
@@ -111,6 +116,18 @@ impl ChangeCollector {
             // leave.
             Record::Cluster(_) | Record::Broker(_) | Record::ProducerIds(_) | Record::LoginSecret(_) => {}
         }
+    }
+
+    fn add_topic_state(&mut self, image: &Image, state: &v1::TopicStateRecord) {
+        let Some(before) = TopicId::from_slice(&state.topic_id).and_then(|id| image.stored_topic(id)) else {
+            return;
+        };
+        let change = match state.deletion {
+            Some(_) => "deleted, can be restored".to_owned(),
+            None if *before.name == *state.name => "restored".to_owned(),
+            None => format!("restored as {}", state.name),
+        };
+        self.push(format!("topic {}", before.name), format!("{change}, id {}", before.id));
     }
 
     fn add_config(&mut self, image: &Image, config: &v1::ConfigRecord) {
@@ -318,6 +335,25 @@ mod tests {
             described(&[record::partition(at(1), &partition(&[2, 1]))]),
             ["topic orders: partition 1 added on 2,1"]
         );
+    }
+
+    #[test]
+    fn a_deleted_topic_is_described_by_name_and_id() {
+        let deletion = vltava_metadata::Deletion {
+            offset: MetadataOffset::ZERO,
+            time_ms: None,
+            is_by_hand: false,
+            configs: BTreeMap::new(),
+        };
+        let kept = [record::topic_state(ORDERS, "orders", Some(&deletion), &[])];
+        assert_eq!(described(&kept), [format!("topic orders: deleted, can be restored, id {ORDERS}")]);
+        let deleted = image().replayed(image().offset(), &kept).unwrap();
+        let change = |record| changes(&deleted, &[record]).remove(0).change;
+        assert_eq!(
+            change(record::topic_state(ORDERS, "old", None, &[])),
+            format!("restored as old, id {ORDERS}")
+        );
+        assert_eq!(change(record::topic_removed(ORDERS)), format!("purged, id {ORDERS}"));
     }
 
     #[test]

@@ -12,8 +12,9 @@ use vltava_proto::v1::controller_server::Controller;
 use vltava_proto::v1::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterPartitionsRequest, AlterPartitionsResponse,
     AssignDirectoriesRequest, AssignDirectoriesResponse, BrokerMessage, ControllerMessage,
-    CreateInternalTopicRequest, CreateInternalTopicResponse, IdentifyRequest, IdentifyResponse,
-    ObserveRequest, ObserveResponse, RaftPosition, ReportReplicasRequest, ReportReplicasResponse,
+    CreateInternalTopicRequest, CreateInternalTopicResponse, ExpireDeletedTopicsRequest,
+    ExpireDeletedTopicsResponse, IdentifyRequest, IdentifyResponse, ObserveRequest, ObserveResponse,
+    RaftPosition, ReportReplicasRequest, ReportReplicasResponse,
 };
 
 use vltava_raft_store::{Position, VoterId};
@@ -102,6 +103,17 @@ impl Controller for ControllerService {
         admit(&request, Operation::ClusterAction)?;
         let request = request.into_inner();
         let decide = move |view: &decide::View| decide::report_replicas::decide(view, &request);
+        let decided = self.sessions.queue.decide(decide).await.map_err(|error| status_of(&error))?;
+        Ok(Response::new(decided.response))
+    }
+
+    async fn expire_deleted_topics(
+        &self,
+        request: Request<ExpireDeletedTopicsRequest>,
+    ) -> Result<Response<ExpireDeletedTopicsResponse>, Status> {
+        admit(&request, Operation::ClusterAction)?;
+        let request = request.into_inner();
+        let decide = move |view: &decide::View| decide::expire_deleted_topics::decide(view, &request);
         let decided = self.sessions.queue.decide(decide).await.map_err(|error| status_of(&error))?;
         Ok(Response::new(decided.response))
     }

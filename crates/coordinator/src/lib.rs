@@ -51,6 +51,7 @@ mod expression;
 mod group;
 mod group_step;
 mod ids;
+mod offset_moves;
 mod offsets;
 mod open_transactions;
 mod output;

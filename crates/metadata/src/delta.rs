@@ -82,6 +82,9 @@ impl TouchedKeys {
             Record::TopicRemoved(record) => {
                 self.add_topic(before, after, TopicId::from_slice(&record.topic_id))
             }
+            Record::TopicState(record) => {
+                self.add_topic(before, after, TopicId::from_slice(&record.topic_id))
+            }
             Record::Partition(record) => {
                 let topic = TopicId::from_slice(&record.topic_id);
                 let partition = PartitionIndex::new(record.partition);
@@ -104,7 +107,7 @@ impl TouchedKeys {
     fn add_topic(&mut self, before: &Image, after: &Image, id: Option<TopicId>) {
         let Some(id) = id else { return };
         self.topics.insert(id);
-        for topic in [before.topics.get(id), after.topics.get(id)].into_iter().flatten() {
+        for topic in [before.stored_topic(id), after.stored_topic(id)].into_iter().flatten() {
             self.configs.insert(ConfigTarget::Topic(topic.name.clone()));
             self.partitions.extend(topic.partitions().map(|(index, _)| topic.topic_partition(index)));
         }
@@ -113,7 +116,7 @@ impl TouchedKeys {
     fn add_all(&mut self, image: &Image) {
         self.brokers.extend(image.brokers.iter().map(|broker| broker.node_id));
         self.configs.extend(image.configs.targets().cloned());
-        for topic in image.topics.iter() {
+        for topic in image.topics.iter_stored() {
             self.topics.insert(topic.id);
             self.partitions.extend(topic.partitions().map(|(index, _)| topic.topic_partition(index)));
         }
@@ -140,8 +143,10 @@ impl Delta {
 
     fn of_touched(before: Image, after: Image, touched: TouchedKeys) -> Self {
         let topics = touched.topics.into_iter().filter_map(|id| {
-            let change = match (before.topics.get(id).cloned(), after.topics.get(id).cloned()) {
-                (Some(_), Some(_)) => return None,
+            let change = match (before.stored_topic(id).cloned(), after.stored_topic(id).cloned()) {
+                (Some(old), Some(new)) if old.name == new.name && old.deletion == new.deletion => {
+                    return None;
+                }
                 (before, after) => Change::between(before, after)?,
             };
             Some((id, change))
@@ -176,12 +181,13 @@ impl Delta {
         &self.after
     }
 
-    /// Topics that are new or gone. A topic whose partitions changed is not in it.
+    /// Topics that are new, deleted, restored, or gone for good. A topic whose partitions changed is not in it.
     pub fn topics(&self) -> &BTreeMap<TopicId, Change<Arc<TopicImage>>> {
         &self.topics
     }
 
-    /// Partitions that are new, gone or changed, those of new and deleted topics among them.
+    /// Partitions that are new, gone or changed, those of new and removed topics among them. Partitions of a
+    /// deleted topic stay until it is removed for good.
     pub fn partitions(&self) -> &BTreeMap<TopicPartition, Change<Arc<PartitionImage>>> {
         &self.partitions
     }

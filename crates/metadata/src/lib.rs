@@ -21,6 +21,11 @@
 //! invisible ([`Image::unfinished_topics`]); the `TopicRecord` comes last and makes all of them visible at
 //! once. If a controller dies half-way, a `TopicRemovedRecord` removes the leftovers. Partitions that are
 //! added to an existing topic become visible one by one, in the order of their numbers.
+//!
+//! # A topic is live or deleted
+//! A deleted topic that can be restored has lost only its name: its partitions are replicated and led as
+//! before. Queries see live topics, except those that replication needs, which say so: [`Image::stored_topic`],
+//! [`Image::partition`], [`Image::partitions_on`] and the like. *Stored* topics are the live and the deleted ones.
 
 pub mod access;
 pub mod delta;
@@ -35,7 +40,7 @@ pub mod throttle;
 pub use delta::{Change, Delta};
 pub use error::ReplayError;
 pub use image::{
-    AccessImage, BrokerImage, BrokerState, ConfigTarget, DamagedReplica, Endpoint, Image, LeaderRecovery,
-    METADATA_VERSION, PartitionImage, TopicImage,
+    AccessImage, BrokerImage, BrokerState, ConfigTarget, DamagedReplica, Deletion, Endpoint, FormerName,
+    Image, LeaderRecovery, METADATA_VERSION, PartitionImage, TopicImage,
 };
 pub use local::{ClosedPartition, LocalChanges, LocalPartition};

@@ -1,6 +1,7 @@
 //! The effects of a delta on one broker: replicas to open, lead, follow and close. Must not know how that is
 //! done.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use vltava_model::{NodeId, TopicId, TopicPartition};
@@ -33,7 +34,7 @@ pub struct ClosedPartition {
     pub before: Arc<PartitionImage>,
 }
 
-/// A deleted topic of which the broker held replicas.
+/// A topic that is gone for good, and of which the broker held replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeletedTopic {
     pub id: TopicId,
@@ -55,7 +56,7 @@ pub struct LocalChanges {
     /// Replicas that lead and whose state is new or changed.
     pub leaders: Vec<LocalPartition>,
     /// Topics that the broker holds replicas of and whose configs may resolve to other values, new topics not
-    /// among them.
+    /// among them. Those that were deleted and are kept, or were restored, are.
     pub reconfigured: Vec<TopicId>,
 }
 
@@ -109,32 +110,28 @@ impl LocalChanges {
     }
 }
 
-/// Topics held before and after whose own configs, or the defaults beneath them, changed.
+/// Topics held before and after that were deleted or restored, or whose own configs, or the defaults beneath
+/// them, changed.
 fn reconfigured(delta: &Delta, node: NodeId) -> Vec<TopicId> {
+    let existed = |id: &TopicId| delta.before().stored_topic(*id).is_some();
     let defaults = [ConfigTarget::Cluster, ConfigTarget::Broker(node)];
-    let all = defaults.iter().any(|target| delta.configs().contains(target));
-    let changed = |id: &TopicId| {
-        let Some(topic) = delta.after().topic(*id) else { return false };
-        delta.before().topic(*id).is_some()
-            && (all || delta.configs().contains(&ConfigTarget::Topic(topic.name.clone())))
-    };
-    if all {
+    if defaults.iter().any(|target| delta.configs().contains(target)) {
         let mut held: Vec<_> = delta.after().partitions_on(node).map(|of| of.topic).collect();
         held.dedup();
-        held.retain(changed);
+        held.retain(existed);
         return held;
     }
     let named = delta.configs().iter().filter_map(|target| match target {
         ConfigTarget::Topic(name) => delta.after().topic_named(name),
         _ => None,
     });
-    named
-        .filter(|topic| topic.partitions().any(|(_, partition)| partition.has_replica(node)))
-        .map(|topic| topic.id)
-        .filter(changed)
-        .collect()
+    let changed = named.chain(delta.topics().values().filter_map(Change::after));
+    let held = changed
+        .filter(|topic| existed(&topic.id))
+        .filter(|topic| topic.partitions().any(|(_, partition)| partition.has_replica(node)));
+    held.map(|topic| topic.id).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn name_of(image: &Image, id: TopicId) -> Arc<str> {
-    image.topic(id).expect("a partition in a delta belongs to a topic of its image").name.clone()
+    image.stored_topic(id).expect("a partition in a delta belongs to a topic of its image").name.clone()
 }

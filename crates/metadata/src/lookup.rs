@@ -6,8 +6,8 @@ use vltava_model::configs::{BrokerConfig, ClusterConfig, ConfigError, Layer, Top
 use vltava_model::{BrokerEpoch, ClusterId, Level, NodeId, ProducerId, TopicId, TopicPartition};
 
 use crate::image::{
-    AccessImage, BrokerImage, BrokerState, ConfigTarget, ConfigsImage, FeaturesImage, Image, PartitionImage,
-    TopicImage,
+    AccessImage, BrokerImage, BrokerState, ConfigTarget, ConfigsImage, Deletion, FeaturesImage, Image,
+    PartitionImage, TopicImage,
 };
 
 impl Image {
@@ -73,11 +73,66 @@ impl Image {
     }
 
     pub fn topic(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
-        self.topics.get(id)
+        self.topics.live.get(id)
+    }
+
+    /// A live topic, or a deleted one that can be restored.
+    pub fn stored_topic(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
+        self.topics.stored(id)
+    }
+
+    /// The live topics by id, then the deleted ones.
+    pub fn stored_topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
+        self.topics.iter_stored()
+    }
+
+    /// The deleted topics that can be restored, by id.
+    pub fn deleted_topics(&self) -> impl Iterator<Item = (&Arc<TopicImage>, &Deletion)> {
+        self.topics.deleted.iter().filter_map(with_deletion)
+    }
+
+    /// [`Self::deleted_topics`] in the order of their deletion.
+    pub fn deleted_topics_oldest_first(&self) -> Vec<(&Arc<TopicImage>, &Deletion)> {
+        let mut deleted: Vec<_> = self.deleted_topics().collect();
+        deleted.sort_by_key(|(_, deletion)| deletion.offset);
+        deleted
+    }
+
+    /// The deleted topics that had a name when they were deleted, by id.
+    pub fn deleted_topics_named<'a>(
+        &'a self,
+        name: &str,
+    ) -> impl Iterator<Item = (&'a Arc<TopicImage>, &'a Deletion)> {
+        self.topics.once_named(name).filter(move |topic| *topic.name == *name).filter_map(with_deletion)
+    }
+
+    /// The most recently deleted topic of a name.
+    pub fn last_deleted(&self, name: &str) -> Option<(&Arc<TopicImage>, &Deletion)> {
+        self.deleted_topics_named(name).max_by_key(|(_, deletion)| deletion.offset)
+    }
+
+    /// The stored topics that have a name among their [`TopicImage::lost_names`].
+    pub fn topics_once_named<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        self.topics.once_named(name)
+    }
+
+    /// Whether any topic is deleted and kept, or was restored under another name.
+    pub fn has_lost_names(&self) -> bool {
+        self.topics.has_lost_names()
+    }
+
+    /// How many partitions the deleted topics have.
+    pub fn deleted_partition_count(&self) -> usize {
+        self.topics.deleted.partition_count()
+    }
+
+    /// Whether other topics are deleted and kept than in an earlier image. Visits only the differences.
+    pub fn has_other_deleted_topics_than(&self, before: &Image) -> bool {
+        !self.topics.deleted.resized_since(&before.topics.deleted).is_empty()
     }
 
     pub fn topic_named(&self, name: &str) -> Option<&Arc<TopicImage>> {
-        self.topics.get(self.topics.id_of(name)?)
+        self.topic(self.topics.id_of(name)?)
     }
 
     /// All topics, by name.
@@ -85,10 +140,10 @@ impl Image {
         self.topics.iter_by_name()
     }
 
-    /// The names of topics that were created, deleted or given more partitions since an earlier image. Visits
-    /// only the differences.
+    /// The names of topics that were created, deleted, restored or given more partitions since an earlier
+    /// image. Visits only the differences.
     pub fn topics_resized_since(&self, before: &Image) -> Vec<Arc<str>> {
-        self.topics.resized_since(&before.topics)
+        self.topics.live.resized_since(&before.topics.live)
     }
 
     /// The names of topics whose ACLs differ from an earlier image: other principals may see them now.
@@ -103,56 +158,65 @@ impl Image {
     }
 
     pub fn topic_count(&self) -> usize {
-        self.topics.len()
+        self.topics.live.topic_count()
     }
 
     pub fn partition_count(&self) -> usize {
-        self.topics.partition_count()
+        self.topics.live.partition_count()
     }
 
+    /// A partition of a live or deleted topic.
     pub fn partition(&self, of: TopicPartition) -> Option<&Arc<PartitionImage>> {
-        self.topics.get(of.topic)?.partition(of.partition)
+        self.stored_topic(of.topic)?.partition(of.partition)
     }
 
     /// All partitions of all topics, by topic id and number.
     pub fn partitions(&self) -> impl Iterator<Item = (TopicPartition, &Arc<PartitionImage>)> {
-        self.topics.iter().flat_map(|topic| {
-            topic.partitions().map(|(index, partition)| (topic.topic_partition(index), partition))
-        })
+        self.topics.live.iter().flat_map(|topic| partitions_of(topic))
     }
 
-    /// Partitions with a replica on a broker.
+    /// [`Self::partitions`], then those of the deleted topics.
+    pub fn stored_partitions(&self) -> impl Iterator<Item = (TopicPartition, &Arc<PartitionImage>)> {
+        self.stored_topics().flat_map(|topic| partitions_of(topic))
+    }
+
+    /// Partitions of live and deleted topics with a replica on a broker, topic by topic.
     pub fn partitions_on(&self, node: NodeId) -> impl Iterator<Item = TopicPartition> {
-        self.topics.index().held_by(node)
+        self.topics.live.index().held_by(node).chain(self.topics.deleted.index().held_by(node))
     }
 
-    /// Partitions that a broker leads.
+    /// Partitions of live and deleted topics that a broker leads.
     pub fn partitions_led_by(&self, node: NodeId) -> impl Iterator<Item = TopicPartition> {
-        self.topics.index().led_by(node)
+        self.topics.live.index().led_by(node).chain(self.topics.deleted.index().led_by(node))
     }
 
-    /// How many replicas a broker holds.
+    /// How many replicas of live topics a broker holds.
     pub fn replica_count(&self, node: NodeId) -> usize {
-        self.topics.index().held_count(node)
+        self.topics.live.index().held_count(node)
     }
 
-    /// How many partitions a broker leads.
+    /// How many partitions of live topics a broker leads.
     pub fn leader_count(&self, node: NodeId) -> usize {
-        self.topics.index().led_count(node)
+        self.topics.live.index().led_count(node)
     }
 
     /// Partitions that have a leader, but not the preferred one.
     pub fn imbalanced_partitions(&self) -> impl Iterator<Item = TopicPartition> {
-        self.topics.index().displaced()
+        self.topics.live.index().displaced()
     }
 
     pub fn leaderless_partitions(&self) -> impl Iterator<Item = TopicPartition> {
-        self.topics.index().leaderless()
+        self.topics.live.index().leaderless()
+    }
+
+    /// [`Self::leaderless_partitions`], then those of the deleted topics.
+    pub fn stored_leaderless_partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        self.leaderless_partitions().chain(self.topics.deleted.index().leaderless())
     }
 
     /// Partitions with a reassignment in progress.
     pub fn reassigning_partitions(&self) -> impl Iterator<Item = TopicPartition> {
-        self.topics.index().reassigned()
+        self.topics.live.index().reassigned()
     }
 
     /// Partitions with fewer in-sync replicas than replicas. Scans every partition: for metrics, not for
@@ -181,20 +245,27 @@ impl Image {
         self.topics.unfinished().map(|(id, _)| id)
     }
 
+    /// A value that was set on a live or deleted topic itself.
+    pub fn own_config<'a>(&'a self, topic: &'a TopicImage, name: &str) -> Option<&'a str> {
+        match &topic.deletion {
+            Some(deletion) => deletion.configs.get(name).map(|value| &**value),
+            None => self.configs.value(&ConfigTarget::Topic(topic.name.clone()), name),
+        }
+    }
+
     /// A topic's effective config: values set on the topic, then on one broker, then on the cluster, then in
-    /// the config file. The topic need not exist. The controller passes no broker: the configs that it reads
-    /// cannot be set on a single one.
+    /// the config file. The controller passes no broker: the configs that it reads cannot be set on a single
+    /// one.
     ///
     /// # Errors
     /// When a value was recorded that this version does not understand.
     pub fn topic_config<'a>(
         &'a self,
-        topic: &str,
+        topic: &'a TopicImage,
         node: Option<NodeId>,
         file: Layer<'_, 'a>,
     ) -> Result<TopicConfig, ConfigError> {
-        let target = ConfigTarget::Topic(topic.into());
-        let own = |name: &str| self.configs.value(&target, name);
+        let own = |name: &str| self.own_config(topic, name);
         let of_node = |name: &str| self.configs.value(&ConfigTarget::Broker(node?), name);
         let of_cluster = |name: &str| self.configs.value(&ConfigTarget::Cluster, name);
         TopicConfig::resolve(&own, &[&of_node, &of_cluster, &|name| file(name)])
@@ -216,4 +287,12 @@ impl Image {
         let of_cluster = |name: &str| self.configs.value(&ConfigTarget::Cluster, name);
         ClusterConfig::resolve(&[&of_cluster, &|name| file(name)])
     }
+}
+
+fn with_deletion(topic: &Arc<TopicImage>) -> Option<(&Arc<TopicImage>, &Deletion)> {
+    Some((topic, topic.deletion.as_deref()?))
+}
+
+fn partitions_of(topic: &TopicImage) -> impl Iterator<Item = (TopicPartition, &Arc<PartitionImage>)> {
+    topic.partitions().map(|(index, partition)| (topic.topic_partition(index), partition))
 }

@@ -4,12 +4,12 @@ use vltava_model::access::{Acl, QuotaEntity, QuotaKey, ScramCredential, ScramMec
 use vltava_model::{BrokerEpoch, ClusterId, Level, NodeId, ProducerId, TopicId, TopicPartition};
 use vltava_proto::v1::{
     BrokerRemovedRecord, ClusterRecord, ConfigRecord, FeatureRecord, LevelRecord, LoginSecretRecord,
-    MetadataRecord, ProducerIdsRecord, ScramRemovedRecord, TopicRecord, TopicRemovedRecord,
+    MetadataRecord, ProducerIdsRecord, ScramRemovedRecord, TopicRecord, TopicRemovedRecord, TopicStateRecord,
     metadata_record::Record,
 };
 
 use crate::access::{acl_to_proto, credential_to_proto, quota_to_proto};
-use crate::image::{BrokerImage, ConfigTarget, METADATA_VERSION, PartitionImage};
+use crate::image::{BrokerImage, ConfigTarget, Deletion, FormerName, METADATA_VERSION, PartitionImage};
 
 fn wrap(record: Record) -> MetadataRecord {
     MetadataRecord { record: Some(record) }
@@ -56,6 +56,21 @@ pub fn topic_of_kind(id: TopicId, name: &str, internal: bool) -> MetadataRecord 
 
 pub fn topic_removed(id: TopicId) -> MetadataRecord {
     wrap(Record::TopicRemoved(TopicRemovedRecord { topic_id: id.to_bytes().to_vec().into() }))
+}
+
+/// A topic that is deleted and kept or, without a deletion, restored.
+pub fn topic_state(
+    id: TopicId,
+    name: &str,
+    deletion: Option<&Deletion>,
+    former_names: &[FormerName],
+) -> MetadataRecord {
+    wrap(Record::TopicState(TopicStateRecord {
+        topic_id: id.to_bytes().to_vec().into(),
+        name: name.into(),
+        deletion: deletion.map(Deletion::to_proto),
+        former_names: former_names.iter().map(FormerName::to_proto).collect(),
+    }))
 }
 
 /// A partition's complete state.

@@ -2,9 +2,9 @@
 //! equal bytes.
 //!
 //! The order: cluster, features by name, brokers by number, topics by id (each with its partitions before its
-//! own record), the partitions of unfinished topics, configs by target and name, producer ids, the login
-//! secret, access control lists, users by name and mechanism, quotas by entity and key. It knows no file and
-//! no transport.
+//! own record), deleted topics likewise, the partitions of unfinished topics, configs by target and name,
+//! producer ids, the login secret, access control lists, users by name and mechanism, quotas by entity and
+//! key. It knows no file and no transport.
 
 use vltava_model::{MetadataOffset, TopicPartition};
 use vltava_proto::v1::{MetadataRecord, MetadataSnapshot, metadata_record::Record};
@@ -17,7 +17,7 @@ use crate::record;
 impl Image {
     /// The whole state as records.
     pub fn to_snapshot(&self) -> MetadataSnapshot {
-        let mut records = Vec::with_capacity(self.topics.partition_count() + self.topics.len() + 16);
+        let mut records = Vec::with_capacity(self.partition_count() + self.topic_count() + 16);
         records.extend(self.cluster.id().map(record::cluster));
         let features = self.features.iter().map(|(name, level)| match name {
             METADATA_VERSION => record::level(self.level()),
@@ -46,12 +46,17 @@ impl Image {
     }
 
     fn push_topics(&self, records: &mut Vec<MetadataRecord>) {
-        for topic in self.topics.iter() {
+        for topic in self.topics.iter_stored() {
             let partitions = topic.partitions();
             records.extend(
                 partitions.map(|(index, image)| record::partition(topic.topic_partition(index), image)),
             );
-            records.push(record::topic_of_kind(topic.id, &topic.name, topic.is_internal));
+            records.push(match topic.lost_names().next() {
+                None => record::topic_of_kind(topic.id, &topic.name, topic.is_internal),
+                Some(_) => {
+                    record::topic_state(topic.id, &topic.name, topic.deletion.as_deref(), &topic.former_names)
+                }
+            });
         }
         for (id, topic) in self.topics.unfinished() {
             let partitions = topic.partitions();

@@ -43,6 +43,8 @@ impl Level {
     pub const MESSAGES_OF_ANY_SIZE: Self = Self(3);
     /// Host names in ACL entries: earlier releases could not read such metadata.
     pub const ACL_HOST_NAMES: Self = Self(3);
+    /// Deleted topics that can be restored: earlier releases could not read such metadata.
+    pub const UNDELETE: Self = Self(3);
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);
 

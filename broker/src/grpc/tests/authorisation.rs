@@ -87,12 +87,17 @@ fn access_rows() -> Vec<Row> {
 }
 
 fn topic_rows() -> Vec<Row> {
-    use Operation::{Alter, Create, Delete, Describe};
+    use Operation::{Alter, Create, Delete, Describe, Read};
     let topics = vec![NewTopic { name: "new".into(), ..Default::default() }];
     let create = CreateTopicsRequest { topics, ..Default::default() };
     let delete = DeleteTopicsRequest { names: vec![ORDERS.into()], ..Default::default() };
     let by_id = DeleteTopicsRequest {
         topic_ids: vec![TopicId::new(3).to_bytes().to_vec().into()],
+        ..Default::default()
+    };
+    let undelete = |new_name: &str| UndeleteTopicRequest {
+        name: ORDERS.into(),
+        new_name: new_name.into(),
         ..Default::default()
     };
     let more = CreatePartitionsRequest { topic: ORDERS.into(), total_count: 2, ..Default::default() };
@@ -103,6 +108,19 @@ fn topic_rows() -> Vec<Row> {
         row("Admin/CreateTopics", [(Create, ResourceType::Topic, "new")], create),
         row("Admin/DeleteTopics", [orders(Delete)], delete),
         row("Admin/DeleteTopics", [orders(Delete)], by_id),
+        row("Admin/ListDeletedTopics", [(Describe, ResourceType::Topic, GONE)], ListDeletedTopicsRequest {})
+            .shows(GONE),
+        row("Admin/UndeleteTopic", [orders(Delete)], undelete("")),
+        row(
+            "Admin/UndeleteTopic",
+            [orders(Delete), orders(Read), (Create, ResourceType::Topic, "new")],
+            undelete("new"),
+        ),
+        row(
+            "Admin/PurgeTopic",
+            [orders(Delete)],
+            PurgeTopicRequest { name: ORDERS.into(), ..Default::default() },
+        ),
         row("Admin/CreatePartitions", [orders(Alter)], more),
         row("Admin/DescribeTopics", [orders(Describe)], describe),
         row("Admin/DescribeTopics", [orders(Describe)], DescribeTopicsRequest::default()).shows(ORDERS),

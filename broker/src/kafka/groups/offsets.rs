@@ -20,8 +20,8 @@ use vltava_metadata::Image;
 use vltava_model::{ErrorCode, PartitionIndex, Refusal, TopicId};
 
 use super::{member, topic};
-use crate::groups::offset_changes;
 use crate::groups::requests as groups;
+use crate::groups::{deleted_topics, offset_changes};
 use crate::kafka::context::Context;
 use crate::kafka::errors::{self, NONE};
 use crate::requests::{Operation, Resource, TopicRef, authorise, may};
@@ -180,6 +180,7 @@ async fn fetch_all(context: &Context, group: &GroupId, reader: OffsetReader) -> 
     let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
     let is_visible = |(key, committed, _): &(OffsetKey, OffsetAndMetadata, _)| {
         is_of_current_topic(&image, key, committed)
+            && !deleted_topics::is_dormant(&image, key)
             && may(&context.caller, Operation::Describe, &Resource::Topic(&key.topic))
     };
     for (key, committed, stable) in all.into_iter().filter(is_visible) {
@@ -238,7 +239,12 @@ async fn fetch_some(
     });
     let keys: Vec<Option<OffsetKey>> = keys.collect();
     let id = group.clone();
-    let image = context.state.image();
+    let mut image = context.state.image();
+    if image.has_lost_names() && names.iter().flatten().any(|name| image.topic_named(name).is_none()) {
+        // The client may know that a topic was restored. Without its offsets it would start anew.
+        context.state.read_index.catch_up_once().await;
+        image = context.state.image();
+    }
     let committed =
         groups::ask_any(context.groups(), &context.caller, Operation::Describe, group, move |turn| {
             let committed = |key: &Option<OffsetKey>| -> Result<Option<OffsetAndMetadata>, ErrorCode> {

@@ -173,8 +173,11 @@ fn clients_do_not_touch_internal_topics() {
     let decision = create_internal_topic::decide(&cluster.view(), &create_request(&cluster)).unwrap();
     cluster.commit(decision);
     let id = cluster.image.topic_named(OFFSETS).unwrap().id;
-    let delete =
-        DeleteTopicsRequest { names: vec![OFFSETS.into()], topic_ids: vec![id.to_bytes().to_vec().into()] };
+    let delete = DeleteTopicsRequest {
+        names: vec![OFFSETS.into()],
+        topic_ids: vec![id.to_bytes().to_vec().into()],
+        ..Default::default()
+    };
     let deleted = delete_topics::decide(&cluster.view(), &delete).unwrap();
     assert!(deleted.records.is_empty());
     assert!(deleted.response.topics.iter().all(|it| error_of(&it.error) == "INVALID_TOPIC_EXCEPTION"));

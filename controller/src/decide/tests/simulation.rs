@@ -19,7 +19,7 @@ use vltava_proto::v1::{
     DeleteTopicsRequest, DirectoryAssignment, ElectLeadersRequest, ElectionType, Heartbeat, IsrMember,
     MetadataRecord, NamedPartition, NewTopic, PartitionReassignment, ReassignPartitionsRequest,
     RegisterBroker, ReplicaAssignment, ReplicaCondition, ReplicaReport, ReportReplicasRequest,
-    UnregisterBrokerRequest,
+    UndeleteTopicRequest, UnregisterBrokerRequest,
 };
 
 use super::cluster::*;
@@ -166,7 +166,7 @@ impl Simulation {
             .iter()
             .any(|old| !request.directories.contains(&old.to_bytes().to_vec().into()));
         let may_lack_records = |of: &TopicPartition| {
-            let topic = image.topic(of.topic).unwrap();
+            let topic = image.stored_topic(of.topic).unwrap();
             let relaxed = TopicRules::of(&view, topic).crash == CrashSafety::Relaxed;
             let unassigned = image.partition(*of).unwrap().directory_of(id).is_none();
             (relaxed && !was_clean_shutdown) || (unassigned && has_lost_directory)
@@ -250,7 +250,7 @@ impl Simulation {
     }
 
     fn random_partition(&mut self) -> Option<TopicPartition> {
-        let all: Vec<_> = self.cluster.image.partitions().map(|(of, _)| of).collect();
+        let all: Vec<_> = self.cluster.image.stored_partitions().map(|(of, _)| of).collect();
         all.choose(&mut self.random).copied()
     }
 
@@ -270,7 +270,8 @@ impl Simulation {
             5 if self.below(4) == 0 => self.pass_time(Duration::from_secs(2)),
             6 => self.create_topics(),
             7 => self.grow_topic(),
-            8 if self.below(3) == 0 => self.delete_topic(),
+            8 if self.below(2) == 0 => self.delete_topic(),
+            8 => self.undelete_topic(),
             9 => self.alter_config(),
             10 => self.administrate(),
             11 if self.disks == Disks::Failing => self.fail_disk(node),
@@ -325,7 +326,9 @@ impl Simulation {
     /// An administrator moves a partition, changes its target, or cancels that.
     fn reassign(&mut self) {
         let Some(of) = self.random_partition() else { return };
-        let topic = self.cluster.image.topic(of.topic).unwrap().name.to_string();
+        let Some(topic) = self.cluster.image.topic(of.topic).map(|topic| topic.name.to_string()) else {
+            return;
+        };
         let mut brokers: Vec<u32> = (0..NODES).collect();
         brokers.shuffle(&mut self.random);
         brokers.truncate(1 + self.below(3) as usize);
@@ -368,7 +371,9 @@ impl Simulation {
         let decision = unregister_broker::decide(&self.cluster.view(), &request);
         assert_eq!(decision.is_ok(), is_unused, "{broker:?}");
         // With replicas it would be lost to them for good, as if its disk had failed.
-        let Some(decision) = decision.ok().filter(|_| holds_nothing) else { return };
+        let Some(decision) = decision.ok().filter(|_| image.partitions_on(id).next().is_none()) else {
+            return;
+        };
         // Its process may register again, and then gets another epoch.
         self.history.epochs.remove(&broker.incarnation);
         self.commit(decision.records);
@@ -385,9 +390,22 @@ impl Simulation {
 
     fn delete_topic(&mut self) {
         let Some(topic) = self.random_topic() else { return };
-        let request = DeleteTopicsRequest { names: vec![topic], ..Default::default() };
+        let request =
+            DeleteTopicsRequest { names: vec![topic], purge: self.below(3) == 0, ..Default::default() };
         let decision = delete_topics::decide(&self.cluster.view(), &request).unwrap();
         self.commit(decision.records);
+    }
+
+    /// Under any name, which may be taken.
+    fn undelete_topic(&mut self) {
+        let deleted: Vec<_> =
+            self.cluster.image.deleted_topics().map(|(topic, _)| topic.name.to_string()).collect();
+        let Some(name) = deleted.choose(&mut self.random).cloned() else { return };
+        let new_name = format!("topic-{}", self.below(8));
+        let request = UndeleteTopicRequest { name, new_name, ..Default::default() };
+        if let Ok(decision) = undelete_topic::decide(&self.cluster.view(), &request) {
+            self.commit(decision.records);
+        }
     }
 
     fn alter_config(&mut self) {
@@ -476,7 +494,7 @@ impl Simulation {
 
     /// Damaged replicas are emptied if another leads; without a leader, some are restored.
     fn repair(&mut self) {
-        let all: Vec<_> = self.cluster.image.partitions().map(|(of, it)| (of, it.clone())).collect();
+        let all: Vec<_> = self.cluster.image.stored_partitions().map(|(of, it)| (of, it.clone())).collect();
         for (of, image) in all {
             for damaged in &image.damaged {
                 let condition = match image.leader {
@@ -609,7 +627,11 @@ impl Simulation {
         let states = self.cluster.image.brokers().map(|broker| broker.state);
         assert!(states.eq([BrokerState::Active; NODES as usize]), "everybody serves");
         if self.disks == Disks::Reliable {
-            assert_eq!(self.cluster.image.leaderless_partitions().count(), 0, "every log has a leader");
+            assert_eq!(
+                self.cluster.image.stored_leaderless_partitions().count(),
+                0,
+                "every log has a leader"
+            );
         }
         // A leaderless partition is restored only in every second round, and its other damaged replicas are
         // emptied after that.

@@ -205,8 +205,8 @@ fn a_deleted_topic_loses_its_configs_and_is_recreated_with_a_new_id() {
     assert_ne!(second, TopicId::default());
     // A deletion by id that is repeated does not reach the topic that has the name now.
     let by_id = |ids: &[&[u8]]| DeleteTopicsRequest {
-        names: Vec::new(),
         topic_ids: ids.iter().map(|id| id.to_vec().into()).collect(),
+        ..Default::default()
     };
     let request = by_id(&[&first.to_bytes(), b"short", &second.to_bytes(), &second.to_bytes()]);
     let response = cluster.commit(delete_topics::decide(&cluster.view(), &request).unwrap());
@@ -288,8 +288,8 @@ fn error_messages_match_kafka() {
 fn a_protected_topic_stays_until_that_is_lifted() {
     let mut cluster = Cluster::of(&[1]);
     let id = cluster.topic("orders", &[&[1]], &[("delete.protection", "true")]);
-    let by_name = DeleteTopicsRequest { names: vec!["orders".into()], topic_ids: vec![] };
-    let by_id = DeleteTopicsRequest { names: vec![], topic_ids: vec![id.to_bytes().to_vec().into()] };
+    let by_name = DeleteTopicsRequest { names: vec!["orders".into()], ..Default::default() };
+    let by_id = DeleteTopicsRequest { topic_ids: vec![id.to_bytes().to_vec().into()], ..Default::default() };
     for request in [&by_name, &by_id] {
         let decision = delete_topics::decide(&cluster.view(), request).unwrap();
         assert!(decision.records.is_empty());

@@ -1,5 +1,6 @@
 //! Config values that were set, by target. Knows no config's meaning.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -94,6 +95,12 @@ impl ConfigsImage {
 
     pub(super) fn forget(&mut self, target: &ConfigTarget) {
         self.by_target.remove(target);
+    }
+
+    pub(super) fn restore(&mut self, target: ConfigTarget, values: &BTreeMap<Arc<str>, Arc<str>>) {
+        if !values.is_empty() {
+            self.by_target.insert(target, values.clone().into_iter().collect());
+        }
     }
 
     pub(super) fn replay(&mut self, target: ConfigTarget, record: &ConfigRecord) {

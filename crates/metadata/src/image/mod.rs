@@ -8,6 +8,7 @@ mod brokers;
 mod cluster;
 mod configs;
 mod convert;
+mod deletion;
 mod features;
 mod index;
 mod partitions;
@@ -17,7 +18,7 @@ mod topics;
 use std::sync::Arc;
 
 use vltava_model::{Level, MetadataOffset};
-use vltava_proto::v1::{MetadataRecord, metadata_record::Record};
+use vltava_proto::v1::{MetadataRecord, TopicStateRecord, metadata_record::Record};
 
 use crate::delta::Delta;
 use crate::error::{RecordError, ReplayError};
@@ -26,11 +27,12 @@ pub use access::AccessImage;
 pub use brokers::{BrokerImage, BrokerState, BrokersImage, Endpoint};
 pub use cluster::ClusterImage;
 pub use configs::{ConfigTarget, ConfigsImage};
+pub use deletion::{Deletion, FormerName};
 pub use features::{FeaturesImage, METADATA_VERSION};
 pub use index::ReplicaIndex;
 pub use partitions::{DamagedReplica, LeaderRecovery, PartitionImage};
 pub use producer_ids::ProducerIdsImage;
-pub use topics::{TopicImage, TopicsImage, UnfinishedTopic};
+pub use topics::{TopicImage, TopicSet, TopicsImage, UnfinishedTopic};
 
 /// Whether records continue a log or rebuild a state from nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -122,11 +124,13 @@ impl Image {
                 self.topics.replay(record)
             }
             Record::TopicRemoved(record) => {
-                if let Some(topic) = self.topics.replay_removed(record)? {
+                // The configs under the name of a deleted topic are another topic's.
+                if let Some(topic) = self.topics.replay_removed(record)?.filter(|topic| !topic.is_deleted()) {
                     self.configs.forget(&ConfigTarget::Topic(topic.name.clone()));
                 }
                 Ok(())
             }
+            Record::TopicState(record) => self.replay_topic_state(record, source),
             Record::Partition(record) => {
                 let level = self.level();
                 let is_reassigning =
@@ -162,6 +166,28 @@ impl Image {
             Record::Quota(record) => self.access_mut()?.replay_quota(record),
             Record::LoginSecret(record) => self.access_mut()?.replay_login_secret(record),
         }
+    }
+
+    /// A topic and its configs change together, so that no broker ever applies the default retention to it.
+    fn replay_topic_state(
+        &mut self,
+        record: &TopicStateRecord,
+        source: ReplaySource,
+    ) -> Result<(), RecordError> {
+        let level = self.level();
+        if level < Level::UNDELETE {
+            let what = "a deleted topic that is kept";
+            return Err(RecordError::TooEarly { what, needs: Level::UNDELETE, level });
+        }
+        let Some(before) = self.topics.replay_state(record, source)? else { return Ok(()) };
+        match &before.deletion {
+            None => self.configs.forget(&ConfigTarget::Topic(before.name.clone())),
+            Some(deletion) if record.deletion.is_none() => {
+                self.configs.restore(ConfigTarget::Topic(record.name.as_str().into()), &deletion.configs);
+            }
+            Some(_) => {}
+        }
+        Ok(())
     }
 
     fn access_mut(&mut self) -> Result<&mut AccessImage, RecordError> {

@@ -230,6 +230,9 @@ keys! {
     AUTO_CREATE_TOPICS_ENABLE = cluster("auto.create.topics.enable", ConfigKind::Boolean, "true", "false",
         "Whether a topic is created when a client of a Kafka listener first requests it. For gRPC clients \
          an unknown name is an error.");
+    DELETED_TOPIC_RETENTION_MS = cluster("deleted.topic.retention.ms", integer(0, i64::MAX), "86400000", "3d",
+        "How long a deleted topic stays on the disks and can be restored, in milliseconds; 0 keeps none. A \
+         change also applies to topics that are deleted already. Kafka has no such config.");
     AUTO_LEADER_REBALANCE_ENABLE = cluster("auto.leader.rebalance.enable", ConfigKind::Boolean, "true",
         "true",
         "Whether leadership returns to the preferred replica automatically once that is in sync again.");

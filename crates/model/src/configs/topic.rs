@@ -17,6 +17,8 @@ pub struct CleanupPolicy {
 impl CleanupPolicy {
     /// The default policy.
     pub const DELETE: Self = Self { delete: true, compact: false };
+    /// The policy of a deleted topic, which keeps all its records.
+    pub const KEEP: Self = Self { delete: false, compact: false };
 }
 
 /// The effective configs of one topic.

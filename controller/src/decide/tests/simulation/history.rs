@@ -16,7 +16,7 @@ pub(super) struct History {
 
 impl History {
     pub(super) fn check(&mut self, image: &Image, view: &View) {
-        let alive: BTreeSet<_> = image.topics().map(|topic| topic.id).collect();
+        let alive: BTreeSet<_> = image.stored_topics().map(|topic| topic.id).collect();
         assert!(alive.is_disjoint(&self.deleted), "a topic id came back");
         self.deleted.extend(self.topics.difference(&alive));
         self.topics = alive;
@@ -24,7 +24,7 @@ impl History {
             let epoch = *self.epochs.entry(broker.incarnation).or_insert(broker.broker_epoch);
             assert_eq!(epoch, broker.broker_epoch, "one process has two broker epochs: {broker:?}");
         }
-        for topic in image.topics() {
+        for topic in image.stored_topics() {
             let min_isr = TopicRules::of(view, topic).min_insync_replicas;
             for (index, partition) in topic.partitions() {
                 let of = topic.topic_partition(index);

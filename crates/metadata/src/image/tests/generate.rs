@@ -11,7 +11,8 @@ use vltava_model::{
 use vltava_proto::v1::MetadataRecord;
 
 use crate::image::{
-    BrokerImage, BrokerState, ConfigTarget, DamagedReplica, Image, LeaderRecovery, PartitionImage,
+    BrokerImage, BrokerState, ConfigTarget, DamagedReplica, Deletion, FormerName, Image, LeaderRecovery,
+    PartitionImage,
 };
 use crate::record;
 
@@ -42,7 +43,7 @@ pub(super) fn records(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
     if image.cluster_id().is_none() {
         return vec![record::cluster(ClusterId::new(9)), record::level(Level::FIRST)];
     }
-    match random.below(14) {
+    match random.below(17) {
         0 => vec![broker(image, random)],
         1 => broker_removed(image, random),
         2 => new_topic(image, random),
@@ -59,6 +60,7 @@ pub(super) fn records(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
         // A state at the first level is replayed all the same.
         9 if image.level() < Level::HIGHEST && random.below(4) == 0 => vec![record::level(Level::HIGHEST)],
         10 | 11 if image.level() >= Level::ACCESS_CONTROL => access(image, random),
+        12..=14 if image.level() >= Level::UNDELETE => topic_state(image, random),
         _ => partition_change(image, random),
     }
 }
@@ -109,7 +111,7 @@ fn new_topic(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
         _ => TopicId::new(1 + u128::from(image.offset().get())),
     };
     let name = format!("topic-{}", random.below(6));
-    if image.topic_named(&name).is_some() || image.topic(id).is_some() {
+    if image.topic_named(&name).is_some() || image.stored_topic(id).is_some() {
         return Vec::new();
     }
     let mut records = Vec::new();
@@ -136,8 +138,35 @@ fn unfinished_part(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
 }
 
 fn topic_removed(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
-    let ids: Vec<_> = image.topics().map(|topic| topic.id).chain(image.unfinished_topics()).collect();
+    let ids: Vec<_> = image.stored_topics().map(|topic| topic.id).chain(image.unfinished_topics()).collect();
     random.pick(&ids).map(record::topic_removed).into_iter().collect()
+}
+
+/// Deletes a topic and keeps it, gives a deleted one another time, or restores it under any free name.
+fn topic_state(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
+    let topics: Vec<_> = image.stored_topics().filter(|topic| !topic.is_internal).cloned().collect();
+    let Some(topic) = random.pick(&topics) else { return Vec::new() };
+    let time_ms = Some(random.below(3) as i64).filter(|time| *time > 0);
+    let name = format!("topic-{}", random.below(6));
+    let deletion = match topic.deletion.as_deref() {
+        Some(deletion) if image.topic_named(&name).is_none() => {
+            let former = FormerName { name: topic.name.clone(), until_ms: deletion.time_ms };
+            let former = (*topic.name != name).then_some(former);
+            return vec![record::topic_state(topic.id, &name, None, former.as_slice())];
+        }
+        Some(deletion) => Deletion { time_ms, ..deletion.clone() },
+        None => {
+            let target = ConfigTarget::Topic(topic.name.clone());
+            let configs = image.configs().of(&target).map(|(name, value)| (name.into(), value.into()));
+            Deletion {
+                offset: image.offset(),
+                time_ms,
+                is_by_hand: random.below(2) == 0,
+                configs: configs.collect(),
+            }
+        }
+    };
+    vec![record::topic_state(topic.id, &topic.name, Some(&deletion), &topic.former_names)]
 }
 
 fn more_partitions(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
@@ -163,7 +192,7 @@ fn config(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
 }
 
 fn partition_change(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
-    let partitions: Vec<_> = image.partitions().map(|(of, it)| (of, it.clone())).collect();
+    let partitions: Vec<_> = image.stored_partitions().map(|(of, it)| (of, it.clone())).collect();
     let Some((of, before)) = random.pick(&partitions) else { return Vec::new() };
     let mut after = (*before).clone();
     if random.below(4) == 0 {

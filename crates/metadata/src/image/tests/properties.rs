@@ -44,7 +44,7 @@ impl Mirror {
     fn follow(&mut self, delta: &Delta, node: NodeId) {
         let changes = delta.local_changes(node);
         for topic in &changes.deleted {
-            assert_eq!(delta.before().topic(topic.id).map(|it| &it.name), Some(&topic.name));
+            assert_eq!(delta.before().stored_topic(topic.id).map(|it| &it.name), Some(&topic.name));
             for of in &topic.partitions {
                 assert!(self.held.remove(of).is_some(), "{of} was not held");
             }
@@ -60,13 +60,18 @@ impl Mirror {
             assert_eq!(before, local.before, "{}", local.partition);
         }
         for id in &changes.reconfigured {
-            let topic = delta.after().topic(*id).unwrap();
+            let topic = delta.after().stored_topic(*id).unwrap();
             assert!(topic.partitions().any(|(_, it)| it.has_replica(node)));
+        }
+        for (id, change) in delta.topics() {
+            let is_held = self.held.keys().any(|of| of.topic == *id);
+            let is_deleted_or_restored = change.before().is_some() && change.after().is_some();
+            assert!(!(is_held && is_deleted_or_restored) || changes.reconfigured.contains(id));
         }
     }
 
     fn of(image: &Image, node: NodeId) -> Self {
-        let held = image.partitions().filter(|(_, it)| it.has_replica(node));
+        let held = image.stored_partitions().filter(|(_, it)| it.has_replica(node));
         Self { held: held.map(|(of, it)| (of, it.clone())).collect() }
     }
 }
@@ -75,8 +80,9 @@ impl Mirror {
 fn check_delta(delta: &Delta) {
     let before = delta.before();
     let after = delta.after();
-    let of =
-        |image: &Image| -> BTreeMap<_, _> { image.partitions().map(|(of, it)| (of, it.clone())).collect() };
+    let of = |image: &Image| -> BTreeMap<_, _> {
+        image.stored_partitions().map(|(of, it)| (of, it.clone())).collect()
+    };
     let old = of(before);
     let new = of(after);
     for key in old.keys().chain(new.keys()) {
@@ -87,9 +93,10 @@ fn check_delta(delta: &Delta) {
         }
     }
     assert!(delta.partitions().keys().all(|key| old.contains_key(key) || new.contains_key(key)));
-    for topic in before.topics().chain(after.topics()) {
-        let lives = before.topic(topic.id).is_some() && after.topic(topic.id).is_some();
-        assert_eq!(delta.topics().contains_key(&topic.id), !lives);
+    for topic in before.stored_topics().chain(after.stored_topics()) {
+        let state =
+            |image: &Image| image.stored_topic(topic.id).map(|it| (it.name.clone(), it.deletion.clone()));
+        assert_eq!(delta.topics().contains_key(&topic.id), state(before) != state(after));
     }
     for node in (0..NODES as u32).map(NodeId::new) {
         assert_eq!(delta.brokers().contains_key(&node), before.broker(node) != after.broker(node));
@@ -110,18 +117,30 @@ fn check_index(image: &Image) {
     let filtered = |keep: &dyn Fn(&PartitionImage) -> bool| -> BTreeSet<TopicPartition> {
         image.partitions().filter(|(_, it)| keep(it)).map(|(of, _)| of).collect()
     };
+    let stored = |keep: &dyn Fn(&PartitionImage) -> bool| -> BTreeSet<TopicPartition> {
+        image.stored_partitions().filter(|(_, it)| keep(it)).map(|(of, _)| of).collect()
+    };
     for node in (0..NODES as u32).map(NodeId::new) {
-        let held = filtered(&|it| it.has_replica(node));
-        assert_eq!(image.replica_count(node), held.len());
+        assert_eq!(image.replica_count(node), filtered(&|it| it.has_replica(node)).len());
+        let held = stored(&|it| it.has_replica(node));
         assert_eq!(image.partitions_on(node).collect::<BTreeSet<_>>(), held);
-        let led = filtered(&|it| it.leader == Some(node));
-        assert_eq!(image.leader_count(node), led.len());
+        assert_eq!(image.leader_count(node), filtered(&|it| it.leader == Some(node)).len());
+        let led = stored(&|it| it.leader == Some(node));
         assert_eq!(image.partitions_led_by(node).collect::<BTreeSet<_>>(), led);
     }
     assert_eq!(image.leaderless_partitions().collect::<BTreeSet<_>>(), filtered(&|it| it.leader.is_none()));
     let displaced = filtered(&|it| it.leader.is_some() && it.leader != it.replicas.first().copied());
     assert_eq!(image.imbalanced_partitions().collect::<BTreeSet<_>>(), displaced);
     assert_eq!(image.partition_count(), image.partitions().count());
+    assert_eq!(
+        image.stored_leaderless_partitions().collect::<BTreeSet<_>>(),
+        stored(&|it| it.leader.is_none())
+    );
+    assert_eq!(image.deleted_partition_count(), image.stored_partitions().count() - image.partition_count());
+    for (topic, _) in image.deleted_topics() {
+        assert!(image.topic(topic.id).is_none());
+        assert!(image.deleted_topics_named(&topic.name).any(|(found, _)| found == topic));
+    }
     for topic in image.topics() {
         assert_eq!(image.topic_named(&topic.name), Some(topic));
     }

@@ -235,7 +235,10 @@ fn configs_are_removed_with_their_target() {
     let records = [set(&topic), set(&of_broker), set(&ConfigTarget::Cluster)];
     let delta = image.apply(image.offset(), &records).unwrap();
     assert_eq!(delta.local_changes(node(2)).reconfigured, [TOPIC]);
-    assert_eq!(image.topic_config("t", None, &|_| None).unwrap().retention_ms, Some(5));
+    assert_eq!(
+        image.topic_config(image.topic_named("t").unwrap(), None, &|_| None).unwrap().retention_ms,
+        Some(5)
+    );
     let records = [record::topic_removed(TOPIC), record::broker_removed(node(1), BrokerEpoch::new(1))];
     image.apply(image.offset(), &records).unwrap();
     assert_eq!(image.configs().targets().collect::<Vec<_>>(), [&ConfigTarget::Cluster]);
@@ -245,8 +248,12 @@ fn configs_are_removed_with_their_target() {
 fn specific_config_layers_override_general_ones() {
     let mut image = image();
     let file = |name: &str| (name == "log.retention.ms").then_some("1");
-    let retention =
-        |image: &Image| image.topic_config("t", Some(node(1)), &|name| file(name)).unwrap().retention_ms;
+    let retention = |image: &Image| {
+        image
+            .topic_config(image.topic_named("t").unwrap(), Some(node(1)), &|name| file(name))
+            .unwrap()
+            .retention_ms
+    };
     assert_eq!(retention(&image), Some(1));
     let layers = [
         (ConfigTarget::Cluster, "log.retention.ms", "2"),
@@ -333,4 +340,25 @@ fn an_unknown_level_names_the_release_that_it_needs() {
     assert!(refused.to_string().contains("install release 9.9.0 or later"), "{refused}");
     let contradiction = image.apply(image.offset(), &[record::topic(TOPIC, "t")]).unwrap_err();
     assert!(!contradiction.needs_later_release());
+}
+
+#[test]
+fn a_deleted_topic_is_kept_only_from_its_feature_level_on() {
+    let mut image = image();
+    let deletion = crate::Deletion {
+        offset: image.offset(),
+        time_ms: None,
+        is_by_hand: false,
+        configs: Default::default(),
+    };
+    let deleted = record::topic_state(TOPIC, "t", Some(&deletion), &[]);
+    assert!(matches!(replay_error(&image, deleted.clone()), RecordError::TooEarly { .. }));
+    image.apply(image.offset(), &[record::level(vltava_model::Level::UNDELETE)]).unwrap();
+    let restored = record::topic_state(TOPIC, "t", None, &[]);
+    assert!(matches!(replay_error(&image, restored.clone()), RecordError::Missing(_)));
+    let changes = image.apply(image.offset(), &[deleted]).unwrap().local_changes(node(2));
+    assert!(changes.deleted.is_empty() && changes.reconfigured == [TOPIC], "{changes:?}");
+    assert!(matches!(replay_error(&image, record::topic(TOPIC, "u")), RecordError::Exists(_)));
+    image.apply(image.offset(), &[record::topic(TopicId::new(99), "t")]).unwrap();
+    assert!(matches!(replay_error(&image, restored), RecordError::Exists(_)));
 }

@@ -1,0 +1,87 @@
+//! Restores a deleted topic: it gets a name again, and its configs. Its partitions are not touched.
+
+use std::sync::Arc;
+
+use vltava_metadata::{Deletion, FormerName, TopicImage, record};
+use vltava_model::{ErrorCode, Level, TopicId};
+use vltava_proto::v1::{UndeleteTopicRequest, UndeleteTopicResponse};
+
+use super::create_topics::check_name;
+use super::{Decision, Refusal, View, offset_after};
+
+/// How many former names of a topic are recorded. They matter only to transactions that were open then.
+const FORMER_NAMES_MAX: usize = 4;
+
+/// Restores a topic.
+///
+/// # Errors
+/// UNKNOWN_TOPIC_OR_PARTITION when no such topic is kept; TOPIC_ALREADY_EXISTS and INVALID_TOPIC_EXCEPTION
+/// when it can't have the name.
+pub fn decide(
+    view: &View,
+    request: &UndeleteTopicRequest,
+) -> Result<Decision<UndeleteTopicResponse>, Refusal> {
+    let name = if request.new_name.is_empty() { &request.name } else { &request.new_name };
+    let response = |topic: &TopicImage, records: usize| UndeleteTopicResponse {
+        name: name.clone(),
+        topic_id: topic.id.to_bytes().to_vec().into(),
+        partition_count: topic.partition_count(),
+        leaderless_partitions: topic.leaderless_count(),
+        metadata_offset: offset_after(view, records).get(),
+    };
+    // A retry of a request that had succeeded.
+    if let Some(topic) =
+        view.image.topic_named(name).filter(|topic| request.topic_id == topic.id.to_bytes()[..])
+    {
+        return Ok(Decision::unchanged(response(topic, 0)));
+    }
+    let found = find(view, &request.name, &request.topic_id)?;
+    let (topic, deletion) = found[found.len() - 1];
+    if view.image.topic_named(name).is_some() {
+        let what = format!(
+            "another topic is named {name} now: restore the deleted one under a free name with `vltava topics undelete {} --as NAME`, or \
+             delete the other one and then choose with --id",
+            topic.name
+        );
+        return Err(Refusal::new(ErrorCode::TopicAlreadyExists, what));
+    }
+    check_name(view, name)?;
+    let mut former_names = topic.former_names.clone();
+    if *topic.name != **name {
+        former_names.push(FormerName { name: topic.name.clone(), until_ms: deletion.time_ms });
+    }
+    let newest = &former_names[former_names.len().saturating_sub(FORMER_NAMES_MAX)..];
+    Ok(Decision {
+        records: vec![record::topic_state(topic.id, name, None, newest)],
+        response: response(topic, 1),
+    })
+}
+
+/// The deleted topics of a name, the oldest first, or the one among them with the id unless that is empty.
+/// Never empty. Brokers authorise by the name, so an id alone finds nothing.
+pub(super) fn find<'a>(
+    view: &View<'a>,
+    name: &str,
+    id: &[u8],
+) -> Result<Vec<(&'a Arc<TopicImage>, &'a Deletion)>, Refusal> {
+    let malformed = || Refusal::new(ErrorCode::InvalidRequest, "a topic id has 16 bytes");
+    let id = (!id.is_empty()).then(|| TopicId::from_slice(id).ok_or_else(malformed)).transpose()?;
+    let named = view.image.deleted_topics_named(name);
+    let mut found: Vec<_> = named.filter(|(topic, _)| id.is_none_or(|id| id == topic.id)).collect();
+    found.sort_by_key(|(_, deletion)| deletion.offset);
+    if !found.is_empty() {
+        return Ok(found);
+    }
+    let why = if view.image.level() < Level::UNDELETE {
+        "deleted topics are kept when the upgrade is final: `vltava upgrade finalize`"
+    } else if view.cluster_config().deleted_topic_retention_ms == 0 {
+        "deleted.topic.retention.ms is 0"
+    } else {
+        "see `vltava topics list --deleted`"
+    };
+    let with_id = id.map(|id| format!(" with id {id}")).unwrap_or_default();
+    Err(Refusal::new(
+        ErrorCode::UnknownTopicOrPartition,
+        format!("no deleted topic {name}{with_id} is kept: {why}"),
+    ))
+}
