@@ -222,7 +222,8 @@ fn out_of_sync(world: &World) -> Vec<String> {
         known.replicas.iter().any(|node| !known.isr.contains(node) && !gone.contains(node))
     };
     newest
-        .under_replicated_partitions()
+        .stored_partitions()
+        .map(|(partition, _)| partition)
         .filter(has_lagging_replica)
         .map(|partition| partition.to_string())
         .collect()

@@ -189,7 +189,7 @@ impl World {
             .iter()
             .filter_map(|machine| Some(machine.handles().controller.as_ref()?.published().image()));
         let Some(image) = images.max_by_key(|image| image.offset()) else { return text };
-        for (partition, known) in image.partitions() {
+        for (partition, known) in image.stored_partitions() {
             text += &format!("\n{partition}: {known:?}");
         }
         text

@@ -11,7 +11,7 @@ use vltava_tests::{Cluster, ClusterOptions, wait};
 use crate::support::{RECOVERY, create, three};
 
 /// Runs a command on a terminal, which `script` of util-linux makes, and types the answer.
-fn on_terminal(cluster: &Cluster, command: &str, answer: &str) -> CommandOutput {
+pub fn on_terminal(cluster: &Cluster, command: &str, answer: &str) -> CommandOutput {
     let mut script = Command::new("script");
     script.args(["--quiet", "--return", "--command", &format!("\"$VLTAVA\" {command}"), "/dev/null"]);
     script.env("VLTAVA", cli::binary()).env("VLTAVA_SERVER", cluster.servers());

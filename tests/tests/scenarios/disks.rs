@@ -163,10 +163,10 @@ fn a_broker_whose_only_log_directory_fails_leaves() {
 }
 
 /// A small tmpfs; unmounted when dropped.
-struct SmallDisk(PathBuf);
+pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    fn mount(path: &Path, size: &str) -> Option<Self> {
+    pub fn mount(path: &Path, size: &str) -> Option<Self> {
         fs::create_dir_all(path).expect("a directory can be made");
         let size = format!("size={size}");
         let mounted = Command::new("mount")
@@ -197,7 +197,7 @@ impl SmallDisk {
 }
 
 impl SmallDisk {
-    fn free_bytes(&self) -> u64 {
+    pub fn free_bytes(&self) -> u64 {
         statvfs(&self.0).map_or(0, |stat| stat.f_bavail * stat.f_bsize)
     }
 }

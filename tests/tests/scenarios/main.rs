@@ -12,6 +12,7 @@
 //! | `moves` | reassignments while nodes are killed |
 //! | `move_commands` | reassignments as administrators start, interrupt and cancel them |
 //! | `topics` | topics deleted and recreated, records deleted, retention, leaders moved |
+//! | `deleted_topics` | deleted topics that are restored, expire, or make way on a full disk |
 //! | `compaction` | a topic that keeps the last record of each key |
 //! | `clocks` | wall clocks that are wrong by a month; retention by time |
 //! | `configs` | dynamic configs, and the configs that a node reports |
@@ -63,6 +64,7 @@ mod configs;
 mod console;
 mod cross_protocol;
 mod damage;
+mod deleted_topics;
 mod descriptors;
 mod disks;
 mod groups;

@@ -51,6 +51,7 @@ fn a_recreated_topic_has_no_records_of_the_old_one() {
         }
         cluster.cli(&["topics", "delete", TOPIC]).ok();
         if round == 1 {
+            cluster.cli(&["topics", "purge", TOPIC]).ok();
             create(&cluster, TOPIC, 2, 2, &[]);
             cluster.spawn(3);
             cluster.wait_ready();
@@ -59,6 +60,7 @@ fn a_recreated_topic_has_no_records_of_the_old_one() {
         let gone = cluster.cli(&["topics", "describe", TOPIC]);
         assert_eq!(gone.code, Some(3), "{}{}", gone.out, gone.err);
     }
+    cluster.cli(&["topics", "purge", TOPIC]).ok();
     let gone =
         wait::until("the deleted partitions' files to go", RECOVERY, || match partition_dirs(&cluster) {
             0 => Ok(()),
@@ -301,7 +303,7 @@ fn topics_are_deleted_while_they_are_written() {
                     }
                 });
                 busy.unwrap_or_else(|error| panic!("round {round}: {error}\n{}", cluster.logs()));
-                cluster.cli(&["topics", "delete", doomed]).ok();
+                cluster.cli(&["topics", "delete", doomed, "--now"]).ok();
             }
             for writer in writers {
                 let ended = writer.join().expect("the command line ran");

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use vltava_metadata::{ConfigTarget, Image, record};
+use vltava_metadata::{ConfigTarget, Deletion, FormerName, Image, record};
 use vltava_model::access::{
     Acl, AclOperation, PatternType, Permission, QuotaEntity, QuotaKey, ResourceType, ScramCredential,
     ScramMechanism,
@@ -133,6 +133,12 @@ fn good_records() -> Vec<MetadataRecord> {
         server_key: Bytes::from_static(&[2; 32]),
     };
     let entity = QuotaEntity::Client { user: Some(Some("alice".into())), client_id: Some(None) };
+    let deletion = Deletion {
+        offset: vltava_model::MetadataOffset::new(10),
+        time_ms: Some(9),
+        is_by_hand: true,
+        configs: [("retention.ms".into(), "1h".into())].into(),
+    };
     vec![
         record::cluster(ClusterId::new(3)),
         record::feature("metadata.version", 1),
@@ -144,6 +150,8 @@ fn good_records() -> Vec<MetadataRecord> {
         record::topic(topic, "orders"),
         record::config(&ConfigTarget::Topic("orders".into()), "retention.ms", Some("1h")),
         own(producers),
+        record::topic_state(topic, "orders", Some(&deletion), &[]),
+        record::topic_state(topic, "old", None, &[FormerName { name: "orders".into(), until_ms: Some(9) }]),
         record::topic_removed(topic),
         record::login_secret(&[7; 32]),
         record::acl(&acl),

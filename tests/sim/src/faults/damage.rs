@@ -89,7 +89,7 @@ impl DamageTracker {
                 let mut counts = known.isr.iter().chain(&known.elr).peekable();
                 counts.peek().is_some() && counts.all(|other| *other == node)
             };
-            image.partitions().any(|(_, known)| is_only_copy(known))
+            image.stored_partitions().any(|(_, known)| is_only_copy(known))
         })
     }
 
@@ -225,7 +225,7 @@ fn has_caught_up(damage: &DamageTracker, machine: &Machine, node: NodeId) -> boo
     let registered =
         image.broker(node).is_some_and(|known| known.incarnation == broker.registration.incarnation);
     registered
-        && image.partitions().all(|(_, known)| {
+        && image.stored_partitions().all(|(_, known)| {
             let is_in_place = |replica| known.isr.contains(replica) || known.adding.contains(replica);
             known.leader.is_some() && known.replicas.iter().all(is_in_place)
         })
@@ -236,7 +236,7 @@ pub fn is_dispensable(context: &mut FaultContext<'_>, node: NodeId) -> bool {
     context.damage.refresh_image(context.world);
     let Some(image) = &context.damage.image else { return false };
     let fenced = image.broker(node).is_some_and(|known| known.state == BrokerState::Fenced);
-    let mut partitions = image.partitions();
+    let mut partitions = image.stored_partitions();
     fenced
         && partitions.all(|(_, known)| {
             [&known.isr, &known.elr, &known.last_known_elr].iter().all(|set| !set.contains(&node))

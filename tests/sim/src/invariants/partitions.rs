@@ -12,7 +12,7 @@ use vltava_model::{LeaderEpoch, NodeId, PartitionEpoch, TopicPartition};
 use super::CheckResult;
 
 pub fn check_shutdown(image: &Image, node: NodeId) -> CheckResult {
-    image.partitions().try_for_each(|(partition, known)| check_handed_over(partition, known, node))
+    image.stored_partitions().try_for_each(|(partition, known)| check_handed_over(partition, known, node))
 }
 
 fn check_handed_over(partition: TopicPartition, known: &PartitionImage, node: NodeId) -> CheckResult {

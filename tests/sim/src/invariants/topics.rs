@@ -1,5 +1,5 @@
-//! A topic id belongs to one name, and is never reused after its topic is deleted. A broker stores partitions
-//! under the name that belongs to their id.
+//! A topic id belongs to one name, and is never reused after its topic is gone for good. A broker stores
+//! partitions under the name that belongs to their id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ impl Topics {
     /// Checks a committed image that was not observed before. They may come in any order.
     pub fn check_image(&mut self, image: &Image) -> CheckResult {
         let at = image.offset();
-        for topic in image.topics() {
+        for topic in image.stored_topics() {
             let new = || TopicHistory { name: topic.name.clone(), seen: (at, at), deleted: None };
             let history = self.histories.entry(topic.id).or_insert_with(new);
             if history.name != topic.name {
@@ -40,7 +40,7 @@ impl Topics {
             }
             history.seen = (history.seen.0.min(at), history.seen.1.max(at));
         }
-        for (id, history) in self.histories.iter_mut().filter(|(id, _)| image.topic(**id).is_none()) {
+        for (id, history) in self.histories.iter_mut().filter(|(id, _)| image.stored_topic(**id).is_none()) {
             if history.seen.0 < at {
                 history.deleted = Some(history.deleted.map_or(at, |deleted| deleted.min(at)));
             }
@@ -53,7 +53,7 @@ impl Topics {
                 ));
             }
         }
-        let reused = image.topics().find(|topic| {
+        let reused = image.stored_topics().find(|topic| {
             let history = &self.histories[&topic.id];
             history.deleted.is_some_and(|deleted| deleted < history.seen.1)
         });
@@ -71,7 +71,7 @@ impl Topics {
             let topic_partition = handle.partition();
             let name = handle.shared().topic_name();
             let history = self.histories.get(&topic_partition.topic);
-            if history.is_some_and(|history| history.name != *name) {
+            if history.is_some_and(|history| history.name != name) {
                 return Err(format!("topic id: broker {node} holds {topic_partition} as '{name}'"));
             }
         }
