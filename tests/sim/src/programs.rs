@@ -13,7 +13,7 @@ use vltava_access::ListenerAccess;
 use vltava_broker::compaction;
 use vltava_broker::scrubber::Pace;
 use vltava_broker::{AdvertisedEndpoint, Broker, BrokerOptions, GroupOptions, HandOver, TransactionOptions};
-use vltava_controller::{ConfiguredVoter, Controller, ControllerOptions, ControllerSettings, Listen};
+use vltava_controller::{ConfiguredVoter, Controller, ControllerOptions, ControllerSettings, Listen, decide};
 use vltava_model::NodeId;
 use vltava_storage::FilePool;
 use vltava_threads::simulator;
@@ -41,8 +41,14 @@ const COMPACTION_INTERVAL: Duration = Duration::from_secs(5);
 const COMPACTION_RATE: NonZeroU64 = NonZeroU64::new(16 << 20).expect("it is not 0");
 
 /// The brokers' config file. Even with few writes, a compacted topic's segments are sealed within seconds.
-const STATIC_CONFIGS: [(&str, &str); 2] =
-    [("replica.lag.time.max.ms", "10000"), ("log.cleaner.max.compaction.lag.ms", "3000")];
+const STATIC_CONFIGS: [(&str, &str); 3] = [
+    ("replica.lag.time.max.ms", "10000"),
+    ("log.cleaner.max.compaction.lag.ms", "3000"),
+    DELETED_TOPIC_RETENTION,
+];
+
+/// In the config files of brokers and controllers: short enough that deleted topics expire within a run.
+const DELETED_TOPIC_RETENTION: (&str, &str) = ("deleted.topic.retention.ms", "30000");
 
 /// The exit reason after a clean shutdown.
 pub const CLEAN_SHUTDOWN: &str = "shut down cleanly";
@@ -130,6 +136,12 @@ fn controller(
             settings: ControllerSettings {
                 records_between_snapshots: 50,
                 entries_kept: 25,
+                decisions: decide::Settings {
+                    file: [DELETED_TOPIC_RETENTION]
+                        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                        .into(),
+                    ..decide::Settings::default()
+                },
                 ..ControllerSettings::default()
             },
             listener_access: ListenerAccess::open(CONTROLLER),
