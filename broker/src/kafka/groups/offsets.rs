@@ -240,15 +240,17 @@ async fn fetch_some(
     let keys: Vec<Option<OffsetKey>> = keys.collect();
     let id = group.clone();
     let mut image = context.state.image();
+    let mut is_caught_up = false;
     if image.has_lost_names() && names.iter().flatten().any(|name| image.topic_named(name).is_none()) {
         // The client may know that a topic was restored. Without its offsets it would start anew.
-        context.state.read_index.catch_up_once().await;
+        is_caught_up = context.state.read_index.catch_up_once().await;
         image = context.state.image();
     }
     let committed =
         groups::ask_any(context.groups(), &context.caller, Operation::Describe, group, move |turn| {
             let committed = |key: &Option<OffsetKey>| -> Result<Option<OffsetAndMetadata>, ErrorCode> {
-                let Some(key) = key else { return Ok(None) };
+                let is_hidden = |key: &&OffsetKey| is_caught_up && deleted_topics::is_dormant(&image, key);
+                let Some(key) = key.as_ref().filter(|key| !is_hidden(key)) else { return Ok(None) };
                 reader.check_stable(turn.groups, &id, key)?;
                 let committed = turn.groups.committed(&id, key);
                 Ok(committed.filter(|committed| is_of_current_topic(&image, key, committed)).cloned())
