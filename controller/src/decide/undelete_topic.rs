@@ -1,10 +1,11 @@
-//! Restores a deleted topic: it gets a name again, and its configs. Its partitions are not touched.
+//! Restores a deleted topic: it gets a name again, and its configs. Its partitions keep their leaders and
+//! in-sync replicas.
 
 use std::sync::Arc;
 
-use vltava_metadata::{Deletion, FormerName, TopicImage, record};
+use vltava_metadata::{Deletion, FormerName, PartitionImage, TopicImage, record};
 use vltava_model::{ErrorCode, Level, TopicId};
-use vltava_proto::v1::{UndeleteTopicRequest, UndeleteTopicResponse};
+use vltava_proto::v1::{MetadataRecord, UndeleteTopicRequest, UndeleteTopicResponse};
 
 use super::create_topics::check_name;
 use super::{Decision, Refusal, View, offset_after};
@@ -51,10 +52,25 @@ pub fn decide(
         former_names.push(FormerName { name: topic.name.clone(), until_ms: deletion.time_ms });
     }
     let newest = &former_names[former_names.len().saturating_sub(FORMER_NAMES_MAX)..];
-    Ok(Decision {
-        records: vec![record::topic_state(topic.id, name, None, newest)],
-        response: response(topic, 1),
-    })
+    let mut records = new_leader_epochs(topic);
+    records.push(record::topic_state(topic.id, name, None, newest));
+    Ok(Decision { response: response(topic, records.len()), records })
+}
+
+/// Fences requests from before the deletion. A producer has given them up when it learned of it, and one that
+/// is still on its way would be appended after that producer's later records.
+fn new_leader_epochs(topic: &TopicImage) -> Vec<MetadataRecord> {
+    // The others get a new epoch with their next leader.
+    let led = topic.partitions().filter(|(_, partition)| partition.leader.is_some());
+    let raise = |(index, before): (_, &Arc<PartitionImage>)| {
+        let after = PartitionImage {
+            leader_epoch: before.leader_epoch.next(),
+            partition_epoch: before.partition_epoch.next(),
+            ..PartitionImage::clone(before)
+        };
+        record::partition(topic.topic_partition(index), &after)
+    };
+    led.map(raise).collect()
 }
 
 /// The deleted topics of a name, the oldest first, or the one among them with the id unless that is empty.

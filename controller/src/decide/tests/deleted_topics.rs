@@ -110,6 +110,15 @@ fn the_last_deleted_topic_of_a_name_is_restored_unless_an_id_of_that_name_is_giv
 }
 
 #[test]
+fn a_restore_begins_a_new_leader_epoch_with_the_same_replicas() {
+    let mut cluster = Cluster::of(&[1, 2]);
+    let id = cluster.topic("t", &[&[2, 1]], &[]);
+    cluster.delete(&["t"]);
+    cluster.undelete("t", None, "").unwrap();
+    assert_eq!(cluster.summary(id), (Some(2), vec![2, 1], vec![], 1));
+}
+
+#[test]
 fn a_purge_leaves_the_live_topic_of_the_name_alone() {
     let mut cluster = Cluster::of(&[1]);
     cluster.topic("t", &[&[1]], &[]);
@@ -197,7 +206,7 @@ fn a_replica_that_was_out_of_sync_or_lost_its_disk_does_not_lead_after_a_restore
     cluster.delete(&["t"]);
     cluster.unfence(2);
     cluster.undelete("t", None, "").unwrap();
-    assert_eq!((cluster.summary(id).0, cluster.summary(id).3), (Some(2), 3));
+    assert_eq!((cluster.summary(id).0, cluster.summary(id).3), (Some(2), 4));
 }
 
 #[test]
