@@ -1,5 +1,6 @@
 //! A producer whose leader is cut off must find the new leader long before the keep-alive closes the
-//! connection. It must also survive the loss of its only bootstrap server.
+//! connection. It must also survive the loss of its only bootstrap server, and keep the order of its records
+//! when a topic is deleted and restored while a leader is silent.
 //!
 //! The brokers are fakes in this process; one that is cut off is a socket that nobody serves.
 
@@ -32,6 +33,8 @@ enum AppendBehavior {
     Acknowledged,
     Refused,
     Unanswered,
+    /// Acknowledged on later streams.
+    UnansweredOnFirstStream,
 }
 
 /// The leader, leader epoch and metadata offset that a broker reports.
@@ -49,6 +52,9 @@ struct FakeBroker {
     /// The broker ports that it announces to watchers, after which it stops.
     announced: Option<Vec<u16>>,
     is_gone: Arc<AtomicBool>,
+    is_topic_deleted: Arc<AtomicBool>,
+    /// How many streams of appends were opened.
+    streams: Arc<AtomicU32>,
 }
 
 impl FakeBroker {
@@ -67,16 +73,16 @@ impl FakeBroker {
             BrokerMetadata { node_id, endpoints: vec![endpoint], ..BrokerMetadata::default() }
         };
         let partition = PartitionMetadata { leader: Some(leader), leader_epoch, ..Default::default() };
-        let topic = TopicMetadata {
-            name: TOPIC.into(),
-            topic_id: vec![7; 16].into(),
-            partitions: vec![partition],
-            ..TopicMetadata::default()
-        };
+        let mut topic = TopicMetadata { name: TOPIC.into(), ..TopicMetadata::default() };
+        match self.is_topic_deleted.load(Ordering::SeqCst) {
+            true => topic.error = Some(status::detail(ErrorCode::UnknownTopicOrPartition, "it is deleted")),
+            false => (topic.topic_id, topic.partitions) = (vec![7; 16].into(), vec![partition]),
+        }
         MetadataResponse {
             brokers: (1..).zip(ports).map(broker).collect(),
             topics: vec![topic],
             metadata_offset,
+            controller_id: Some(1),
             ..MetadataResponse::default()
         }
     }
@@ -96,6 +102,7 @@ impl Log for FakeBroker {
     ) -> Result<Response<Self::ProduceStream>, Status> {
         let this = self.clone();
         self.check_alive()?;
+        let is_first = self.streams.fetch_add(1, Ordering::SeqCst) == 0;
         let responses = request.into_inner().filter_map(move |request| {
             if let Err(gone) = this.check_alive() {
                 return Some(Err(gone));
@@ -103,11 +110,12 @@ impl Log for FakeBroker {
             let correlation_id = request.ok()?.correlation_id;
             match this.appends {
                 AppendBehavior::Unanswered => None,
+                AppendBehavior::UnansweredOnFirstStream if is_first => None,
                 AppendBehavior::Refused => {
                     let error = Some(status::detail(ErrorCode::NotLeaderOrFollower, "not I"));
                     Some(Ok(ProduceResponse { correlation_id, error, ..ProduceResponse::default() }))
                 }
-                AppendBehavior::Acknowledged => {
+                AppendBehavior::Acknowledged | AppendBehavior::UnansweredOnFirstStream => {
                     this.acknowledged.fetch_add(1, Ordering::SeqCst);
                     let base_offset = Some(0);
                     Some(Ok(ProduceResponse { correlation_id, base_offset, ..ProduceResponse::default() }))
@@ -197,6 +205,8 @@ async fn brokers(
             acknowledged: acknowledged.clone(),
             announced: None,
             is_gone: Arc::default(),
+            is_topic_deleted: Arc::default(),
+            streams: Arc::default(),
         };
         serve(fake, listener);
     }
@@ -264,6 +274,8 @@ async fn a_client_learns_of_new_brokers_before_its_bootstrap_server_stops() {
         acknowledged: Arc::default(),
         announced,
         is_gone: Arc::default(),
+        is_topic_deleted: Arc::default(),
+        streams: Arc::default(),
     };
     let leader =
         FakeBroker { is_gone: is_gone.clone(), ..fake(&ports[..1], (1, 1, 10), Some(ports.to_vec())) };
@@ -280,4 +292,43 @@ async fn a_client_learns_of_new_brokers_before_its_bootstrap_server_stops() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     write().await;
+}
+
+#[tokio::test]
+async fn records_after_a_restore_do_not_overtake_those_from_before_the_deletion() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let fake = FakeBroker {
+        ports: vec![address.port()],
+        views: [(1, 1, 10); 2],
+        appends: AppendBehavior::UnansweredOnFirstStream,
+        metadata_requests: Arc::default(),
+        acknowledged: Arc::default(),
+        announced: None,
+        is_gone: Arc::default(),
+        is_topic_deleted: Arc::default(),
+        streams: Arc::default(),
+    };
+    serve(fake.clone(), listener);
+    let client = Client::connect(&address.to_string()).unwrap();
+    let options = ProducerOptions { delivery_timeout: Duration::from_secs(2), ..ProducerOptions::default() };
+    let producer = Producer::new(client.clone(), options);
+    let (completed, order) = std::sync::mpsc::channel();
+    let send = async |name: &'static str| {
+        let completed = completed.clone();
+        let callback = Box::new(move |_| completed.send(name).unwrap());
+        producer.send_with(Record::new(TOPIC).value(name).partition(0), callback).await
+    };
+    send("before").await.unwrap();
+    let began = Instant::now();
+    while fake.streams.load(Ordering::SeqCst) == 0 && began.elapsed() < FAILOVER_LIMIT {
+        tokio::task::yield_now().await;
+    }
+    fake.is_topic_deleted.store(true, Ordering::SeqCst);
+    client.refresh(&[TOPIC.into()]).await.unwrap();
+    send("meanwhile").await.unwrap_err();
+    fake.is_topic_deleted.store(false, Ordering::SeqCst);
+    send("after").await.unwrap();
+    producer.flush().await;
+    assert_eq!(order.try_iter().collect::<Vec<_>>(), ["before", "after"]);
 }

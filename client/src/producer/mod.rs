@@ -24,7 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use vltava_model::batch::{RecordHeader, record_len_bound};
-use vltava_model::{ErrorCode, Offset, PartitionIndex, TopicId};
+use vltava_model::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use crate::cluster::Client;
 use crate::error::{Certainty, ClientError};
@@ -162,7 +162,7 @@ struct ProducerInner {
 struct Accumulators {
     topics: BTreeMap<String, TopicAccumulators>,
     /// Of deleted topics, until their records have completed.
-    retired: Vec<Arc<Accumulator>>,
+    retired: Vec<(TopicPartition, Arc<Accumulator>)>,
     /// [`Client::topic_changes`] at the last check for deleted topics.
     checked_at: u64,
     /// The transaction of all records, if they have one.
@@ -198,16 +198,18 @@ impl Accumulators {
             let message = format!("topic '{name}' was deleted or recreated while a transaction wrote to it");
             transaction.fail(&ClientError::new(ErrorCode::UnknownTopicId, message));
         }
-        self.retired.retain(|accumulator| !accumulator.is_drained());
-        for accumulator in topic.partitions.into_values() {
+        self.retired.retain(|(_, accumulator)| !accumulator.is_drained());
+        for (partition, accumulator) in topic.partitions {
             accumulator.close();
-            self.retired.push(accumulator);
+            if !accumulator.is_drained() {
+                self.retired.push((TopicPartition::new(topic.id, partition), accumulator));
+            }
         }
     }
 
     fn all(&self) -> Vec<Arc<Accumulator>> {
         let open = self.topics.values().flat_map(|topic| topic.partitions.values());
-        open.chain(&self.retired).cloned().collect()
+        open.chain(self.retired.iter().map(|(_, accumulator)| accumulator)).cloned().collect()
     }
 }
 
@@ -367,20 +369,30 @@ impl Producer {
             open.retire(guard.name());
         }
         let transaction = open.transaction.clone();
+        // A topic that was deleted and restored has its id again, and may get records from before the deletion
+        // yet. New ones must not overtake them.
+        let retired = open.retired.iter().filter(|(of, _)| *of == TopicPartition::new(guard.id(), partition));
+        let earlier: Vec<_> = retired.map(|(_, accumulator)| accumulator.clone()).collect();
         let topic = open
             .topics
             .entry(guard.name().to_owned())
             .or_insert_with(|| TopicAccumulators { id: guard.id(), partitions: BTreeMap::new() });
         let accumulator = topic.partitions.entry(partition).or_insert_with(|| {
             let accumulator = Arc::new(Accumulator::new(self.inner.options.clone()));
-            tokio::spawn(sender::run(
+            let sending = sender::run(
                 self.inner.client.clone(),
                 self.inner.options.clone(),
                 guard,
                 partition,
                 accumulator.clone(),
                 transaction,
-            ));
+            );
+            tokio::spawn(async move {
+                for accumulator in earlier {
+                    accumulator.drained().await;
+                }
+                sending.await;
+            });
             accumulator
         });
         accumulator.clone()

@@ -195,9 +195,9 @@ impl Run {
         topic
     }
 
-    pub(crate) fn mark_deleted(&self, id: TopicId) {
+    pub(crate) fn set_usage(&self, id: TopicId, new: TopicUse) {
         for (_, usage) in lock(&self.state.topics).iter_mut().filter(|(topic, _)| topic.id == id) {
-            *usage = TopicUse::Deleted;
+            *usage = new;
         }
     }
 

@@ -1,4 +1,4 @@
-//! Administrators: they create, delete and recreate topics, add partitions and delete records.
+//! Administrators: they create, delete, restore and recreate topics, add partitions and delete records.
 
 use std::time::Duration;
 
@@ -85,9 +85,36 @@ impl Administrator {
     }
 
     async fn delete_topic(&self, id: TopicId) -> Result<(), ClientError> {
-        self.run.mark_deleted(id);
+        self.run.set_usage(id, TopicUse::Deleted);
         let action = Action::DeleteTopic { topic: id };
         self.run.record_admin(self.id, action, self.admin.delete_topic_with_id(id)).await
+    }
+
+    /// Deletes a topic, and restores it after a pause. The history shows no deletion unless that fails, so the
+    /// checker expects every acknowledged record.
+    async fn delete_and_restore(&self, topic: &Topic, pause: Duration) -> Result<(), ClientError> {
+        self.run.set_usage(topic.id, TopicUse::Deleted);
+        let action = Action::Other(format!("delete {} for a while", topic.name));
+        if self.run.record_admin(self.id, action, self.admin.delete_topic_with_id(topic.id)).await.is_err() {
+            // The request may still arrive after the restore.
+            return self.delete_topic(topic.id).await;
+        }
+        self.run.sleep(pause).await;
+        // Retried even after the run is stopped: a topic that may or may not exist can't be checked.
+        loop {
+            let action = Action::Other(format!("restore {}", topic.name));
+            let request = self.admin.undelete_topic(&topic.name, Some(topic.id), None);
+            match self.run.record_admin(self.id, action, request).await.map_err(|error| error.code()) {
+                Ok(_) => break,
+                // Its time is over, or a late request has created another one.
+                Err(ErrorCode::UnknownTopicOrPartition | ErrorCode::TopicAlreadyExists) => {
+                    return self.delete_topic(topic.id).await;
+                }
+                Err(_) => tokio::time::sleep(RETRY_BACKOFF).await,
+            }
+        }
+        self.run.set_usage(topic.id, TopicUse::Shared);
+        Ok(())
     }
 
     async fn add_partition(&self, topic: &Topic) -> Result<(), ClientError> {
@@ -101,8 +128,8 @@ impl Administrator {
         Ok(())
     }
 
-    /// Creates and deletes topics named `PREFIX-N`, and adds partitions to any shared topic, until the run
-    /// is stopped. `configs` draws the configs of a new topic.
+    /// Creates, deletes and restores topics named `PREFIX-N`, and adds partitions to any shared topic, until
+    /// the run is stopped. `configs` draws the configs of a new topic.
     pub async fn alter_topics(
         &self,
         mut random: StdRng,
@@ -117,7 +144,7 @@ impl Administrator {
             let mut names = (0..TEMPORARY_TOPICS_MAX).map(|number| format!("{prefix}-{number}"));
             let free_name = names.find(|name| temporary.iter().all(|topic| topic.name != *name));
             // A later round may retry what fails.
-            let _ = match (random.random_range(0..4), free_name) {
+            let _ = match (random.random_range(0..5), free_name) {
                 (0 | 1, Some(name)) => {
                     let partitions = random.random_range(1..=3);
                     self.create_topic(&name, partitions, &configs(&mut random)).await.map(drop)
@@ -131,6 +158,10 @@ impl Administrator {
                     }
                     _ => Ok(()),
                 },
+                (4, _) if !temporary.is_empty() => {
+                    let topic = &temporary[random.random_range(0..temporary.len())];
+                    self.delete_and_restore(topic, pause_max.mul_f64(random.random())).await
+                }
                 _ => Ok(()),
             };
         }
