@@ -142,7 +142,8 @@ fn run(args: Args) -> Fallible<()> {
         repetitions: args.repetitions.unwrap_or(repetitions),
     };
     println!("{}", versions(&site)?);
-    let baseline = args.baseline.map(|vltava| Site { vltava, ..site.clone() });
+    let baseline = args.baseline.map(|vltava| Site { vltava, ..site.clone() }.without_deleted_topics());
+    let site = site.without_deleted_topics();
     if let Some(baseline) = &baseline {
         println!("baseline: {}", first_line(Command::new(&baseline.vltava).arg("--version"))?);
     }

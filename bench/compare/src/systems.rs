@@ -59,6 +59,15 @@ pub struct Site {
 }
 
 impl Site {
+    /// Has the space of deleted topics freed before the next load, if the binary would keep them.
+    pub fn without_deleted_topics(mut self) -> Self {
+        let help = Command::new(&self.vltava).args(["topics", "undelete", "--help"]).output();
+        if help.is_ok_and(|help| help.status.success()) {
+            self.vltava_config.push("deleted.topic.retention.ms = 0".to_owned());
+        }
+        self
+    }
+
     /// A command that runs a main class of Kafka.
     pub fn java(&self, options: &[&str], class: &str) -> Command {
         let mut command = Command::new("java");
@@ -309,7 +318,6 @@ listeners = [\"KAFKA://127.0.0.1:{}\", \"CONTROLLER://127.0.0.1:{}\", \"GRPC://1
 listener.security.protocol.map = [\"SECURED:SSL\"]
 ssl.keystore.location = \"{dir}/{CERTIFICATES}/node-{HOST}.pem\"
 offsets.topic.replication.factor = {}
-deleted.topic.retention.ms = 0
 {more}
 ",
         port(0),
