@@ -275,6 +275,17 @@ impl Admin {
         call!(self, alter_configs, request.clone())
     }
 
+    /// The brokers and the active controller as one broker knows them, also while it has no controller. Needs
+    /// no permission.
+    ///
+    /// # Errors
+    /// When no broker responds.
+    pub async fn known_brokers(&self) -> Result<MetadataResponse, ClientError> {
+        use vltava_proto::v1::log_client::LogClient;
+        let request = MetadataRequest { topics: Vec::new(), brokers_only: true };
+        call!(self, LogClient, metadata, request, CallKind::ReadOnly)
+    }
+
     /// Lists the brokers and the active controller.
     ///
     /// # Errors

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use vltava_access::Caller;
@@ -43,11 +44,17 @@ pub struct ControllerTarget {
 pub struct ControllerChannel {
     current: watch::Sender<Option<ControllerTarget>>,
     refusal: ArcSwapOption<String>,
+    /// When the last session ended, while there is no new one.
+    lost_at: ArcSwapOption<Instant>,
 }
 
 impl Default for ControllerChannel {
     fn default() -> Self {
-        Self { current: watch::Sender::new(None), refusal: ArcSwapOption::empty() }
+        Self {
+            current: watch::Sender::new(None),
+            refusal: ArcSwapOption::empty(),
+            lost_at: ArcSwapOption::empty(),
+        }
     }
 }
 
@@ -56,8 +63,16 @@ impl ControllerChannel {
     pub fn set(&self, target: Option<ControllerTarget>) {
         if target.is_some() {
             self.refusal.store(None);
+            self.lost_at.store(None);
+        } else if self.node().is_some() {
+            self.lost_at.store(Some(Arc::new(Instant::now())));
         }
         self.current.send_replace(target);
+    }
+
+    /// How long ago the last session ended; `None` during a session, and before the first.
+    pub fn lost_for(&self) -> Option<Duration> {
+        self.lost_at.load().as_deref().map(Instant::elapsed)
     }
 
     /// Records why the controller refuses to register this broker.

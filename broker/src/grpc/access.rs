@@ -15,7 +15,7 @@ use vltava_proto::v1::*;
 use vltava_security::principal::Principal;
 
 use crate::requests::access::{self, Freshness};
-use crate::requests::{Caller, Operation, Resource, admin};
+use crate::requests::{Caller, Operation, Resource, admin, may};
 use crate::state::BrokerState;
 
 #[derive(Clone)]
@@ -108,21 +108,32 @@ async fn check(
     caller: &Caller,
     request: CheckAccessRequest,
 ) -> Result<CheckAccessResponse, Refusal> {
-    let principal: Principal = request.principal.parse().map_err(invalid)?;
-    let host = match &*request.host {
-        "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        host => host.parse().map_err(|_| invalid(format!("'{host}' is no IP address")))?,
-    };
     let operation = operation_from_proto(request.operation).map_err(invalid)?;
     if operation == Operation::All {
         return Err(invalid("nobody asks for All: name one operation"));
     }
     let resource = resource(resource_from_proto(request.resource).map_err(invalid)?, &request.name)?;
+    if request.principal.is_empty() {
+        // Without metadata everything would seem forbidden.
+        state.check_metadata(&state.image())?;
+        // No reason: it would show entries to somebody who may not list them.
+        return Ok(CheckAccessResponse {
+            allowed: may(caller, operation, &resource),
+            caller: caller.principal.to_string(),
+            ..CheckAccessResponse::default()
+        });
+    }
+    let principal: Principal = request.principal.parse().map_err(invalid)?;
+    let host = match &*request.host {
+        "" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+        host => host.parse().map_err(|_| invalid(format!("'{host}' is no IP address")))?,
+    };
     let explained = access::explain(state, caller, (&principal, host), operation, &resource)?;
     Ok(CheckAccessResponse {
         allowed: explained.allowed,
         reason: explained.reason,
         acl: explained.acl.as_ref().map(acl_to_proto),
+        caller: String::new(),
     })
 }
 

@@ -42,6 +42,7 @@ pub fn build_response(
         brokers: brokers(&image),
         topics,
         metadata_offset: image.offset().get(),
+        stale_ms: state.controller.lost_for().map(|lost| u64::try_from(lost.as_millis()).unwrap_or(u64::MAX)),
     })
 }
 

@@ -151,6 +151,7 @@ fn explain(caller: &Caller, request: &CheckAccessRequest) -> Result<CheckAccessR
         allowed: explained.allowed,
         reason: explained.reason,
         acl: explained.acl.as_ref().map(acl_to_proto),
+        caller: String::new(),
     })
 }
 
