@@ -107,6 +107,8 @@ fn config(dir: &Path, cluster: DevCluster, i: u16, memory: Option<u64>) -> Resul
         ("default.replication.factor".to_owned(), Setting::from(i64::from(cluster.nodes.min(3)))),
         ("num.io.threads".to_owned(), Setting::from(i64::try_from(threads).unwrap_or(1))),
         ("log.journal.file.bytes".to_owned(), Setting::from("16MiB")),
+        ("console.changes.enable".to_owned(), Setting::from(true)),
+        ("console.cluster.name".to_owned(), Setting::from("dev")),
     ];
     let environment = Environment { memory, variables: Vec::new() };
     let origin = format!("node {} of vltava dev", i + 1);

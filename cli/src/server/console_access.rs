@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_client::{Client, ClientError, ClientOptions, ClientTlsOptions, Security};
-use vltava_console::{Login, Options};
+use vltava_console::{ChangePolicy, Login, Options, Settings};
 use vltava_metadata::{BrokerState, Image};
 use vltava_model::ErrorCode;
-use vltava_node::config::{Config, ListenerName, ListenerSecurity, SecurityConfig};
+use vltava_node::config::{Address, Config, ListenerName, ListenerSecurity, SecurityConfig, in_own_unit};
 use vltava_security::sasl::Mechanism;
 use vltava_transport::ClientAuth;
 
@@ -70,8 +70,26 @@ impl ConsoleAccess {
             }
             Client::secured(ClientOptions { servers, request_timeout: REQUEST_TIMEOUT }, security)
         };
-        Options { hosts, connect: Box::new(connect) }
+        let settings = Settings {
+            node_id: config.node_id.get(),
+            cluster_name: config.console_cluster_name.clone(),
+            changes: match config.console_changes {
+                None => ChangePolicy::AfterLogin,
+                Some(true) => ChangePolicy::Always,
+                Some(false) => ChangePolicy::Never,
+            },
+            config_value: in_own_unit,
+        };
+        Options { hosts, connect: Box::new(connect), settings }
     }
+}
+
+/// Where browsers find this node's console; `None` if it serves none. A listener on every interface is found
+/// at the host of the gRPC listener.
+pub fn address(config: &Config) -> Option<Address> {
+    let http = config.advertised.get(&ListenerName::Http).filter(|_| config.console)?;
+    let named = if http.is_wildcard() { config.advertised.get(&ListenerName::Grpc)? } else { http };
+    Some(Address::new(named.host.clone(), http.port))
 }
 
 fn login_policy(config: &SecurityConfig) -> LoginPolicy {
@@ -125,10 +143,28 @@ mod tests {
     const TLS: &str = "ssl.keystore.location = \"n.pem\"\nssl.truststore.location = \"ca.pem\"\n";
     const RULES: &str = "authorizer.class.name = \"StandardAuthorizer\"\nsuper.users = \"User:ANONYMOUS\"\n";
 
-    fn policy_of(text: &str) -> LoginPolicy {
+    fn config(text: &str) -> Config {
         let node = "node.id = 1\nlog.dirs = [\"d\"]\ncontroller.quorum.voters = [\"1@127.0.0.1:7093\"]\n";
         let config = Config::parse("f", Path::new("/"), &format!("{node}{text}"));
-        login_policy(&config.unwrap_or_else(|error| panic!("{error}")).security)
+        config.unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    fn policy_of(text: &str) -> LoginPolicy {
+        login_policy(&config(text).security)
+    }
+
+    #[test]
+    fn a_console_is_advertised_where_browsers_reach_it() {
+        let found = |http: &str, more: &str| {
+            let listeners =
+                format!("listeners = [\"GRPC://h:1\", \"CONTROLLER://127.0.0.1:7093\", \"HTTP://{http}\"]");
+            address(&config(&format!("{listeners}\n{more}"))).map(|address| address.to_string())
+        };
+        assert_eq!(found("0.0.0.0:8092", ""), None);
+        assert_eq!(found("0.0.0.0:8092", "console.enable = true").as_deref(), Some("h:8092"));
+        assert_eq!(found("127.0.0.1:8092", "").as_deref(), Some("127.0.0.1:8092"));
+        let named = "advertised.listeners = [\"HTTP://console.example:443\"]";
+        assert_eq!(found("127.0.0.1:8092", named).as_deref(), Some("console.example:443"));
     }
 
     #[test]

@@ -177,7 +177,7 @@ pub fn broker(
     }
 }
 
-/// The endpoints for clients and other brokers.
+/// The endpoints for clients and other brokers, and the console's, to which other consoles link.
 fn advertised(config: &Config) -> Vec<AdvertisedEndpoint> {
     let is_told = |listener: &&Listener| listener.name.is_kafka() || listener.name == ListenerName::Grpc;
     let told = config.advertised.iter().filter(is_told).map(|listener| AdvertisedEndpoint {
@@ -185,7 +185,12 @@ fn advertised(config: &Config) -> Vec<AdvertisedEndpoint> {
         host: listener.address.host.clone(),
         port: listener.address.port,
     });
-    told.collect()
+    let console = super::console_access::address(config).map(|address| AdvertisedEndpoint {
+        listener: ListenerName::Http.as_str().to_owned(),
+        host: address.host,
+        port: address.port,
+    });
+    told.chain(console).collect()
 }
 
 #[cfg(test)]
@@ -215,7 +220,7 @@ log.retention.ms = "1d"
         assert_eq!(broker.controllers, ["a:7093", "127.0.0.1:7093"]);
         assert_eq!(broker.static_configs["log.retention.ms"], "86400000");
         let told: Vec<_> = broker.advertised.iter().map(|told| (told.listener.as_str(), told.port)).collect();
-        assert_eq!(told, [("KAFKA", 9092), ("GRPC", 7092)]);
+        assert_eq!(told, [("KAFKA", 9092), ("GRPC", 7092), ("HTTP", 8092)]);
         assert!(broker.max_batch_bytes as u64 >= config.topics.max_message_bytes);
         let controller = controller(&config, &security, &access, files.storage(), listener, &fatal).unwrap();
         assert_eq!(controller.directory, Path::new("/base/d/__metadata"));

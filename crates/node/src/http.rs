@@ -87,7 +87,9 @@ fn router(mut pages: Pages) -> Router {
 }
 
 async fn index() -> Response {
-    text(StatusCode::OK, INDEX.to_owned())
+    let console =
+        "the console is off on this node: `console.enable = true` in its config file serves it here";
+    text(StatusCode::OK, format!("{console}\n{INDEX}"))
 }
 
 async fn not_found() -> Response {

@@ -237,6 +237,8 @@ impl ConfigBuilder {
             voters,
             security,
             console,
+            console_changes: self.boolean("console.changes.enable"),
+            console_cluster_name: self.text("console.cluster.name").filter(|name| !name.is_empty()),
             storage,
             controller,
             broker,

@@ -119,6 +119,9 @@ pub struct Config {
     pub voters: Vec<Voter>,
     pub security: SecurityConfig,
     pub console: bool,
+    /// `None` allows changes in the console to users who have logged in.
+    pub console_changes: Option<bool>,
+    pub console_cluster_name: Option<String>,
     pub storage: StorageConfig,
     pub controller: ControllerConfig,
     pub broker: BrokerConfig,

@@ -93,6 +93,10 @@ const PROPERTIES: &[Property] = &[
         "The controllers that form the cluster at its first start, each with its CONTROLLER address: 1, 3 or 5 of them, the same list on all nodes. Later changes are made with `vltava quorum add|remove`; the list then serves to find the quorum, so a new address of a controller belongs here too."),
     property("console.enable", Network, PropertyKind::Boolean, Words("true where HTTP is on a loopback address"), "true",
         "Whether HTTP serves [the console](console.md), which shows the cluster in a browser. Where there are users, it asks for a login."),
+    property("console.changes.enable", Network, PropertyKind::Boolean, Words("true for users who have logged in"), "true",
+        "Whether [the console](console.md#changes) can change topics, configs and offsets, and send records. Where there are no logins, `true` lets everybody who reaches it do so."),
+    property("console.cluster.name", Network, PropertyKind::Text, Words("the cluster's id"), "\"production\"",
+        "What the console calls the cluster, in the head and the title of its pages."),
 
     property("inter.broker.listener.name", Security, PropertyKind::Text, Value("GRPC"), "\"GRPC\"",
         "The listener by which brokers reach each other. It is always GRPC; files for Apache Kafka that say otherwise are refused."),

@@ -73,7 +73,8 @@ async fn the_pages_respond_and_the_server_stops() {
     );
     assert!(page.contains("process_resident_memory_bytes "), "{page}");
     assert!(server.fetch("/metric").await.starts_with("HTTP/1.1 404"));
-    assert!(server.fetch("/").await.contains("there are /health/live"));
+    let index = server.fetch("/").await;
+    assert!(index.contains("there are /health/live") && index.contains("`console.enable = true`"), "{index}");
     server.stop().await;
 }
 
