@@ -1,44 +1,65 @@
-// Questions to the node that serves this page.
+// Requests to the node that serves this page.
 
-/** An answer other than data; `status` is HTTP's. */
+/** Longer than the node waits for the cluster. A browser has few connections, and must not spend them on a node that hangs. */
+const READ_TIMEOUT_MS = 15_000;
+const CHANGE_TIMEOUT_MS = 45_000;
+
+/** An answer other than data. */
 export class Refusal extends Error {
-  constructor(status, message) {
+  /**
+   * @param {number} status HTTP's; 0 without an answer.
+   * @param {string} message
+   * @param {string} [command] The command line that helps.
+   */
+  constructor(status, message, command) {
     super(message);
     this.status = status;
+    this.command = command;
   }
 }
 
-/** The full address of a path such as `/api/topics`: a proxy may serve the console below another one. */
-export function address(path) {
-  return new URL(path.replace(/^\//, ""), document.baseURI);
+/** What was caught, as a refusal. Anything else is a bug or an abort, and is thrown on. @param {unknown} error */
+export function refusal(error) {
+  if (error instanceof Refusal) return error;
+  throw error;
 }
 
-/** The data at `url`, an address or a path. Fails with a `Refusal`, or with an `AbortError` once `signal` has ended it. */
-export async function ask(url, signal) {
-  let response;
-  try {
-    response = await fetch(url instanceof URL ? url : address(url), { signal });
-  } catch (error) {
-    if (signal.aborted) throw error;
-    throw new Refusal(0, "The node doesn't answer.");
-  }
-  const body = await response.json().catch(() => null);
+/**
+ * The JSON at a path such as `api/topics`. Fails with a `Refusal`, or with an `AbortError` once `signal` has ended it.
+ * @type {(path: string, signal?: AbortSignal) => Promise<any>}
+ */
+export const ask = (path, signal) => send(path, {}, READ_TIMEOUT_MS, signal);
+
+/** @type {(path: string, token: string, body: object) => Promise<any>} */
+export const post = (path, token, body) =>
+  send(path, { method: "POST", headers: { "content-type": "application/json", "x-vltava-token": token }, body: JSON.stringify(body) }, CHANGE_TIMEOUT_MS);
+
+/** @type {(path: string, request: RequestInit, limit: number, signal?: AbortSignal) => Promise<any>} */
+async function send(path, request, limit, signal) {
+  // Without the user and the password that the page's address may have: `fetch` refuses them.
+  const url = new URL(path, location.origin + location.pathname);
+  const ends = AbortSignal.any([AbortSignal.timeout(limit), ...(signal ? [signal] : [])]);
+  const response = await fetch(url, { ...request, signal: ends }).catch(() => null);
+  const body = await response?.json().catch(() => null);
+  signal?.throwIfAborted();
+  if (!response) throw new Refusal(0, "The node doesn't answer.");
   if (response.ok && body) return body;
-  throw new Refusal(response.status, body?.message ?? `The node answers with ${response.status}.`);
+  throw new Refusal(response.status, body?.message ?? `The node answers with ${response.status}.`, body?.command);
 }
 
-/** Waits, and then for somebody to look: a hidden page asks nothing. */
-export async function pause(ms, signal) {
-  const wait = (begin) => new Promise((resolve, reject) => {
-    const end = begin(resolve);
-    signal.addEventListener("abort", () => { end(); reject(signal.reason); }, { once: true });
-  });
-  signal.throwIfAborted();
-  await wait((resolve) => { const timer = setTimeout(resolve, ms); return () => clearTimeout(timer); });
-  while (document.hidden) {
-    await wait((resolve) => {
-      document.addEventListener("visibilitychange", resolve, { once: true });
-      return () => document.removeEventListener("visibilitychange", resolve);
-    });
+/**
+ * Calls `round` again and again until it returns `false` or `signal` ends it. A hidden page asks nothing.
+ * @param {number} ms The pause between two rounds.
+ * @param {AbortSignal} signal
+ * @param {() => Promise<boolean>} round
+ */
+export async function repeat(ms, signal, round) {
+  try {
+    while (!signal.aborted && await round()) {
+      await new Promise((resolve) => { setTimeout(resolve, ms); });
+      while (document.hidden) await new Promise((resolve) => { document.addEventListener("visibilitychange", resolve, { once: true }); });
+    }
+  } catch (error) {
+    if (!signal.aborted) throw error;
   }
 }

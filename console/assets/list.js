@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { count, number } from "./format.js";
+import { advice, facts } from "./parts.js";
 import { link } from "./route.js";
 
 /** As many rows as the server puts on a page. */
@@ -13,68 +14,77 @@ let touched = -HOLD_MS;
 const touch = () => { touched = performance.now(); };
 
 /**
- * The rows to show: new ones, or while somebody reads the table, those that are there with new values.
- * `before` is an answer to the same question.
+ * @template Row, About
+ * @param {List<Row, About>} list
+ * @returns {DataPage<ListData<Row, About>>}
  */
-export function steady(before, now, key) {
-  if (!before || performance.now() - touched > HOLD_MS) return now;
-  const fresh = new Map(now.rows.map((row) => [key(row), row]));
-  return { ...now, rows: before.rows.map((row) => fresh.get(key(row)) ?? row) };
-}
-
-/** The list of `page`, whose columns are `{ name, label, show, sort, number, wide }`. */
-export function list(page, route, data, change) {
-  return [
-    h("div", { class: "tools" },
-      page.filter && h("input", {
-        type: "search", value: route.params.get("filter") ?? "", placeholder: page.filter, "aria-label": page.filter,
-        oninput: (event) => change({ filter: event.target.value, page: null }, true),
+export const listPage = (list) => ({
+  ...list,
+  // While somebody reads the table, the rows that are there get new values.
+  merge(before, now) {
+    if (performance.now() - touched > HOLD_MS) return now;
+    const fresh = new Map(now.rows.map((row) => [list.key(row), row]));
+    return { ...now, rows: before.rows.map((row) => fresh.get(list.key(row)) ?? row) };
+  },
+  view: (data, context) => [
+    data && list.facts && facts(list.facts(data.about)),
+    data && list.more?.(data.about),
+    h("div", { class: "tools", key: "tools" },
+      list.filter && h("input", {
+        type: "search", value: context.params.get("filter") ?? "", placeholder: list.filter, "aria-label": list.filter,
+        oninput: (/** @type {{target: HTMLInputElement}} */ { target }) => context.change({ filter: target.value, page: null }, true),
       }),
-      data && h("p", { class: "found" }, found(page, data)),
+      data && h("p", { class: "found" }, data.matching !== data.total && `${number(data.matching)} of `, count(data.total, list.thing)),
       data?.incomplete && h("p", { class: "warn", title: data.incomplete }, data.incomplete),
-      data && pager(route, data),
-    ),
-    data && h("table", { onpointermove: touch, onpointerdown: touch, onkeydown: touch },
-      h("caption", { class: "unseen" }, page.title),
-      h("thead", {}, h("tr", {}, page.columns.map((column) => heading(column, route)))),
-      h("tbody", {}, data.rows.map((row) => h("tr", { key: page.key(row) }, page.columns.map((column) => cell(column, row, route.params))))),
-    ),
-    data?.matching === 0 && h("p", { class: "empty" }, data.total ? "Nothing here has this text." : page.empty),
-  ];
+      data && pager(context, data)),
+    data && h("div", { onpointermove: touch, onpointerdown: touch, onkeydown: touch }, table(list, data.rows, context, true)),
+    data?.matching === 0 && h("div", { class: "empty" }, data.total ? "Nothing here has this text." : data.hidden ? advice(data.hidden) : list.empty()),
+  ],
+});
+
+/**
+ * @template Row
+ * @param {{title: string, key(row: Row): string | number, columns: Column<Row>[]}} list
+ * @param {Row[]} rows
+ * @param {Context} context
+ */
+export function table({ title, key, columns }, rows, context, isSortable = false) {
+  /** @type {(column: Column<Row>, row: Row) => Described} */
+  const cell = (column, row) => {
+    const shown = column.show(row, context.params);
+    return h("td", { class: classes(column), title: typeof shown === "string" && shown.length > 12 ? shown : null }, shown);
+  };
+  return h("table", {},
+    h("caption", { class: "unseen" }, title),
+    h("thead", {}, h("tr", {}, columns.map((column) => heading(column, context, isSortable)))),
+    h("tbody", {}, rows.map((row) => h("tr", { key: key(row) }, columns.map((column) => cell(column, row))))));
 }
 
-function found(page, { matching, total }) {
-  const [one, more] = page.things;
-  return matching === total ? count(total, one, more) : `${number(matching)} of ${count(total, one, more)}`;
-}
+/** @type {(context: Context, params: Params) => string} */
+const linkWith = (context, params) => link(context.page, { ...Object.fromEntries(context.params), ...params });
 
-function pager(route, { page, matching, rows }) {
+/** @type {(context: Context, data: ListData<unknown, unknown>) => Child} */
+function pager(context, { page, matching, rows }) {
   const pages = Math.ceil(matching / ROWS);
   if (pages <= 1) return null;
-  const to = (label, sign, number) => {
-    const exists = number >= 0 && number < pages;
-    return h("a", { href: exists && link(route.page, { ...Object.fromEntries(route.params), page: number || null }), "aria-label": label }, sign);
-  };
+  /** @type {(label: string, sign: string, other: number) => Described} */
+  const to = (label, sign, other) => h("a", { href: other >= 0 && other < pages && linkWith(context, { page: other || null }), "aria-label": label }, sign);
   return h("nav", { class: "pager", "aria-label": "Pages" },
     to("Previous page", "‹", page - 1),
     h("span", {}, `${number(page * ROWS + 1)}–${number(page * ROWS + rows.length)}`),
-    to("Next page", "›", page + 1),
-  );
+    to("Next page", "›", page + 1));
 }
 
+/** @param {Column<never>} column */
 const classes = (column) => [column.number && "number", column.wide && `wide${column.wide}`, column.width].filter(Boolean).join(" ") || null;
 
-function heading(column, route) {
-  const sorted = route.params.get("sort") ?? "";
+/** @type {(column: Column<never>, context: Context, isSortable: boolean) => Described} */
+function heading(column, context, isSortable) {
+  if (!isSortable || !column.name) return h("th", { scope: "col", class: classes(column) }, column.label);
+  const sorted = context.params.get("sort");
   const [up, down] = [sorted === column.name, sorted === `-${column.name}`];
-  if (column.sort === false) return h("th", { scope: "col", class: classes(column) }, column.label);
   // Numbers are sorted by for the largest ones.
-  const next = column.number ? (down ? column.name : `-${column.name}`) : up ? `-${column.name}` : column.name;
+  const next = (column.number ? down : !up) ? column.name : `-${column.name}`;
   return h("th", { scope: "col", class: classes(column), "aria-sort": up ? "ascending" : down ? "descending" : null },
-    h("a", { href: link(route.page, { ...Object.fromEntries(route.params), sort: next, page: null }) }, column.label));
-}
-
-function cell(column, row, params) {
-  const shown = column.show(row, params);
-  return h("td", { class: classes(column), title: typeof shown === "string" && shown.length > 12 ? shown : null }, shown);
+    h("a", { href: linkWith(context, { sort: next, page: null }) }, column.label));
 }

@@ -1,56 +1,56 @@
 // Shows the page that the address names, and keeps it up to date.
 
-import { address, ask, pause } from "./api.js";
-import { draw, h } from "./dom.js";
-import { list, steady } from "./list.js";
-import { code, facts, health, pages, seen } from "./pages.js";
-import { records } from "./records.js";
-import { link, read } from "./route.js";
+import { ask, refusal, repeat } from "./api.js";
+import { cluster, clusterName, mayChange, watch } from "./cluster.js";
+import { PHONE } from "./content.js";
+import { byId, draw, h } from "./dom.js";
+import { SECTIONS, head, notice } from "./head.js";
+import { PAGES } from "./pages/index.js";
+import { advice } from "./parts.js";
+import { link, read, withQuery } from "./route.js";
 
 const REFRESH_MS = 2000;
-const REFRESH_HEALTH_MS = 5000;
-const SECTIONS = { topics: "Topics", groups: "Groups", brokers: "Brokers", controllers: "Controllers", transactions: "Transactions" };
+/** Data that take longer are marked as old. */
+const OVERDUE_MS = 3000;
 
-const [head, main, notice] = ["head", "main", "notice"].map((id) => document.getElementById(id));
-pages.records = { ...pages.topic, title: "Records", open: records };
-pages.health = { title: "Health" };
-
-let route;
 let running = new AbortController();
-let data = null;
+/** @type {Context} */
+let context;
+/** The page's last answer, and when it came. @type {{data: unknown, at: number} | null} */
+let shown = null;
+/** @type {import("./api.js").Refusal | null} */
 let error = null;
-let cluster = null;
-/** Draws what a page shows that reads by itself. */
-let view = null;
+/** When the request was sent that is under way. @type {number | null} */
+let askedAt = null;
+/** Draws a page that reads by itself. @type {() => Child} */
+let ownView = () => null;
 
-const subject = ({ page, params }) => params.get(pages[page].name);
+/** @param {Context} of */
+const subject = ({ page, params }) => PAGES[page].subject?.(params);
 
 function go() {
-  const before = route;
-  route = read(location.hash);
-  if (!Object.hasOwn(pages, route.page)) route.page = "topics";
+  const before = context;
+  const { page: name, params } = read(location.hash);
   running.abort();
   running = new AbortController();
-  const isOther = before?.page !== route.page || subject(before) !== subject(route);
+  context = { page: Object.hasOwn(PAGES, name) ? name : "overview", params, signal: running.signal, redraw, change };
+  const isOther = before?.page !== context.page || subject(before) !== subject(context);
   if (isOther) {
-    [data, error] = [null, null];
+    [shown, error] = [null, null];
     scrollTo(0, 0);
   }
-  const page = pages[route.page];
-  view = null;
-  if (page.open) {
-    view = page.open({ params: route.params, signal: running.signal, redraw, change });
-  } else if (page.from) {
-    refresh(page, running.signal);
-  }
+  askedAt = null;
+  const page = PAGES[context.page];
+  if ("open" in page) ownView = page.open(context);
+  else refresh(page, context);
   redraw();
   // So that a screen reader begins with the new page.
-  if (before && isOther) main.querySelector("h1").focus({ preventScroll: true });
+  if (before && isOther) document.querySelector("h1")?.focus({ preventScroll: true });
 }
 
-/** Changes parameters of the address; `null` takes one out. Typing leaves no trace in the browser's history. */
+/** Typing leaves no trace in the browser's history. @type {Context["change"]} */
 function change(params, isTyped) {
-  const to = link(route.page, { ...Object.fromEntries(route.params), ...params });
+  const to = link(context.page, { ...Object.fromEntries(context.params), ...params });
   if (!isTyped && to !== location.hash) location.hash = to;
   else {
     history.replaceState(null, "", to);
@@ -58,93 +58,61 @@ function change(params, isTyped) {
   }
 }
 
-async function refresh(page, signal) {
-  const url = address(page.from(route.params));
-  for (const name of ["filter", "sort", "page"]) if (route.params.has(name)) url.searchParams.set(name, route.params.get(name));
+/** @type {(page: DataPage<unknown>, context: Context) => void} */
+function refresh(page, { params, signal }) {
+  const path = withQuery(page.from(params), { filter: params.get("filter"), sort: params.get("sort"), page: params.get("page") });
+  /** An answer to the same request. @type {unknown} */
   let before = null;
-  try {
-    for (;;) {
-      try {
-        const answer = await ask(url, signal);
-        before = steady(before, answer, page.key);
-        [data, error] = [before, null];
-      } catch (failure) {
-        signal.throwIfAborted();
-        error = failure;
-      }
-      redraw();
-      // The browser would ask for the password again and again.
-      if (error?.status === 401) return;
-      await pause(REFRESH_MS, signal);
-    }
-  } catch (ended) {
-    if (!signal.aborted) throw ended;
-  }
-}
-
-async function watch() {
-  const { signal } = new AbortController();
-  for (;;) {
+  repeat(REFRESH_MS, signal, async () => {
+    askedAt = Date.now();
     try {
-      cluster = { ...await ask("/api/cluster", signal), at: Date.now() };
+      const answer = await ask(path, signal);
+      before = before && page.merge ? page.merge(before, answer) : answer;
+      [shown, error] = [{ data: before, at: Date.now() }, null];
     } catch (failure) {
-      cluster = { ...cluster, error: failure };
+      error = refusal(failure);
+      // What was deleted or is forbidden now is not merely old.
+      if (error.status === 403 || error.status === 404) [shown, before] = [null, null];
     }
+    askedAt = null;
     redraw();
-    if (cluster.error?.status === 401) return;
-    await pause(REFRESH_HEALTH_MS, signal);
-  }
+    // The browser would ask for the password again and again.
+    return error?.status !== 401;
+  });
 }
 
 function redraw() {
-  const page = pages[route.page];
-  const name = subject(route);
-  document.title = `${name ?? page.title} – Vltava`;
-  draw(head, top(page));
-  draw(main, [
-    h("div", { class: "title" },
-      page.within && h("a", { href: link(page.within) }, SECTIONS[page.within]),
-      h("h1", { tabindex: "-1" }, name === null || !page.name ? page.title : page.within === "brokers" ? `Broker ${name}` : name)),
+  const page = PAGES[context.page];
+  const heading = subject(context) ?? page.title;
+  // For those who may only see some topics, the overview is no start.
+  if (!location.hash && cluster.health === null) location.replace("#topics");
+  document.title = [heading, clusterName(), "Vltava"].filter(Boolean).join(" – ");
+  const isOverdue = askedAt !== null && Date.now() - askedAt > OVERDUE_MS;
+  const trouble = shown && (error?.message ?? (isOverdue ? "The cluster is slow to answer." : null));
+  document.body.classList.toggle("old", cluster.isLost || Boolean(trouble));
+  draw(byId("head"), head(page.within ?? context.page));
+  draw(byId("main"), [
+    h("div", { class: context.page === "overview" ? "unseen" : "title" },
+      h("div", {}, page.within && h("a", { href: link(page.within) }, SECTIONS[page.within]), h("h1", { tabindex: "-1" }, heading)),
+      mayChange() && h("div", { class: "actions" }, page.actions?.(context.params))),
+    page.tabs && h("nav", { class: "tabs", "aria-label": "Parts" },
+      page.tabs(context.params).map(([to, title, params]) => h("a", { href: link(to, params), "aria-current": to === context.page && "page" }, title))),
     body(page),
   ]);
-  const lost = error?.status === 0 || cluster?.error?.status === 0;
-  // The data on the page are the last ones then.
-  const old = data && error && `${error.message} Trying again.`;
-  draw(notice, lost ? `The node ${cluster?.at ? `has not answered since ${seen(cluster.at)}` : "doesn't answer"}. Trying again.` : old || []);
+  draw(byId("notice"), notice("open" in page ? cluster.answeredAt : shown?.at ?? null, trouble));
 }
 
+/** @param {Page} page */
 function body(page) {
-  if (page === pages.health) {
-    if (cluster?.health === null) return h("p", { class: "empty" }, "This user may not see it: the right to describe the cluster is missing.");
-    return cluster?.health ? health(cluster) : failed(cluster?.error);
-  }
-  if (!data && error) return failed(error);
-  return [
-    page.tabs && h("nav", { class: "tabs", "aria-label": "Parts" }, page.tabs(route.params).map(([to, title, params]) => h("a", { href: link(to, params), "aria-current": to === route.page && "page" }, title))),
-    data?.about && page.facts && facts(page.facts(data.about)),
-    data?.about && page.more?.(data.about),
-    view ? view() : list(page, route, data, change),
-  ];
-}
-
-function failed(error) {
-  if (!error || error.status === 0) return h("p", { class: "empty" }, "Waiting for an answer…");
-  return h("p", { class: "empty", role: "alert" }, code(error.message), error.status === 401 && [" ", h("button", { onclick: () => location.reload() }, "Log in")]);
-}
-
-function top(page) {
-  const section = page.within ?? route.page;
-  const found = cluster?.health;
-  const problems = found?.problems.length;
-  return [
-    h("a", { class: "brand", href: "#topics" }, h("img", { src: "console/icon.svg", alt: "" }), "Vltava"),
-    h("nav", { "aria-label": "Sections" }, Object.entries(SECTIONS).map(([name, title]) => h("a", { href: link(name), "aria-current": name === section && "page" }, title))),
-    cluster?.user && h("span", { class: "user" }, cluster.user),
-    found !== null && h("a", { class: `health ${found ? (problems ? "bad" : "good") : ""}`, href: "#health", "aria-current": page === pages.health && "page" },
-      found ? (problems ? `${problems} problem${problems === 1 ? "" : "s"}` : "Healthy") : "Health"),
-  ];
+  if ("open" in page) return ownView();
+  if (shown || !error || page.showsErrors) return page.view(shown?.data ?? null, context, error);
+  return h("div", { class: "empty", role: "alert" }, advice(error));
 }
 
 addEventListener("hashchange", go);
+addEventListener("clusterchange", go);
+PHONE.addEventListener("change", redraw);
+// Ages count on while no answer comes.
+setInterval(() => { if (cluster.isLost && !document.hidden) redraw(); }, 1000);
 go();
-watch();
+watch(redraw);

@@ -5,7 +5,7 @@ use std::error::Error;
 
 use tokio::net::TcpListener;
 use vltava_client::Client;
-use vltava_console::{Options, router};
+use vltava_console::{Options, Settings, router};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -14,7 +14,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return Err("usage: serve BROKER:PORT,... ADDRESS:PORT".into());
     };
     let connect = Box::new(move |_: Option<&_>| Client::connect(&servers));
-    let console = router(Options { hosts: Vec::new(), connect });
+    let console = router(Options { hosts: Vec::new(), connect, settings: Settings::default() });
     let listener = TcpListener::bind(&address).await?;
     println!("http://{address}/");
     axum::serve(listener, console).await?;

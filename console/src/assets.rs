@@ -1,39 +1,63 @@
 //! The static files of the console, compiled into the binary.
 
+use std::io::Write;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use axum::extract::Path;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
 use crate::response::{ApiError, CHALLENGE, LOGIN_REQUIRED};
 use crate::sessions::ApiRequest;
 
-const HTML: &str = "text/html; charset=utf-8";
-const CSS: &str = "text/css; charset=utf-8";
-const SCRIPT: &str = "text/javascript; charset=utf-8";
-const SVG: &str = "image/svg+xml";
-
 macro_rules! files {
-    ($($name:literal: $kind:expr),* $(,)?) => {
-        &[$(($name, $kind, include_str!(concat!("../assets/", $name)))),*]
+    ($($name:literal),* $(,)?) => {
+        &[$(($name, include_str!(concat!("../assets/", $name)))),*]
     };
 }
 
-/// Name, content type and content of each file.
-const FILES: &[(&str, &str, &str)] = files! {
-    "style.css": CSS,
-    "icon.svg": SVG,
-    "main.js": SCRIPT,
-    "api.js": SCRIPT,
-    "dom.js": SCRIPT,
-    "format.js": SCRIPT,
-    "layout.js": SCRIPT,
-    "list.js": SCRIPT,
-    "pages.js": SCRIPT,
-    "records.js": SCRIPT,
-    "route.js": SCRIPT,
-};
+/// Name and content of each file.
+const FILES: &[(&str, &str)] = files![
+    "style.css",
+    "icon.svg",
+    "main.js",
+    "api.js",
+    "changes.js",
+    "cluster.js",
+    "content.js",
+    "dialog.js",
+    "dom.js",
+    "format.js",
+    "head.js",
+    "list.js",
+    "parts.js",
+    "route.js",
+    "pages/brokers.js",
+    "pages/configs.js",
+    "pages/controllers.js",
+    "pages/groups.js",
+    "pages/index.js",
+    "pages/moves.js",
+    "pages/overview.js",
+    "pages/records.js",
+    "pages/topics.js",
+    "pages/transactions.js",
+];
+
+/// [`FILES`] in gzip, in the same order.
+static COMPRESSED: LazyLock<Vec<Option<Vec<u8>>>> =
+    LazyLock::new(|| FILES.iter().map(|(_, text)| gzip(text).ok()).collect());
+
+/// The page names all scripts, so that a browser need not find them one import after the other.
+static PAGE: LazyLock<String> = LazyLock::new(|| {
+    let scripts = FILES.iter().filter(|(name, _)| name.ends_with(".js"));
+    let preloads: Vec<String> =
+        scripts.map(|(name, _)| format!("<link rel=\"modulepreload\" href=\"console/{name}\">")).collect();
+    include_str!("../assets/index.html").replace("<!-- preloads -->", &preloads.join("\n"))
+});
 
 /// How long the page waits for the cluster to check the login. After that it is served without the check.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,13 +66,10 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// each data request of the page.
 pub async fn index(visit: Result<ApiRequest, ApiError>) -> Response {
     let answer: Result<(), ApiError> = match visit {
-        Ok(visit) => {
-            let asking = visit.session.admin.describe_cluster();
-            match tokio::time::timeout(LOGIN_TIMEOUT, asking).await {
-                Ok(Err(error)) => Err(error.into()),
-                Ok(Ok(_)) | Err(_) => Ok(()),
-            }
-        }
+        Ok(visit) => match tokio::time::timeout(LOGIN_TIMEOUT, visit.session.outline()).await {
+            Ok(Err(error)) => Err(error.into()),
+            Ok(Ok(_)) | Err(_) => Ok(()),
+        },
         Err(refused) => Err(refused),
     };
     match answer {
@@ -57,15 +78,33 @@ pub async fn index(visit: Result<ApiRequest, ApiError>) -> Response {
                 .into_response()
         }
         // The page itself shows other errors.
-        _ => ([(header::CONTENT_TYPE, HTML)], include_str!("../assets/index.html")).into_response(),
+        _ => ([(header::CONTENT_TYPE, "text/html; charset=utf-8")], PAGE.as_str()).into_response(),
     }
 }
 
-pub async fn file(Path(name): Path<String>) -> Response {
-    match FILES.iter().find(|(file, ..)| *file == name) {
-        Some((_, kind, text)) => ([(header::CONTENT_TYPE, *kind)], *text).into_response(),
-        None => (StatusCode::NOT_FOUND, "the console has no such file\n").into_response(),
+pub async fn file(Path(name): Path<String>, headers: HeaderMap) -> Response {
+    let Some(at) = FILES.iter().position(|(file, _)| *file == name) else {
+        return (StatusCode::NOT_FOUND, "the console has no such file\n").into_response();
+    };
+    let kind = match name.rsplit('.').next() {
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/javascript; charset=utf-8",
+    };
+    let accepted =
+        headers.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    match COMPRESSED[at].as_deref().filter(|_| accepted.split(',').any(|coding| coding.trim() == "gzip")) {
+        Some(bytes) => {
+            ([(header::CONTENT_TYPE, kind), (header::CONTENT_ENCODING, "gzip")], bytes).into_response()
+        }
+        None => ([(header::CONTENT_TYPE, kind)], FILES[at].1).into_response(),
     }
+}
+
+fn gzip(text: &str) -> std::io::Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(text.as_bytes())?;
+    encoder.finish()
 }
 
 #[cfg(test)]
@@ -74,20 +113,30 @@ mod tests {
 
     #[test]
     fn the_page_refers_only_to_existing_files() {
-        let index = include_str!("../assets/index.html");
-        let named = index.split("\"console/").skip(1).filter_map(|rest| rest.split('"').next());
-        let scripts = FILES.iter().flat_map(|(.., text)| text.split("from \"./").skip(1));
-        let imported = scripts.filter_map(|rest| rest.split('"').next());
-        for name in named.chain(imported) {
-            assert!(FILES.iter().any(|(file, ..)| *file == name), "{name}");
+        let exists = |name: &str| FILES.iter().any(|(file, _)| *file == name);
+        for name in PAGE.split("\"console/").skip(1).filter_map(|rest| rest.split('"').next()) {
+            assert!(exists(name), "{name}");
         }
-        assert!(!index.contains("://"), "nothing comes from another site");
-        let is_absolute = |text: &str| {
-            ["href=\"/", "src=\"/", "src: \"/", "fetch(\"/", "fetch(`/"].iter().any(|it| text.contains(it))
-        };
+        for (file, text) in FILES {
+            let folder = if file.starts_with("pages/") { "pages/" } else { "" };
+            for path in text.split(" from \".").skip(1).filter_map(|rest| rest.split('"').next()) {
+                let name =
+                    path.strip_prefix("./").map_or_else(|| format!("{folder}{}", &path[1..]), str::to_owned);
+                assert!(exists(&name), "{file} imports {name}");
+            }
+        }
+        assert!(!PAGE.contains("://"), "nothing comes from another site");
+        let is_absolute =
+            |text: &str| ["href=\"/", "src=\"/", "src: \"/", "\"/api"].iter().any(|it| text.contains(it));
         assert!(
-            !is_absolute(index) && !FILES.iter().any(|(.., text)| is_absolute(text)),
+            !is_absolute(&PAGE) && !FILES.iter().any(|(_, text)| is_absolute(text)),
             "a proxy may serve it below a path"
         );
+    }
+
+    #[test]
+    fn a_browser_loads_at_most_60_kb() {
+        let bytes = PAGE.len() + COMPRESSED.iter().map(|file| file.as_ref().unwrap().len()).sum::<usize>();
+        assert!(bytes <= 60_000, "{bytes} bytes");
     }
 }

@@ -10,6 +10,7 @@ use vltava_proto::v1::{BrokerMetadata, BrokerState, PartitionMetadata, TopicDesc
 use crate::disks::{Directory, Disks};
 use crate::list::{Cell, Columns, Page, count, page};
 use crate::moves::Moves;
+use crate::overview::{Rates, Traffic};
 use crate::response::{ApiError, Json};
 use crate::sessions::ApiRequest;
 
@@ -30,6 +31,7 @@ pub struct Broker {
     load: Load,
     /// The log directory that failed, or has the least free space.
     disk: Option<Directory>,
+    traffic: Option<Traffic>,
 }
 
 #[derive(Serialize, Clone, Copy, Default, PartialEq, Debug)]
@@ -48,6 +50,8 @@ const BROKERS: Columns<Broker> = &[
     ("leaders", |broker| count(broker.load.leaders)),
     ("replicas", |broker| count(broker.load.replicas)),
     ("not_in_sync", |broker| count(broker.load.not_in_sync)),
+    ("written", |broker| Cell::Number(broker.traffic.as_ref().map(|traffic| traffic.written_bytes))),
+    ("read", |broker| Cell::Number(broker.traffic.as_ref().map(|traffic| traffic.read_bytes))),
     ("rack", |broker| Cell::Text(broker.rack.as_deref().unwrap_or_default())),
     ("address", |broker| Cell::Text(&broker.address)),
 ];
@@ -80,7 +84,7 @@ pub struct Replica {
 }
 
 const REPLICAS: Columns<Replica> = &[
-    ("topic", |replica| Cell::Text(&replica.topic)),
+    ("topic", |replica| Cell::Topic(&replica.topic)),
     ("partition", |replica| Cell::Number(Some(replica.partition.into()))),
     ("role", |replica| Cell::Text(replica.role)),
     ("not_in_sync", |replica| count(replica.not_in_sync)),
@@ -89,11 +93,16 @@ const REPLICAS: Columns<Replica> = &[
 
 /// `/api/brokers`.
 pub async fn list(ApiRequest { session, query }: ApiRequest) -> Result<Json<Page<Broker>>, ApiError> {
-    let (cluster, topics, disks, moves) =
-        tokio::join!(session.admin.describe_cluster(), session.topics(), session.disks(), session.moves());
+    let outline = session.require_cluster().await?;
+    let (topics, disks, moves, rates) =
+        tokio::join!(session.topics(), session.disks(), session.moves(), session.rates());
     let loads = loads(&topics?, &moves);
-    let mut brokers: Vec<Broker> =
-        cluster?.brokers.iter().map(|broker| view(broker, &loads, &disks)).collect();
+    let mut brokers: Vec<Broker> = outline
+        .metadata
+        .brokers
+        .iter()
+        .map(|broker| view(broker, &loads, &disks, rates.as_deref()))
+        .collect();
     brokers.sort_by_key(|broker| broker.id);
     Ok(Json(page(brokers, BROKERS, &query)?))
 }
@@ -105,10 +114,11 @@ pub async fn describe(
     let id = query
         .parsed::<u32>("id")?
         .ok_or_else(|| ApiError::InvalidRequest("the request lacks `id`".into()))?;
-    let (cluster, topics, disks, moves) =
-        tokio::join!(session.admin.describe_cluster(), session.topics(), session.disks(), session.moves());
-    let (cluster, topics) = (cluster?, topics?);
-    let broker = cluster.brokers.iter().find(|broker| broker.node_id == id).ok_or_else(|| {
+    let outline = session.require_cluster().await?;
+    let (topics, disks, moves, rates) =
+        tokio::join!(session.topics(), session.disks(), session.moves(), session.rates());
+    let topics = topics?;
+    let broker = outline.metadata.brokers.iter().find(|broker| broker.node_id == id).ok_or_else(|| {
         ClientError::new(ErrorCode::ResourceNotFound, format!("no broker {id} is registered"))
     })?;
     let endpoint = |endpoint: &vltava_proto::v1::Endpoint| Endpoint {
@@ -116,14 +126,19 @@ pub async fn describe(
         address: endpoint.address().to_string(),
     };
     let about = BrokerDetails {
-        broker: view(broker, &loads(&topics, &moves), &disks),
+        broker: view(broker, &loads(&topics, &moves), &disks, rates.as_deref()),
         endpoints: broker.endpoints.iter().map(endpoint).collect(),
         directories: disks.directories(id),
     };
     Ok(Json(page(replicas(id, &topics, &disks, &moves), REPLICAS, &query)?.with_about(about)))
 }
 
-fn view(broker: &BrokerMetadata, loads: &BTreeMap<u32, Load>, disks: &Disks) -> Broker {
+fn view(
+    broker: &BrokerMetadata,
+    loads: &BTreeMap<u32, Load>,
+    disks: &Disks,
+    rates: Option<&Rates>,
+) -> Broker {
     let address = broker.endpoints.iter().find(|endpoint| endpoint.listener == GRPC);
     Broker {
         id: broker.node_id,
@@ -139,6 +154,7 @@ fn view(broker: &BrokerMetadata, loads: &BTreeMap<u32, Load>, disks: &Disks) -> 
         address: address.map(|endpoint| endpoint.address().to_string()).unwrap_or_default(),
         load: loads.get(&broker.node_id).copied().unwrap_or_default(),
         disk: disks.worst(broker.node_id),
+        traffic: rates.and_then(|rates| rates.brokers.get(&broker.node_id)).cloned(),
     }
 }
 

@@ -15,7 +15,11 @@ const LIFETIME_FACTOR: u32 = 4;
 
 /// The newest response, and the one before while it is renewed.
 #[derive(Debug)]
-pub struct Cache<T>(Mutex<State<T>>);
+pub struct Cache<T> {
+    state: Mutex<State<T>>,
+    /// `None` lets it depend on how long the request took.
+    lifetime: Option<Duration>,
+}
 
 #[derive(Debug)]
 struct State<T> {
@@ -32,11 +36,16 @@ struct Entry<T> {
 
 impl<T> Default for Cache<T> {
     fn default() -> Self {
-        Self(Mutex::new(State { current: Arc::default(), previous: None }))
+        Self { state: Mutex::new(State { current: Arc::default(), previous: None }), lifetime: None }
     }
 }
 
 impl<T> Cache<T> {
+    /// For a response that costs the cluster little, however long it takes.
+    pub fn with_lifetime(lifetime: Duration) -> Self {
+        Self { lifetime: Some(lifetime), ..Self::default() }
+    }
+
     /// Returns the cached response, or runs `ask` if there is none that is still valid. Concurrent callers
     /// share one run. An error is not cached.
     pub async fn get<E>(&self, ask: impl Future<Output = Result<T, E>>) -> Result<Arc<T>, E> {
@@ -51,7 +60,8 @@ impl<T> Cache<T> {
         let request = || async {
             let begun_at = Instant::now();
             let value = Arc::new(ask.await?);
-            let expires_at = Instant::now() + MIN_LIFETIME.max(LIFETIME_FACTOR * begun_at.elapsed());
+            let lifetime = self.lifetime.unwrap_or(MIN_LIFETIME.max(LIFETIME_FACTOR * begun_at.elapsed()));
+            let expires_at = Instant::now() + lifetime;
             Ok::<_, E>(Entry { value, expires_at })
         };
         Ok(current.get_or_try_init(request).await?.value.clone())
@@ -63,8 +73,16 @@ impl<T> Cache<T> {
         state.current.get().map(|entry| entry.value.clone()).or_else(|| state.previous.clone())
     }
 
+    /// Makes the next caller ask anew, also while an earlier request still runs.
+    pub fn expire(&self) {
+        let mut state = self.state();
+        if let Some(entry) = std::mem::take(&mut state.current).get() {
+            state.previous = Some(entry.value.clone());
+        }
+    }
+
     fn state(&self) -> MutexGuard<'_, State<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -92,6 +110,15 @@ mod tests {
             cache.latest()
         });
         assert_eq!((newer, meanwhile.as_deref()), (4, Some(&1)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_expired_response_is_asked_for_again() {
+        let cache = Cache::default();
+        assert_eq!(cache.get(async { Ok::<_, ()>(1) }).await.as_deref(), Ok(&1));
+        cache.expire();
+        assert_eq!(cache.latest().as_deref(), Some(&1));
+        assert_eq!(cache.get(async { Ok::<_, ()>(2) }).await.as_deref(), Ok(&2));
     }
 
     #[tokio::test]

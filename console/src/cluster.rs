@@ -1,23 +1,23 @@
-//! The data for the head of every page.
+//! The cluster's health, for the head of every page and the overview.
 
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
-use crate::health::{FORBIDDEN, Health};
+use crate::health::Health;
 use crate::response::{ApiError, Json};
 use crate::sessions::ApiRequest;
 
 #[derive(Serialize)]
 struct Cluster<'a> {
     user: Option<&'a str>,
-    /// `None` for a user without the permission to see all of it.
+    /// `None` for a user who may not describe the cluster.
     health: Option<&'a Health>,
 }
 
 /// `/api/cluster`.
 pub async fn describe(ApiRequest { session, .. }: ApiRequest) -> Result<Response, ApiError> {
-    let health = session.health().await?;
-    let is_permitted = health.problems.iter().all(|problem| problem.kind != FORBIDDEN);
-    let cluster = Cluster { user: session.user(), health: is_permitted.then_some(&*health) };
-    Ok(Json(cluster).into_response())
+    let outline = session.outline().await?;
+    let health = if outline.access.is_allowed { Some(session.health().await?) } else { None };
+    let health = health.as_deref().filter(|health| !health.is_hidden());
+    Ok(Json(Cluster { user: outline.access.logged_in_user(), health }).into_response())
 }

@@ -42,6 +42,7 @@ const CONTROLLERS: Columns<Controller> = &[
 pub async fn list(
     ApiRequest { session, query }: ApiRequest,
 ) -> Result<Json<Page<Controller, QuorumSummary>>, ApiError> {
+    session.require_cluster().await?;
     let (about, controllers) = view(session.admin.describe_quorum().await?);
     Ok(Json(page(controllers, CONTROLLERS, &query)?.with_about(about)))
 }

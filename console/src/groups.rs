@@ -1,16 +1,20 @@
 //! Consumer groups with their lag, and the partitions and members of one.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use serde::Serialize;
 use tokio::task::JoinSet;
 use vltava_client::{Admin, ClientError};
+use vltava_model::access::AclOperation;
+use vltava_model::access::acl::ANY;
 use vltava_proto::v1::{DescribeGroupResponse, GroupMember, GroupPartition, LagReason, ListedGroup};
 
 use crate::list::{Cell, Columns, Page, count, page};
-use crate::overview::reason_text;
+use crate::overview::{Rates, Trend, reason_text};
+use crate::permissions::{Decision, Resource};
 use crate::response::{ApiError, Json};
-use crate::sessions::ApiRequest;
+use crate::sessions::{ApiRequest, BrowserSession};
 
 /// Requests to coordinators at the same time.
 const CONCURRENCY: usize = 16;
@@ -36,6 +40,8 @@ pub struct Group {
     lag: Lag,
     /// The reason for the lag in the partition with the oldest uncommitted record.
     lag_reason: Option<&'static str>,
+    /// Where its lag goes, such as `caught up in 4 minutes`; `None` if it keeps up, or that is not known.
+    trend: Option<String>,
     #[serde(skip)]
     lag_by_topic: BTreeMap<String, Lag>,
 }
@@ -80,7 +86,7 @@ pub struct Partition {
 }
 
 const PARTITIONS: Columns<Partition> = &[
-    ("topic", |at| Cell::Text(&at.topic)),
+    ("topic", |at| Cell::Topic(&at.topic)),
     ("partition", |at| Cell::Number(Some(at.partition.into()))),
     ("committed_offset", |at| Cell::Number(at.committed_offset)),
     ("log_end_offset", |at| Cell::Number(at.log_end_offset)),
@@ -109,34 +115,62 @@ const MEMBERS: Columns<Member> = &[
 
 /// `/api/groups`; with `topic=`, the groups of that topic with their lag there.
 pub async fn list(ApiRequest { session, query }: ApiRequest) -> Result<Json<Page<Group>>, ApiError> {
-    let found = session.groups().await?;
+    let (found, rates) = tokio::join!(session.groups(), session.rates());
+    let found = found?;
     let reads = |group: &Group| match query.get("topic") {
         Some(topic) => Some(Group { lag: *group.lag_by_topic.get(topic)?, ..group.clone() }),
         None => Some(group.clone()),
     };
     let groups = found.groups.iter().filter_map(reads).collect();
-    Ok(Json(page(groups, GROUPS, &query)?.with_incomplete(found.incomplete.clone())))
+    let mut page = page(groups, GROUPS, &query)?.with_incomplete(found.incomplete.clone());
+    page.rows.iter_mut().for_each(|group| group.add_trend(rates.as_deref()));
+    Ok(Json(page.with_hidden(&session, Resource::Group(ANY)).await?))
 }
 
 /// `/api/group?name=`.
 pub async fn partitions(
     ApiRequest { session, query }: ApiRequest,
 ) -> Result<Json<Page<Partition, GroupDetails>>, ApiError> {
-    let found = session.admin.describe_group(query.required("name")?).await?;
+    let found = find(&session, query.required("name")?).await?;
     let partitions = partition_rows(&found);
-    Ok(Json(page(partitions, PARTITIONS, &query)?.with_about(found.into())))
+    Ok(Json(page(partitions, PARTITIONS, &query)?.with_about(details(&session, found).await)))
 }
 
 /// `/api/members?name=`.
 pub async fn members(
     ApiRequest { session, query }: ApiRequest,
 ) -> Result<Json<Page<Member, GroupDetails>>, ApiError> {
-    let found = session.admin.describe_group(query.required("name")?).await?;
+    let found = find(&session, query.required("name")?).await?;
     let members = found.members.iter().cloned().map(Member::from).collect();
-    Ok(Json(page(members, MEMBERS, &query)?.with_about(found.into())))
+    Ok(Json(page(members, MEMBERS, &query)?.with_about(details(&session, found).await)))
+}
+
+async fn find(session: &BrowserSession, group: &str) -> Result<DescribeGroupResponse, ApiError> {
+    session.require(AclOperation::Describe, Resource::Group(group)).await?;
+    Ok(session.admin.describe_group(group).await?)
+}
+
+async fn details(session: &Arc<BrowserSession>, found: DescribeGroupResponse) -> GroupDetails {
+    let mut details = GroupDetails::from(found);
+    details.group.add_trend(session.rates().await.as_deref());
+    details
+}
+
+impl Group {
+    fn add_trend(&mut self, rates: Option<&Rates>) {
+        let progress = rates.and_then(|rates| rates.groups.get(&self.group));
+        let behind = progress.filter(|progress| !matches!(progress.trend, Trend::KeepsUp | Trend::Unknown));
+        self.trend = behind.map(|progress| progress.trend_text.clone());
+    }
 }
 
 impl Groups {
+    /// The groups that read a topic, or have committed offsets of it.
+    pub fn of_topic(&self, topic: &str) -> BTreeSet<String> {
+        let readers = self.groups.iter().filter(|group| group.lag_by_topic.contains_key(topic));
+        readers.map(|group| group.group.clone()).collect()
+    }
+
     /// Lists all groups, and asks each one's coordinator for its lag.
     pub async fn ask(admin: &Admin) -> Result<Self, ClientError> {
         let listed = admin.list_groups().await?;
@@ -149,10 +183,20 @@ impl Groups {
                 && let Some(name) = names.pop_front()
             {
                 let admin = admin.clone();
-                requests.spawn(async move { admin.describe_group(&name).await });
+                requests.spawn(async move {
+                    // Who may describe the cluster gets all groups listed, but not described.
+                    match Decision::ask(&admin, AclOperation::Describe, Resource::Group(&name))
+                        .await?
+                        .is_allowed
+                    {
+                        true => admin.describe_group(&name).await.map(Some),
+                        false => Ok(None),
+                    }
+                });
             }
             match requests.join_next().await {
-                Some(Ok(Ok(described))) => {
+                Some(Ok(Ok(None))) => {}
+                Some(Ok(Ok(Some(described)))) => {
                     let described = Group::from(described);
                     groups.insert(described.group.clone(), described);
                 }
@@ -181,6 +225,7 @@ impl From<ListedGroup> for Group {
             members: None,
             lag: Lag::default(),
             lag_reason: None,
+            trend: None,
             lag_by_topic: BTreeMap::new(),
         }
     }

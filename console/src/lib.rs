@@ -1,12 +1,16 @@
-//! The console: pages for a browser that show a cluster, and the data for them. It only reads.
+//! The console: pages for a browser that show a cluster, and the data for them.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `origin_check` | refuses requests from other sites; the security headers |
 //! | `sessions` | the client of each login |
+//! | `permissions` | what a user may do, asked before it is tried |
 //! | `assets` | the pages themselves: HTML, CSS and JavaScript without a build step |
 //! | `query`, `list`, `response` | a request's parameters; filtered, sorted and paginated lists; data and errors as JSON |
-//! | `topics`, `groups`, `brokers`, `moves`, `controllers`, `transactions`, `cluster` | the data of one page each |
+//! | `node`, `cluster` | the data for the head of every page |
+//! | `topics`, `deleted_topics`, `configs`, `groups`, `brokers`, `moves`, `controllers`, `transactions` | the data of one page each |
+//! | `activity` | the overview's data, and rates for the rows of lists |
+//! | `changes`, `shell` | changes with their previews; the command lines that do the same |
 //! | `records` | the records of a topic, read from either end |
 //! | `cache` | responses of the cluster that several requests share |
 //! | [`health`] | whether a cluster does its work, also for the command line |
@@ -15,22 +19,29 @@
 //! The console is a client like any other, and knows nothing of the node that serves it. Everything that
 //! users wrote, such as a group's id or a record's value, is sent as JSON and shown as text, never as markup.
 
+mod activity;
 mod assets;
 mod brokers;
 mod cache;
+mod changes;
 mod cluster;
+mod configs;
 mod controllers;
+mod deleted_topics;
 mod disks;
 mod groups;
 pub mod health;
 mod list;
 mod moves;
+mod node;
 mod origin_check;
 pub mod overview;
+mod permissions;
 mod query;
 mod records;
 mod response;
 mod sessions;
+mod shell;
 mod topics;
 mod transactions;
 
@@ -38,8 +49,9 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::middleware;
-use axum::routing::get;
+use axum::routing::{get, post};
 
+pub use changes::ChangePolicy;
 pub use moves::obstacle;
 pub use sessions::{Connect, Login};
 
@@ -52,18 +64,40 @@ pub struct Options {
     /// with another name are refused.
     pub hosts: Vec<String>,
     pub connect: Connect,
+    pub settings: Settings,
+}
+
+#[derive(Debug)]
+pub struct Settings {
+    pub node_id: u32,
+    /// Pages show the cluster's id without it.
+    pub cluster_name: Option<String>,
+    pub changes: ChangePolicy,
+    /// Converts the value of a named config as the command line does, such as `7d` to milliseconds.
+    pub config_value: fn(&str, &str) -> String,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        let config_value = |_: &str, value: &str| value.to_owned();
+        Self { node_id: 0, cluster_name: None, changes: ChangePolicy::AfterLogin, config_value }
+    }
 }
 
 /// The pages at `/` and `/console/`, and their data below `/api/`.
 pub fn router(options: Options) -> Router {
-    let sessions = Arc::new(BrowserSessions::new(options.connect));
+    let sessions = Arc::new(BrowserSessions::new(options.connect, options.settings));
     let origin_check = OriginCheck::new(options.hosts, sessions.clone());
     Router::new()
         .route("/", get(assets::index))
-        .route("/console/{file}", get(assets::file))
+        .route("/console/{*file}", get(assets::file))
+        .route("/api/node", get(node::describe))
         .route("/api/cluster", get(cluster::describe))
+        .route("/api/overview", get(activity::overview))
         .route("/api/topics", get(topics::list))
         .route("/api/topic", get(topics::describe))
+        .route("/api/deleted-topics", get(deleted_topics::list))
+        .route("/api/configs", get(configs::list))
         .route("/api/records", get(records::read))
         .route("/api/groups", get(groups::list))
         .route("/api/group", get(groups::partitions))
@@ -74,6 +108,7 @@ pub fn router(options: Options) -> Router {
         .route("/api/controllers", get(controllers::list))
         .route("/api/transactions", get(transactions::list))
         .route("/api/transaction", get(transactions::describe))
+        .route("/api/changes/{kind}", post(changes::handle))
         .route_layer(middleware::from_fn_with_state(Arc::new(origin_check), origin_check::check))
         .with_state(sessions)
 }

@@ -38,7 +38,7 @@ struct PendingReplica {
 }
 
 const MOVES: Columns<Move> = &[
-    ("topic", |it| Cell::Text(&it.topic)),
+    ("topic", |it| Cell::Topic(&it.topic)),
     ("partition", |it| Cell::Number(Some(it.partition.into()))),
     ("obstacles", |it| Cell::Text(&it.obstacles)),
     ("size_bytes", |it| Cell::Number(it.size_bytes)),
@@ -56,6 +56,7 @@ pub struct MovesSummary {
 pub async fn list(
     ApiRequest { session, query }: ApiRequest,
 ) -> Result<Json<Page<Move, MovesSummary>>, ApiError> {
+    session.require_cluster().await?.check_controller()?;
     let (reassignments, disks) = tokio::join!(session.admin.list_reassignments(Vec::new()), session.disks());
     let moves = rows(&reassignments?, &disks);
     let about = MovesSummary {

@@ -52,9 +52,11 @@ impl OriginCheck {
             let address = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
             address.is_some_and(|address| address.eq_ignore_ascii_case(host))
         };
-        let is_foreign = text(header::ORIGIN).is_some_and(|origin| !is_own(origin));
-        // Other sites may link to the console's pages, but not load its data.
         let site = text(HeaderName::from_static("sec-fetch-site"));
+        // Behind a proxy that replaces `Host`, only the browser knows that the origin is the console's.
+        let is_foreign =
+            site != Some("same-origin") && text(header::ORIGIN).is_some_and(|origin| !is_own(origin));
+        // Other sites may link to the console's pages, but not load its data.
         let is_cross_site =
             path.starts_with("/api/") && site.is_some_and(|site| !matches!(site, "same-origin" | "none"));
         (is_foreign || is_cross_site).then(|| "a page on another site has sent this request\n".to_owned())
@@ -101,7 +103,8 @@ mod tests {
     use super::*;
 
     fn is_accepted(path: &str, headers: &[(&'static str, &str)]) -> bool {
-        let sessions = BrowserSessions::new(Box::new(|_| unreachable!("nobody is asked")));
+        let sessions =
+            BrowserSessions::new(Box::new(|_| unreachable!("nobody is asked")), crate::Settings::default());
         let check = OriginCheck::new(vec!["node1.example".into()], Arc::new(sessions));
         let headers = headers
             .iter()
@@ -140,6 +143,12 @@ mod tests {
         let from = |origin| is_accepted("/api/topics", &[("host", "node1.example:8092"), ("origin", origin)]);
         assert!(from("http://node1.example:8092") && from("https://node1.example:8092"));
         assert!(!from("http://evil.example") && !from("null") && !from("http://node1.example:9000"));
+        let proxied = |site| {
+            let headers =
+                [("host", "127.0.0.1:8092"), ("origin", "https://a.example"), ("sec-fetch-site", site)];
+            is_accepted("/api/changes/record", &headers)
+        };
+        assert!(proxied("same-origin") && !proxied("cross-site") && !proxied("none"));
         let sent = |path, site| is_accepted(path, &[("host", "localhost:8092"), ("sec-fetch-site", site)]);
         assert!(sent("/api/topics", "same-origin") && sent("/api/topics", "none"));
         assert!(!sent("/api/topics", "cross-site") && !sent("/api/topics", "same-site"));

@@ -6,6 +6,8 @@ use serde::Serialize;
 use vltava_client::ClientError;
 use vltava_model::{ErrorClass, ErrorCode};
 
+use crate::permissions::MissingPermission;
+
 /// The header that makes a browser ask for a user and a password.
 pub const CHALLENGE: (header::HeaderName, &str) =
     (header::WWW_AUTHENTICATE, "Basic realm=\"vltava\", charset=\"UTF-8\"");
@@ -29,7 +31,12 @@ pub enum ApiError {
     /// A parameter is missing or malformed.
     #[error("{0}")]
     InvalidRequest(String),
-    /// The cluster refused the request, or did not response.
+    /// The console itself refuses a change.
+    #[error("{0}")]
+    Refused(&'static str),
+    #[error(transparent)]
+    Forbidden(#[from] MissingPermission),
+    /// The cluster refused the request, or did not respond.
     #[error(transparent)]
     Cluster(#[from] ClientError),
 }
@@ -38,11 +45,18 @@ pub enum ApiError {
 struct ErrorBody {
     code: &'static str,
     message: String,
+    /// The command line that helps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    command: Option<String>,
 }
 
 impl ApiError {
     pub fn status(&self) -> StatusCode {
-        let Self::Cluster(error) = self else { return StatusCode::BAD_REQUEST };
+        let error = match self {
+            Self::InvalidRequest(_) => return StatusCode::BAD_REQUEST,
+            Self::Refused(_) | Self::Forbidden(_) => return StatusCode::FORBIDDEN,
+            Self::Cluster(error) => error,
+        };
         match error.code() {
             ErrorCode::SaslAuthenticationFailed => StatusCode::UNAUTHORIZED,
             code if is_forbidden(code) => StatusCode::FORBIDDEN,
@@ -71,15 +85,16 @@ pub fn is_forbidden(code: ErrorCode) -> bool {
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let status = self.status();
-        let body = match self {
-            Self::InvalidRequest(message) => ErrorBody { code: ErrorCode::InvalidRequest.name(), message },
+        let (code, message, command) = match self {
+            Self::InvalidRequest(message) => (ErrorCode::InvalidRequest, message, None),
+            Self::Refused(message) => (ErrorCode::InvalidRequest, message.to_owned(), None),
+            Self::Forbidden(MissingPermission { code, message, command }) => (code, message, Some(command)),
             Self::Cluster(error) if status == StatusCode::UNAUTHORIZED => {
-                ErrorBody { code: error.code().name(), message: LOGIN_REQUIRED.to_owned() }
+                (error.code(), LOGIN_REQUIRED.to_owned(), None)
             }
-            Self::Cluster(error) => {
-                ErrorBody { code: error.code().name(), message: error.message().to_owned() }
-            }
+            Self::Cluster(error) => (error.code(), error.message().to_owned(), None),
         };
+        let body = ErrorBody { code: code.name(), message, command };
         let response = (status, Json(body)).into_response();
         if status != StatusCode::UNAUTHORIZED {
             return response;

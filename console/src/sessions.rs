@@ -12,15 +12,23 @@ use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use vltava_client::{Admin, Client, ClientError};
-use vltava_proto::v1::{DescribeLogDirsRequest, ListTransactionsResponse, TopicDescription};
+use vltava_model::ErrorCode;
+use vltava_model::access::AclOperation;
+use vltava_proto::v1::{
+    DescribeLogDirsRequest, ListTransactionsResponse, MetadataResponse, TopicDescription,
+};
 
+use crate::Settings;
 use crate::cache::Cache;
 use crate::disks::Disks;
 use crate::groups::Groups;
 use crate::health::Health;
 use crate::moves::Moves;
+use crate::overview::{Order, Overview, Rates};
+use crate::permissions::{Decision, MissingPermission, Resource};
 use crate::query::Query;
 use crate::response::ApiError;
+use crate::topics;
 
 /// Sessions kept at once: each has a client with connections to all brokers.
 const SESSIONS_MAX: usize = 16;
@@ -31,6 +39,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a page waits for data that it can do without, such as sizes on disk: a hanging broker delays them
 /// for seconds.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// How long an [`Outline`] stays valid, and how long a page's heartbeat waits for one. Both count towards the 3 s
+/// within which a page shows a lost node.
+const OUTLINE_LIFETIME: Duration = Duration::from_millis(250);
+const OUTLINE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Topics, clients and groups on the overview.
+const OVERVIEW_ROWS: usize = 5;
 
 /// The user and the password that a browser sends.
 #[derive(Clone, PartialEq, Eq)]
@@ -68,6 +84,7 @@ pub type Connect = Box<dyn Fn(Option<&Login>) -> Result<Client, ClientError> + S
 /// The most recently used sessions.
 pub struct BrowserSessions {
     connect: Connect,
+    settings: Arc<Settings>,
     /// In order of their last use.
     sessions: Mutex<Vec<Arc<BrowserSession>>>,
 }
@@ -75,19 +92,45 @@ pub struct BrowserSessions {
 /// The client of one login, with cached responses: what a user sees depends on the login.
 pub struct BrowserSession {
     login: Option<Login>,
+    pub settings: Arc<Settings>,
+    /// A secret that only the console's own pages can read. Requests for changes have to send it.
+    pub token: String,
     pub client: Client,
     pub admin: Admin,
+    outline: Cache<Outline>,
     topics: Cache<Vec<TopicDescription>>,
     disks: Cache<Disks>,
     moves: Cache<Moves>,
     groups: Cache<Groups>,
     transactions: Cache<ListTransactionsResponse>,
     health: Cache<Health>,
+    overview: Cache<Overview>,
+    rates: Cache<Rates>,
+}
+
+/// What one broker tells by itself, also without a controller.
+pub struct Outline {
+    /// Without topics.
+    pub metadata: MetadataResponse,
+    /// Whether the user may describe the cluster.
+    pub access: Decision,
+}
+
+impl Outline {
+    pub fn has_controller(&self) -> bool {
+        self.metadata.controller_id.is_some()
+    }
+
+    /// For data that only the active controller has: better an error now than after all retries.
+    pub fn check_controller(&self) -> Result<(), ClientError> {
+        let message = "Only the active controller knows this, and there is none.";
+        if self.has_controller() { Ok(()) } else { Err(ClientError::new(ErrorCode::NotController, message)) }
+    }
 }
 
 impl BrowserSessions {
-    pub fn new(connect: Connect) -> Self {
-        Self { connect, sessions: Mutex::default() }
+    pub fn new(connect: Connect, settings: Settings) -> Self {
+        Self { connect, settings: Arc::new(settings), sessions: Mutex::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Arc<BrowserSession>>> {
@@ -98,7 +141,9 @@ impl BrowserSessions {
         let mut sessions = self.lock();
         let session = match sessions.iter().position(|session| session.login == login) {
             Some(place) => sessions.remove(place),
-            None => Arc::new(BrowserSession::new((self.connect)(login.as_ref())?, login)),
+            None => {
+                Arc::new(BrowserSession::new((self.connect)(login.as_ref())?, login, self.settings.clone()))
+            }
         };
         sessions.push(session.clone());
         if sessions.len() > SESSIONS_MAX {
@@ -115,9 +160,12 @@ impl BrowserSessions {
 }
 
 impl BrowserSession {
-    fn new(client: Client, login: Option<Login>) -> Self {
+    fn new(client: Client, login: Option<Login>, settings: Arc<Settings>) -> Self {
         Self {
             login,
+            settings,
+            token: format!("{:032x}", rand::random::<u128>()),
+            outline: Cache::with_lifetime(OUTLINE_LIFETIME),
             admin: Admin::with_timeout(client.clone(), REQUEST_TIMEOUT),
             client,
             topics: Cache::default(),
@@ -126,16 +174,85 @@ impl BrowserSession {
             groups: Cache::default(),
             transactions: Cache::default(),
             health: Cache::default(),
+            overview: Cache::default(),
+            rates: Cache::default(),
         }
     }
 
-    pub fn user(&self) -> Option<&str> {
-        self.login.as_ref().map(|login| &*login.user)
+    /// The address of the broker that is asked first.
+    pub fn server(&self) -> String {
+        self.client.addresses().into_iter().next().unwrap_or_default()
     }
 
-    /// Without the partitions' offsets.
+    pub async fn outline(&self) -> Result<Arc<Outline>, ClientError> {
+        let ask = async {
+            let (metadata, access) = tokio::try_join!(
+                self.admin.known_brokers(),
+                Decision::ask(&self.admin, AclOperation::Describe, Resource::Cluster)
+            )?;
+            // Responses that took long while a node failed would else outlive its return.
+            let is_changed = |old: Arc<Outline>| {
+                old.metadata.controller_id != metadata.controller_id
+                    || old.metadata.brokers != metadata.brokers
+            };
+            if self.outline.latest().is_some_and(is_changed) {
+                self.expire_responses();
+            }
+            Ok(Outline { metadata, access })
+        };
+        self.outline.get(ask).await
+    }
+
+    /// `None` if no broker responds quickly.
+    pub async fn outline_soon(self: &Arc<Self>) -> Result<Option<Arc<Outline>>, ClientError> {
+        let session = self.clone();
+        wait_at_most(OUTLINE_TIMEOUT, async move { session.outline().await }).await
+    }
+
+    /// After a change of the cluster.
+    pub fn expire_responses(&self) {
+        self.topics.expire();
+        self.disks.expire();
+        self.moves.expire();
+        self.groups.expire();
+        self.transactions.expire();
+        self.health.expire();
+        self.overview.expire();
+        self.rates.expire();
+    }
+
+    /// The permission, if the user lacks it.
+    pub async fn missing(
+        &self,
+        operation: AclOperation,
+        resource: Resource<'_>,
+    ) -> Result<Option<MissingPermission>, ClientError> {
+        Ok(Decision::ask(&self.admin, operation, resource).await?.missing(operation, resource))
+    }
+
+    pub async fn require(&self, operation: AclOperation, resource: Resource<'_>) -> Result<(), ApiError> {
+        self.missing(operation, resource).await?.map_or(Ok(()), |missing| Err(missing.into()))
+    }
+
+    /// Requires the permission to describe the cluster.
+    pub async fn require_cluster(&self) -> Result<Arc<Outline>, ApiError> {
+        let outline = self.outline().await?;
+        match outline.access.missing(AclOperation::Describe, Resource::Cluster) {
+            Some(missing) => Err(missing.into()),
+            None => Ok(outline),
+        }
+    }
+
+    /// Without the partitions' offsets. Without a controller, the topics that brokers knew last.
     pub async fn topics(&self) -> Result<Arc<Vec<TopicDescription>>, ClientError> {
-        self.topics.get(self.admin.survey_topics()).await
+        let has_controller = self.outline().await?.has_controller();
+        let ask = async {
+            if has_controller {
+                return self.admin.survey_topics().await;
+            }
+            Ok(self.client.refresh(&[]).await?.topics.into_iter().map(topics::last_known).collect())
+        };
+        self.topics.get(ask).await
     }
 
     pub async fn groups(&self) -> Result<Arc<Groups>, ClientError> {
@@ -150,12 +267,30 @@ impl BrowserSession {
         self.health.get(Health::ask(&self.admin)).await
     }
 
+    pub async fn overview(&self) -> Result<Arc<Overview>, ClientError> {
+        self.overview.get(Overview::ask(&self.admin, OVERVIEW_ROWS, Order::Busiest)).await
+    }
+
+    /// Current rates: the latest known ones if brokers do not respond quickly, and `None` after an error.
+    pub async fn rates(self: &Arc<Self>) -> Option<Arc<Rates>> {
+        let session = self.clone();
+        let asking = async move { session.rates.get(Rates::ask(&session.admin)).await };
+        match wait_at_most(OPTIONAL_TIMEOUT, asking).await {
+            Ok(rates) => rates.or_else(|| self.rates.latest()),
+            Err(error) => {
+                tracing::debug!(%error, "the console continues without rates");
+                None
+            }
+        }
+    }
+
     /// Sizes on disk: the latest known ones if brokers do not respond quickly.
     pub async fn disks(self: &Arc<Self>) -> Arc<Disks> {
         let session = self.clone();
         let asking = async move {
+            session.require_cluster().await?;
             let ask = session.admin.describe_log_dirs(DescribeLogDirsRequest::default());
-            session.disks.get(async { ask.await.map(Disks::from) }).await
+            Ok(session.disks.get(async { ask.await.map(Disks::from) }).await?)
         };
         wait_briefly(asking).await.or_else(|| self.disks.latest()).unwrap_or_default()
     }
@@ -164,8 +299,9 @@ impl BrowserSession {
     pub async fn moves(self: &Arc<Self>) -> Arc<Moves> {
         let session = self.clone();
         let asking = async move {
+            session.require_cluster().await?.check_controller()?;
             let ask = session.admin.list_reassignments(Vec::new());
-            session.moves.get(async { ask.await.map(Moves::from) }).await
+            Ok(session.moves.get(async { ask.await.map(Moves::from) }).await?)
         };
         wait_briefly(asking).await.or_else(|| self.moves.latest()).unwrap_or_default()
     }
@@ -173,17 +309,25 @@ impl BrowserSession {
 
 /// Waits for an optional response: `None` after [`OPTIONAL_TIMEOUT`] or an error.
 async fn wait_briefly<T: Send + 'static>(
-    asking: impl Future<Output = Result<T, ClientError>> + Send + 'static,
+    asking: impl Future<Output = Result<T, ApiError>> + Send + 'static,
 ) -> Option<T> {
-    // In a task, so that the response still gets into the cache after the timeout.
-    match tokio::time::timeout(OPTIONAL_TIMEOUT, tokio::spawn(asking)).await {
-        Ok(Ok(Ok(answer))) => Some(answer),
-        Ok(Ok(Err(error))) => {
-            tracing::debug!(%error, "the console continues without optional data");
-            None
-        }
-        // The timeout, or the runtime is shutting down.
-        Ok(Err(_)) | Err(_) => None,
+    wait_at_most(OPTIONAL_TIMEOUT, asking).await.unwrap_or_else(|error| {
+        tracing::debug!(%error, "the console continues without optional data");
+        None
+    })
+}
+
+/// `None` after `limit`. The request goes on in a task, so that its response still gets into the cache.
+pub async fn wait_at_most<T: Send + 'static, E: Send + 'static>(
+    limit: Duration,
+    asking: impl Future<Output = Result<T, E>> + Send + 'static,
+) -> Result<Option<T>, E> {
+    // Callers of a cache try one after the other while requests fail: without an end their tasks would pile up.
+    let task = tokio::spawn(tokio::time::timeout(2 * REQUEST_TIMEOUT, asking));
+    match tokio::time::timeout(limit, task).await {
+        Ok(Ok(Ok(answer))) => answer.map(Some),
+        // A timeout, or the runtime is shutting down.
+        Ok(Ok(Err(_)) | Err(_)) | Err(_) => Ok(None),
     }
 }
 
@@ -229,7 +373,8 @@ mod tests {
 
     #[tokio::test]
     async fn each_login_has_a_client_of_its_own_until_others_need_the_place() {
-        let sessions = BrowserSessions::new(Box::new(|_| Client::connect("127.0.0.1:1")));
+        let sessions =
+            BrowserSessions::new(Box::new(|_| Client::connect("127.0.0.1:1")), Settings::default());
         let visit = |user: &str| sessions.session(Login::of(&of(user))).unwrap();
         let alice = visit("alice");
         assert!(Arc::ptr_eq(&alice, &visit("alice")) && !Arc::ptr_eq(&alice, &visit("bob")));

@@ -15,7 +15,8 @@ async fn ask(path: &str, headers: &[(&str, &str)]) -> Response<Body> {
         None => Err(ClientError::new(ErrorCode::SaslAuthenticationFailed, "log in")),
         Some(_) => Client::connect("127.0.0.1:1"),
     };
-    let mut console = router(Options { hosts: Vec::new(), connect: Box::new(connect) });
+    let mut console =
+        router(Options { hosts: Vec::new(), connect: Box::new(connect), settings: Settings::default() });
     let request =
         headers.iter().fold(Request::get(path), |request, (name, value)| request.header(*name, *value));
     console.call(request.body(Body::empty()).unwrap()).await.unwrap()
@@ -57,4 +58,15 @@ async fn another_sites_name_gets_nothing() {
         assert_eq!(answer.status(), StatusCode::FORBIDDEN, "{path}");
         assert!(text(answer).await.contains("`evil.example` is no name of this node"));
     }
+}
+
+#[tokio::test]
+async fn files_are_compressed_for_browsers_that_take_it() {
+    let encoding = async |accepted| {
+        let answer = ask("/console/pages/topics.js", &[HOST, ("accept-encoding", accepted)]).await;
+        assert_eq!(answer.status(), StatusCode::OK);
+        answer.headers().get(header::CONTENT_ENCODING).cloned()
+    };
+    assert_eq!(encoding("deflate, gzip, br").await.unwrap(), "gzip");
+    assert_eq!(encoding("gzip;q=0").await, None);
 }

@@ -5,13 +5,18 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use vltava_client::ClientError;
 use vltava_model::ErrorCode;
-use vltava_proto::v1::{PartitionDescription, PartitionMetadata, TopicDescription};
+use vltava_model::access::AclOperation;
+use vltava_model::access::acl::ANY;
+use vltava_proto::v1::{PartitionDescription, PartitionMetadata, TopicDescription, TopicMetadata};
 
+use crate::activity;
 use crate::disks::Disks;
 use crate::list::{Cell, Columns, Page, count, page};
 use crate::moves::Moves;
+use crate::overview::Traffic;
+use crate::permissions::Resource;
 use crate::response::{ApiError, Json};
-use crate::sessions::ApiRequest;
+use crate::sessions::{ApiRequest, BrowserSession};
 
 #[derive(Serialize, PartialEq, Debug)]
 pub struct Topic {
@@ -25,14 +30,17 @@ pub struct Topic {
     leaderless: usize,
     /// Partitions that new replicas still copy.
     arriving: usize,
+    traffic: Option<Traffic>,
 }
 
 const TOPICS: Columns<Topic> = &[
-    ("name", |topic| Cell::Text(&topic.name)),
+    ("name", |topic| Cell::Topic(&topic.name)),
     ("partition_count", |topic| count(topic.partition_count)),
     ("replication_factor", |topic| Cell::Number(Some(topic.replication_factor.into()))),
     ("size_bytes", |topic| Cell::Number(topic.size_bytes)),
     ("not_in_sync", |topic| count(topic.not_in_sync)),
+    ("written", |topic| Cell::Number(topic.traffic.as_ref().map(|traffic| traffic.written_bytes))),
+    ("read", |topic| Cell::Number(topic.traffic.as_ref().map(|traffic| traffic.read_bytes))),
 ];
 
 #[derive(Serialize, PartialEq, Debug)]
@@ -46,6 +54,7 @@ pub struct TopicDetails {
     size_bytes: Option<u64>,
     /// Without partitions whose leaders did not respond.
     records: u64,
+    traffic: Option<Traffic>,
 }
 
 #[derive(Serialize, PartialEq, Debug)]
@@ -85,8 +94,21 @@ const PARTITIONS: Columns<Partition> = &[
 
 /// `/api/topics`.
 pub async fn list(ApiRequest { session, query }: ApiRequest) -> Result<Json<Page<Topic>>, ApiError> {
-    let (topics, disks, moves) = tokio::join!(session.topics(), session.disks(), session.moves());
-    Ok(Json(page(rows(&topics?, &disks, &moves), TOPICS, &query)?))
+    let (topics, disks, moves, rates) =
+        tokio::join!(session.topics(), session.disks(), session.moves(), session.rates());
+    let mut rows = rows(&topics?, &disks, &moves);
+    rows.iter_mut().for_each(|row| row.traffic = activity::of_topic(rates.as_deref(), &row.name));
+    let mut page = page(rows, TOPICS, &query)?.with_incomplete(activity::incomplete(rates.as_deref()));
+    let shown = page.rows.iter().map(|row| row.name.clone()).collect();
+    if let Some(mut histories) = activity::histories(&session, shown).await {
+        for row in &mut page.rows {
+            // The current rates stay, since the rows are sorted by them.
+            if let (Some(traffic), Some(found)) = (&mut row.traffic, histories.topics.remove(&row.name)) {
+                (traffic.written_history, traffic.read_history) = (found.written_history, found.read_history);
+            }
+        }
+    }
+    Ok(Json(page.with_hidden(&session, Resource::Topic(ANY)).await?))
 }
 
 /// `/api/topic?name=`.
@@ -94,23 +116,42 @@ pub async fn describe(
     ApiRequest { session, query }: ApiRequest,
 ) -> Result<Json<Page<Partition, TopicDetails>>, ApiError> {
     let name = query.required("name")?;
-    let (topic, disks, moves) = tokio::join!(find(&session.admin, name), session.disks(), session.moves());
-    let (about, partitions) = details(topic?, &disks, &moves);
+    let rates = activity::histories(&session, vec![name.to_owned()]);
+    let (topic, disks, moves, rates) =
+        tokio::join!(find(&session, name), session.disks(), session.moves(), rates);
+    let (mut about, partitions) = details(topic?, &disks, &moves);
+    about.traffic = activity::of_topic(rates.as_ref(), name);
     Ok(Json(page(partitions, PARTITIONS, &query)?.with_about(about)))
 }
 
 /// A topic with the offsets of its partitions.
 ///
 /// # Errors
-/// When it does not exist.
-pub async fn find(admin: &vltava_client::Admin, name: &str) -> Result<TopicDescription, ClientError> {
-    let found = admin.describe_topics(vec![name.to_owned()]).await?.into_iter().next();
+/// When it does not exist, or the user may not see it.
+pub async fn find(session: &BrowserSession, name: &str) -> Result<TopicDescription, ApiError> {
+    session.require(AclOperation::Describe, Resource::Topic(name)).await?;
+    let found = session.admin.describe_topics(vec![name.to_owned()]).await?.into_iter().next();
     let found = found.ok_or_else(|| {
         ClientError::new(ErrorCode::UnknownTopicOrPartition, format!("no topic is named '{name}'"))
     })?;
     match found.error {
-        Some(error) => Err(error.into()),
+        Some(error) => Err(ClientError::from(error).into()),
         None => Ok(found),
+    }
+}
+
+/// A topic as a broker without a controller has it in its metadata.
+pub fn last_known(topic: TopicMetadata) -> TopicDescription {
+    let replicas = topic.partitions.first().map_or(0, |first| first.replicas.len());
+    let partition =
+        |metadata| PartitionDescription { metadata: Some(metadata), ..PartitionDescription::default() };
+    TopicDescription {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        replication_factor: u32::try_from(replicas).unwrap_or(u32::MAX),
+        partitions: topic.partitions.into_iter().map(partition).collect(),
+        internal: topic.internal,
+        ..TopicDescription::default()
     }
 }
 
@@ -129,6 +170,7 @@ fn rows(topics: &[TopicDescription], disks: &Disks, moves: &Moves) -> Vec<Topic>
             not_in_sync: partitions().filter(|at| lacks(at)).count(),
             leaderless: partitions().filter(|at| at.leader.is_none()).count(),
             arriving: partitions().filter(|at| arrives(at)).count(),
+            traffic: None,
         }
     };
     let mut rows: Vec<Topic> = topics.iter().map(row).collect();
@@ -169,6 +211,7 @@ fn details(topic: TopicDescription, disks: &Disks, moves: &Moves) -> (TopicDetai
         min_insync_replicas: topic.min_insync_replicas,
         configs: topic.configs.into_iter().collect(),
         records: partitions.iter().filter_map(|at| at.records).sum(),
+        traffic: None,
         name,
     };
     (about, partitions)

@@ -1,13 +1,17 @@
 //! Transactional ids, and the partitions of the transaction that one has open.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use serde::Serialize;
+use vltava_model::access::AclOperation;
+use vltava_model::access::acl::ANY;
 use vltava_proto::v1::{
     DescribeTransactionResponse, ListedTransaction, NamedPartition, PartitionTransactions,
 };
 
 use crate::list::{Cell, Columns, Page, page};
+use crate::permissions::Resource;
 use crate::response::{ApiError, Json};
 use crate::sessions::ApiRequest;
 
@@ -50,7 +54,7 @@ pub struct Partition {
 }
 
 const PARTITIONS: Columns<Partition> = &[
-    ("topic", |at| Cell::Text(&at.topic)),
+    ("topic", |at| Cell::Topic(&at.topic)),
     ("partition", |at| Cell::Number(Some(at.partition.into()))),
     ("marker", |at| Cell::Text(at.marker.unwrap_or_default())),
     ("readers_wait_at", |at| Cell::Number(at.readers_wait_at)),
@@ -64,21 +68,33 @@ pub async fn list(ApiRequest { session, query }: ApiRequest) -> Result<Json<Page
     // Long transactions, which may hold up readers, come first; ids without an open transaction come last, by
     // name.
     transactions.sort_by_key(|transaction| Reverse(transaction.open_ms));
-    Ok(Json(page(transactions, TRANSACTIONS, &query)?.with_incomplete(missing)))
+    let page = page(transactions, TRANSACTIONS, &query)?.with_incomplete(missing);
+    Ok(Json(page.with_hidden(&session, Resource::TransactionalId(ANY)).await?))
 }
 
 /// `/api/transaction?name=`.
 pub async fn describe(
     ApiRequest { session, query }: ApiRequest,
 ) -> Result<Json<Page<Partition, TransactionDetails>>, ApiError> {
-    let found = session.admin.describe_transaction(query.required("name")?).await?;
-    let open = session.admin.list_open_transactions(found.partitions.clone(), None).await?;
+    let id = query.required("name")?;
+    session.require(AclOperation::Describe, Resource::TransactionalId(id)).await?;
+    let found = session.admin.describe_transaction(id).await?;
+    let mut may_read = true;
+    for topic in found.partitions.iter().map(|at| &at.topic).collect::<BTreeSet<_>>() {
+        may_read &= session.missing(AclOperation::Read, Resource::Topic(topic)).await?.is_none();
+    }
+    let open = match may_read {
+        true => session.admin.list_open_transactions(found.partitions.clone(), None).await?,
+        false => vec![PartitionTransactions::default(); found.partitions.len()],
+    };
+    let incomplete =
+        (!may_read).then(|| "Where readers wait is shown to users who may read the topics.".to_owned());
     let partitions = partitions(&found, &open);
     let about = TransactionDetails {
         transaction: found.transaction.unwrap_or_default().into(),
         timeout_ms: found.timeout_ms,
     };
-    Ok(Json(page(partitions, PARTITIONS, &query)?.with_about(about)))
+    Ok(Json(page(partitions, PARTITIONS, &query)?.with_about(about).with_incomplete(incomplete)))
 }
 
 impl From<ListedTransaction> for Transaction {

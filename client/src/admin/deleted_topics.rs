@@ -51,6 +51,27 @@ impl Admin {
         Ok(deleted)
     }
 
+    /// As [`Self::delete_topics_with`], for the topic with this id and never a newer one of its name.
+    ///
+    /// # Errors
+    /// When no server responds, or it rejects the request as a whole.
+    pub async fn delete_topic_by_id_with(
+        &self,
+        id: TopicId,
+        options: DeleteOptions,
+    ) -> Result<DeleteTopicsResponse, ClientError> {
+        let DeleteOptions { is_by_hand: by_hand, is_purged: purge } = options;
+        let request = DeleteTopicsRequest {
+            topic_ids: vec![id_or_empty(Some(id))],
+            purge,
+            by_hand,
+            ..Default::default()
+        };
+        let deleted: DeleteTopicsResponse = call!(self, delete_topics, request)?;
+        self.note_deletions(&deleted);
+        Ok(deleted)
+    }
+
     /// Lists the deleted topics that can be restored and that the caller may describe, the most recently
     /// deleted first.
     ///

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use vltava_client::{Admin, ClientError};
+use vltava_model::access::AclOperation;
 use vltava_proto::v1::{
     BrokerCondition, BrokerLogDirs, BrokerState, ConfigResource, ConfigTarget, DescribeClusterResponse,
     DescribeLogDirsRequest, DescribeQuorumResponse, TopicDescription,
 };
 
 use crate::moves::Moves;
+use crate::permissions::{Decision, Resource};
 
 /// The replication factor of `__consumer_offsets`, and its default. The topic is created with fewer replicas
 /// on fewer brokers.
@@ -106,6 +108,11 @@ impl ConfigValues {
     async fn ask(admin: &Admin, cluster: &Result<DescribeClusterResponse, ClientError>) -> Option<Self> {
         let mut brokers = cluster.as_ref().ok()?.brokers.iter();
         let broker = brokers.find(|broker| broker.state() == BrokerState::Active)?;
+        // Only a warning depends on it, which is not worth a refusal in the audit log.
+        let access = Decision::ask(admin, AclOperation::DescribeConfigs, Resource::Cluster).await.ok()?;
+        if !access.is_allowed {
+            return None;
+        }
         let target =
             ConfigTarget { resource: ConfigResource::Broker.into(), name: broker.node_id.to_string() };
         let described = admin.describe_configs(vec![target]).await.ok()?;

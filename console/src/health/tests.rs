@@ -412,3 +412,13 @@ fn long_lists_are_cut() {
     assert_eq!(some_of(&names), "t-0, t-1, t-2, t-3, t-4 and 2 more");
     assert_eq!(some_of(&names[..1]), "t-0");
 }
+
+#[test]
+fn a_name_in_a_remedy_stays_one_word_of_one_command() {
+    let health = Health::of(&snapshot_with(|snapshot| {
+        let group = AbandonedGroup { group_id: "-a`; b".into(), lag: 7, lag_ms: 900_000 };
+        snapshot.conditions[0].abandoned_groups.push(group);
+    }));
+    let commands: Vec<&str> = health.warnings[0].remedy.split('`').skip(1).step_by(2).collect();
+    assert_eq!(commands, [r"vltava groups delete -- $'-a\140; b'"]);
+}

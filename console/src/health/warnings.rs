@@ -11,6 +11,7 @@ use vltava_proto::v1::{
 
 use super::{ClusterSnapshot, Problem, brokers, named_nodes, quorum, some_of};
 use crate::moves::{Moves, obstacle};
+use crate::shell::CommandLine;
 
 /// The feature that has the cluster's feature level.
 const METADATA_VERSION: &str = "metadata.version";
@@ -290,8 +291,8 @@ fn abandoned_groups(conditions: &[BrokerCondition]) -> Option<Problem> {
         some_of(&names)
     );
     let remedy = format!(
-        "start their consumers, or delete those that nobody needs any more: `vltava groups delete {}`",
-        oldest.group_id
+        "start their consumers, or delete those that nobody needs any more: `{}`",
+        CommandLine::new("groups delete").operand(&oldest.group_id)
     );
     Some(Problem::new("abandoned-group", what, remedy))
 }
@@ -305,10 +306,9 @@ fn overdue_transactions(conditions: &[BrokerCondition]) -> Option<Problem> {
         duration_text(oldest.open_ms / 1000),
         some_of(&names)
     );
-    let id = &oldest.transactional_id;
-    let remedy = format!(
-        "see what they wait for: `vltava transactions describe {id}`; end them: `vltava transactions abort {id}`"
-    );
+    let [describe, abort] = ["transactions describe", "transactions abort"]
+        .map(|command| CommandLine::new(command).operand(&oldest.transactional_id));
+    let remedy = format!("see what they wait for: `{describe}`; end them: `{abort}`");
     Some(Problem::new("overdue-transaction", what, remedy))
 }
 

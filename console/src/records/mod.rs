@@ -26,11 +26,13 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 use vltava_client::{ClientError, Consumer, ConsumerOptions, StartAt};
 use vltava_model::ErrorCode;
+use vltava_model::access::AclOperation;
 
 use self::merge::{Direction, RecordMerger};
 use self::range_reader::UnreadPartition;
 use self::record_view::RecordView;
 use self::request::{RecordsRequest, Start};
+use crate::permissions::Resource;
 use crate::response::{ApiError, Json};
 use crate::sessions::{ApiRequest, BrowserSession};
 use crate::topics;
@@ -88,7 +90,8 @@ struct OffsetRange {
 }
 
 async fn respond(session: &BrowserSession, request: RecordsRequest) -> Result<RecordsResponse, ApiError> {
-    let topic = topics::find(&session.admin, &request.topic).await?;
+    session.require(AclOperation::Read, Resource::Topic(&request.topic)).await?;
+    let topic = topics::find(session, &request.topic).await?;
     let (partitions, key_partition) = request.partitions(topic.partitions.len())?;
     let (mut ranges, mut unread) = (BTreeMap::new(), Vec::new());
     for described in topic.partitions {

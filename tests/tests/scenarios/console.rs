@@ -22,11 +22,18 @@ const MALLORY: &str = "authorization: Basic bWFsbG9yeTp3cm9uZw==\r\n";
 
 /// The whole HTTP response, including the status line.
 fn get(cluster: &Cluster, path: &str, headers: &str) -> String {
+    request(cluster, "GET", path, headers, "")
+}
+
+fn request(cluster: &Cluster, method: &str, path: &str, headers: &str, body: &str) -> String {
     let security = Security::ssl(&cluster.scratch().join("ca.pem")).expect("there is an authority");
     let address = format!("127.0.0.1:{}", cluster.node(1).http);
     let ask = async {
         let mut stream = security.dial(&address).await?;
-        let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{headers}\r\n");
+        let request = format!(
+            "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {}\r\n{headers}\r\n{body}",
+            body.len()
+        );
         stream.write_all(request.as_bytes()).await?;
         stream.flush().await?;
         let mut answer = String::new();
@@ -61,7 +68,14 @@ fn the_console_requires_a_login_and_shows_only_what_acls_allow() {
     cluster.cli_with(&["users", "create", "alice"], PASSWORD.as_bytes()).ok();
 
     const HIDDEN: &[&str] = &["orders", "secrets", "main.js", "127.0.0.1", "alice", "mallory"];
-    let data = ["/api/topics", "/api/cluster", "/api/brokers", "/api/records?topic=orders", "/api/moves"];
+    let data = [
+        "/api/topics",
+        "/api/cluster",
+        "/api/overview",
+        "/api/brokers",
+        "/api/records?topic=orders",
+        "/api/moves",
+    ];
     for path in ["/"].into_iter().chain(data) {
         assert_response(&cluster, path, "", 401, &["www-authenticate: Basic "], HIDDEN);
     }
@@ -79,7 +93,14 @@ fn the_console_requires_a_login_and_shows_only_what_acls_allow() {
         if answer.starts_with("HTTP/1.1 200 ") { Ok(()) } else { Err(answer) }
     });
     known.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
-    assert_response(&cluster, "/api/topics", ALICE, 200, &[r#""total":0"#], &["orders", "secrets"]);
+    assert_response(
+        &cluster,
+        "/api/topics",
+        ALICE,
+        200,
+        &[r#""total":0"#, "no topics that alice may see"],
+        &["orders", "secrets"],
+    );
     assert_response(
         &cluster,
         "/api/cluster",
@@ -88,7 +109,7 @@ fn the_console_requires_a_login_and_shows_only_what_acls_allow() {
         &[r#""user":"alice""#, r#""health":null"#],
         &["controller"],
     );
-    for path in ["/api/brokers", "/api/controllers", "/api/moves"] {
+    for path in ["/api/overview", "/api/brokers", "/api/controllers", "/api/moves"] {
         assert_response(&cluster, path, ALICE, 403, &["CLUSTER_AUTHORIZATION_FAILED"], &["127.0.0.1"]);
     }
     assert_response(
@@ -111,5 +132,39 @@ fn the_console_requires_a_login_and_shows_only_what_acls_allow() {
     assert_response(&cluster, "/api/records?topic=orders", ALICE, 200, &["a record of orders"], &[]);
     assert_response(&cluster, "/api/records?topic=secrets", ALICE, 403, &[], &["a record"]);
     assert_response(&cluster, "/api/topics", "", 401, &[], &["orders"]);
+    assert_eq!(refusals(&cluster), Vec::<String>::new(), "looking is no offence");
+    changes_need_the_token_and_the_permission(&cluster);
     cluster.assert_healthy();
+}
+
+/// The audit log's lines about requests of alice that were refused.
+fn refusals(cluster: &Cluster) -> Vec<String> {
+    let is_refusal = |line: &&str| line.contains("refused") && line.contains("User:alice");
+    cluster.log(1).lines().filter(is_refusal).map(str::to_owned).collect()
+}
+
+fn changes_need_the_token_and_the_permission(cluster: &Cluster) {
+    let token = wait::until("a token", RECOVERY, || {
+        let answer = get(cluster, "/api/node", ALICE);
+        let token = answer.split(r#""token":""#).nth(1).and_then(|rest| rest.split('"').next());
+        token.map(str::to_owned).ok_or(answer)
+    });
+    let with_token =
+        format!("{ALICE}x-vltava-token: {}\r\n", token.unwrap_or_else(|error| panic!("{error}")));
+    let expect = |query: &str, headers: &str, words: &str| {
+        let path = format!("/api/changes/create-topic{query}");
+        let answer = request(cluster, "POST", &path, headers, r#"{"name":"drafts","replication_factor":1}"#);
+        assert!(answer.contains(words), "{answer}");
+    };
+    expect("", &with_token, "vltava acls add --allow alice --operation Create --topic drafts");
+    expect("?apply=true", &with_token, "TOPIC_AUTHORIZATION_FAILED");
+    let logged = wait::until("the attempt in the audit log", RECOVERY, || {
+        refusals(cluster).iter().any(|line| line.contains("topic drafts")).then_some(()).ok_or(cluster.log(1))
+    });
+    logged.unwrap_or_else(|error| panic!("{error}"));
+    cluster.cli(&["acls", "add", "--allow", "alice", "--operation", "Create", "--topic", "drafts"]).ok();
+    expect("?apply=true", ALICE, "lacks this console's token");
+    expect("", &with_token, "Creates topic drafts");
+    // Neither of the two has created it.
+    expect("?apply=true", &with_token, "Created topic drafts");
 }

@@ -5,21 +5,36 @@ import { h } from "./dom.js";
 /** Longer texts are shown as they are: an element for each word of them would make the page slow. */
 const LAID_OUT_MAX = 300_000;
 
-/** A key or a value. */
+/** The same width as in `style.css`. */
+export const PHONE = matchMedia("(max-width: 640px)");
+
+/** A key or a value. @param {Content | null} part */
 export function content(part) {
   if (part === null) return h("p", { class: "none" }, "null");
-  if (part.base64 !== undefined) return h("pre", { class: "text" }, dump(part.base64));
+  if (part.base64 !== undefined) return h("pre", { class: "text dump" }, dump(part.base64));
   const { text } = part;
   return h("pre", { class: "text", tabindex: "0" }, text.length <= LAID_OUT_MAX && isJson(text) ? laidOut(text) : text);
 }
 
-/** The beginning of a key or a value, on one line. */
+/** The beginning of a key or a value, on one line. @param {Content | null} part */
 export function preview(part) {
   if (part === null) return h("span", { class: "none" }, "null");
   if (part.base64 !== undefined) return h("span", { class: "none" }, `${part.bytes} bytes: ${hex(decoded(part.base64).subarray(0, 16))}`);
-  return part.text.slice(0, 300);
+  return (/^\s*[{[]/.test(part.text) ? readable(part.text.slice(0, 1800)) : part.text).slice(0, 300);
 }
 
+/**
+ * JSON with `á` for `\u00e1`, which Python writes. ASCII and what is invisible stay escaped.
+ * @param {string} json
+ */
+function readable(json) {
+  return json.replace(/\\ud[89ab][\da-f]{2}\\ud[c-f][\da-f]{2}|\\u[\da-f]{4}|\\./gi, (escape) => {
+    const char = escape.length > 2 && escape[1] === "u" ? JSON.parse(`"${escape.toLowerCase()}"`) : "";
+    return /^[^\p{ASCII}\p{C}\p{Z}]$/u.test(char) ? char : escape;
+  });
+}
+
+/** @param {string} text */
 function isJson(text) {
   if (!/^\s*[{[]/.test(text)) return false;
   try {
@@ -30,12 +45,13 @@ function isJson(text) {
   }
 }
 
-/** The text itself with other blanks, not what a parser makes of it: long numbers keep their digits, and repeated names stay. */
+/** The text itself with other blanks, not what a parser makes of it: long numbers keep their digits, and repeated names stay. @param {string} text */
 function laidOut(text) {
+  /** @type {Leaf[]} */
   const out = [];
   let depth = 0;
   const line = () => out.push(`\n${"  ".repeat(depth)}`);
-  const words = text.match(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g);
+  const words = text.match(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g) ?? [];
   words.forEach((word, at) => {
     const next = words[at + 1];
     if (word === "{" || word === "[") {
@@ -50,31 +66,36 @@ function laidOut(text) {
       out.push(word);
       line();
     } else if (word === ":") out.push(": ");
-    else out.push(h("span", { class: next === ":" ? "name" : word[0] === '"' ? "string" : "literal" }, word));
+    else out.push(h("span", { class: next === ":" ? "name" : word[0] === '"' ? "string" : "literal" }, readable(word)));
   });
   return joined(out);
 }
 
-/** Neighbouring texts as one. */
+/** Neighbouring texts as one. @param {Leaf[]} parts */
 function joined(parts) {
+  /** @type {Leaf[]} */
   const out = [];
   for (const part of parts) {
-    if (typeof part === "string" && typeof out.at(-1) === "string") out.push(out.pop() + part);
+    if (typeof part === "string" && typeof out.at(-1) === "string") out.push(`${out.pop()}${part}`);
     else out.push(part);
   }
   return out;
 }
 
+/** @param {string} base64 */
 const decoded = (base64) => Uint8Array.from(atob(base64), (char) => char.charCodeAt(0));
+/** @param {Uint8Array} bytes */
 const hex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
 
+/** @param {string} base64 */
 function dump(base64) {
+  const width = PHONE.matches ? 8 : 16;
   const bytes = decoded(base64);
   const lines = [];
-  for (let at = 0; at < bytes.length; at += 16) {
-    const row = bytes.subarray(at, at + 16);
+  for (let at = 0; at < bytes.length; at += width) {
+    const row = bytes.subarray(at, at + width);
     const text = Array.from(row, (byte) => (byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : "·")).join("");
-    lines.push(`${at.toString(16).padStart(6, "0")}  ${hex(row).padEnd(47)}  ${text}`);
+    lines.push(`${at.toString(16).padStart(4, "0")}  ${hex(row).padEnd(3 * width - 1)}  ${text}`);
   }
   return lines.join("\n");
 }

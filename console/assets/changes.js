@@ -1,0 +1,109 @@
+// The forms of the changes, and the requests that they make.
+
+import { ZONE } from "./format.js";
+import { link } from "./route.js";
+
+/** @param {string | undefined} text */
+const numberOrNull = (text) => (text ? Number(text) : null);
+
+/** Lines of `NAME=VALUE`. @param {string | undefined} text */
+const pairs = (text = "") => text.split("\n").filter((line) => line.trim()).map((line) => {
+  const at = line.indexOf("=");
+  if (at < 1) throw new Error(`“${line}” is not of the form NAME=VALUE.`);
+  return [line.slice(0, at).trim(), line.slice(at + 1)];
+});
+
+/** @returns {ChangeForm} */
+export const createTopic = () => ({
+  kind: "create-topic",
+  title: "Create a topic",
+  action: "Create",
+  fields: () => [
+    { name: "name", label: "Name", required: true, hint: "Letters, digits, '.', '_' and '-'" },
+    { name: "partitions", label: "Partitions", type: "number", min: 1, placeholder: "the cluster's default" },
+    { name: "replicas", label: "Replicas", type: "number", min: 1, placeholder: "the cluster's default" },
+    { name: "configs", label: "Configs", type: "textarea", placeholder: "retention.ms=7d", hint: "One on each line" },
+  ],
+  request: ({ name, partitions, replicas, configs }) => ({
+    name: name.trim(),
+    partitions: numberOrNull(partitions),
+    replication_factor: numberOrNull(replicas),
+    configs: Object.fromEntries(pairs(configs).map(([config, value]) => [config, value.trim()])),
+  }),
+  next: ({ name }) => link("topic", { name: name.trim() }),
+});
+
+/** @type {(name: string) => ChangeForm} */
+export const deleteTopic = (name) => ({
+  kind: "delete-topic",
+  title: `Delete topic ${name}`,
+  action: "Delete",
+  isDangerous: true,
+  fields: () => [],
+  request: () => ({ name }),
+  next: () => link("deleted"),
+});
+
+/** @type {(topic: DeletedRow) => ChangeForm} */
+export const restoreTopic = ({ name, topic_id: id, is_name_taken: isTaken }) => ({
+  kind: "restore-topic",
+  title: `Restore topic ${name}`,
+  action: "Restore",
+  values: { as: isTaken ? `${name}-restored` : name },
+  fields: () => [{ name: "as", label: "Name", required: true, hint: isTaken ? "Another topic has its old name now." : undefined }],
+  request: ({ as }) => ({ name, topic_id: id, new_name: as.trim() }),
+  next: ({ as }) => link("topic", { name: as.trim() }),
+});
+
+/** @type {(owner: ConfigOwner, config: ConfigRow) => ChangeForm} */
+export const editConfig = (owner, config) => ({
+  kind: "config",
+  title: config.name,
+  action: "Change",
+  values: { value: config.value ?? "" },
+  fields: ({ clear }) => [
+    !clear && { name: "value", label: "Value", hint: `${config.documentation.replaceAll("`", "")}${/\.(ms|bytes)$/.test(config.name) ? " Takes units, as in 7d or 512MiB." : ""}` },
+    config.own && { name: "clear", label: "Clear it", type: "checkbox" },
+  ],
+  request: ({ value, clear }) => ({ owner, name: config.name, value: clear ? null : value.trim() }),
+});
+
+/** @type {(group: string) => ChangeForm} */
+export const resetOffsets = (group) => ({
+  kind: "offsets",
+  title: `Reset the offsets of ${group}`,
+  action: "Reset",
+  isDangerous: true,
+  fileName: `${group.replace(/[^\w-]+/g, "_").slice(0, 100)}-offsets.csv`,
+  values: { to: "earliest" },
+  fields: ({ to }) => [
+    { name: "topic", label: "Topic", placeholder: "all that it has offsets of", hint: "Stop the group's members first." },
+    { name: "to", label: "To", options: { earliest: "The oldest record", latest: "The end", time: "A time", offset: "An offset", shift: "Some records on or back" } },
+    to === "time" && { name: "time", label: `Time (${ZONE})`, type: "datetime-local", required: true },
+    to === "offset" && { name: "offset", label: "Offset", type: "number", min: 0, required: true },
+    to === "shift" && { name: "shift", label: "Records", type: "number", required: true, hint: "With a minus, so many are read again in each partition." },
+  ],
+  request({ topic, to, ...values }) {
+    const value = to === "time" ? new Date(values.time).getTime() : Number(values[to]);
+    return { group, topic: topic?.trim() || null, to: to === "earliest" || to === "latest" ? to : { [to]: value } };
+  },
+});
+
+/** @type {(topic: string) => ChangeForm} */
+export const sendRecord = (topic) => ({
+  kind: "record",
+  title: `Send a record to ${topic}`,
+  action: "Send",
+  fields: ({ tombstone }) => [
+    { name: "key", label: "Key", placeholder: "none" },
+    !tombstone && { name: "value", label: "Value", type: "textarea" },
+    { name: "tombstone", label: "Null, a tombstone", type: "checkbox" },
+    { name: "headers", label: "Headers", type: "textarea", placeholder: "trace=42", hint: "One on each line" },
+    { name: "partition", label: "Partition", type: "number", min: 0, placeholder: "by the key" },
+  ],
+  request: ({ key, value = "", tombstone, headers, partition }) => ({
+    topic,
+    partition: numberOrNull(partition),
+    record: { key: key || null, value: tombstone ? null : value, headers: pairs(headers).map(([name, text]) => ({ key: name, value: text })) },
+  }),
+});

@@ -1,0 +1,16 @@
+// All pages, by their names in addresses.
+
+import { broker, brokerConfigs, brokers } from "./brokers.js";
+import { controllers } from "./controllers.js";
+import { group, groups, members, readers } from "./groups.js";
+import { moves } from "./moves.js";
+import { overview } from "./overview.js";
+import { records } from "./records.js";
+import { deleted, topic, topicConfigs, topics } from "./topics.js";
+import { transaction, transactions } from "./transactions.js";
+
+/** @type {Record<string, Page>} */
+export const PAGES = {
+  overview, topics, deleted, topic, records, readers, configs: topicConfigs, groups, group, members,
+  brokers, broker, "broker-configs": brokerConfigs, moves, controllers, transactions, transaction,
+};

@@ -1,0 +1,108 @@
+// Topics, deleted ones, and the partitions and configs of one.
+
+import { createTopic, deleteTopic, restoreTopic, sendRecord } from "../changes.js";
+import { mayChange } from "../cluster.js";
+import { changeButton } from "../dialog.js";
+import { h } from "../dom.js";
+import { ZONE, bytes, duration, inBothZones, local, number } from "../format.js";
+import { listPage } from "../list.js";
+import { READ, WRITTEN, command, moving, none, rateFacts, to, toBroker, toTopic, warned } from "../parts.js";
+import { link, nameIn, withQuery } from "../route.js";
+import { configValue, configsPage } from "./configs.js";
+
+/** What the pages of one topic share. @type {Omit<Frame, "title">} */
+export const TOPIC = {
+  within: "topics",
+  subject: nameIn,
+  tabs(params) {
+    const named = { name: nameIn(params) };
+    return [["topic", "Partitions", named], ["records", "Records", named], ["readers", "Groups", named], ["configs", "Configs", named]];
+  },
+  actions: (params) => [
+    changeButton("Send a record", () => sendRecord(nameIn(params))),
+    changeButton("Delete topic", () => deleteTopic(nameIn(params)), { class: "bad" }),
+  ],
+};
+
+/** @returns {Tab[]} */
+const topicsTabs = () => [["topics", "In use"], ["deleted", "Deleted"]];
+
+export const topics = listPage(/** @type {List<TopicRow>} */ ({
+  title: "Topics",
+  tabs: topicsTabs,
+  actions: () => changeButton("Create a topic", createTopic),
+  from: () => "api/topics",
+  filter: "Filter topics",
+  thing: "topic",
+  empty: () => ["There are no topics yet. To create one: ", command("vltava topics create orders")],
+  key: (row) => row.name,
+  columns: [
+    { name: "name", label: "Topic", width: "long", show: (row) => [toTopic(row.name), row.internal && h("small", {}, "internal")] },
+    WRITTEN,
+    READ,
+    { name: "partition_count", label: "Partitions", show: (row) => number(row.partition_count), number: true, wide: 1 },
+    { name: "replication_factor", label: "Replicas", show: (row) => number(row.replication_factor), number: true, wide: 2 },
+    { name: "size_bytes", label: "Size", show: (row) => bytes(row.size_bytes), number: true, wide: 1 },
+    {
+      name: "not_in_sync", label: "Not in sync", number: true,
+      show: (row) => (row.not_in_sync ? warned(`${number(row.not_in_sync)} of ${number(row.partition_count)}`, row.leaderless ? "bad" : "warn") : moving(row.arriving)),
+    },
+  ],
+}));
+
+export const deleted = listPage(/** @type {List<DeletedRow>} */ ({
+  within: "topics",
+  title: "Deleted topics",
+  tabs: topicsTabs,
+  from: () => "api/deleted-topics",
+  filter: "Filter deleted topics",
+  thing: "topic",
+  empty: () => "No deleted topic is kept.",
+  key: (row) => row.topic_id,
+  columns: [
+    { name: "name", label: "Topic", width: "long", show: (row) => [row.name, row.is_name_taken && h("small", {}, "name taken")] },
+    { name: "partition_count", label: "Partitions", show: (row) => number(row.partition_count), number: true, wide: 1 },
+    {
+      name: "deleted_at_ms", label: `Deleted (${ZONE})`, width: "room", number: true, wide: 1,
+      show: ({ deleted_at_ms: at }) => (at === null ? none() : h("time", { title: inBothZones(at) }, local(at).slice(0, 19))),
+    },
+    { name: "time_left_ms", label: "Kept for", show: (row) => duration(row.time_left_ms), number: true },
+    { label: "", number: true, show: (row) => mayChange() && changeButton("Restore", () => restoreTopic(row), { class: "small", "aria-label": `Restore ${row.name}` }) },
+  ],
+}));
+
+export const topic = listPage(/** @type {List<PartitionRow, TopicAbout>} */ ({
+  ...TOPIC,
+  title: "Partitions",
+  from: (params) => withQuery("api/topic", { name: nameIn(params) }),
+  thing: "partition",
+  empty: () => "It has no partitions.",
+  facts: (about) => [
+    ...rateFacts(about),
+    ["Records", number(about.records)],
+    ["Size", bytes(about.size_bytes)],
+    ["Replicas", number(about.replication_factor)],
+    ["In-sync replicas needed", number(about.min_insync_replicas)],
+    ...Object.entries(about.configs).map(([name, value]) => /** @type {Fact} */ ([name, configValue(name, value)])),
+  ],
+  key: (row) => row.partition,
+  columns: [
+    { name: "partition", label: "Partition", show: (row) => number(row.partition), number: true },
+    { name: "leader", label: "Leader", show: (row) => (row.leader === null ? warned("none") : toBroker(row.leader)) },
+    { label: "Replicas", show: (row) => row.replicas.join(", "), wide: 1 },
+    { name: "not_in_sync", label: "Not in sync", number: true, show: behind },
+    { name: "log_start_offset", label: "First offset", show: (row) => number(row.log_start_offset), number: true, wide: 2 },
+    { name: "high_watermark", label: "Next offset", show: (row) => number(row.high_watermark), number: true, wide: 2 },
+    { name: "records", label: "Records", show: (row, params) => to("records", { name: nameIn(params), partition: row.partition }, number(row.records)), number: true },
+    { name: "size_bytes", label: "Size", show: (row) => bytes(row.size_bytes), number: true, wide: 1 },
+  ],
+}));
+
+export const topicConfigs = configsPage(TOPIC, (params) => ({ topic: nameIn(params) }));
+
+/** @param {PartitionRow} row */
+function behind({ damaged, behind: brokers, arriving }) {
+  if (damaged.length) return h("span", { class: "bad", title: damaged.map(({ broker, what }) => `Broker ${broker}: ${what}`).join("\n") }, `${brokers.join(", ")}, damaged`);
+  if (brokers.length) return warned(`Broker ${brokers.join(", ")}`, "warn");
+  return arriving.length ? h("a", { class: "quiet", href: link("moves") }, `${arriving.join(", ")} copying`) : none();
+}

@@ -1,0 +1,280 @@
+// Types for `tsc --checkJs`: what pages are made of, and the JSON of `console/src/`. Browsers never load this file.
+
+type Attributes = Record<string, unknown>;
+interface Described { tag: string; attributes: Attributes; children: Leaf[] }
+type Leaf = Described | string | number;
+type Child = Leaf | null | undefined | false | Child[];
+type Params = Record<string, string | number | boolean | null | undefined>;
+type Level = "good" | "warn" | "bad" | "plain";
+
+/** What a page is drawn with. */
+interface Context {
+  page: string;
+  params: URLSearchParams;
+  /** Ends when the address changes. */
+  signal: AbortSignal;
+  redraw(): void;
+  /** Changes parameters of the address; `null` takes one out. */
+  change(params: Params, isTyped?: boolean): void;
+}
+
+type Tab = [page: string, title: string, params?: Params];
+
+interface Frame {
+  title: string;
+  /** The section, if the page is not one itself. */
+  within?: string;
+  /** The name of what the page shows, if its address has one. */
+  subject?(params: URLSearchParams): string;
+  tabs?(params: URLSearchParams): Tab[];
+  /** Buttons beside the heading, shown where changes are allowed. */
+  actions?(params: URLSearchParams): Child;
+}
+
+/** A page whose data are asked for again and again. */
+interface DataPage<Data> extends Frame {
+  from(params: URLSearchParams): string;
+  /** What to show after a new answer, if not just that. */
+  merge?(before: Data, now: Data): Data;
+  view(data: Data | null, context: Context, error: import("./api.js").Refusal | null): Child;
+  /** Whether `view` also shows an error of the first request. */
+  showsErrors?: boolean;
+}
+
+/** A page that reads by itself, and returns what draws it. */
+interface OwnPage extends Frame { open(context: Context): () => Child }
+
+type Page = DataPage<any> | OwnPage;
+
+interface Column<Row> {
+  /** For `sort=`; a column without one can't be sorted by. */
+  name?: string;
+  label: string;
+  show(row: Row, params: URLSearchParams): Child;
+  number?: boolean;
+  /** 1 is left out on phones, 2 on tablets, too. */
+  wide?: 1 | 2;
+  width?: "short" | "middle" | "long" | "room" | "rate";
+}
+
+type Fact = [name: string, value: Child];
+
+interface List<Row, About = null> extends Frame {
+  from(params: URLSearchParams): string;
+  filter?: string;
+  thing: string;
+  empty(): Child;
+  facts?(about: About): (Fact | false)[];
+  more?(about: About): Child;
+  key(row: Row): string | number;
+  columns: Column<Row>[];
+}
+
+interface ListData<Row, About = null> {
+  about: About;
+  incomplete: string | null;
+  hidden: { message: string; command: string } | null;
+  total: number;
+  matching: number;
+  page: number;
+  rows: Row[];
+}
+
+type Values = Record<string, string>;
+
+interface Field {
+  name: string;
+  label: string;
+  type?: "number" | "datetime-local" | "checkbox" | "textarea";
+  options?: Record<string, string>;
+  placeholder?: string;
+  hint?: string;
+  required?: boolean;
+  min?: number;
+}
+
+/** The form of a change. */
+interface ChangeForm {
+  /** As in `/api/changes/KIND`. */
+  kind: string;
+  title: string;
+  /** The label of the button that makes the change. */
+  action: string;
+  isDangerous?: boolean;
+  values?: Values;
+  fields(values: Values): (Field | false)[];
+  /** Throws an `Error` for values that make no request. */
+  request(values: Values): object;
+  /** The address to show after the change. */
+  next?(values: Values): string;
+  /** For the old offsets. */
+  fileName?: string;
+}
+
+interface ChangeReport {
+  summary: string;
+  warnings: string[];
+  table: string[][];
+  command: string;
+  topic_id: string | null;
+  old_offsets: string | null;
+}
+
+interface NodeData { id: number; cluster: Outline | null }
+interface Outline {
+  id: string;
+  name: string | null;
+  user: string | null;
+  token: string | null;
+  server: string;
+  has_controller: boolean;
+  stale_ms: number | null;
+  brokers: { id: number; lost: boolean; drained: boolean; console: string | null }[];
+}
+
+interface Count { all: number; healthy: number }
+interface Problem { kind: string; what: string; remedy: string; refuses_requests: boolean }
+interface Health {
+  state: "healthy" | "reduced-redundancy" | "requests-refused" | "unknown";
+  clients: string;
+  redundancy: string;
+  controllers: Count | null;
+  brokers: Count | null;
+  partitions: Count | null;
+  log_directories: Count | null;
+  moving_partitions: number;
+  problems: Problem[];
+  warnings: Problem[];
+}
+
+/** Per second. Histories are of the last ten minutes, oldest first. */
+interface Traffic {
+  written_bytes: number;
+  read_bytes: number;
+  written_records: number;
+  read_records: number;
+  written_history?: number[];
+  read_history?: number[];
+}
+interface Rated { traffic: Traffic | null }
+
+interface OverviewData {
+  total: Traffic | null;
+  brokers: (Traffic & { broker: number })[];
+  topics: (Traffic & { topic: string })[];
+  clients: (Traffic & { principal: string; client_id: string; host: string })[];
+  groups: { group: string; lag: number; lag_ms: number; reason: string | null; trend: string; trend_text: string }[];
+  disks: { broker: number; path: string; has_failed: boolean; total_bytes: number; free_bytes: number; full_in_seconds: number | null }[] | null;
+  certificates: { node: number; listener: string; expires_in_seconds: number }[];
+  missing_brokers: number[];
+}
+
+interface TopicRow extends Rated {
+  name: string;
+  internal: boolean;
+  partition_count: number;
+  replication_factor: number;
+  size_bytes: number | null;
+  not_in_sync: number;
+  leaderless: number;
+  arriving: number;
+}
+interface TopicAbout extends Rated {
+  replication_factor: number;
+  min_insync_replicas: number | null;
+  configs: Record<string, string>;
+  size_bytes: number | null;
+  records: number;
+}
+interface DeletedRow { name: string; topic_id: string; partition_count: number; deleted_at_ms: number | null; time_left_ms: number; is_name_taken: boolean }
+interface PartitionRow {
+  partition: number;
+  leader: number | null;
+  replicas: number[];
+  behind: number[];
+  arriving: number[];
+  damaged: { broker: number; what: string }[];
+  log_start_offset: number | null;
+  high_watermark: number | null;
+  records: number | null;
+  size_bytes: number | null;
+}
+
+type ConfigOwner = { topic: string } | { broker: number };
+interface ConfigRow {
+  name: string;
+  value: string | null;
+  source: string;
+  own: boolean;
+  read_only: boolean;
+  without_effect: boolean;
+  documentation: string;
+}
+
+interface Lag { lag: number | null; lag_ms: number | null; lag_reason: string | null; trend?: string | null }
+interface GroupRow extends Lag { group: string; type: string; state: string; coordinator: number; members: number | null }
+interface GroupAbout extends GroupRow { protocol: string }
+interface GroupPartitionRow extends Lag {
+  topic: string;
+  partition: number;
+  committed_offset: number | null;
+  log_end_offset: number | null;
+  member: string | null;
+}
+interface MemberRow { member: string; instance: string | null; client: string; host: string; partition_count: number }
+
+interface Room { failed: boolean; free_bytes: number; disk_bytes: number; min_free_bytes: number }
+interface Directory extends Room { path: string; log_bytes: number }
+interface BrokerRow extends Rated {
+  id: number;
+  state: string;
+  cordoned: boolean;
+  drained: boolean;
+  rack: string | null;
+  address: string;
+  leaders: number;
+  replicas: number;
+  not_in_sync: number;
+  arriving: number;
+  disk: Directory | null;
+}
+interface BrokerAbout extends BrokerRow { endpoints: { name: string; address: string }[]; directories: Directory[] | null }
+interface ReplicaRow { topic: string; partition: number; role: string; not_in_sync: number; arriving: boolean; size_bytes: number | null }
+
+interface MoveRow {
+  topic: string;
+  partition: number;
+  from: number[];
+  to: number[];
+  awaited: { broker: number; copied_bytes: number | null }[];
+  obstacles: string;
+  size_bytes: number | null;
+  left_bytes: number | null;
+}
+interface MovesAbout { left_bytes: number; held_up: number }
+
+interface ControllerRow { id: number; role: string; directory: string; log_end_offset: number | null; lag: number | null; address: string; silence: string | null }
+interface QuorumAbout { leader: number | null; epoch: number; high_watermark: number }
+
+interface TransactionRow { id: string; state: string; open_ms: number | null; partition_count: number; producer_id: number; producer_epoch: number; coordinator: number }
+interface TransactionAbout extends TransactionRow { timeout_ms: number }
+interface TransactionPartitionRow { topic: string; partition: number; marker: string | null; readers_wait_at: number | null }
+
+/** A key or a value. */
+type Content = { bytes: number; cut?: boolean } & ({ text: string; base64?: undefined } | { base64: string });
+interface RecordRow {
+  partition: number;
+  offset: number;
+  timestamp_ms: number | null;
+  key: Content | null;
+  value: Content | null;
+  headers: { key: string; value: Content | null }[];
+}
+interface RecordsData {
+  records: RecordRow[];
+  more: string | null;
+  looked_at: number;
+  key_partition: number | null;
+  unread: { partition: number; why: string }[];
+  end: number;
+}
