@@ -54,7 +54,7 @@ interface Column<Row> {
   number?: boolean;
   /** 1 is left out on phones, 2 on tablets, too. */
   wide?: 1 | 2;
-  width?: "short" | "middle" | "long" | "room" | "rate";
+  width?: "short" | "middle" | "long" | "room" | "rate" | "why";
 }
 
 type Fact = [name: string, value: Child];
@@ -167,6 +167,7 @@ interface OverviewData {
   disks: { broker: number; path: string; has_failed: boolean; total_bytes: number; free_bytes: number; full_in_seconds: number | null }[] | null;
   certificates: { node: number; listener: string; expires_in_seconds: number }[];
   missing_brokers: number[];
+  is_partial: boolean;
 }
 
 interface TopicRow extends Rated {

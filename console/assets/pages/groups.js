@@ -33,7 +33,7 @@ export const heldUpBy = ({ lag_reason: reason, trend }) => (reason ? [warned(rea
 const LAG = [
   { name: "lag", label: "Lag", show: (row) => number(row.lag), number: true },
   { name: "lag_ms", label: "Lag in time", show: (row) => duration(row.lag_ms), number: true, wide: 1 },
-  { name: "lag_reason", label: "Why", show: heldUpBy, width: "middle" },
+  { name: "lag_reason", label: "Why", show: heldUpBy, width: "why" },
 ];
 
 /** @type {Pick<List<GroupRow>, "filter" | "thing" | "key" | "columns">} */

@@ -30,10 +30,17 @@ export const overview = {
         tile("Brokers", health?.brokers, "brokers"),
         tile("Controllers", health?.controllers, "controllers"),
         tile("Partitions", health?.partitions, "topics?sort=-not_in_sync")),
+      data && gaps(data),
       data ? panels(data, context) : error && h("p", { class: "quiet" }, `Rates and disks are not known: ${error.message}`),
     ];
   },
 };
+
+/** @param {OverviewData} data */
+function gaps({ missing_brokers: missing, is_partial: isPartial }) {
+  if (missing.length) return h("p", { class: "warning gaps" }, `Rates and groups are without broker${missing.length > 1 ? "s" : ""} ${missing.join(", ")}.`);
+  return isPartial && h("p", { class: "warning gaps" }, "More is active than brokers keep rates for: the lists may lack something.");
+}
 
 function verdict() {
   const { health, healthError } = cluster;
@@ -83,14 +90,14 @@ function panels(data, context) {
       ...RATES,
     ]),
     panel("Brokers", "brokers", brokers, "No broker is registered.", (row) => row.id, [
-      { label: "Broker", width: "long", show: (row) => [toBroker(row.id), row.lost && h("small", { class: "bad" }, "lost"), row.drained && h("small", { class: "warn" }, "drained")] },
+      { label: "Broker", width: "long", show: (row) => [toBroker(row.id), !row.traffic && h("small", { class: "bad" }, row.lost ? "lost" : "no answer"), row.drained && h("small", { class: "warn" }, "drained")] },
       ...RATES,
     ]),
-    panel("Groups that fall behind", "groups?sort=-lag_ms", data.groups.filter((row) => row.trend !== "keeps-up"), data.missing_brokers.length ? "None is known to." : "None does.", (row) => row.group, [
+    panel("Groups that fall behind", "groups?sort=-lag_ms", data.groups.filter((row) => row.trend !== "keeps-up"), "None does.", (row) => row.group, [
       { label: "Group", width: "long", show: (row) => to("group", { name: row.group }, row.group) },
       { label: "Lag", number: true, width: "short", wide: 1, show: (row) => number(row.lag) },
       { label: "In time", number: true, show: (row) => duration(row.lag_ms) },
-      { label: "Why", width: "middle", show: (row) => heldUpBy({ lag_reason: row.reason, trend: row.trend_text }) },
+      { label: "Why", width: "why", show: (row) => heldUpBy({ lag_reason: row.reason, trend: row.trend_text }) },
     ]),
     panel("Fullest disks", "brokers?sort=free_bytes", data.disks?.slice(0, DISKS_MAX) ?? [], "Not known now.", (row) => `${row.broker}${row.path}`, [
       { label: "Broker", width: "long", show: (row) => h("span", { title: row.path }, toBroker(row.broker)) },

@@ -1,0 +1,25 @@
+// Every page, each with a text that shows that its data are there.
+"use strict";
+
+/** The names are those of a topic, a group and a transactional id that exist. */
+const allPages = ({ topic, group, transaction }) => [
+  ["overview", {}, "Busiest topics"],
+  ["topics", {}, /^[\d,]+ topics?$/],
+  ["deleted", {}, /^\d+ topics?$/],
+  ["topic", { name: topic }, /^\d+ partitions?$/],
+  ["records", { name: topic }, /^\d+ records?$/],
+  ["readers", { name: topic }, /^\d+ groups?$/],
+  ["configs", { name: topic }, "retention.ms"],
+  ["groups", {}, /^\d+ groups?$/],
+  ["group", { name: group }, /^\d+ partitions?$/],
+  ["members", { name: group }, /^\d+ members?$/],
+  ["brokers", {}, /^\d+ brokers?$/],
+  ["broker", { id: 1 }, /^[\d,]+ replicas?$/],
+  ["broker-configs", { id: 1 }, "node.id"],
+  ["moves", {}, /^\d+ partitions?$/],
+  ["controllers", {}, /^\d+ controllers?$/],
+  ["transactions", {}, /^\d+ transactional ids?$/],
+  ...(transaction ? [["transaction", { name: transaction }, "Aborted after"]] : []),
+];
+
+module.exports = { allPages };
