@@ -8,7 +8,8 @@ const { Cluster } = require("./support/cluster.js");
 
 process.env.FONTCONFIG_FILE = path.join(__dirname, "support/fonts.conf");
 const SECONDS = Number(process.env.CONSOLE_LOAD_SECONDS ?? 40);
-const cluster = new Cluster({ config: `console.cluster.name = "shop"` });
+// Short retention, or the overview would rightly warn of disks that fill.
+const cluster = new Cluster({ config: `console.cluster.name = "shop"\nlog.retention.check.interval.ms = 2000` });
 
 /** Topic, its producer, and records of 4 KiB in each second, by the share of the time that has passed. */
 const LOAD = [
@@ -38,7 +39,7 @@ async function consume(groupId, topics) {
 suite(async () => {
   await cluster.start();
   for (const [topic] of LOAD) {
-    await cluster.cli("topics", "create", topic, "--partitions", "6", "--config", "segment.bytes=4MiB", "--config", "retention.bytes=16MiB");
+    await cluster.cli("topics", "create", topic, "--partitions", "6", "--config", "segment.bytes=1MiB", "--config", "retention.bytes=2MiB");
   }
 });
 
@@ -50,7 +51,7 @@ test("the overview shows a busy cluster", async () => {
   await Promise.race([producing, sleep(Math.max(SECONDS - 45, SECONDS / 2) * 1000)]);
   await reports.disconnect();
   await Promise.race([producing, sleep(begunAt + SECONDS * 1000 - Date.now())]);
-  const tab = await Tab.open(cluster.console(), { viewport: { width: 1240, height: 700 } });
+  const tab = await Tab.open(cluster.console(), { viewport: { width: 1240, height: 640 } });
   await tab.visit("overview");
   await tab.sees("Clients can work", "page-views", /MiB\/s/, "reports", "no members");
   assert.equal(await tab.page.locator("#notice").innerText(), "");

@@ -56,10 +56,16 @@ function verdict() {
 
 /** Causes come before their consequences, and warnings last. @param {Health} health */
 function problems(health) {
-  const all = [...health.problems, ...health.warnings];
-  return all.length > 0 && h("ul", { class: "problems", key: "problems" }, all.map((problem) => h("li", { "data-level": problem.refuses_requests ? "bad" : "warn" },
-    h("p", {}, problem.what.charAt(0).toUpperCase(), problem.what.slice(1)),
-    h("p", { class: "quiet" }, remedy(problem.remedy)))));
+  /** Neighbours with the same remedy share a box. @type {Problem[][]} */
+  const boxes = [];
+  for (const problem of [...health.problems, ...health.warnings]) {
+    const last = boxes.at(-1);
+    if (last?.[0].remedy === problem.remedy) last.push(problem);
+    else boxes.push([problem]);
+  }
+  return boxes.length > 0 && h("ul", { class: "problems", key: "problems" }, boxes.map((box) => h("li", { "data-level": box.some((it) => it.refuses_requests) ? "bad" : "warn" },
+    box.map(({ what }) => h("p", {}, what.charAt(0).toUpperCase(), what.slice(1))),
+    h("p", { class: "quiet" }, remedy(box[0].remedy)))));
 }
 
 /** @type {(kind: "written" | "read", name: string, traffic?: Traffic | null) => Described} */
