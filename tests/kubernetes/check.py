@@ -2,6 +2,7 @@
 
 A process gets its pod's arguments and config file. Only addresses and mounted folders are replaced, by ones of this machine.
 """
+
 import os
 import re
 import socket
@@ -51,10 +52,16 @@ def references() -> None:
         equal(f"the selector of the {kind}", OBJECTS[kind]["spec"]["selector"]["matchLabels"], labels)
     equal("serviceName", SET["spec"]["serviceName"], SERVICE["metadata"]["name"])
     equal("the Service's ports", {port["name"]: port["port"] for port in SERVICE["spec"]["ports"]}, PORTS)
-    equal("pods find each other before they are ready",
-          (SERVICE["spec"]["clusterIP"], SERVICE["spec"]["publishNotReadyAddresses"], SET["spec"]["podManagementPolicy"]),
-          ("None", True, "Parallel"))
-    equal("the image's user", re.findall(r"^USER (.*)", IMAGE, re.M), ["{runAsUser}:{runAsGroup}".format(**TEMPLATE["spec"]["securityContext"])])
+    equal(
+        "pods find each other before they are ready",
+        (SERVICE["spec"]["clusterIP"], SERVICE["spec"]["publishNotReadyAddresses"], SET["spec"]["podManagementPolicy"]),
+        ("None", True, "Parallel"),
+    )
+    equal(
+        "the image's user",
+        re.findall(r"^USER (.*)", IMAGE, re.M),
+        ["{runAsUser}:{runAsGroup}".format(**TEMPLATE["spec"]["securityContext"])],
+    )
     equal("the program of preStop", CONTAINER["lifecycle"]["preStop"]["exec"]["command"][0], ENTRYPOINT)
 
 
@@ -90,11 +97,16 @@ class Pod:
             (self.folder / volume["name"]).mkdir(exist_ok=True)
             for name, text in OBJECTS["ConfigMap"]["data"].items():
                 (self.folder / volume["name"] / name).write_text(self.local(text))
-        fields = {"metadata.name": self.name, "metadata.namespace": NAMESPACE,
-                  "metadata.labels['apps.kubernetes.io/pod-index']": str(self.index)}
+        fields = {
+            "metadata.name": self.name,
+            "metadata.namespace": NAMESPACE,
+            "metadata.labels['apps.kubernetes.io/pod-index']": str(self.index),
+        }
         variables = {it["name"]: fields[it["valueFrom"]["fieldRef"]["fieldPath"]] for it in CONTAINER["env"]}
-        arguments = [self.local(re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], it)) for it in CONTAINER["args"]]
-        with open(self.folder / "log", "ab") as log:
+        arguments = [
+            self.local(re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], it)) for it in CONTAINER["args"]
+        ]
+        with (self.folder / "log").open("ab") as log:
             self.process = subprocess.Popen([BINARY, *arguments], env=variables, stdout=log, stderr=log)
 
     def wait_for(self, probe: str) -> None:
@@ -107,11 +119,20 @@ class Pod:
                 return
             except OSError as error:
                 if self.process is None or self.process.poll() is not None or time.monotonic() > end:
-                    raise AssertionError(f"{probe} of {self.name}: {error}\n{(self.folder / 'log').read_text()[-2000:]}") from None
+                    raise AssertionError(
+                        f"{probe} of {self.name}: {error}\n{(self.folder / 'log').read_text()[-2000:]}"
+                    ) from None
             time.sleep(0.05)
 
     def execute(self, *arguments: str, text: str = "") -> str:
-        done = subprocess.run([BINARY, *map(self.local, arguments)], env={}, input=text, capture_output=True, text=True, timeout=2 * PATIENCE)
+        done = subprocess.run(
+            [BINARY, *map(self.local, arguments)],
+            env={},
+            input=text,
+            capture_output=True,
+            text=True,
+            timeout=2 * PATIENCE,
+        )
         equal(f"the exit code of {arguments}, which says {done.stderr!r}", done.returncode, 0)
         return done.stdout
 
@@ -141,7 +162,11 @@ def pods_run() -> None:
             pods[-1].stop()
             pods[-1].start()
             pods[-1].wait_for("readinessProbe")
-            equal("the record", pods[-1].execute(*here, "consume", "greetings", "--from-beginning", "--max-messages", "1"), "hello\n")
+            equal(
+                "the record",
+                pods[-1].execute(*here, "consume", "greetings", "--from-beginning", "--max-messages", "1"),
+                "hello\n",
+            )
         finally:
             for pod in pods:
                 if pod.process:

@@ -28,7 +28,7 @@ impl Queue {
 
     #[track_caller]
     fn settle(&mut self, member: &str, offsets: &[u64], kind: AcknowledgeType) {
-        self.acknowledge(member, offsets.iter().map(|offset| (*offset, kind))).unwrap();
+        self.acknowledge(member, offsets.iter().map(|offset| (*offset, kind))).expect("it holds them");
         self.store();
     }
 
