@@ -51,7 +51,7 @@ test("the overview shows a busy cluster", async () => {
   await Promise.race([producing, sleep(Math.max(SECONDS - 45, SECONDS / 2) * 1000)]);
   await reports.disconnect();
   await Promise.race([producing, sleep(begunAt + SECONDS * 1000 - Date.now())]);
-  const tab = await Tab.open(cluster.console(), { viewport: { width: 1240, height: 640 } });
+  const tab = await Tab.open(cluster.console(), { viewport: { width: 1240, height: 628 } });
   await tab.visit("overview");
   await tab.sees("Clients can work", "page-views", /MiB\/s/, "reports", "no members");
   assert.equal(await tab.page.locator("#notice").innerText(), "");
