@@ -1,6 +1,6 @@
-"""Checks deploy/kubernetes/vltava.yaml: against the schemas, against itself and the image, and by running its pods as processes.
+"""Checks deploy/kubernetes/vltava.yaml: against the schemas, itself and the image, and by running its pods.
 
-A process gets its pod's arguments and config file. Only addresses and mounted folders are replaced, by ones of this machine.
+A pod is a process with its arguments and config file. Only addresses and mounted folders are replaced, by local ones.
 """
 
 import os
@@ -70,7 +70,7 @@ class Pod:
         self.index, self.name, self.pods = index, f"{SET['metadata']['name']}-{index}", pods
         self.folder = folder / self.name
         self.process: subprocess.Popen[bytes] | None = None
-        # Bound until the end, so that nobody else is given the ports. The node may bind them too, as these never listen.
+        # Bound until the end, so that nobody else gets the ports. The node may bind them too: these never listen.
         self.sockets = {port: socket.socket() for port in PORTS.values()}
         for reserved in self.sockets.values():
             reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
