@@ -9,19 +9,21 @@ use crate::metrics::history::{STEP_MS, step_ended_by};
 use crate::metrics::rates::{ClientKey, RateSample};
 use crate::services::Services;
 
-/// Keeps a timer that is a little early by the cluster's clock from ending a step twice.
-const MARGIN_MS: i64 = 20;
-
 /// Runs for as long as the broker does.
 pub async fn run(services: Services) {
     let state = &services.state;
     let mut sampled_at = Instant::now();
     loop {
-        let left_ms = STEP_MS - state.clock.now_ms().rem_euclid(STEP_MS) + MARGIN_MS;
+        let left_ms = STEP_MS - state.clock.now_ms().rem_euclid(STEP_MS) + 1;
         tokio::time::sleep(Duration::from_millis(left_ms.unsigned_abs())).await;
+        let step = step_ended_by(state.clock.now_ms());
+        // The timer is early if the cluster's time was corrected meanwhile.
+        if step == state.metrics.rates().newest {
+            continue;
+        }
         let now = Instant::now();
         let sample = sample(&services, now - std::mem::replace(&mut sampled_at, now));
-        state.metrics.rates().record(step_ended_by(state.clock.now_ms()), sample);
+        state.metrics.rates().record(step, sample);
     }
 }
 

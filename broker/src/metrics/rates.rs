@@ -75,7 +75,11 @@ impl Rates {
     /// Records a sample that ends with `step`. One that is late is spread over the steps that it covers.
     pub fn record(&mut self, step: Step, sample: RateSample) {
         let seconds = sample.elapsed.as_secs_f32().max(STEP_MS as f32 / 1000.0 / 2.0);
-        let covered = (seconds * 1000.0 / STEP_MS as f32).round().max(1.0) as Step;
+        let by_duration = (seconds * 1000.0 / STEP_MS as f32).round().max(1.0) as Step;
+        // All steps since the last sample, unless the clock has jumped.
+        let by_clock =
+            step.checked_sub(self.newest).filter(|steps| (1..=by_duration.saturating_add(1)).contains(steps));
+        let covered = by_clock.unwrap_or(by_duration);
         let steps = step.saturating_sub(covered - 1)..=step;
         let mut total = [0.0; 4];
         let topics = sample.topics.into_iter().map(|(topic, figures)| {
@@ -155,6 +159,13 @@ mod tests {
         let topics = vec![produced("a", 0, 15_000)];
         rates.record(1000, RateSample { elapsed: Duration::from_secs(15), topics, ..RateSample::default() });
         assert_eq!(rates.total.values(0, 1000)[116..], [0.0, 1_000.0, 1_000.0, 1_000.0]);
+        let sample = RateSample {
+            elapsed: Duration::from_secs(7),
+            topics: vec![produced("a", 0, 14_000)],
+            ..RateSample::default()
+        };
+        rates.record(1002, sample);
+        assert_eq!(rates.total.values(0, 1002)[117..], [1_000.0, 2_000.0, 2_000.0], "and leaves no gap");
     }
 
     fn growth(lags: &[f32], committed: f32) -> Option<f32> {

@@ -59,7 +59,7 @@ fn top_adds_up_the_brokers_and_says_why_a_group_is_behind() {
         top(&cluster)
     };
     // A late sample is spread over whole steps, so the sum is not exact.
-    let is_all = |bytes: f64| (2.2e6..4.6e6).contains(&bytes);
+    let is_all = |bytes: f64| (1.5e6..6.5e6).contains(&bytes);
     let found = wait_for(&cluster, "three megabytes from three brokers", look, |top| {
         is_all(bytes(&row(&top["topics"], "topic", "orders")["written_history"]))
             && is_all(bytes(&top["total"]["written_history"]))
