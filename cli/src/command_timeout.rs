@@ -33,12 +33,12 @@ pub enum WaitMode {
 ///
 /// # Errors
 /// The command's own error; `Unavailable` with the reason of the wait after `--timeout`.
-pub async fn run_with_timeout(
+pub async fn run_with_timeout<T>(
     context: &Context,
     mode: WaitMode,
-    command: impl Future<Output = CliResult>,
+    command: impl Future<Output = CliResult<T>>,
     mut on_wait: impl FnMut(&str),
-) -> CliResult {
+) -> CliResult<T> {
     let begun_at = Instant::now();
     let mut said_at = begun_at;
     let mut command = std::pin::pin!(command);
@@ -131,6 +131,8 @@ mod tests {
         for command in Cli::command().get_subcommands().filter(|it| !local.contains(&it.get_name())) {
             examples(command, &mut commands);
         }
+        // It outlasts a cluster that does not answer, and reports that.
+        commands.retain(|command| !command.starts_with("cluster watch"));
         let run = |command: &String| {
             let (server, command) = (server.clone(), command.clone());
             std::thread::spawn(move || {

@@ -153,7 +153,7 @@ fn dispatch(cli: Cli, context: &Context, on_wait: impl FnMut(&str)) -> CliResult
             block_on(run_with_timeout(context, Response, exit_on_signal(quotas::run(args, context)), on_wait))
         }
         // These go on while the cluster does not answer, and say so themselves.
-        Command::Top(args) if args.is_live(context) => block_on(top::show_live(args, context)),
+        Command::Top(args) if args.is_live(context) => block_on(top::show_live(args, context, on_wait)),
         Command::Cluster(args) if args.runs_until_stopped() => {
             block_on(exit_on_signal(cluster::run(args, context)))
         }

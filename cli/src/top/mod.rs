@@ -16,6 +16,7 @@ use self::screen::Screen;
 use self::tables::Layout;
 use crate::args::{Context, seconds};
 use crate::client;
+use crate::command_timeout::{WaitMode, run_with_timeout};
 use crate::exit::CliResult;
 use crate::output::{self, Format};
 use crate::signals::Signals;
@@ -138,11 +139,12 @@ pub async fn print_once(args: TopArgs, context: &Context) -> CliResult {
 }
 
 /// Runs until `q` or a signal. While the cluster does not answer, the last figures stay, with their age.
-pub async fn show_live(mut args: TopArgs, context: &Context) -> CliResult {
+pub async fn show_live(mut args: TopArgs, context: &Context, on_wait: impl FnMut(&str)) -> CliResult {
     let admin = Admin::with_timeout(client::connect(context)?, context.timeout.unwrap_or(REQUEST_TIMEOUT));
     let rows = |args: &TopArgs| args.limit.map_or_else(|| Screen::size().0, usize::from);
     // A wrong address or login ends the command before it takes over the terminal.
-    let mut report = ask(&admin, rows(&args), args.sort).await?;
+    let first = async { Ok(ask(&admin, rows(&args), args.sort).await?) };
+    let mut report = run_with_timeout(context, WaitMode::Response, first, on_wait).await?;
     let signals = Signals::handle()?;
     let mut screen = Screen::open()?;
     let mut answered_at = Instant::now();

@@ -53,7 +53,7 @@ pub struct WatchArgs {
     #[arg(long, value_name = "URL", env = "VLTAVA_WATCH_URL", hide_env_values = true)]
     url: Vec<WebAddress>,
 
-    /// What events call the cluster [default: the first address of --server]
+    /// What events call the cluster [default: the context's name, else the first address of --server]
     #[arg(long)]
     name: Option<String>,
 
@@ -75,7 +75,8 @@ pub struct WatchArgs {
 }
 
 pub async fn run(args: WatchArgs, context: &Context) -> CliResult {
-    let cluster = args.name.unwrap_or_else(|| context.servers.first().cloned().unwrap_or_default());
+    let cluster =
+        args.name.or_else(|| context.name.iter().chain(&context.servers).next().cloned()).unwrap_or_default();
     let command = (!args.command.is_empty()).then_some(Receiver::Command(args.command));
     let receivers: Vec<Receiver> = args.url.into_iter().map(Receiver::Url).chain(command).collect();
     if args.test {
@@ -88,8 +89,8 @@ pub async fn run(args: WatchArgs, context: &Context) -> CliResult {
     let admin = Admin::with_timeout(client::connect(context)?, context.timeout.unwrap_or(REQUEST_TIMEOUT));
     let mut tracker = Tracker::new(args.after);
     let begun_at = Instant::now();
-    let mut observation = first_observation(&admin).await?;
     eprintln!("vltava: watching {}", one_line(&cluster));
+    let mut observation = first_observation(&admin).await?;
     loop {
         for event in tracker.observe(observation, begun_at.elapsed()) {
             let notification = Arc::new(notification(event, &cluster));
