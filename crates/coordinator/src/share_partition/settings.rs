@@ -62,7 +62,7 @@ impl Backoff {
                 // Fibonacci hashing spreads neighbouring offsets, and needs no source of random numbers.
                 let hash =
                     (offset.get() ^ u64::from(deliveries) << 48).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-                let percent = 100 - JITTER_PERCENT + hash % (2 * JITTER_PERCENT + 1);
+                let percent = 100 - JITTER_PERCENT + ((hash * (2 * JITTER_PERCENT + 1)) >> 32);
                 (doubled.min(max) / 100).saturating_mul(percent as u32).min(max)
             }
         }
