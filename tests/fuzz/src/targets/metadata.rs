@@ -64,11 +64,12 @@ fn check_image(image: &Image) {
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
     let records = good_records();
-    let all = MetadataSnapshot { offset: 30, records: records.clone() };
-    if let Err(error) = Image::from_snapshot(&all) {
-        panic!("the records of the seeds are good: {error}");
-    }
-    let snapshot = all.encode_to_vec();
+    // With a topic, with a deleted one, and with all other kinds of records.
+    let snapshots = [10, 11, records.len()].map(|count| {
+        let image = Image::empty().replayed(MetadataOffset::ZERO, &records[..count]);
+        let image = image.unwrap_or_else(|error| panic!("the records of the seeds are good: {error}"));
+        [&[0][..], &image.to_snapshot().encode_to_vec()].concat()
+    });
     let mut entries = vec![1];
     let mut base = 0;
     for chunk in records.chunks(3) {
@@ -77,7 +78,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         entries.extend(u16::try_from(entry.len()).expect("entries are small").to_be_bytes());
         entries.extend(entry);
     }
-    let mut seeds = vec![[&[0][..], &snapshot].concat(), entries];
+    let mut seeds = [&snapshots[..], &[entries]].concat();
     seeds.extend(records.iter().map(|record| {
         let snapshot = MetadataSnapshot { offset: 1, records: vec![record.clone()] };
         [&[0][..], &snapshot.encode_to_vec()].concat()
@@ -134,7 +135,7 @@ fn good_records() -> Vec<MetadataRecord> {
     };
     let entity = QuotaEntity::Client { user: Some(Some("alice".into())), client_id: Some(None) };
     let deletion = Deletion {
-        offset: vltava_model::MetadataOffset::new(10),
+        offset: MetadataOffset::new(10),
         time_ms: Some(9),
         is_by_hand: true,
         configs: [("retention.ms".into(), "1h".into())].into(),
