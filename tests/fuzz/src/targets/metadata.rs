@@ -108,8 +108,6 @@ fn good_records() -> Vec<MetadataRecord> {
             replicas: vec![1, 2],
             isr: vec![1, 2],
             leader: Some(1),
-            leader_epoch: 1,
-            partition_epoch: 1,
             directories: vec![directory(1), directory(2)],
             ..PartitionRecord::default()
         })
