@@ -1,7 +1,7 @@
 //! Queries the cluster for leaders, ISRs and the quorum. Uses the same network as clients, so during faults a
 //! query may fail or return stale data; all queries have short timeouts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -102,6 +102,15 @@ impl ClusterView {
             }
         }
         by_leader
+    }
+
+    /// Removes all deleted topics for good.
+    pub fn purge_deleted_topics(&self) -> Result<(), String> {
+        let deleted = self.query(REQUEST_TIMEOUT, self.admin.list_deleted_topics())?;
+        let names: BTreeSet<String> = deleted.into_iter().map(|topic| topic.name).collect();
+        names
+            .iter()
+            .try_for_each(|name| self.query(REQUEST_TIMEOUT, self.admin.purge_topic(name, None)).map(drop))
     }
 
     pub fn quorum(&self) -> Result<DescribeQuorumResponse, String> {

@@ -149,6 +149,10 @@ pub fn verify(
     run_log.log("stopping the load");
     let wishes = load.moves.as_ref().map(|moves| moves.expected_replicas.clone()).unwrap_or_default();
     let topics = runtime.block_on(load.end());
+    // Deleted topics have been kept through all faults. Their files have to be gone by the end of the read.
+    if let Err(error) = testbed.view.purge_deleted_topics() {
+        run_log.log(&format!("deleted topics can't be purged, so their files may be left: {error}"));
+    }
     run_log.log("reading everything");
     runtime.block_on(read_everything(options, run_log, &topics, READ_TIMEOUT));
     run_log.finish()?;
