@@ -158,8 +158,11 @@ fn connections_are_listed_and_closed_by_those_who_may() {
         (&json!(1), &json!("hers"))
     );
     assert!(seen["hers"]["total"].is_null() && seen["hers"]["clients"] == json!([]), "{seen}");
-    assert!(!cluster.ids().into_iter().any(|id| cluster.log(id).contains("may not")), "{}", cluster.logs());
+    let is_refusal = |line: &str| ["refused", "User:alice", "operation="].iter().all(|it| line.contains(it));
+    let was_refused = || cluster.ids().into_iter().any(|id| cluster.log(id).lines().any(is_refusal));
+    assert!(!was_refused(), "{}", cluster.logs());
     assert_eq!(as_alice(&["connections", "list"]).code, Some(1));
+    wait_for(&cluster, "her refusal in the audit log", || json!(was_refused()), |it| *it == true);
     assert_eq!(as_alice(&["connections", "close", "--client-id", "shop"]).code, Some(1));
 
     assert_eq!(cluster.cli(&["connections", "close"]).code, Some(2), "nothing is not everything");
