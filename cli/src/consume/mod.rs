@@ -86,7 +86,7 @@ pub struct ConsumeArgs {
     #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     timestamp: Option<i64>,
 
-    /// End where each partition ends now
+    /// End where each partition ends now; with read_committed, before the first transaction that has no marker yet
     #[arg(long)]
     to_end: bool,
 

@@ -232,8 +232,25 @@ impl Producer {
     }
 }
 
+/// Waits until no transaction is open in a topic. A commit is acknowledged once it is decided, and its markers
+/// follow: until then, a partition ends before the transaction for readers of committed records.
+fn wait_for_markers(cluster: &Cluster, topic: &str) {
+    let ended = wait::until("the markers of all transactions", RECOVERY, || {
+        let described = cluster.cli(&["transactions", "describe", "--topic", topic, "--output", "json"]);
+        if described.code != Some(0) {
+            return Err(described.err);
+        }
+        let described = described.json();
+        let is_stable = |at: &serde_json::Value| at["last_stable_offset"] == at["high_watermark"];
+        let partitions = described["partitions"].as_array().expect("it is a list");
+        if partitions.iter().all(is_stable) { Ok(()) } else { Err(described.to_string()) }
+    });
+    ended.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
+}
+
 /// The values of a topic's committed records, once no transaction is open.
 pub fn committed(cluster: &Cluster, topic: &str) -> Vec<String> {
+    wait_for_markers(cluster, topic);
     let flags = ["--from-beginning", "--to-end", "--timeout-ms", "30000", "--isolation", "read_committed"];
     let args: Vec<_> = ["consume", topic].into_iter().chain(flags).collect();
     cluster.cli(&args).ok().lines().map(str::to_owned).collect()
