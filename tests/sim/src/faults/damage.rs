@@ -211,7 +211,11 @@ fn is_repaired(context: &mut FaultContext<'_>, host: HostId) -> bool {
     match &disk.kind {
         DamageKind::PendingRollback | DamageKind::Unreadable | DamageKind::Gone(_) => false,
         DamageKind::Lost { start } => in_sync(*start),
-        DamageKind::BitFlips(flips) => !flips.iter().any(|rot| machine.disk.has_flip(rot)) && in_sync(0),
+        DamageKind::BitFlips(flips) => {
+            // A controller sets a damaged snapshot aside before it knows whether it can do without.
+            let is_starting = disk.tier == Tier::Controllers && machine.directory().is_none();
+            !flips.iter().any(|rot| machine.disk.has_flip(rot)) && !is_starting && in_sync(0)
+        }
         DamageKind::NotVoter(task) => task.is_done(),
     }
 }
