@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::time::Instant;
-use vltava_client::Admin;
+use vltava_client::{Admin, TopicSurvey};
 use vltava_console::health::stop::{Obstacle, PausePolicy, StopCheck, UnknownNode};
 use vltava_console::health::{ClusterSnapshot, Count, Health, Problem, State};
 
@@ -95,8 +95,9 @@ async fn evaluate_cluster<T>(
     let timeout = context.timeout.unwrap_or(if args.wait { Duration::MAX } else { REQUEST_TIMEOUT });
     let admin = Admin::with_timeout(client.clone(), timeout.min(REQUEST_TIMEOUT));
     let (begun_at, wait) = (Instant::now(), client.wait_for(waiting));
+    let survey = TopicSurvey::default();
     loop {
-        let snapshot = ClusterSnapshot::ask(&admin).await;
+        let snapshot = ClusterSnapshot::ask(&admin, &survey).await;
         if let (Some(error), false) = (snapshot.unreachable(), args.wait) {
             return Err(error.clone().into());
         }

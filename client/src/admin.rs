@@ -8,6 +8,7 @@ mod deleted_topics;
 mod diagnostics;
 mod groups;
 mod retry;
+mod topic_survey;
 mod transactions;
 
 use std::time::Duration;
@@ -19,6 +20,7 @@ use vltava_proto::v1::*;
 
 pub use self::deleted_topics::DeleteOptions;
 use self::retry::{CallKind, SHORT_RETRY_TIMEOUT, call};
+pub use self::topic_survey::TopicSurvey;
 use crate::backoff::Backoff;
 use crate::channel::MAX_MESSAGE_BYTES;
 use crate::cluster::Client;
@@ -131,7 +133,7 @@ impl Admin {
     /// # Errors
     /// When no server responds.
     pub async fn describe_topics(&self, names: Vec<String>) -> Result<Vec<TopicDescription>, ClientError> {
-        let request = DescribeTopicsRequest { names, without_offsets: false };
+        let request = DescribeTopicsRequest { names, ..DescribeTopicsRequest::default() };
         Ok(call!(self, describe_topics, request.clone(), CallKind::ReadOnly)?.topics)
     }
 
@@ -140,7 +142,7 @@ impl Admin {
     /// # Errors
     /// When no server responds.
     pub async fn survey_topics(&self) -> Result<Vec<TopicDescription>, ClientError> {
-        let request = DescribeTopicsRequest { names: Vec::new(), without_offsets: true };
+        let request = DescribeTopicsRequest { without_offsets: true, ..DescribeTopicsRequest::default() };
         Ok(call!(self, describe_topics, request.clone(), CallKind::ReadOnly)?.topics)
     }
 

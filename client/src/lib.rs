@@ -59,7 +59,7 @@ mod topic_id_guard;
 pub mod transactions;
 mod waits;
 
-pub use admin::{Admin, DeleteOptions};
+pub use admin::{Admin, DeleteOptions, TopicSurvey};
 pub use bytes::Bytes;
 pub use cluster::{Client, ClientOptions};
 pub use consumer::{

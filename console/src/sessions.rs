@@ -11,7 +11,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use vltava_client::{Admin, Client, ClientError};
+use vltava_client::{Admin, Client, ClientError, TopicSurvey};
 use vltava_model::ErrorCode;
 use vltava_model::access::AclOperation;
 use vltava_proto::v1::{
@@ -98,7 +98,8 @@ pub struct BrowserSession {
     pub client: Client,
     pub admin: Admin,
     outline: Cache<Outline>,
-    topics: Cache<Vec<TopicDescription>>,
+    survey: TopicSurvey,
+    topics: Cache<Arc<Vec<TopicDescription>>>,
     disks: Cache<Disks>,
     moves: Cache<Moves>,
     groups: Cache<Groups>,
@@ -168,6 +169,7 @@ impl BrowserSession {
             outline: Cache::with_lifetime(OUTLINE_LIFETIME),
             admin: Admin::with_timeout(client.clone(), REQUEST_TIMEOUT),
             client,
+            survey: TopicSurvey::default(),
             topics: Cache::default(),
             disks: Cache::default(),
             moves: Cache::default(),
@@ -248,11 +250,12 @@ impl BrowserSession {
         let has_controller = self.outline().await?.has_controller();
         let ask = async {
             if has_controller {
-                return self.admin.survey_topics().await;
+                return self.survey.refresh(&self.admin).await;
             }
-            Ok(self.client.refresh(&[]).await?.topics.into_iter().map(topics::last_known).collect())
+            let topics = self.client.refresh(&[]).await?.topics;
+            Ok(Arc::new(topics.into_iter().map(topics::last_known).collect()))
         };
-        self.topics.get(ask).await
+        self.topics.get(ask).await.map(Arc::unwrap_or_clone)
     }
 
     pub async fn groups(&self) -> Result<Arc<Groups>, ClientError> {
@@ -264,7 +267,7 @@ impl BrowserSession {
     }
 
     pub async fn health(&self) -> Result<Arc<Health>, ClientError> {
-        self.health.get(Health::ask(&self.admin)).await
+        self.health.get(Health::ask(&self.admin, &self.survey)).await
     }
 
     pub async fn overview(&self) -> Result<Arc<Overview>, ClientError> {

@@ -37,6 +37,10 @@ pub async fn topics(
         state.check_current(&image)?;
     }
     let without_offsets = request.without_offsets;
+    let metadata_offset = without_offsets.then(|| image.offset().get());
+    if metadata_offset.is_some() && metadata_offset == request.known_metadata_offset {
+        return Ok(DescribeTopicsResponse { topics: Vec::new(), metadata_offset });
+    }
     let selected: Vec<Result<Arc<TopicImage>, (String, Refusal)>> = if request.names.is_empty() {
         metadata::visible_topics(&image, caller).cloned().map(Ok).collect()
     } else {
@@ -69,7 +73,7 @@ pub async fn topics(
             TopicDescription { error: Some(refusal.into()), name, ..TopicDescription::default() }
         }
     };
-    Ok(DescribeTopicsResponse { topics: selected.into_iter().map(describe).collect() })
+    Ok(DescribeTopicsResponse { topics: selected.into_iter().map(describe).collect(), metadata_offset })
 }
 
 fn partitions(topic: &TopicImage, offsets: &OffsetRanges) -> Vec<PartitionDescription> {

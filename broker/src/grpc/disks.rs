@@ -91,8 +91,10 @@ async fn describe_remote(
 }
 
 async fn describe_local(state: &Arc<BrokerState>, request: &DescribeLogDirsRequest) -> BrokerLogDirs {
-    let without_replicas = request.without_replicas;
-    let directories = disks::describe_directories(state.clone(), |_, _| true).await;
+    let directories = match request.without_replicas {
+        true => disks::measure_directories(state.clone()).await,
+        false => disks::describe_directories(state.clone(), |_, _| true).await,
+    };
     let log_dirs = directories.into_iter().map(|directory| LogDir {
         directory_id: directory.id.to_bytes().to_vec().into(),
         path: directory.path,
@@ -100,11 +102,10 @@ async fn describe_local(state: &Arc<BrokerState>, request: &DescribeLogDirsReque
         total_bytes: directory.total,
         free_bytes: directory.free,
         min_free_bytes: state.options.min_free_bytes,
-        replica_bytes: directory.replicas.iter().filter_map(|replica| replica.bytes).sum(),
+        replica_bytes: directory.replica_bytes,
         replicas: directory
             .replicas
             .iter()
-            .filter(|_| !without_replicas)
             .map(|replica| LogDirReplica {
                 topic: replica.topic.to_string(),
                 partition: replica.partition.get(),

@@ -1,13 +1,14 @@
 //! Disk usage of this broker's replicas, and free space.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_commitlog::log::LogReader;
 use vltava_model::{DirectoryId, PartitionIndex, Time};
 
+use crate::shard::shared::PartitionShared;
 use crate::state::BrokerState;
 
 /// How often free space is sampled to estimate the fill rate.
@@ -24,6 +25,8 @@ pub struct Directory {
     pub total: u64,
     /// The free space on that disk, in bytes.
     pub free: u64,
+    /// The size of the selected replicas, in bytes.
+    pub replica_bytes: u64,
     /// Sorted by topic and partition.
     pub replicas: Vec<Replica>,
 }
@@ -48,38 +51,61 @@ pub async fn describe_directories(
     state: Arc<BrokerState>,
     is_wanted: impl Fn(&str, PartitionIndex) -> bool + Send + 'static,
 ) -> Vec<Directory> {
+    collect(state, move |directory, partition, shared, reader| {
+        let topic = shared.topic_name();
+        if is_wanted(&topic, partition) {
+            let bytes = reader.size_bytes().ok();
+            directory.replica_bytes += bytes.unwrap_or_default();
+            directory.replicas.push(Replica {
+                topic,
+                partition,
+                bytes,
+                lag: shared.high_watermark().get().saturating_sub(shared.log_end().get()),
+                client_bytes_per_second: shared.traffic().bytes_per_second(),
+                measured_seconds: shared.traffic().measured_for().as_secs(),
+            });
+        }
+    })
+    .await
+}
+
+/// Describes this broker's log directories with the size of all replicas, but without a list of them.
+pub async fn measure_directories(state: Arc<BrokerState>) -> Vec<Directory> {
+    collect(state, |directory, _, _, reader| {
+        directory.replica_bytes += reader.size_bytes().unwrap_or_default()
+    })
+    .await
+}
+
+/// Lets `add` see each open replica with its directory, off the runtime.
+async fn collect(
+    state: Arc<BrokerState>,
+    add: impl Fn(&mut Directory, PartitionIndex, &PartitionShared, &LogReader) + Send + 'static,
+) -> Vec<Directory> {
     let task = vltava_threads::offload(move || {
-        let mut replicas: BTreeMap<DirectoryId, Vec<Replica>> = BTreeMap::new();
+        let usage = state.directories.usage().into_iter();
+        let directories = usage.map(|(id, usage)| Directory {
+            id,
+            path: usage.path.display().to_string(),
+            has_failed: usage.has_failed,
+            total: usage.total,
+            free: usage.free,
+            replica_bytes: 0,
+            replicas: Vec::new(),
+        });
+        let mut directories: Vec<Directory> = directories.collect();
         for (partition, handle) in state.partitions().iter() {
             let shared = handle.shared();
-            let (Some(directory), Some(reader)) = (state.directories.of(*partition), shared.reader()) else {
-                continue;
-            };
-            if !shared.is_deleted() && is_wanted(&shared.topic_name(), partition.partition) {
-                replicas.entry(directory).or_default().push(Replica {
-                    topic: shared.topic_name(),
-                    partition: partition.partition,
-                    bytes: reader.size_bytes().ok(),
-                    lag: shared.high_watermark().get().saturating_sub(shared.log_end().get()),
-                    client_bytes_per_second: shared.traffic().bytes_per_second(),
-                    measured_seconds: shared.traffic().measured_for().as_secs(),
-                });
+            let id = state.directories.of(*partition).filter(|_| !shared.is_deleted());
+            let directory = directories.iter_mut().find(|directory| Some(directory.id) == id);
+            if let (Some(directory), Some(reader)) = (directory, shared.reader()) {
+                add(directory, partition.partition, shared, &reader);
             }
         }
-        let usage = state.directories.usage().into_iter();
-        let directories = usage.map(|(id, usage)| {
-            let mut replicas = replicas.remove(&id).unwrap_or_default();
-            replicas.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-            Directory {
-                id,
-                path: usage.path.display().to_string(),
-                has_failed: usage.has_failed,
-                total: usage.total,
-                free: usage.free,
-                replicas,
-            }
-        });
-        directories.collect()
+        for directory in &mut directories {
+            directory.replicas.sort_unstable_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        }
+        directories
     });
     match task.await {
         Ok(directories) => directories,

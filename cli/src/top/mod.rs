@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 use tokio::time::Instant;
-use vltava_client::{Admin, ClientError};
+use vltava_client::{Admin, ClientError, TopicSurvey};
 use vltava_console::health::Health;
 use vltava_console::overview::{Order, Overview, ROWS_MAX};
 
@@ -119,11 +119,11 @@ impl Sort {
     }
 }
 
-async fn ask(admin: &Admin, rows: usize, sort: Sort) -> Result<Report, ClientError> {
+async fn ask(admin: &Admin, survey: &TopicSurvey, rows: usize, sort: Sort) -> Result<Report, ClientError> {
     let overview = Overview::ask(admin, rows, sort.order()).await?;
     // Asking without the permission would only fill the audit log.
     let health = match overview.total {
-        Some(_) => Some(Health::ask(admin).await?),
+        Some(_) => Some(Health::ask(admin, survey).await?),
         None => None,
     };
     Ok(Report { health, overview })
@@ -132,7 +132,7 @@ async fn ask(admin: &Admin, rows: usize, sort: Sort) -> Result<Report, ClientErr
 pub async fn print_once(args: TopArgs, context: &Context) -> CliResult {
     let rows = args.limit.map_or(ROWS_DEFAULT, usize::from);
     let admin = Admin::with_timeout(client::connect(context)?, context.timeout.unwrap_or(REQUEST_TIMEOUT));
-    let report = ask(&admin, rows, args.sort).await?;
+    let report = ask(&admin, &TopicSurvey::default(), rows, args.sort).await?;
     output::print(context.format, &report, |report| {
         tables::render(report, &Layout { view: args.show, height: None, width: None })
     })
@@ -142,18 +142,19 @@ pub async fn print_once(args: TopArgs, context: &Context) -> CliResult {
 pub async fn show_live(mut args: TopArgs, context: &Context, on_wait: impl FnMut(&str)) -> CliResult {
     let admin = Admin::with_timeout(client::connect(context)?, context.timeout.unwrap_or(REQUEST_TIMEOUT));
     let rows = |args: &TopArgs| args.limit.map_or_else(|| Screen::size().0, usize::from);
+    let survey = TopicSurvey::default();
     // A wrong address or login ends the command before it takes over the terminal.
-    let first = async { Ok(ask(&admin, rows(&args), args.sort).await?) };
+    let first = async { Ok(ask(&admin, &survey, rows(&args), args.sort).await?) };
     let mut report = run_with_timeout(context, WaitMode::Response, first, on_wait).await?;
     let signals = Signals::handle()?;
     let mut screen = Screen::open()?;
     let mut answered_at = Instant::now();
     let mut failure: Option<ClientError> = None;
     let renew = |pause: Duration, rows, sort| {
-        let admin = &admin;
+        let (admin, survey) = (&admin, &survey);
         Box::pin(async move {
             tokio::time::sleep(pause).await;
-            ask(admin, rows, sort).await
+            ask(admin, survey, rows, sort).await
         })
     };
     let interval = args.interval.max(INTERVAL_MIN);

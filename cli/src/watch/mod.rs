@@ -13,7 +13,7 @@ use chrono::{SecondsFormat, Utc};
 use clap::Args;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
-use vltava_client::Admin;
+use vltava_client::{Admin, TopicSurvey};
 use vltava_console::health::Health;
 use vltava_model::ErrorCode;
 use vltava_transport::WebAddress;
@@ -90,7 +90,8 @@ pub async fn run(args: WatchArgs, context: &Context) -> CliResult {
     let mut tracker = Tracker::new(args.after);
     let begun_at = Instant::now();
     eprintln!("vltava: watching {}", one_line(&cluster));
-    let mut observation = first_observation(&admin).await?;
+    let survey = TopicSurvey::default();
+    let mut observation = first_observation(&admin, &survey).await?;
     loop {
         for event in tracker.observe(observation, begun_at.elapsed()) {
             let notification = Arc::new(notification(event, &cluster));
@@ -99,7 +100,7 @@ pub async fn run(args: WatchArgs, context: &Context) -> CliResult {
             let _ = notifications.send(notification);
         }
         tokio::time::sleep(args.interval.max(INTERVAL_MIN)).await;
-        observation = match Health::ask(&admin).await {
+        observation = match Health::ask(&admin, &survey).await {
             Ok(health) => Observation::of(&health),
             Err(error) => Observation::unreachable(error.message()),
         };
@@ -107,8 +108,8 @@ pub async fn run(args: WatchArgs, context: &Context) -> CliResult {
 }
 
 /// Fails for a wrong login or missing permissions, which no waiting mends.
-async fn first_observation(admin: &Admin) -> CliResult<Observation> {
-    match Health::ask(admin).await {
+async fn first_observation(admin: &Admin, survey: &TopicSurvey) -> CliResult<Observation> {
+    match Health::ask(admin, survey).await {
         Ok(health) if health.is_hidden() => Err(CliError::failed(
             "this user may not see the cluster's health: it needs Describe on the cluster",
         )),

@@ -21,7 +21,7 @@ mod warnings;
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use vltava_client::{Admin, ClientError};
+use vltava_client::{Admin, ClientError, TopicSurvey};
 use vltava_model::ErrorCode;
 
 use crate::response::is_forbidden;
@@ -140,8 +140,8 @@ struct FaultTolerance {
 impl Health {
     /// # Errors
     /// When every request failed.
-    pub async fn ask(admin: &Admin) -> Result<Self, ClientError> {
-        let snapshot = ClusterSnapshot::ask(admin).await;
+    pub async fn ask(admin: &Admin, survey: &TopicSurvey) -> Result<Self, ClientError> {
+        let snapshot = ClusterSnapshot::ask(admin, survey).await;
         match snapshot.unreachable() {
             Some(error) => Err(error.clone()),
             None => Ok(Self::of(&snapshot)),
@@ -218,7 +218,7 @@ fn value_or_problem<'a, T>(
     answer.as_ref().map_err(|error| problems.push(Problem::unknown(what, error))).ok()
 }
 
-fn clients(partitions: Option<&partitions::Partitions>, problems: &[Problem]) -> String {
+fn clients(partitions: Option<&partitions::Partitions<'_>>, problems: &[Problem]) -> String {
     let Some(partitions) = partitions else {
         return "it is not known whether clients can work".to_owned();
     };
@@ -262,8 +262,8 @@ fn named_nodes(what: &str, nodes: &BTreeSet<u32>) -> String {
     }
 }
 
-fn some_of(names: &[String]) -> String {
-    let named = names[..names.len().min(NAMES_MAX)].join(", ");
+fn some_of(names: &[impl ToString]) -> String {
+    let named = names.iter().take(NAMES_MAX).map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(NAMES_MAX) {
         0 => named,
         more => format!("{named} and {more} more"),

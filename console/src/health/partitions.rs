@@ -1,6 +1,7 @@
 //! Which partitions take reads and writes, and how many replicas in sync each has to spare.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use vltava_proto::v1::{PartitionDescription, TopicDescription};
 
@@ -8,12 +9,12 @@ use super::{Count, FaultTolerance, Problem, named_nodes, some_of};
 use crate::moves::Moves;
 
 /// A partition with what its health depends on.
-pub(super) struct Partition {
-    /// As in `orders-0`.
-    pub name: String,
+pub(super) struct Partition<'a> {
+    topic: &'a str,
+    index: u32,
     pub has_leader: bool,
     /// The replicas in sync.
-    pub in_sync: Vec<u32>,
+    pub in_sync: &'a [u32],
     /// The replicas that are not in sync, without those that still copy the partition for the first time.
     pub missing: Vec<u32>,
     /// `min.insync.replicas`, as far as the partition has so many replicas: with fewer in sync it takes no
@@ -23,19 +24,26 @@ pub(super) struct Partition {
     is_damaged: bool,
 }
 
-impl Partition {
-    pub fn of(topic: &TopicDescription, partition: &PartitionDescription, moves: &Moves) -> Self {
-        let metadata = partition.metadata.clone().unwrap_or_default();
-        let countable = moves.countable_replicas(&topic.name, &metadata);
-        Self {
-            name: format!("{}-{}", topic.name, metadata.partition),
+impl fmt::Display for Partition<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.topic, self.index)
+    }
+}
+
+impl<'a> Partition<'a> {
+    fn of(topic: &'a TopicDescription, partition: &'a PartitionDescription, moves: &Moves) -> Option<Self> {
+        let metadata = partition.metadata.as_ref()?;
+        let countable = moves.countable_replicas(&topic.name, metadata);
+        Some(Self {
+            topic: &topic.name,
+            index: metadata.partition,
             has_leader: metadata.leader.is_some(),
-            missing: moves.behind(&topic.name, &metadata),
+            missing: moves.behind(&topic.name, metadata),
             needed: countable.min(topic.min_insync_replicas.unwrap_or(1) as usize).max(1),
-            expected_in_sync: moves.expected_in_sync(&topic.name, &metadata),
+            expected_in_sync: moves.expected_in_sync(&topic.name, metadata),
             is_damaged: !partition.damaged_replicas.is_empty(),
-            in_sync: metadata.isr,
-        }
+            in_sync: &metadata.isr,
+        })
     }
 
     fn is_writable(&self) -> bool {
@@ -48,20 +56,20 @@ impl Partition {
 }
 
 /// All partitions of a cluster.
-pub(super) struct Partitions(Vec<Partition>);
+pub(super) struct Partitions<'a>(Vec<Partition<'a>>);
 
-impl Partitions {
-    pub fn of(topics: &[TopicDescription], moves: &Moves) -> Self {
+impl<'a> Partitions<'a> {
+    pub fn of(topics: &'a [TopicDescription], moves: &Moves) -> Self {
         let named = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |at| (topic, at)));
-        Self(named.map(|(topic, partition)| Partition::of(topic, partition, moves)).collect())
+        Self(named.filter_map(|(topic, partition)| Partition::of(topic, partition, moves)).collect())
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Partition> {
+    pub fn iter(&self) -> impl Iterator<Item = &Partition<'a>> {
         self.0.iter()
     }
 
     pub fn count(&self) -> Count {
-        let is_healthy = |it: &&Partition| it.is_writable() && it.is_complete() && !it.is_damaged;
+        let is_healthy = |it: &&Partition<'_>| it.is_writable() && it.is_complete() && !it.is_damaged;
         Count { all: self.0.len(), healthy: self.0.iter().filter(is_healthy).count() }
     }
 
@@ -72,11 +80,10 @@ impl Partitions {
     /// How many brokers may fail, whichever they are, before a partition that takes writes has too few
     /// replicas in sync.
     pub fn tolerance(&self) -> Option<FaultTolerance> {
-        let spare = |it: &Partition| it.in_sync.len() - it.needed;
+        let spare = |it: &Partition<'_>| it.in_sync.len() - it.needed;
         let writable = || self.0.iter().filter(|partition| partition.is_writable());
         let nodes = writable().map(spare).min()?;
-        let tight: Vec<String> =
-            writable().filter(|it| spare(it) == nodes).map(|it| it.name.clone()).collect();
+        let tight: Vec<_> = writable().filter(|it| spare(it) == nodes).collect();
         let need = if tight.len() == 1 { "needs" } else { "need" };
         Some(FaultTolerance {
             nodes,
@@ -87,7 +94,7 @@ impl Partitions {
     /// `unavailable` are the brokers that do not serve: they are reported as problems of their own, and here
     /// as causes.
     pub fn problems(&self, unavailable: &BTreeSet<u32>) -> Vec<Problem> {
-        let select = |is_wanted: &dyn Fn(&Partition) -> bool| {
+        let select = |is_wanted: &dyn Fn(&Partition<'_>) -> bool| {
             self.0.iter().filter(|partition| is_wanted(partition)).collect::<Vec<_>>()
         };
         let mut problems = Vec::new();
@@ -140,15 +147,14 @@ struct Cause {
 }
 
 impl Cause {
-    fn of(partitions: &[&Partition], unavailable: &BTreeSet<u32>) -> Self {
-        let names: Vec<String> = partitions.iter().map(|it| it.name.clone()).collect();
+    fn of(partitions: &[&Partition<'_>], unavailable: &BTreeSet<u32>) -> Self {
         // A partition's last in-sync replica stays in the ISR when its broker fails.
-        let is_lost = |it: &&&Partition| !it.has_leader;
-        let lost = partitions.iter().filter(is_lost).flat_map(|it| &it.in_sync);
+        let is_lost = |it: &&&Partition<'_>| !it.has_leader;
+        let lost = partitions.iter().filter(is_lost).flat_map(|it| it.in_sync);
         let missing: BTreeSet<u32> =
             partitions.iter().flat_map(|it| &it.missing).chain(lost).copied().collect();
         let is_explained = !missing.is_empty() && missing.is_subset(unavailable);
-        Self { names: some_of(&names), unavailable: if is_explained { missing } else { BTreeSet::new() } }
+        Self { names: some_of(partitions), unavailable: if is_explained { missing } else { BTreeSet::new() } }
     }
 
     fn since(&self) -> String {

@@ -1,13 +1,14 @@
 //! Collects everything that a cluster's health depends on.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use vltava_client::{Admin, ClientError};
+use vltava_client::{Admin, ClientError, TopicSurvey};
 use vltava_model::access::AclOperation;
 use vltava_proto::v1::{
     BrokerCondition, BrokerLogDirs, BrokerState, ConfigResource, ConfigTarget, DescribeClusterResponse,
-    DescribeLogDirsRequest, DescribeQuorumResponse, TopicDescription,
+    DescribeLogDirsRequest, DescribeQuorumResponse, PartitionMetadata, TopicDescription,
 };
 
 use crate::moves::Moves;
@@ -27,7 +28,7 @@ const VOTERS: &str = "controller.quorum.voters";
 pub struct ClusterSnapshot {
     pub(super) quorum: Result<DescribeQuorumResponse, ClientError>,
     pub(super) cluster: Result<DescribeClusterResponse, ClientError>,
-    pub(super) topics: Result<Vec<TopicDescription>, ClientError>,
+    pub(super) topics: Result<Arc<Vec<TopicDescription>>, ClientError>,
     pub(super) disks: Result<Vec<BrokerLogDirs>, ClientError>,
     /// Empty where the request failed.
     pub(super) moves: Moves,
@@ -60,12 +61,12 @@ impl Default for ConfigValues {
 }
 
 impl ClusterSnapshot {
-    pub async fn ask(admin: &Admin) -> Self {
+    pub async fn ask(admin: &Admin, survey: &TopicSurvey) -> Self {
         let disks = DescribeLogDirsRequest { without_replicas: true, ..DescribeLogDirsRequest::default() };
         let (quorum, cluster, topics, disks, moves, conditions) = tokio::join!(
             admin.describe_quorum(),
             admin.describe_cluster(),
-            admin.survey_topics(),
+            survey.refresh(admin),
             admin.describe_log_dirs(disks),
             admin.list_reassignments(Vec::new()),
             admin.describe_conditions(),
@@ -98,17 +99,20 @@ impl ClusterSnapshot {
 
     /// The largest number of replicas of a partition.
     pub(super) fn replicas_max(&self) -> usize {
-        let partitions = self.topics.iter().flatten().flat_map(|topic| &topic.partitions);
-        partitions
-            .filter_map(|partition| Some(partition.metadata.as_ref()?.replicas.len()))
-            .max()
-            .unwrap_or(0)
+        self.partitions().map(|partition| partition.replicas.len()).max().unwrap_or(0)
     }
 
     /// Brokers that lead a partition.
     pub(super) fn leaders(&self) -> BTreeSet<u32> {
-        let partitions = self.topics.iter().flatten().flat_map(|topic| &topic.partitions);
-        partitions.filter_map(|partition| partition.metadata.as_ref()?.leader).collect()
+        let mut leaders = BTreeSet::new();
+        // Not `collect`, which would sort one id per partition.
+        leaders.extend(self.partitions().filter_map(|partition| partition.leader));
+        leaders
+    }
+
+    fn partitions(&self) -> impl Iterator<Item = &PartitionMetadata> {
+        let topics = self.topics.iter().flat_map(|topics| topics.iter());
+        topics.flat_map(|topic| &topic.partitions).filter_map(|partition| partition.metadata.as_ref())
     }
 }
 

@@ -129,14 +129,13 @@ fn quorum_obstacle(quorum: &Quorum, node: u32) -> Option<Obstacle> {
     Some(Obstacle { problem: Problem::refusing("quorum", what, remedy), passes: !is_complete })
 }
 
-fn partition_obstacles(partitions: &Partitions, node: u32) -> Vec<Obstacle> {
-    let needs = |it: &&Partition| it.in_sync.contains(&node) && it.in_sync.len() <= it.needed;
+fn partition_obstacles(partitions: &Partitions<'_>, node: u32) -> Vec<Obstacle> {
+    let needs = |it: &&Partition<'_>| it.in_sync.contains(&node) && it.in_sync.len() <= it.needed;
     let (complete, incomplete): (Vec<_>, Vec<_>) =
         partitions.iter().filter(needs).partition(|it| it.in_sync.len() >= it.expected_in_sync);
-    let names = |of: &[&Partition]| some_of(&of.iter().map(|it| it.name.clone()).collect::<Vec<_>>());
     let mut obstacles = Vec::new();
     if !incomplete.is_empty() {
-        let what = format!("partitions would have too few replicas in sync: {}", names(&incomplete));
+        let what = format!("partitions would have too few replicas in sync: {}", some_of(&incomplete));
         let remedy =
             "wait until their other replicas are in sync: `vltava cluster health` says what keeps them";
         obstacles.push(temporary(Problem::refusing("under-min-isr", what, remedy)));
@@ -144,7 +143,7 @@ fn partition_obstacles(partitions: &Partitions, node: u32) -> Vec<Obstacle> {
     if !complete.is_empty() {
         let what = format!(
             "partitions take no writes whenever one of their brokers stops, as min.insync.replicas is the number of their replicas: {}",
-            names(&complete)
+            some_of(&complete)
         );
         let remedy = "give them another replica (`vltava topics alter NAME --replication-factor 3`), or let them pause: \
                       `--accept-pauses`";

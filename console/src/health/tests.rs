@@ -1,5 +1,7 @@
 //! Clusters as they are asked about, and what is said of them.
 
+use std::sync::Arc;
+
 use vltava_proto::status;
 use vltava_proto::v1::{
     AbandonedGroup, AwaitedReplica, BrokerCondition, BrokerLogDirs, BrokerMetadata, BrokerState,
@@ -49,12 +51,12 @@ fn well() -> ClusterSnapshot {
             features: [("metadata.version".to_owned(), 2)].into(),
             ..DescribeClusterResponse::default()
         }),
-        topics: Ok(vec![TopicDescription {
+        topics: Ok(Arc::new(vec![TopicDescription {
             name: "t".into(),
             min_insync_replicas: Some(2),
             partitions: vec![partition(0, Some(1), &[1, 2, 3])],
             ..TopicDescription::default()
-        }]),
+        }])),
         disks: Ok(vec![BrokerLogDirs { broker_id: 1, log_dirs: vec![directory], error: None }]),
         moves: Moves::default(),
         conditions: (1..=3).map(condition).collect(),
@@ -70,7 +72,7 @@ fn snapshot_with(change: impl FnOnce(&mut ClusterSnapshot)) -> ClusterSnapshot {
 }
 
 fn topic(snapshot: &mut ClusterSnapshot) -> &mut TopicDescription {
-    &mut snapshot.topics.as_mut().unwrap()[0]
+    &mut Arc::make_mut(snapshot.topics.as_mut().unwrap())[0]
 }
 
 /// Node 3 is down, and everybody has noticed.
@@ -286,7 +288,7 @@ fn the_clusters_own_topics_are_to_have_as_many_replicas_as_set() {
             partition.metadata.as_mut().unwrap().replicas = replicas.to_vec();
             let (name, internal, partitions) = ("__consumer_offsets".into(), true, vec![partition]);
             let topic = TopicDescription { name, internal, partitions, ..Default::default() };
-            snapshot.topics.as_mut().unwrap().push(topic);
+            Arc::make_mut(snapshot.topics.as_mut().unwrap()).push(topic);
         });
         let health = Health::of(&snapshot);
         assert!(health.healthy, "it does its work: {health:?}");

@@ -45,7 +45,7 @@ pub(super) fn topics(image: &Image, request: &DescribeTopicsRequest) -> Describe
     } else {
         request.names.iter().map(|name| topic_by_name(image, name)).collect()
     };
-    DescribeTopicsResponse { topics }
+    DescribeTopicsResponse { topics, metadata_offset: None }
 }
 
 fn topic_by_name(image: &Image, name: &str) -> TopicDescription {
