@@ -6,7 +6,7 @@ use vltava_tests::{Cluster, ClusterOptions, Role, wait};
 
 use crate::groups::Member;
 use crate::support::{RECOVERY, create};
-use crate::transactional_producer::{Producer, Protocol};
+use crate::transactional_producer::{Producer, Protocol, wait_for_markers};
 
 const GROUP: &str = "billing";
 const TOPIC: &str = "payments";
@@ -25,12 +25,14 @@ fn markers_and_aborted_records_are_no_lag_and_a_real_one_has_its_reason() {
     let mut producer = Producer::begin(&cluster, Protocol::V2, "pay", TOPIC);
     producer.write(&cluster, 1, "committed");
     producer.end(&cluster, true);
+    wait_for_markers(&cluster, TOPIC);
     // After the only record come a marker, an aborted record and its marker.
     let mut member = Member::join(&cluster, GROUP, TOPIC, 1);
     member.commit(TOPIC, 0, 1);
     assert_eq!(lag(&cluster), (json!(0), Value::Null));
     producer.write(&cluster, 1, "aborted");
     producer.end(&cluster, false);
+    wait_for_markers(&cluster, TOPIC);
     assert_eq!(lag(&cluster), (json!(0), Value::Null));
 
     producer.write(&cluster, 1, "open");
@@ -46,6 +48,7 @@ fn markers_and_aborted_records_are_no_lag_and_a_real_one_has_its_reason() {
     });
     shown.unwrap_or_else(|error| panic!("{error}"));
     producer.end(&cluster, true);
+    wait_for_markers(&cluster, TOPIC);
     let (records, reason) = lag(&cluster);
     assert_eq!(records, json!(2), "the last marker is none either");
     assert_ne!(reason, json!("open-transaction"), "the member may read now");

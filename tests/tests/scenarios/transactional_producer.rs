@@ -234,7 +234,7 @@ impl Producer {
 
 /// Waits until no transaction is open in a topic. A commit is acknowledged once it is decided, and its markers
 /// follow: until then, a partition ends before the transaction for readers of committed records.
-fn wait_for_markers(cluster: &Cluster, topic: &str) {
+pub fn wait_for_markers(cluster: &Cluster, topic: &str) {
     let ended = wait::until("the markers of all transactions", RECOVERY, || {
         let described = cluster.cli(&["transactions", "describe", "--topic", topic, "--output", "json"]);
         if described.code != Some(0) {
