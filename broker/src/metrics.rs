@@ -21,6 +21,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use tokio::time::Instant;
+use vltava_model::DirectoryId;
 use vltava_node::metrics::{Distribution, MetricValue, Sample};
 
 use self::free_space::FreeSpace;
@@ -79,6 +81,8 @@ pub struct BrokerMetrics {
     pub recreated: Counter,
     /// The free space of the log directories' disks.
     pub free_space: Mutex<BTreeMap<PathBuf, FreeSpace>>,
+    /// The size of all replicas in each log directory, and when they were added up.
+    pub replica_bytes: Mutex<Option<(Instant, BTreeMap<DirectoryId, u64>)>>,
     rates: Mutex<Rates>,
 }
 

@@ -41,15 +41,19 @@ suite(async () => {
 for (const [name, hash] of [["the overview", ""], ["the topics", "#topics"]]) {
   test(`${name}: first paint within ${FIRST_PAINT_MS} ms`, async (context) => {
     missed(context);
-    const times = [];
+    const [times, requests] = [[], []];
     while (times.length < REPETITIONS) {
       await tab.page.goto("about:blank");
       // Another login has a session of its own, so the node has nothing cached for it.
       await tab.page.setExtraHTTPHeaders({ authorization: `Basic ${btoa(`${hash}${times.length}:`)}` });
       await tab.page.goto(tab.address + hash);
       times.push(Math.round(await until("the first paint", () => tab.page.evaluate(() => window.paintedAt))));
+      requests.push(await tab.page.evaluate((path) => {
+        const { startTime, responseEnd } = performance.getEntriesByType("resource").find((it) => it.name.includes(path));
+        return `${Math.round(startTime)}-${Math.round(responseEnd)}`;
+      }, hash ? "api/topics" : "api/cluster"));
     }
-    context.diagnostic(`${times.join(", ")} ms`);
+    context.diagnostic(`${times.join(", ")} ms, of which the node answers in ${requests.join(", ")}`);
     assert(median(times) <= FIRST_PAINT_MS);
   });
 }
@@ -73,7 +77,6 @@ const cpuTimes = () => cluster.ids.map((id) => {
 });
 
 test(`a refresh of the overview takes at most ${REFRESH_CPU_MS} ms of CPU on each node`, async (context) => {
-  missed(context);
   const refreshes = 15;
   const perRefresh = async () => {
     const before = cpuTimes();

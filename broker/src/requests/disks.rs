@@ -14,6 +14,9 @@ use crate::state::BrokerState;
 /// How often free space is sampled to estimate the fill rate.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Adding up the sizes of so many replicas takes a millisecond.
+const MANY_REPLICAS: usize = 1_000;
+
 /// A log directory.
 #[derive(Clone, Debug)]
 pub struct Directory {
@@ -69,31 +72,35 @@ pub async fn describe_directories(
     .await
 }
 
-/// Describes this broker's log directories with the size of all replicas, but without a list of them.
+/// Describes this broker's log directories with the size of all replicas, but without a list of them. Monitors
+/// ask for it all the time, so with many replicas that size may be a little old.
 pub async fn measure_directories(state: Arc<BrokerState>) -> Vec<Directory> {
-    collect(state, |directory, _, _, reader| {
-        directory.replica_bytes += reader.size_bytes().unwrap_or_default()
-    })
-    .await
+    let lock = || state.metrics.replica_bytes.lock().unwrap_or_else(PoisonError::into_inner);
+    let has_many = state.partitions().len() >= MANY_REPLICAS;
+    let known = lock().clone().filter(|(measured_at, _)| has_many && measured_at.elapsed() < SAMPLE_INTERVAL);
+    if let Some((_, sizes)) = known {
+        let state = state.clone();
+        let mut directories = offload(move || empty_directories(&state)).await;
+        directories
+            .iter_mut()
+            .for_each(|it| it.replica_bytes = sizes.get(&it.id).copied().unwrap_or_default());
+        return directories;
+    }
+    let directories = collect(state.clone(), |directory, _, _, reader| {
+        directory.replica_bytes += reader.size_bytes().unwrap_or_default();
+    });
+    let directories = directories.await;
+    *lock() = Some((Instant::now(), directories.iter().map(|it| (it.id, it.replica_bytes)).collect()));
+    directories
 }
 
-/// Lets `add` see each open replica with its directory, off the runtime.
+/// Lets `add` see each open replica with its directory.
 async fn collect(
     state: Arc<BrokerState>,
     add: impl Fn(&mut Directory, PartitionIndex, &PartitionShared, &LogReader) + Send + 'static,
 ) -> Vec<Directory> {
-    let task = vltava_threads::offload(move || {
-        let usage = state.directories.usage().into_iter();
-        let directories = usage.map(|(id, usage)| Directory {
-            id,
-            path: usage.path.display().to_string(),
-            has_failed: usage.has_failed,
-            total: usage.total,
-            free: usage.free,
-            replica_bytes: 0,
-            replicas: Vec::new(),
-        });
-        let mut directories: Vec<Directory> = directories.collect();
+    offload(move || {
+        let mut directories = empty_directories(&state);
         for (partition, handle) in state.partitions().iter() {
             let shared = handle.shared();
             let id = state.directories.of(*partition).filter(|_| !shared.is_deleted());
@@ -106,11 +113,26 @@ async fn collect(
             directory.replicas.sort_unstable_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         }
         directories
+    })
+    .await
+}
+
+/// Blocks.
+fn empty_directories(state: &BrokerState) -> Vec<Directory> {
+    let directories = state.directories.usage().into_iter().map(|(id, usage)| Directory {
+        id,
+        path: usage.path.display().to_string(),
+        has_failed: usage.has_failed,
+        total: usage.total,
+        free: usage.free,
+        replica_bytes: 0,
+        replicas: Vec::new(),
     });
-    match task.await {
-        Ok(directories) => directories,
-        Err(error) => std::panic::resume_unwind(error.into_panic()),
-    }
+    directories.collect()
+}
+
+async fn offload(work: impl FnOnce() -> Vec<Directory> + Send + 'static) -> Vec<Directory> {
+    vltava_threads::offload(work).await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 /// Samples free space periodically, for as long as the broker runs.
