@@ -32,6 +32,7 @@ use crate::metrics::BrokerMetrics;
 use crate::metrics::topics::TopicMetrics;
 use crate::options::{BrokerOptions, FatalReason};
 use crate::peers::Peers;
+use crate::queues;
 use crate::quorum::reconcile::{FEED_QUEUE, Reconciler};
 use crate::quorum::session::{self, SessionControl};
 use crate::quorum::{damage, deleted_topics, isr};
@@ -122,7 +123,7 @@ impl Broker {
         spawn(Box::pin(damage::run(state.clone())));
         spawn(Box::pin(deleted_topics::run(state.clone())));
         let services = Services::new(state.clone());
-        let Services { groups, transactions, .. } = services.clone();
+        let Services { groups, queues, transactions, .. } = services.clone();
         spawn(Box::pin(maintain(groups.clone(), shards.clone())));
         spawn(Box::pin(watch_directories(state.clone(), shards.clone())));
         spawn(Box::pin(disks::watch(state.clone())));
@@ -131,6 +132,7 @@ impl Broker {
         spawn(Box::pin(groups.clone().run()));
         spawn(Box::pin(OFFSETS.keep_replicated(state.clone())));
         spawn(Box::pin(lag::run(groups)));
+        spawn(Box::pin(queues::host::run_all(queues)));
         spawn(Box::pin(transactions.clone().run()));
         spawn(Box::pin(TRANSACTIONS.keep_replicated(state.clone())));
         spawn(Box::pin(open::run(transactions)));
@@ -426,6 +428,7 @@ impl BrokerHandle {
             self.state.clock.error_ms() as f64 / 1000.0,
         ));
         samples.extend(self.services.groups.lags.load().samples(self.state.clock.now_ms()));
+        samples.extend(queues::metrics::samples(&self.services.queues));
         samples.extend(self.services.transactions.open.load().samples(self.state.clock.now_ms()));
         samples.extend(file_samples(&self.state.directories.file_metrics()));
         samples.extend(connections::samples(&self.state.connection_limits));

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use vltava_metadata::{ConfigTarget, Image, TopicImage};
+use vltava_model::configs::share::ShareConfig;
 use vltava_model::configs::{self, CleanupPolicy, ClusterConfig, ConfigKey, ConfigScope, TopicConfig};
 use vltava_model::{ErrorCode, Level, Refusal};
 use vltava_node::config::{
@@ -37,6 +38,14 @@ pub fn resolve(image: &Image, options: &BrokerOptions, topic: &TopicImage) -> To
 pub fn cluster(image: &Image, options: &BrokerOptions) -> ClusterConfig {
     let file = |name: &str| options.static_configs.get(name).map(String::as_str);
     image.cluster_config(&file).unwrap_or_default()
+}
+
+/// The config of a share group, or the defaults if a later release recorded a value that this one cannot parse.
+pub fn share_group(image: &Image, options: &BrokerOptions, group: &str) -> ShareConfig {
+    let target = ConfigTarget::Group(group.into());
+    let own = |name: &str| image.configs().value(&target, name);
+    let file = |name: &str| options.groups.share_defaults.get(name).map(String::as_str);
+    ShareConfig::resolve(&[&own, &file]).unwrap_or_default()
 }
 
 /// A config's effective value, and the values that it overrides.

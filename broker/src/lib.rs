@@ -14,6 +14,7 @@
 //! | [`quorum`] | the session with the active controller, the metadata follower, ISR changes |
 //! | [`coordinators`] | what all kinds of coordinators have in common |
 //! | [`groups`] | the consumer groups that this broker coordinates |
+//! | [`queues`] | the partitions that this broker leads, as share groups read them |
 //! | [`transactions`] | the transactions that this broker coordinates, and their end markers |
 //! | [`requests`] | requests of clients, independent of the protocol |
 //! | [`services`] | the state and the coordinators, for both protocols |
@@ -49,6 +50,7 @@ pub mod listener;
 pub mod metrics;
 pub mod options;
 pub mod peers;
+pub mod queues;
 pub mod quorum;
 pub mod registration;
 pub mod replication;

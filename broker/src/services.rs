@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::groups::GroupCoordinators;
+use crate::queues::Queues;
 use crate::state::BrokerState;
 use crate::transactions::TransactionCoordinators;
 
@@ -10,6 +11,7 @@ use crate::transactions::TransactionCoordinators;
 pub struct Services {
     pub state: Arc<BrokerState>,
     pub groups: Arc<GroupCoordinators>,
+    pub queues: Arc<Queues>,
     pub transactions: Arc<TransactionCoordinators>,
 }
 
@@ -17,6 +19,7 @@ impl Services {
     pub fn new(state: Arc<BrokerState>) -> Self {
         let groups = Arc::new(GroupCoordinators::new(state.clone()));
         let transactions = Arc::new(TransactionCoordinators::new(groups.clone()));
-        Self { state, groups, transactions }
+        let queues = Arc::new(Queues::new(groups.clone()));
+        Self { state, groups, queues, transactions }
     }
 }

@@ -39,7 +39,7 @@ const LAYERS: &[&[&str]] = &[
     &["requests", "compaction", "scrubber"],
     &["coordinators"],
     &["groups"],
-    &["transactions"],
+    &["queues", "transactions"],
     &["services"],
     &["grpc", "kafka", "sampler"],
     &["listener"],

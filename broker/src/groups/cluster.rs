@@ -6,6 +6,7 @@ use std::time::Duration;
 use vltava_coordinator::{Cluster, GroupConfigs, GroupId, Topic};
 use vltava_metadata::{ConfigTarget, Image};
 use vltava_model::TopicId;
+use vltava_model::configs::share;
 use vltava_model::configs::table::{ASSIGNMENT_INTERVAL_MS, HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS};
 
 use crate::options::GroupOptions;
@@ -59,6 +60,17 @@ impl Cluster for ClusterView {
             session_timeout: read(SESSION_TIMEOUT_MS.cluster_name),
             heartbeat_interval: read(HEARTBEAT_INTERVAL_MS.cluster_name),
             assignment_interval: read(ASSIGNMENT_INTERVAL_MS.cluster_name),
+        }
+    }
+
+    fn share_configs(&self, group: &GroupId) -> GroupConfigs {
+        let target = ConfigTarget::Group(group.as_str().into());
+        let read =
+            |name| self.image.configs().value(&target, name)?.trim().parse().ok().map(Duration::from_millis);
+        GroupConfigs {
+            session_timeout: read(share::SESSION_TIMEOUT_MS.cluster_name),
+            heartbeat_interval: read(share::HEARTBEAT_INTERVAL_MS.cluster_name),
+            assignment_interval: None,
         }
     }
 }

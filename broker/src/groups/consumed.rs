@@ -210,6 +210,9 @@ pub async fn list_local(
                     commits.insert(TopicPartition::new(*topic, key.partition), committed.offset);
                 }
             }
+            let shared = turn.groups.all_share_progress(&id);
+            let shared = shared.filter(|(partition, _)| ids.values().any(|topic| *topic == partition.topic));
+            commits.extend(shared.map(|(partition, progress)| (partition, progress.records.start())));
             commits
         });
         if let Ok(commits) = commits.await {

@@ -91,7 +91,7 @@ pub fn encode(group: &GroupId, fact: ConsumerGroupFact) -> (Bytes, Option<Bytes>
     }
 }
 
-fn encode_pair(key: &impl RecordKey, value: Option<impl Versioned>) -> (Bytes, Option<Bytes>) {
+pub(super) fn encode_pair(key: &impl RecordKey, value: Option<impl Versioned>) -> (Bytes, Option<Bytes>) {
     (key.to_bytes(), value.map(|value| value.to_bytes(VALUE_VERSION)))
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use vltava_coordinator::transactions::Producer;
 use vltava_coordinator::{
-    Context, Coordinator, GroupId, OffsetAndMetadata, OffsetKey, Output, Record, Settings,
+    Context, Coordinator, GroupId, OffsetAndMetadata, OffsetKey, Output, Record, Settings, ShareGroupFact,
 };
 use vltava_kafka::DecodeError;
 use vltava_metadata::Image;
@@ -61,14 +61,24 @@ struct TurnResult {
 
 /// Whether a change rewinds an offset that retention may rely on.
 fn rewinds_offset(
-    before: &Coordinator,
+    (before, image): (&Coordinator, &Image),
     change: &Record,
     is_waited_for: impl Fn(&GroupId, &OffsetKey) -> bool,
 ) -> bool {
     let (group, key, value) = match change {
         Record::Offset { group, key, value } => (group, key, value.as_ref()),
         Record::PendingOffset { group, key, value, .. } => (group, key, Some(value)),
-        Record::Group { .. } | Record::Consumer { .. } => return false,
+        Record::Share { group, fact: ShareGroupFact::State(partition, state) } => {
+            let start =
+                state.as_ref().and_then(|state| state.progress.as_ref()).map(|new| new.records.start());
+            let known = before.share_progress(group, *partition);
+            let topic =
+                known.filter(|known| start < Some(known.records.start())).and(image.topic(partition.topic));
+            return topic.is_some_and(|topic| {
+                is_waited_for(group, &OffsetKey { topic: topic.name.clone(), partition: partition.partition })
+            });
+        }
+        Record::Group { .. } | Record::Consumer { .. } | Record::Share { .. } => return false,
     };
     // Retention does not rely on an offset of an earlier topic of that name.
     let is_rewind = |known: &OffsetAndMetadata| {
@@ -288,7 +298,8 @@ impl GroupHost {
             let complete = job.run(&mut turn);
             let changes = &turn.output.records[records..];
             if changes.iter().all(|record| record.size() <= record_max) {
-                let is_rewind = changes.iter().any(|change| rewinds_offset(&before, change, is_waited_for));
+                let is_rewind =
+                    changes.iter().any(|change| rewinds_offset((&before, image), change, is_waited_for));
                 let after = is_rewind.then(|| self.started_at + turn.reported_at.since_start() + VALIDITY);
                 all_executed.extend(complete.map(|complete| ExecutedJob { complete, after }));
                 continue;
@@ -314,6 +325,10 @@ impl GroupHost {
             if self.state.check_current(&image).is_ok() {
                 groups.delete_obsolete_offsets(
                     |key, committed| deleted_topics::is_obsolete(&image, key, committed),
+                    out,
+                );
+                groups.delete_obsolete_share_states(
+                    |partition| image.stored_topic(partition.topic).is_none(),
                     out,
                 );
             }
@@ -376,14 +391,14 @@ mod tests {
             let key = OffsetKey { topic: "t".into(), partition: PartitionIndex::new(0) };
             Record::Offset { group: "g".into(), key, value }
         };
-        let mut groups = Coordinator::new(Arc::default());
-        assert!(!rewinds_offset(&groups, &change(Some(5)), |_, _| true), "nothing was committed");
+        let (mut groups, image) = (Coordinator::new(Arc::default()), Image::empty());
+        assert!(!rewinds_offset((&groups, &image), &change(Some(5)), |_, _| true), "nothing was committed");
         groups.replay(change(Some(10)));
         assert_eq!(
-            [Some(9), None, Some(10)].map(|to| rewinds_offset(&groups, &change(to), |_, _| true)),
+            [Some(9), None, Some(10)].map(|to| rewinds_offset((&groups, &image), &change(to), |_, _| true)),
             [true, true, false]
         );
-        assert!(!rewinds_offset(&groups, &change(None), |_, _| false), "no retention waits for it");
+        assert!(!rewinds_offset((&groups, &image), &change(None), |_, _| false), "no retention waits for it");
         let producer = Producer { id: ProducerId::new(1), epoch: ProducerEpoch::ZERO };
         let pending = |offset| match change(Some(offset)) {
             Record::Offset { group, key, value: Some(value) } => {
@@ -392,7 +407,7 @@ mod tests {
             other => other,
         };
         assert_eq!(
-            [9, 10].map(|to| rewinds_offset(&groups, &pending(to), |_, _| true)),
+            [9, 10].map(|to| rewinds_offset((&groups, &image), &pending(to), |_, _| true)),
             [true, false],
             "its transaction may be committed"
         );

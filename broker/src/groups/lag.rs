@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_access::ThrottledClient;
-use vltava_coordinator::{Coordinator, GroupId, OffsetAndMetadata, OffsetKey};
+use vltava_coordinator::{Coordinator, GroupId, OffsetAndMetadata, OffsetKey, Position};
 use vltava_model::{Offset, TopicPartition};
 use vltava_node::metrics::{MetricValue, Sample};
 use vltava_proto::v1::{AbandonedGroup, GroupRates, LagReason};
@@ -53,6 +53,8 @@ struct Lag {
     key: OffsetKey,
     partition: TopicPartition,
     offset: Offset,
+    /// How many later offsets a share group has finished.
+    finished: u64,
     reader: Reader,
     backlog: Backlog,
     /// By how much `offset` has advanced since the measurement before, per second.
@@ -79,7 +81,7 @@ pub async fn run(groups: Arc<GroupCoordinators>) {
 }
 
 /// Committed offsets in the order of the metrics' series, each with the partition's reader.
-type Commits = BTreeMap<(GroupId, OffsetKey), (OffsetAndMetadata, Reader)>;
+type Commits = BTreeMap<(GroupId, OffsetKey), (Position, Reader)>;
 
 /// The first [`MAX_SERIES`] committed offsets, and the total count.
 fn commits(groups: &Coordinator) -> (Commits, usize) {
@@ -89,11 +91,11 @@ fn commits(groups: &Coordinator) -> (Commits, usize) {
         let is_shown = count < MAX_SERIES;
         let readers =
             groups.describe(&group.id).filter(|_| is_shown).map(|description| Readers::of(&description));
-        for (key, committed) in groups.all_committed(&group.id) {
+        for (key, position) in groups.positions(&group.id) {
             count += 1;
             if let Some(readers) = readers.as_ref().filter(|_| count <= MAX_SERIES) {
-                commits
-                    .insert((group.id.clone(), key.clone()), (committed.clone(), readers.of_partition(key)));
+                let reader = readers.of_partition(&key);
+                commits.insert((group.id.clone(), key), (position, reader));
             }
         }
     }
@@ -117,22 +119,22 @@ async fn measure(groups: &GroupCoordinators, last: &Lags) -> Lags {
     }
     let left_out = count - all.len();
     let image = state.image();
-    all.retain(|(_, key), (committed, _)| !topic::is_gone(&image, key, committed));
+    all.retain(|(_, key), (position, _)| !topic::is_gone(&image, key, &position.committed));
     let known: BTreeMap<_, _> =
         last.all.iter().map(|lag| ((lag.partition, lag.offset), lag.backlog)).collect();
     let mut lags = Vec::with_capacity(all.len());
     let mut queries = Vec::with_capacity(all.len());
-    for ((group, key), (OffsetAndMetadata { offset, .. }, reader)) in all {
+    for ((group, key), (Position { committed: OffsetAndMetadata { offset, .. }, finished }, reader)) in all {
         let Some(topic) = image.topic_named(&key.topic) else { continue };
         let partition = topic.topic_partition(key.partition);
         let before = known.get(&(partition, offset)).filter(is_final).copied();
         let from = if before.is_some() { None } else { Some(offset) };
         queries.push(Query { partition, from, client_id: reader.client_id() });
-        lags.push((group, key, partition, offset, reader, before));
+        lags.push((group, key, partition, (offset, finished), reader, before));
     }
     let found = backlog::measure(state, &queries).await;
     let lags = lags.into_iter().zip(found);
-    let lags = lags.filter_map(|((group, key, partition, offset, reader, before), found)| {
+    let lags = lags.filter_map(|((group, key, partition, (offset, finished), reader, before), found)| {
         let mut backlog = found?;
         // Reuse the cached lookup, unless the record was deleted meanwhile.
         let before =
@@ -141,7 +143,7 @@ async fn measure(groups: &GroupCoordinators, last: &Lags) -> Lags {
             backlog.add(before.unread());
         }
         let committed_rate = last.committed_rate(&group, &key, offset, now).unwrap_or(0.0);
-        Some(Lag { group, key, partition, offset, reader, backlog, committed_rate })
+        Some(Lag { group, key, partition, offset, finished, reader, backlog, committed_rate })
     });
     Lags {
         all: lags.collect(),
@@ -159,7 +161,7 @@ fn is_final(before: &&Backlog) -> bool {
 
 impl Lag {
     fn records(&self) -> u64 {
-        self.backlog.records(self.offset)
+        self.backlog.records(self.offset).saturating_sub(self.finished)
     }
 
     fn labels(&self) -> Vec<String> {
@@ -293,6 +295,7 @@ mod tests {
             key: key(partition),
             partition: TopicPartition::new(TopicId::new(1), PartitionIndex::new(partition)),
             offset: Offset::new(offset),
+            finished: 0,
             reader: Reader::NoMembers,
             backlog: Backlog { timestamp_ms, ..super::super::reader::tests::backlog(10) },
             committed_rate: 0.5,

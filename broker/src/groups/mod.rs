@@ -1,4 +1,4 @@
-//! Consumer groups: this broker coordinates those whose partition of `__consumer_offsets` it leads.
+//! Groups: this broker coordinates those whose partition of `__consumer_offsets` it leads.
 //!
 //! | module | contents |
 //! |---|---|
@@ -12,6 +12,7 @@
 //! | [`records`] | stored records, in Kafka's own formats, since tools read the topic themselves |
 //! | [`store`] | appends the groups' changes |
 //! | [`consumer_records`] | the records of consumer groups (KIP-848) |
+//! | [`share_records`], [`share_requests`] | the records of share groups (KIP-932), and requests to them |
 //! | [`cluster`] | the coordinators' view of the metadata |
 //! | [`topic`] | `__consumer_offsets`: its name and configs |
 //!
@@ -28,6 +29,8 @@ pub mod offset_changes;
 pub mod reader;
 pub mod records;
 pub mod requests;
+pub mod share_records;
+pub mod share_requests;
 pub mod store;
 #[cfg(test)]
 mod tests;

@@ -11,6 +11,7 @@ use vltava_kafka::{DecodeError, GroupRecordKey, RecordKey, Versioned};
 use vltava_model::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 use super::consumer_records::{self, from_millis, to_millis};
+use super::share_records::{self, STATE_KEY};
 
 const OFFSET_VERSION: i16 = 4;
 /// The last version that has an expiry time.
@@ -29,6 +30,7 @@ pub fn encode(record: Record) -> (Bytes, Option<Bytes>) {
             (GroupMetadataKey { group: group.to_string() }.to_bytes(), value)
         }
         Record::Consumer { group, fact } => consumer_records::encode(&group, fact),
+        Record::Share { group, fact } => share_records::encode(&group, fact),
     }
 }
 
@@ -80,7 +82,7 @@ fn group_value(group: GroupRecord) -> GroupMetadataValue {
 
 /// Decodes a record; `None` for a kind that this release does not use.
 pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Record>, DecodeError> {
-    let record = match GroupRecordKey::from_bytes(key) {
+    let record = match GroupRecordKey::from_bytes(key.clone()) {
         Ok(GroupRecordKey::OffsetCommit(key)) => Record::Offset {
             group: GroupId::from(key.group),
             key: OffsetKey {
@@ -92,9 +94,17 @@ pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Record>, Decode
         Ok(GroupRecordKey::GroupMetadata(key)) => {
             Record::Group { group: GroupId::from(key.group), value: value.map(read_group).transpose()? }
         }
+        Ok(key) if share_records::has(&key) => {
+            return Ok(share_records::decode(key, value)?.map(|(group, fact)| Record::Share { group, fact }));
+        }
         Ok(key) => {
             let fact = consumer_records::decode(key, value)?;
             return Ok(fact.map(|(group, fact)| Record::Consumer { group, fact }));
+        }
+        // Without it, the group would begin anew, and skip or repeat records.
+        Err(unknown @ DecodeError::UnknownRecord(STATE_KEY)) => {
+            let (group, fact) = share_records::decode_state(key, value).ok_or(unknown)?;
+            Record::Share { group, fact }
         }
         Err(DecodeError::UnknownRecord(_)) => return Ok(None),
         Err(error) => return Err(error),
@@ -203,7 +213,7 @@ mod tests {
 
     #[test]
     fn unknown_records_are_skipped_and_malformed_ones_rejected() {
-        assert_eq!(decode(Bytes::from_static(b"\0\x0b\0\x01g"), None), Ok(None));
+        assert_eq!(decode(Bytes::from_static(b"\0\x11\0\x01g"), None), Ok(None));
         assert_eq!(decode(Bytes::from_static(b"\0\x63"), None), Ok(None));
         assert!(decode(Bytes::from_static(b"\0"), None).is_err());
         assert!(decode(Bytes::from_static(b"\0\x02\0\x01g"), Some(Bytes::from_static(b"\0\x63"))).is_err());

@@ -64,7 +64,7 @@ fn split(records: Vec<Record>) -> (Vec<Record>, Vec<Record>) {
                 replaced.insert((group.clone(), key.clone()));
                 plain.push(record);
             }
-            Record::Group { .. } | Record::Consumer { .. } => plain.push(record),
+            Record::Group { .. } | Record::Consumer { .. } | Record::Share { .. } => plain.push(record),
         }
     }
     plain.reverse();

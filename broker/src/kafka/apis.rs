@@ -58,6 +58,13 @@ macro_rules! with_apis {
             ConsumerGroupDescribe => consumers::describe,
             ListConfigResources => configs::list_resources,
             DescribeTopicPartitions => metadata::partitions,
+            ShareGroupHeartbeat => share::members::heartbeat,
+            ShareGroupDescribe => share::members::describe,
+            ShareFetch => share::fetch::fetch,
+            ShareAcknowledge => share::fetch::acknowledge,
+            DescribeShareGroupOffsets => share::offsets::describe,
+            AlterShareGroupOffsets => share::offsets::alter,
+            DeleteShareGroupOffsets => share::offsets::delete,
         }
     };
 }

@@ -62,7 +62,10 @@ fn kind(kind: PropertyKind) -> i8 {
             ConfigKind::Boolean => BOOLEAN,
             ConfigKind::List(_) | ConfigKind::Groups | ConfigKind::Replicas => LIST,
             ConfigKind::Ratio => DOUBLE,
-            ConfigKind::Word(_) | ConfigKind::RecordFormat => STRING,
+            ConfigKind::Word(_)
+            | ConfigKind::RecordFormat
+            | ConfigKind::OffsetReset
+            | ConfigKind::TopicName => STRING,
             ConfigKind::Integer { max, .. } if max <= i32::MAX.into() => INT,
             ConfigKind::Integer { .. } | ConfigKind::Limit { .. } => LONG,
         },

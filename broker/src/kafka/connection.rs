@@ -59,6 +59,18 @@ struct ConnectionState {
     mute: Mute,
 }
 
+/// Ends the share sessions of a connection, also when its task is aborted.
+struct ShareSessionsGuard<'a> {
+    server: &'a KafkaServer,
+    connection: u64,
+}
+
+impl Drop for ShareSessionsGuard<'_> {
+    fn drop(&mut self) {
+        self.server.share_sessions().end(self.connection);
+    }
+}
+
 /// Serves until the client disconnects or sends a request that gets no response.
 pub async fn run(server: Arc<KafkaServer>, listener_access: Arc<ListenerAccess>, mut connection: Connection) {
     let state = &server.services.state;
@@ -71,6 +83,7 @@ pub async fn run(server: Arc<KafkaServer>, listener_access: Arc<ListenerAccess>,
         };
     caller.identify_connection();
     let user_deleted = caller.user_deleted();
+    let share_sessions = ShareSessionsGuard { server: &server, connection: caller.connection };
     let reauthentication = Reauthentication::new(session);
     let mut peer = ConnectionState { listener_access, caller, reauthentication, mute: Mute::default() };
     let (input, output) = tokio::io::split(connection);
@@ -78,6 +91,7 @@ pub async fn run(server: Arc<KafkaServer>, listener_access: Arc<ListenerAccess>,
     let (queue, in_flight) = mpsc::channel(IN_FLIGHT_MAX);
     let reading = async {
         let ended = read_requests(&server, &mut peer, &mut input, queue).await;
+        server.share_sessions().stop_fetching(share_sessions.connection);
         let is_expired = matches!(ended, Err(RequestError::SessionExpired));
         if let Err(cause) = ended {
             match cause {

@@ -10,7 +10,7 @@ use super::throttle::timed;
 use super::transactions::{admin as transactions, producers};
 use super::{
     acls, authentication, cluster, configs, fetch, metadata, offsets, quorum, quotas, reassignments,
-    replicas, topics, users, versions,
+    replicas, share, topics, users, versions,
 };
 
 /// Runs a handler when it is the request's turn, and encodes its response.

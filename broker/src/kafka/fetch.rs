@@ -24,9 +24,9 @@ use crate::requests::read::{self, Isolation, Limits, Position, Slice};
 use crate::requests::{Operation, TopicRef, inspect, target};
 
 /// The largest response, whatever the client allows. A single batch may exceed it.
-const MAX_BYTES: usize = 64 * 1024 * 1024;
+pub const MAX_BYTES: usize = 64 * 1024 * 1024;
 
-const MAX_WAIT: Duration = Duration::from_secs(300);
+pub const MAX_WAIT: Duration = Duration::from_secs(300);
 
 /// The first version that names topics by id.
 const BY_ID: i16 = 13;

@@ -11,11 +11,12 @@ use vltava_model::ErrorCode::{
     self, BrokerIdNotRegistered, BrokerNotAvailable, ConcurrentTransactions, CoordinatorLoadInProgress,
     CoordinatorNotAvailable, CorruptMessage, EligibleLeadersNotAvailable, FencedLeaderEpoch,
     FetchSessionIdNotFound, FetchSessionTopicIdError, InconsistentTopicId, InvalidFetchSessionEpoch,
-    KafkaStorageError, LeaderNotAvailable, ListenerNotFound, NotController, NotCoordinator,
-    NotEnoughReplicas, NotEnoughReplicasAfterAppend, NotLeaderOrFollower, OffsetNotAvailable,
-    OffsetOutOfRange, PreferredLeaderNotAvailable, RequestTimedOut, StaleMemberEpoch,
-    ThrottlingQuotaExceeded, TopicAuthorizationFailed, UnknownLeaderEpoch, UnknownServerError,
-    UnknownTopicId, UnknownTopicOrPartition, UnstableOffsetCommit,
+    InvalidRecordState, InvalidRequest, InvalidShareSessionEpoch, KafkaStorageError, LeaderNotAvailable,
+    ListenerNotFound, NotController, NotCoordinator, NotEnoughReplicas, NotEnoughReplicasAfterAppend,
+    NotLeaderOrFollower, OffsetNotAvailable, OffsetOutOfRange, PreferredLeaderNotAvailable, RequestTimedOut,
+    ShareSessionLimitReached, ShareSessionNotFound, StaleMemberEpoch, ThrottlingQuotaExceeded,
+    TopicAuthorizationFailed, UnknownLeaderEpoch, UnknownServerError, UnknownTopicId,
+    UnknownTopicOrPartition, UnstableOffsetCommit,
 };
 
 /// The transient errors that the clients of an API know.
@@ -48,6 +49,11 @@ fn retriable_errors(key: ApiKey, depth: usize) -> RetriableErrors {
             FetchSessionIdNotFound,
         ),
         ApiKey::Fetch => (FETCH_PARTITION_ERRORS, NotLeaderOrFollower),
+        ApiKey::ShareFetch | ApiKey::ShareAcknowledge if depth == 0 => (
+            &[ShareSessionNotFound, InvalidShareSessionEpoch, ShareSessionLimitReached],
+            ShareSessionNotFound,
+        ),
+        ApiKey::ShareFetch | ApiKey::ShareAcknowledge => (SHARE_PARTITION_ERRORS, NotLeaderOrFollower),
         ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch => (
             &[
                 UnknownTopicOrPartition,
@@ -99,6 +105,19 @@ const FETCH_PARTITION_ERRORS: &[ErrorCode] = &[
     UnknownServerError,
 ];
 
+/// The same for Java's share consumer, and the two with which acknowledgements are refused.
+const SHARE_PARTITION_ERRORS: &[ErrorCode] = &[
+    CorruptMessage,
+    UnknownTopicOrPartition,
+    NotLeaderOrFollower,
+    TopicAuthorizationFailed,
+    FencedLeaderEpoch,
+    UnknownTopicId,
+    UnknownServerError,
+    InvalidRecordState,
+    InvalidRequest,
+];
+
 fn coordinator_errors(key: ApiKey, depth: usize) -> Option<RetriableErrors> {
     const LOADING: ErrorCode = CoordinatorLoadInProgress;
     let (known, fallback): (&[_], _) = match key {
@@ -111,7 +130,10 @@ fn coordinator_errors(key: ApiKey, depth: usize) -> Option<RetriableErrors> {
         | ApiKey::DescribeGroups
         | ApiKey::DeleteGroups
         | ApiKey::ConsumerGroupHeartbeat
-        | ApiKey::ConsumerGroupDescribe => {
+        | ApiKey::ConsumerGroupDescribe
+        | ApiKey::ShareGroupHeartbeat
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::DescribeShareGroupOffsets => {
             (&[LOADING, CoordinatorNotAvailable, NotCoordinator], NotCoordinator)
         }
         ApiKey::OffsetCommit => (
@@ -133,7 +155,7 @@ fn coordinator_errors(key: ApiKey, depth: usize) -> Option<RetriableErrors> {
         ApiKey::OffsetFetch => {
             (&[UnknownTopicOrPartition, UnknownTopicId, UnstableOffsetCommit], UnstableOffsetCommit)
         }
-        ApiKey::OffsetDelete => {
+        ApiKey::OffsetDelete | ApiKey::AlterShareGroupOffsets | ApiKey::DeleteShareGroupOffsets => {
             (&[LOADING, CoordinatorNotAvailable, NotCoordinator, UnknownTopicOrPartition], NotCoordinator)
         }
         ApiKey::TxnOffsetCommit => (
@@ -211,7 +233,7 @@ pub fn client_code(key: ApiKey, depth: usize, code: ErrorCode) -> ErrorCode {
         // For transactions, clients know only the classic protocol's code.
         StaleMemberEpoch if key == ApiKey::TxnOffsetCommit => ErrorCode::IllegalGeneration,
         code if code.class() != ErrorClass::GiveUp => fallback,
-        _ if key == ApiKey::Fetch && depth > 0 => UnknownServerError,
+        _ if matches!(key, ApiKey::Fetch | ApiKey::ShareFetch) && depth > 0 => UnknownServerError,
         code => code,
     }
 }

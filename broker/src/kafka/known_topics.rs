@@ -29,6 +29,15 @@ pub fn are_known(image: &Image, caller: &Caller, request: &Request) -> bool {
             let mut partitions = topic.partitions.iter();
             partitions.all(|partition| is_known(&topic.topic, &topic.topic_id, Some(partition.partition)))
         }),
+        Request::ShareFetch(request) => request.topics.iter().all(|topic| {
+            topic
+                .partitions
+                .iter()
+                .all(|partition| is_known("", &topic.topic_id, Some(partition.partition_index)))
+        }),
+        Request::AlterShareGroupOffsets(request) => request.topics.iter().all(|topic| {
+            topic.partitions.iter().all(|partition| is_named(&topic.topic_name, partition.partition_index))
+        }),
         Request::ListOffsets(request) => request.topics.iter().all(|topic| {
             topic.partitions.iter().all(|partition| is_named(&topic.name, partition.partition_index))
         }),

@@ -48,6 +48,7 @@ pub mod reassignments;
 pub mod replicas;
 pub mod request;
 pub mod server;
+pub mod share;
 #[cfg(test)]
 mod tests;
 pub mod throttle;

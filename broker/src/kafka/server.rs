@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use vltava_transport::ConnectionLimits;
 
 use super::fetch_sessions::FetchSessions;
+use super::share::sessions::ShareSessions;
 use super::unauthenticated::UnauthenticatedConnections;
 use super::unsupported_clients::UnsupportedClients;
 use crate::services::Services;
@@ -22,6 +23,7 @@ pub struct KafkaServer {
     pub unauthenticated: UnauthenticatedConnections,
     pub unsupported_clients: UnsupportedClients,
     sessions: Mutex<FetchSessions>,
+    share_sessions: Mutex<ShareSessions>,
 }
 
 impl KafkaServer {
@@ -35,6 +37,7 @@ impl KafkaServer {
             ),
             unsupported_clients: UnsupportedClients::default(),
             sessions: Mutex::default(),
+            share_sessions: Mutex::default(),
             services,
         }
     }
@@ -42,5 +45,10 @@ impl KafkaServer {
     /// The lock must not be held across an await.
     pub fn sessions(&self) -> MutexGuard<'_, FetchSessions> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The lock must not be held across an await.
+    pub fn share_sessions(&self) -> MutexGuard<'_, ShareSessions> {
+        self.share_sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

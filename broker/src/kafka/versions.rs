@@ -12,19 +12,32 @@ use super::context::{Context, PendingReply, Reply};
 use super::errors::NONE;
 use super::fields;
 
-/// Kafka's features, at the levels of a new Kafka 4.4 cluster; unrelated to our feature levels. Those of
-/// share groups and streams groups are absent, which means level 0.
+/// Kafka's features, at the levels of a new Kafka 4.4 cluster; unrelated to our feature levels. That of
+/// streams groups is absent, which means level 0.
 const FEATURES: &[(&str, i16, i16)] = &[
     ("eligible.leader.replicas.version", 0, 1),
     ("group.version", 0, 1),
     ("kraft.version", 0, 1),
     ("metadata.version", 7, 33),
+    SHARE_GROUPS,
     TRANSACTIONS,
 ];
 
 /// Level 2 tells clients that each commit or abort bumps the epoch, and that partitions need not be added to
 /// a transaction (KIP-890). Advertised once every node of the cluster supports transactions.
 const TRANSACTIONS: (&str, i16, i16) = ("transaction.version", 0, 2);
+
+/// Level 1 has share groups, level 2 their dead letters. Advertised, with their APIs, once every node knows them.
+const SHARE_GROUPS: (&str, i16, i16) = ("share.version", 0, 2);
+const SHARE_APIS: [ApiKey; 7] = [
+    ApiKey::ShareGroupHeartbeat,
+    ApiKey::ShareGroupDescribe,
+    ApiKey::ShareFetch,
+    ApiKey::ShareAcknowledge,
+    ApiKey::DescribeShareGroupOffsets,
+    ApiKey::AlterShareGroupOffsets,
+    ApiKey::DeleteShareGroupOffsets,
+];
 
 /// Clients from this version on can read a supported feature whose lowest level is 0.
 const KNOWS_LEVEL_0: i16 = 4;
@@ -57,7 +70,16 @@ fn advertised(key: ApiKey) -> ApiVersion {
 
 /// The features of a cluster at this level.
 fn features(level: Level) -> impl Iterator<Item = &'static (&'static str, i16, i16)> {
-    FEATURES.iter().filter(move |feature| level >= Level::TRANSACTIONS || **feature != TRANSACTIONS)
+    FEATURES.iter().filter(move |feature| match **feature {
+        TRANSACTIONS => level >= Level::TRANSACTIONS,
+        SHARE_GROUPS => level >= Level::SHARE_GROUPS,
+        _ => true,
+    })
+}
+
+/// The APIs of a cluster at this level.
+fn apis(level: Level) -> impl Iterator<Item = ApiKey> {
+    SERVED.iter().copied().filter(move |key| level >= Level::SHARE_GROUPS || !SHARE_APIS.contains(key))
 }
 
 pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
@@ -70,7 +92,7 @@ pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersio
         features(image.level()).filter(|(_, min, _)| *min > 0 || context.version >= KNOWS_LEVEL_0);
     ApiVersionsResponse {
         error_code: NONE,
-        api_keys: SERVED.iter().copied().map(advertised).collect(),
+        api_keys: apis(image.level()).map(advertised).collect(),
         supported_features: supported
             .map(|(name, min, max)| SupportedFeatureKey {
                 name: (*name).to_owned(),
@@ -204,7 +226,14 @@ mod tests {
 68 ConsumerGroupHeartbeat 0-1
 69 ConsumerGroupDescribe 0-1
 74 ListConfigResources 0-1
-75 DescribeTopicPartitions 0-0";
+75 DescribeTopicPartitions 0-0
+76 ShareGroupHeartbeat 1-1
+77 ShareGroupDescribe 1-1
+78 ShareFetch 1-2
+79 ShareAcknowledge 1-2
+90 DescribeShareGroupOffsets 0-1
+91 AlterShareGroupOffsets 0-0
+92 DeleteShareGroupOffsets 0-0";
         assert_eq!(all.join("\n"), expected);
     }
 
@@ -212,6 +241,17 @@ mod tests {
     fn transactions_are_advertised_once_every_node_supports_them() {
         let are_shown = |level| features(level).any(|feature| *feature == TRANSACTIONS);
         assert!(!are_shown(Level::FIRST) && are_shown(Level::TRANSACTIONS));
+    }
+
+    #[test]
+    fn share_groups_are_advertised_once_every_node_supports_them() {
+        let shown = |level| {
+            (
+                features(level).any(|feature| *feature == SHARE_GROUPS),
+                apis(level).any(|key| key == ApiKey::ShareFetch),
+            )
+        };
+        assert_eq!([shown(Level::TRANSACTIONS), shown(Level::SHARE_GROUPS)], [(false, false), (true, true)]);
     }
 
     #[test]

@@ -1,8 +1,10 @@
 //! A broker's options for consumer groups.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vltava_coordinator::{Assignor, ConsumerSettings, GroupConfigs, Migration, Settings};
+use vltava_coordinator::{Assignor, ConsumerSettings, GroupConfigs, Migration, Settings, ShareSettings};
+use vltava_model::configs::share::ShareConfig;
 use vltava_model::configs::table::{ASSIGNMENT_INTERVAL_MS, HEARTBEAT_INTERVAL_MS, SESSION_TIMEOUT_MS};
 use vltava_node::config::{DurationRange, GroupsConfig};
 
@@ -12,6 +14,10 @@ pub struct GroupOptions {
     pub settings: Settings,
     /// The minimum and maximum that can be set for a single group.
     pub allowed: (GroupConfigs, GroupConfigs),
+    /// The values for share groups that have none of their own, by their names as configs of a group.
+    pub share_defaults: BTreeMap<&'static str, String>,
+    /// `group.share.max.share.sessions`.
+    pub share_sessions_max: usize,
     /// `offsets.commit.timeout.ms`: how long records may take to reach every in-sync replica.
     pub commit_timeout: Duration,
     /// `offsets.retention.check.interval.ms`.
@@ -29,6 +35,8 @@ impl Default for GroupOptions {
         Self {
             settings: Settings::default(),
             allowed: (from_seconds(45, 5, 0), from_seconds(60, 15, 15)),
+            share_defaults: BTreeMap::new(),
+            share_sessions_max: 2_000,
             commit_timeout: Duration::from_secs(5),
             retention_check_interval: Duration::from_secs(600),
             topic_partitions: 50,
@@ -50,6 +58,9 @@ impl From<&GroupsConfig> for GroupOptions {
             consumer_size_max,
             consumer_assignors,
             consumer_migration_policy,
+            share_defaults,
+            share_size_max,
+            share_sessions_max,
             offset_metadata_max_bytes,
             offsets_retention,
             offsets_retention_check_interval,
@@ -76,6 +87,14 @@ impl From<&GroupsConfig> for GroupOptions {
                 _ => Migration::Bidirectional,
             },
         };
+        let defaults = ShareConfig::resolve(&[&|name: &str| share_defaults.get(name).map(String::as_str)])
+            .expect("the properties have the ranges of the configs");
+        let share = ShareSettings {
+            session_timeout: defaults.session_timeout,
+            heartbeat_interval: defaults.heartbeat_interval,
+            members_max: *share_size_max,
+            ..ShareSettings::default()
+        };
         Self {
             settings: Settings {
                 session_min: session_timeout.min,
@@ -85,9 +104,12 @@ impl From<&GroupsConfig> for GroupOptions {
                 metadata_max: *offset_metadata_max_bytes,
                 offsets_retention: *offsets_retention,
                 consumer,
+                share,
                 ..Settings::default()
             },
             allowed: (allowed(|range| range.min), allowed(|range| range.max)),
+            share_defaults: share_defaults.clone(),
+            share_sessions_max: *share_sessions_max,
             commit_timeout: *offsets_commit_timeout,
             retention_check_interval: *offsets_retention_check_interval,
             topic_partitions: *offsets_topic_partitions,

@@ -178,7 +178,7 @@ async fn read_all(
 
 /// Reads committed batches from the position on; empty if there are none yet.
 pub async fn read(state: &Arc<BrokerState>, position: &Position) -> Result<Slice, Refusal> {
-    let slice = read_committed(state, position).await?;
+    let slice = read_uncounted(state, position).await?;
     position.handle.shared().traffic().fetched(count_records(&slice.bytes), slice.bytes.len());
     Ok(slice)
 }
@@ -193,7 +193,8 @@ fn count_records(mut batches: &[u8]) -> u64 {
     records
 }
 
-async fn read_committed(state: &Arc<BrokerState>, position: &Position) -> Result<Slice, Refusal> {
+/// Like [`read`], for reads that a client does not get as they are: they do not count as its traffic.
+pub async fn read_uncounted(state: &Arc<BrokerState>, position: &Position) -> Result<Slice, Refusal> {
     let shared = position.handle.shared();
     let explain = |code| explain(state, position.handle.partition(), code);
     let (_, _, reader) = shared.check_leader(position.epoch).map_err(explain)?;

@@ -65,6 +65,8 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         min_compaction_lag_ms: _,
         // Read by the controller when the topic is to be deleted.
         is_delete_protected: _,
+        // Read by `queues/dead_letters.rs`.
+        takes_dead_letters: _,
     } = config;
     // The active segment is never compacted.
     let segment_ms = if cleanup.compact { segment_ms.min(max_compaction_lag_ms) } else { segment_ms };
@@ -98,6 +100,8 @@ pub(super) fn settings(assign: &Assign) -> PartitionSettings {
         default_replication_factor: _,
         // Read by `quorum/deleted_topics.rs`, and the controller.
         deleted_topic_retention_ms: _,
+        // Read by `queues/dead_letters.rs`.
+        auto_create_dead_letter_topics: _,
         // Read by the controller.
         auto_leader_rebalance: _,
         leader_imbalance_check_interval_ms: _,

@@ -17,6 +17,10 @@ pub trait Cluster: fmt::Debug + Send + Sync {
     fn version(&self) -> u64;
     /// The group's config overrides.
     fn configs(&self, group: &GroupId) -> GroupConfigs;
+    /// The same for a share group, from the configs `share.*`.
+    fn share_configs(&self, _: &GroupId) -> GroupConfigs {
+        GroupConfigs::default()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

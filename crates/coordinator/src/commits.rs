@@ -68,6 +68,9 @@ impl Coordinator {
         commit: Commit,
         output: &mut Output,
     ) -> Result<Vec<Result<(), ErrorCode>>, ErrorCode> {
+        if self.is_share_group(id) {
+            return Err(ErrorCode::GroupIdNotFound);
+        }
         if !self.groups.contains_key(id) {
             if !commit.is_from_outside() {
                 return Err(ErrorCode::IllegalGeneration);
@@ -192,6 +195,9 @@ impl Coordinator {
         keys: Vec<OffsetKey>,
         output: &mut Output,
     ) -> Result<Vec<Result<(), ErrorCode>>, ErrorCode> {
+        if self.is_share_group(id) {
+            return self.delete_share_offsets(id, &keys, output).map(|()| vec![Ok(()); keys.len()]);
+        }
         let group = self.groups.get_mut(id).ok_or(ErrorCode::GroupIdNotFound)?;
         let subscribed = if group.is_empty() {
             Vec::new()
@@ -215,6 +221,9 @@ impl Coordinator {
 
     /// Deletes a group without members.
     pub fn delete_group(&mut self, id: &GroupId, output: &mut Output) -> Result<(), ErrorCode> {
+        if self.is_share_group(id) {
+            return self.shares.delete(id, output);
+        }
         let group = self.groups.get_mut(id).ok_or(ErrorCode::GroupIdNotFound)?;
         if !group.is_empty() {
             return Err(ErrorCode::NonEmptyGroup);

@@ -21,6 +21,7 @@ use crate::output::{ConsumerHeartbeatResult, Output, Reply, Token};
 use crate::record::Record;
 use crate::request::{ConsumerHeartbeat, Context, Heartbeat, Join, Leave, MemberStatus, Sync};
 use crate::settings::Settings;
+use crate::share::ShareGroups;
 use crate::transactions::Producer;
 
 /// The groups of one partition. Cloning is cheap: unchanged data is shared.
@@ -29,6 +30,8 @@ pub struct Coordinator {
     pub(crate) settings: Arc<Settings>,
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) groups: OrdMap<GroupId, Group>,
+    /// No id is in both.
+    pub(crate) shares: ShareGroups,
     /// Open transactions with pending offsets.
     pub(crate) transactions: OpenTransactions,
     /// The total over all groups.
@@ -45,6 +48,7 @@ impl Coordinator {
             settings,
             cluster,
             groups: OrdMap::new(),
+            shares: ShareGroups::default(),
             transactions: OpenTransactions::default(),
             members: 0,
             timers: OrdSet::new(),
@@ -66,11 +70,12 @@ impl Coordinator {
         for id in groups {
             self.step(&id, context, output, |group, step| group.topics_changed(step, names));
         }
+        self.reassign_share_groups(context, names, output);
     }
 
     /// The total over all groups.
     pub fn member_count(&self) -> usize {
-        self.members
+        self.members + self.shares.members
     }
 
     /// Replays a record of the log. End markers go to [`Self::end_transaction`].
@@ -102,12 +107,14 @@ impl Coordinator {
                 self.groups.entry(group.clone()).or_insert_with(Group::new).replay(fact);
                 self.remove_if_vacant(&group);
             }
+            Record::Share { group, fact } => self.shares.replay(group, fact),
         }
     }
 
     /// Starts serving the replayed state: all sessions start now.
     pub fn begin(&mut self, now: Time) {
         self.transactions.begin(now);
+        self.begin_share_groups(now);
         let groups: Vec<_> = self.groups.keys().cloned().collect();
         for id in groups {
             let own = self.cluster.configs(&id).session_timeout;
@@ -120,7 +127,8 @@ impl Coordinator {
     }
 
     /// The records of the groups after `after`, in id order: whole groups, until there are at least
-    /// `min_records`. Also returns the last group as a cursor; `None` at the end.
+    /// `min_records`. Also returns the last group as a cursor; `None` at the end, where
+    /// all share groups follow.
     pub fn snapshot(&self, after: Option<&GroupId>, min_records: usize) -> (Vec<Record>, Option<GroupId>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut records = Vec::new();
@@ -145,6 +153,7 @@ impl Coordinator {
                 return (records, Some(id.clone()));
             }
         }
+        records.extend(self.shares.snapshot());
         (records, None)
     }
 
@@ -206,6 +215,10 @@ impl Coordinator {
         join: Join,
         output: &mut Output,
     ) {
+        if self.is_share_group(id) {
+            let refused = ErrorCode::InconsistentGroupProtocol.into();
+            return output.replies.push((token, Reply::Join(Err(refused))));
+        }
         if join.member.is_none() && !self.groups.contains_key(id) {
             self.groups.insert(id.clone(), Group::new());
         }
@@ -255,6 +268,10 @@ impl Coordinator {
         is_visible: TopicFilter,
         output: &mut Output,
     ) -> Result<ConsumerHeartbeatResult, Refusal> {
+        if self.is_share_group(id) {
+            let message = format!("group '{id}' is a share group: a consumer group needs another id");
+            return Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
+        }
         if heartbeat.status == MemberStatus::Joining && !self.groups.contains_key(id) {
             self.groups.insert(id.clone(), Group::new());
         }
@@ -296,11 +313,12 @@ impl Coordinator {
 
     /// When [`Self::tick`] is due.
     pub fn next_tick(&self) -> Option<Time> {
-        self.timers.get_min().map(|(due, _)| *due)
+        self.timers.get_min().map(|(due, _)| *due).into_iter().chain(self.shares.next_tick()).min()
     }
 
     /// Expires sessions and pending joins.
     pub fn tick(&mut self, context: &mut Context<'_>, output: &mut Output) {
+        self.tick_share_groups(context, output);
         while let Some((due, id)) = self.timers.get_min().cloned() {
             if due > context.now {
                 return;
@@ -326,10 +344,14 @@ impl Coordinator {
     }
 
     pub fn list(&self) -> impl Iterator<Item = GroupSummary> {
-        self.groups.iter().map(|(id, group)| GroupSummary::of(id, group))
+        let shares = self.shares.groups.iter().map(|(id, group)| GroupSummary::of_share(id, group));
+        self.groups.iter().map(|(id, group)| GroupSummary::of(id, group)).chain(shares)
     }
 
     pub fn describe(&self, id: &GroupId) -> Option<GroupDescription> {
+        if let Some(group) = self.shares.groups.get(id) {
+            return Some(GroupDescription::of_share(group, &*self.cluster));
+        }
         Some(GroupDescription::of(self.groups.get(id)?, &*self.cluster, &self.settings))
     }
 }

@@ -15,6 +15,28 @@ use crate::group::Group;
 use crate::ids::{GroupId, InstanceId, MemberId};
 use crate::offsets::OffsetKey;
 use crate::settings::Settings;
+use crate::share::{self, ShareGroup};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum GroupType {
+    /// A member assigns the partitions.
+    Classic,
+    /// The coordinator assigns them.
+    Consumer,
+    /// Members share partitions, and acknowledge single records.
+    Share,
+}
+
+impl GroupType {
+    /// Kafka's name.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+        }
+    }
+}
 
 /// A group's state, by Kafka's names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,6 +64,10 @@ impl GroupState {
             ClassicPhase::Stable => Self::Stable,
         }
     }
+
+    fn of_share(group: &ShareGroup) -> Self {
+        if group.members.is_empty() { Self::Empty } else { Self::Stable }
+    }
 }
 
 impl fmt::Display for GroupState {
@@ -56,37 +82,44 @@ pub struct GroupSummary {
     /// For example `consumer`; empty for a group that only has offsets.
     pub protocol_type: Arc<str>,
     pub state: GroupState,
-    /// Whether it is a consumer group, not a classic one.
-    pub is_consumer: bool,
+    pub group_type: GroupType,
 }
 
 impl GroupSummary {
     pub(crate) fn of(id: &GroupId, group: &Group) -> Self {
         let id = id.clone();
-        let is_consumer = group.consumer.is_some();
         match &group.consumer {
-            Some(consumer) => {
-                Self { id, protocol_type: CONSUMER.into(), state: consumer.state(), is_consumer }
-            }
+            Some(consumer) => Self {
+                id,
+                protocol_type: CONSUMER.into(),
+                state: consumer.state(),
+                group_type: GroupType::Consumer,
+            },
             None => Self {
                 id,
                 protocol_type: group.classic.protocol_type().cloned().unwrap_or_default(),
                 state: GroupState::of(group.classic.phase()),
-                is_consumer,
+                group_type: GroupType::Classic,
             },
         }
+    }
+
+    pub(crate) fn of_share(id: &GroupId, group: &ShareGroup) -> Self {
+        let (group_type, state) = (GroupType::Share, GroupState::of_share(group));
+        Self { id: id.clone(), protocol_type: group_type.name().into(), state, group_type }
     }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupDescription {
+    pub group_type: GroupType,
     pub state: GroupState,
     /// For example `consumer`; empty for a group that only has offsets.
     pub protocol_type: Arc<str>,
     /// The protocol or assignor; empty until one is chosen.
     pub protocol: Arc<str>,
     pub members: Vec<MemberDescription>,
-    /// Set for a consumer group.
+    /// Set unless it is a classic group.
     pub epochs: Option<GroupEpochs>,
 }
 
@@ -111,7 +144,7 @@ pub struct MemberDescription {
     pub metadata: Bytes,
     /// Its partitions, in the format of classic consumers; empty in a classic group that is not stable.
     pub assignment: Bytes,
-    /// Set in a consumer group.
+    /// Set unless its group is a classic one.
     pub consumer: Option<ConsumerMemberDescription>,
 }
 
@@ -129,7 +162,7 @@ fn offset_keys((topic, partitions): (Arc<str>, Vec<u32>)) -> impl Iterator<Item 
         .map(move |partition| OffsetKey { topic: topic.clone(), partition: PartitionIndex::new(partition) })
 }
 
-/// The part of a description that only members of consumer groups have.
+/// The part of a description that members of classic groups lack.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConsumerMemberDescription {
     /// The epoch of the assignment that it follows.
@@ -164,6 +197,40 @@ impl GroupDescription {
         }
     }
 
+    pub(crate) fn of_share(group: &ShareGroup, cluster: &dyn Cluster) -> Self {
+        let member = |(id, member): (&MemberId, &share::Member)| {
+            let partitions = &member.assignment.partitions;
+            MemberDescription {
+                member: id.clone(),
+                instance: None,
+                client_id: member.metadata.client_id.clone(),
+                client_host: member.metadata.client_host.clone(),
+                metadata: Bytes::new(),
+                assignment: consumer_protocol::write_assignment(&consumer_protocol::by_topic_name(
+                    cluster,
+                    partitions.iter(),
+                )),
+                consumer: Some(ConsumerMemberDescription {
+                    epoch: member.assignment.epoch,
+                    rack: member.metadata.rack.clone(),
+                    topics: member.metadata.topics.clone(),
+                    pattern: None,
+                    assigned: partitions.to_vec(),
+                    target: partitions.to_vec(),
+                    is_classic: false,
+                }),
+            }
+        };
+        Self {
+            group_type: GroupType::Share,
+            state: GroupState::of_share(group),
+            protocol_type: GroupType::Share.name().into(),
+            protocol: share::ASSIGNOR.into(),
+            members: group.members.iter().map(member).collect(),
+            epochs: Some(GroupEpochs { group: group.epoch, assignment: group.epoch }),
+        }
+    }
+
     fn of_classic(group: &ClassicGroup) -> Self {
         let is_stable = group.phase() == ClassicPhase::Stable;
         let protocol = group.protocol().filter(|_| is_stable).cloned().unwrap_or_default();
@@ -177,6 +244,7 @@ impl GroupDescription {
             consumer: None,
         };
         Self {
+            group_type: GroupType::Classic,
             state: GroupState::of(group.phase()),
             protocol_type: group.protocol_type().cloned().unwrap_or_default(),
             members: group.members().iter().map(member).collect(),
@@ -209,6 +277,7 @@ impl GroupDescription {
         let (epoch, assignment) = group.epochs();
         let assignor: Assignor = group.assignor(settings);
         Self {
+            group_type: GroupType::Consumer,
             state: group.state(),
             protocol_type: CONSUMER.into(),
             protocol: assignor.to_string().into(),

@@ -27,20 +27,11 @@ impl GroupStep<'_, '_> {
         configured.unwrap_or(self.settings.consumer.session_timeout)
     }
 
-    /// Their heartbeat interval. It is short while there are few members, so that they learn of new
-    /// assignments soon.
+    /// Their heartbeat interval.
     pub fn heartbeat_interval(&self) -> Duration {
-        const MIN_INTERVAL: Duration = Duration::from_millis(400);
-        const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(2);
         let configured = self.cluster.configs(self.group).heartbeat_interval;
         let longest = configured.unwrap_or(self.settings.consumer.heartbeat_interval);
-        let members = u32::try_from(self.context.members).unwrap_or(u32::MAX);
-        // A few heartbeats may be lost before the session expires.
-        INTERVAL_PER_MEMBER
-            .saturating_mul(members)
-            .max(MIN_INTERVAL)
-            .min(longest)
-            .min(self.session_timeout() / 3)
+        heartbeat_interval(self.context.members, longest, self.session_timeout())
     }
 
     /// The minimum time between two assignments.
@@ -48,4 +39,13 @@ impl GroupStep<'_, '_> {
         let configured = self.cluster.configs(self.group).assignment_interval;
         configured.unwrap_or(self.settings.consumer.assignment_interval)
     }
+}
+
+/// It is short while the broker has few members, so that they learn of new assignments soon.
+pub(crate) fn heartbeat_interval(members: usize, longest: Duration, session_timeout: Duration) -> Duration {
+    const MIN_INTERVAL: Duration = Duration::from_millis(400);
+    const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(2);
+    let members = u32::try_from(members).unwrap_or(u32::MAX);
+    // A few heartbeats may be lost before the session expires.
+    INTERVAL_PER_MEMBER.saturating_mul(members).max(MIN_INTERVAL).min(longest).min(session_timeout / 3)
 }

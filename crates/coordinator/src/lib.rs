@@ -1,4 +1,4 @@
-//! Consumer groups as a pure state machine: membership, assignments of partitions, committed offsets.
+//! Groups as a pure state machine: membership, assignments of partitions, committed offsets.
 //! Others are [`transactions`], and the record states of share groups: [`share_partition`].
 //!
 //! A [`Coordinator`] has all groups of one partition of `__consumer_offsets`. It takes requests and the time,
@@ -11,10 +11,12 @@
 //! | `group` | one group, and migration between the two types |
 //! | `classic` | classic groups, in which a member assigns the partitions: join, sync, heartbeat, leave |
 //! | `consumer` | consumer groups, in which the coordinator assigns the partitions (KIP-848) |
+//! | `share` | share groups, whose members acknowledge single records (KIP-932) |
 //! | `assignors` | the assignors of consumer groups |
 //! | `consumer_protocol` | subscriptions and assignments in the format of classic consumers |
 //! | `commits` | commits of offsets, also in transactions; their deletion and expiry |
 //! | `offsets` | the offsets of one group |
+//! | `positions` | where groups of any type are in their partitions |
 //! | `expression` | regular expressions that match whole names |
 //! | `open_transactions` | open transactions with pending offsets |
 //! | `describe` | descriptions of groups for administrators |
@@ -55,9 +57,11 @@ mod offset_moves;
 mod offsets;
 mod open_transactions;
 mod output;
+mod positions;
 mod record;
 mod request;
 mod settings;
+mod share;
 pub mod share_partition;
 pub mod transactions;
 
@@ -65,8 +69,8 @@ pub use assignors::Assignor;
 pub use cluster::{Cluster, GroupConfigs, Topic};
 pub use coordinator::Coordinator;
 pub use describe::{
-    ConsumerMemberDescription, GroupDescription, GroupEpochs, GroupState, GroupSummary, MemberDescription,
-    MemberResumeState,
+    ConsumerMemberDescription, GroupDescription, GroupEpochs, GroupState, GroupSummary, GroupType,
+    MemberDescription, MemberResumeState,
 };
 pub use expression::Expression;
 pub use ids::{GroupId, InstanceId, MemberId, TransactionalId};
@@ -75,6 +79,7 @@ pub use open_transactions::VerificationGuard;
 pub use output::{
     ConsumerHeartbeatResult, JoinError, JoinResult, JoinResultMember, Output, Reply, SyncResult, Token,
 };
+pub use positions::Position;
 pub use record::{
     AssignmentRecord, ClassicMember, ConsumerGroupFact, ConsumerGroupRecord, ConsumerMember,
     CurrentAssignment, GroupRecord, MemberRecord, PatternRecord, ReconciliationState, Record,
@@ -83,4 +88,8 @@ pub use request::{
     Client, Commit, CommitOffset, ConsumerHeartbeat, Context, Heartbeat, Join, Leave, MemberStatus, Protocol,
     Sync,
 };
-pub use settings::{ConsumerSettings, Migration, Settings};
+pub use settings::{ConsumerSettings, Migration, Settings, ShareSettings};
+pub use share::{
+    LoadedShareState, Owner, Progress, ShareAssignment, ShareGroupFact, ShareHeartbeat, ShareMember,
+    ShareState, ShareWrite,
+};

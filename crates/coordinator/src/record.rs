@@ -9,6 +9,7 @@ use vltava_model::TopicPartition;
 use crate::ids::{GroupId, InstanceId, MemberId};
 use crate::offsets::{OffsetAndMetadata, OffsetKey};
 use crate::request::Protocol;
+use crate::share::ShareGroupFact;
 use crate::transactions::Producer;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,12 +31,14 @@ pub enum Record {
     },
     /// A part of a consumer group's state.
     Consumer { group: GroupId, fact: ConsumerGroupFact },
+    /// A part of a share group's state.
+    Share { group: GroupId, fact: ShareGroupFact },
 }
 
 /// Fixed overhead of a record, and of each member in one, in bytes.
 const OVERHEAD_BYTES: usize = 200;
 /// Size of a partition in a record, in bytes.
-const PARTITION_BYTES: usize = 30;
+pub(crate) const PARTITION_BYTES: usize = 30;
 
 impl Record {
     /// The estimated size in bytes, erring on the high side.
@@ -47,6 +50,7 @@ impl Record {
             }
             Self::Group { group, value } => (group, value.as_ref().map_or(0, GroupRecord::size)),
             Self::Consumer { group, fact } => (group, fact.size()),
+            Self::Share { group, fact } => (group, fact.size()),
         };
         OVERHEAD_BYTES + group.as_str().len() + size
     }
@@ -58,7 +62,7 @@ pub(crate) fn partitions_max(size: usize, group: &GroupId, member: &MemberId) ->
     size.saturating_sub(OVERHEAD_BYTES + group.as_str().len() + member.as_str().len()) / (2 * PARTITION_BYTES)
 }
 
-fn names_size(names: &[Arc<str>]) -> usize {
+pub(crate) fn names_size(names: &[Arc<str>]) -> usize {
     names.iter().map(|name| name.len() + 3).sum()
 }
 

@@ -24,6 +24,8 @@ pub struct Settings {
     pub record_max: usize,
     /// For consumer groups.
     pub consumer: ConsumerSettings,
+    /// For share groups.
+    pub share: ShareSettings,
 }
 
 impl Default for Settings {
@@ -37,6 +39,7 @@ impl Default for Settings {
             offsets_retention: Duration::from_secs(7 * 24 * 60 * 60),
             record_max: 1 << 20,
             consumer: ConsumerSettings::default(),
+            share: ShareSettings::default(),
         }
     }
 }
@@ -68,6 +71,30 @@ impl Default for ConsumerSettings {
             members_max: i32::MAX as usize,
             assignors: vec![Assignor::Uniform, Assignor::Range],
             migration: Migration::Bidirectional,
+        }
+    }
+}
+
+/// The configs `group.share.*` that concern members.
+#[derive(Clone, Debug)]
+pub struct ShareSettings {
+    /// `group.share.session.timeout.ms`.
+    pub session_timeout: Duration,
+    /// `group.share.heartbeat.interval.ms`: the interval when there are many members.
+    pub heartbeat_interval: Duration,
+    /// `group.share.max.size`.
+    pub members_max: usize,
+    /// The most share groups of one coordinator. They do not expire.
+    pub groups_max: usize,
+}
+
+impl Default for ShareSettings {
+    fn default() -> Self {
+        Self {
+            session_timeout: Duration::from_secs(45),
+            heartbeat_interval: Duration::from_secs(5),
+            members_max: 200,
+            groups_max: 20_000,
         }
     }
 }

@@ -419,6 +419,7 @@ fn show_record(record: &Record) -> String {
             format!("generation {}: {}", group.generation, members.join(" "))
         }
         Record::Consumer { fact, .. } => format!("{fact:?}"),
+        Record::Share { fact, .. } => format!("{fact:?}"),
         Record::PendingOffset { .. } => panic!("there are no transactions here"),
     }
 }

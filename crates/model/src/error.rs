@@ -240,6 +240,14 @@ codes! {
     InvalidRegistration = 119, "INVALID_REGISTRATION", Retry;
     /// The transaction can't be committed any more: abort it, then continue.
     TransactionAbortable = 120, "TRANSACTION_ABORTABLE", GiveUp;
+    /// The member of a share group does not hold the record: its lock has expired, or it was acknowledged.
+    InvalidRecordState = 121, "INVALID_RECORD_STATE", GiveUp;
+    /// The broker has no such share session: open another one.
+    ShareSessionNotFound = 122, "SHARE_SESSION_NOT_FOUND", Retry;
+    /// The request is not the next one of its share session: open another one.
+    InvalidShareSessionEpoch = 123, "INVALID_SHARE_SESSION_EPOCH", Retry;
+    /// The state of a share partition was reset, or loaded again, since this leader has loaded it.
+    FencedStateEpoch = 124, "FENCED_STATE_EPOCH", Refresh;
     /// A voter of that id exists already.
     DuplicateVoter = 126, "DUPLICATE_VOTER", GiveUp;
     /// No such voter.
@@ -249,6 +257,8 @@ codes! {
     /// The connection leads to another broker or cluster than the client expects: it restarts from its
     /// bootstrap servers.
     RebootstrapRequired = 129, "REBOOTSTRAP_REQUIRED", GiveUp;
+    /// The broker has `group.share.max.share.sessions` share sessions.
+    ShareSessionLimitReached = 133, "SHARE_SESSION_LIMIT_REACHED", Retry;
 }
 
 impl ErrorCode {

@@ -45,6 +45,8 @@ impl Level {
     pub const ACL_HOST_NAMES: Self = Self(3);
     /// Deleted topics that can be restored: earlier releases could not read such metadata.
     pub const UNDELETE: Self = Self(3);
+    /// Share groups: earlier releases would ignore their records, and let consumer groups take their ids.
+    pub const SHARE_GROUPS: Self = Self(3);
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);
 

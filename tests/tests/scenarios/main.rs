@@ -37,6 +37,7 @@
 //! | `members` | members of consumer groups whose partitions the coordinator assigns |
 //! | `subscribers` | members of one group by gRPC and by Kafka's protocol, some of which die |
 //! | `groups` | consumer groups as administrators see and change them |
+//! | `share_groups` | share groups: locks, retries and dead letters, while leaders and coordinators are killed |
 //! | `lag` | the lag of groups in topics with transactions |
 //! | `transactions` | open, committed and aborted transactions at both isolation levels |
 //! | `transaction_commands` | transactions as administrators see and abort them |
@@ -100,6 +101,8 @@ mod requests;
 mod restarts;
 mod security;
 mod serving;
+mod share_groups;
+mod share_member;
 mod stale_metadata;
 mod streams;
 mod subscribers;

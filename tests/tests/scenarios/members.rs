@@ -220,6 +220,7 @@ fn a_group_has_configs_of_its_own() {
     let values: Vec<_> = described
         .configs
         .iter()
+        .filter(|config| config.name.starts_with("consumer."))
         .map(|config| (config.name.as_str(), config.value.as_deref(), config.config_source))
         .collect();
     assert_eq!(

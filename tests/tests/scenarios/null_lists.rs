@@ -14,11 +14,15 @@ use vltava_kafka::messages::consumer_group_heartbeat_request::ConsumerGroupHeart
 use vltava_kafka::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use vltava_kafka::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use vltava_kafka::messages::describe_log_dirs_request::DescribeLogDirsRequest;
+use vltava_kafka::messages::describe_share_group_offsets_request::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+};
 use vltava_kafka::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
 use vltava_kafka::messages::elect_leaders_request::ElectLeadersRequest;
 use vltava_kafka::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_kafka::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use vltava_kafka::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, wait};
 
@@ -158,6 +162,9 @@ fn null_and_empty_lists_are_handled_as_in_kafka_in_every_request() {
     lists("ConsumerGroupHeartbeat.SubscribedTopicNames");
     lists("ConsumerGroupHeartbeat.TopicPartitions");
     subscriptions(&cluster);
+    lists("ShareGroupHeartbeat.SubscribedTopicNames");
+    lists("DescribeShareGroupOffsets.Topics");
+    share_groups(&cluster);
     lists("ElectLeaders.TopicPartitions");
     elections(&mut cluster);
     assert_eq!(seen, nullable(&cluster), "add what is missing");
@@ -200,6 +207,31 @@ fn subscriptions(cluster: &Cluster) {
     assert_eq!(subscribed(), [TOPIC]);
     beat(epoch, Some(Vec::new()));
     assert_eq!(subscribed(), [""; 0]);
+}
+
+fn share_groups(cluster: &Cluster) {
+    let beat = |member_epoch, subscribed_topic_names| {
+        let (group_id, member_id) = ("sharers".to_owned(), "first".to_owned());
+        let request = ShareGroupHeartbeatRequest {
+            group_id,
+            member_id,
+            member_epoch,
+            rack_id: None,
+            subscribed_topic_names,
+        };
+        let answer = ask_coordinator(cluster, &request, |answer| answer.error_code);
+        (answer.member_epoch, answer.assignment.map(|assignment| assignment.topic_partitions.len()))
+    };
+    let (epoch, assigned) = beat(0, Some(vec![TOPIC.to_owned()]));
+    assert_eq!([assigned, beat(epoch, None).1, beat(epoch, Some(Vec::new())).1], [Some(1), None, Some(0)]);
+    beat(-1, None);
+    cluster.cli(&["groups", "reset-offsets", "sharers", "--topic", TOPIC, "--to-latest"]).ok();
+    let described = |topics| {
+        let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id: "sharers".to_owned(), topics }];
+        let request = DescribeShareGroupOffsetsRequest { groups };
+        ask_coordinator(cluster, &request, |answer| answer.groups[0].error_code).groups[0].topics.len()
+    };
+    assert_eq!([described(None), described(Some(Vec::new()))], [1, 0]);
 }
 
 /// An unclean election of no partition loses no record.

@@ -12,6 +12,7 @@ use vltava_kafka::messages::alter_configs_request::{self, AlterConfigsRequest};
 use vltava_kafka::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
+use vltava_kafka::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
 use vltava_kafka::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion,
 };
@@ -28,6 +29,7 @@ use vltava_kafka::messages::delete_groups_request::DeleteGroupsRequest;
 use vltava_kafka::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
+use vltava_kafka::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest;
 use vltava_kafka::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use vltava_kafka::messages::describe_acls_request::DescribeAclsRequest;
 use vltava_kafka::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
@@ -37,6 +39,7 @@ use vltava_kafka::messages::describe_groups_request::DescribeGroupsRequest;
 use vltava_kafka::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use vltava_kafka::messages::describe_producers_request::{self, DescribeProducersRequest};
 use vltava_kafka::messages::describe_quorum_request::{self, DescribeQuorumRequest};
+use vltava_kafka::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequest;
 use vltava_kafka::messages::describe_topic_partitions_request::{self, DescribeTopicPartitionsRequest};
 use vltava_kafka::messages::describe_transactions_request::DescribeTransactionsRequest;
 use vltava_kafka::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
@@ -68,6 +71,10 @@ use vltava_kafka::messages::offset_for_leader_epoch_request::{
 use vltava_kafka::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use vltava_kafka::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use vltava_kafka::messages::sasl_handshake_request::SaslHandshakeRequest;
+use vltava_kafka::messages::share_acknowledge_request::ShareAcknowledgeRequest;
+use vltava_kafka::messages::share_fetch_request::ShareFetchRequest;
+use vltava_kafka::messages::share_group_describe_request::ShareGroupDescribeRequest;
+use vltava_kafka::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use vltava_kafka::messages::sync_group_request::SyncGroupRequest;
 use vltava_kafka::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -185,6 +192,20 @@ fn groups(all: &mut Vec<Frame>, group: &str) {
     every(all, &OffsetDeleteRequest { group_id: group_id(), ..Default::default() });
     every(all, &ConsumerGroupHeartbeatRequest { group_id: group_id(), ..Default::default() });
     every(all, &ConsumerGroupDescribeRequest { group_ids: vec![group_id()], ..Default::default() });
+    every(all, &ShareGroupHeartbeatRequest { group_id: group_id(), ..Default::default() });
+    every(all, &ShareGroupDescribeRequest { group_ids: vec![group_id()], ..Default::default() });
+    let member_id = || Some("member".to_owned());
+    every(
+        all,
+        &ShareFetchRequest { group_id: Some(group_id()), member_id: member_id(), ..Default::default() },
+    );
+    every(
+        all,
+        &ShareAcknowledgeRequest { group_id: Some(group_id()), member_id: member_id(), ..Default::default() },
+    );
+    every(all, &DescribeShareGroupOffsetsRequest::default());
+    every(all, &AlterShareGroupOffsetsRequest { group_id: group_id(), ..Default::default() });
+    every(all, &DeleteShareGroupOffsetsRequest { group_id: group_id(), ..Default::default() });
 }
 
 /// Requests about logins, ACLs and quotas that change nothing.

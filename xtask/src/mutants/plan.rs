@@ -27,6 +27,8 @@ pub(super) enum Harness {
     Transactions,
     /// A transaction coordinator's exact responses.
     TransactionRules,
+    /// A coordinator's responses to the leaders of share partitions.
+    ShareStates,
 }
 
 /// How a harness is run.
@@ -129,6 +131,14 @@ impl Harness {
                 seeds: None,
                 timeout: Duration::from_secs(60),
             },
+            Self::ShareStates => Recipe {
+                name: "states of share groups",
+                folder: "coordinator",
+                target: "share_groups",
+                tests: &["only_the_last_leader_to_load_a_state_stores_it"],
+                seeds: None,
+                timeout: Duration::from_secs(60),
+            },
         }
     }
 }
@@ -203,6 +213,9 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         | SeededBug::FencesAfterEmptyAbort
         | SeededBug::RefusesWhileEnding
         | SeededBug::ComparesEpochsFirst => &[Harness::TransactionRules],
+        SeededBug::LoadsForOldLeader | SeededBug::StoresForOldLeader | SeededBug::StoresLateWrites => {
+            &[Harness::ShareStates]
+        }
         SeededBug::CompactsLastValues
         | SeededBug::DropsTombstonesAtOnce
         | SeededBug::ForgetsGroups

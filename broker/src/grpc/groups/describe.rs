@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use vltava_coordinator::{GroupId, MemberDescription, OffsetAndMetadata, OffsetKey};
+use vltava_coordinator::{GroupId, GroupType, MemberDescription, OffsetKey, Position};
 use vltava_model::{Refusal, TopicPartition};
 use vltava_proto::v1::{
     DescribeGroupRequest, DescribeGroupResponse, GroupMember, GroupPartition, LagReason, ListedGroup,
     NamedPartition,
 };
 
-use super::list::group_type;
 use super::{query_existing, unknown};
 use crate::groups::GroupCoordinators;
 use crate::groups::reader::Readers;
@@ -31,16 +30,15 @@ pub async fn describe(
     let group = GroupId::from(request.group_id);
     let id = group.clone();
     let description = query_existing(groups, caller, Operation::Describe, &group, move |turn| {
-        let committed = turn.groups.all_committed(&id);
-        let committed: BTreeMap<_, _> = committed.map(|(key, at)| (key.clone(), at.clone())).collect();
+        let committed: BTreeMap<_, _> = turn.groups.positions(&id).collect();
         Some((turn.groups.describe(&id)?, committed))
     });
     let (description, mut committed) = description.await?.ok_or_else(|| unknown(&group))?;
     let image = state.image();
     let may_describe = |key: &OffsetKey| may(caller, Operation::Describe, &Resource::Topic(&key.topic));
-    committed.retain(|key, at| !topic::is_gone(&image, key, at) && may_describe(key));
+    committed.retain(|key, at| !topic::is_gone(&image, key, &at.committed) && may_describe(key));
     // Other protocol types, such as that of Kafka Connect's workers, have their own formats.
-    let is_consumer = *description.protocol_type == *CONSUMER;
+    let is_consumer = *description.protocol_type == *CONSUMER || description.group_type == GroupType::Share;
     let owned = description.members.iter().map(|member| {
         let mut owned = if is_consumer { member.partitions() } else { Vec::new() };
         owned.retain(may_describe);
@@ -51,7 +49,7 @@ pub async fn describe(
     let readers = Readers::of(&description);
     let query = |key: OffsetKey| {
         let partition = TopicPartition::new(image.topic_named(&key.topic)?.id, key.partition);
-        let from = committed.get(&key).map(|at| at.offset);
+        let from = committed.get(&key).map(|at| at.committed.offset);
         let client_id = readers.of_partition(&key).client_id();
         Some((key, Query { partition, from, client_id }))
     };
@@ -66,7 +64,7 @@ pub async fn describe(
         partitions: partitions.collect(),
         group: Some(ListedGroup {
             group_id: group.to_string(),
-            r#type: group_type(description.epochs.is_some()).to_owned(),
+            r#type: description.group_type.name().to_owned(),
             state: description.state.to_string(),
             protocol_type: description.protocol_type.to_string(),
             coordinator_id: state.node_id.get(),
@@ -97,10 +95,11 @@ fn named_partition(key: OffsetKey) -> NamedPartition {
 
 fn partition(
     (key, readers): (&OffsetKey, &Readers),
-    committed: Option<&OffsetAndMetadata>,
+    position: Option<&Position>,
     backlog: Option<&Backlog>,
     now_ms: i64,
 ) -> GroupPartition {
+    let (committed, finished) = position.map_or((None, 0), |it| (Some(&it.committed), it.finished));
     let both = committed.zip(backlog);
     GroupPartition {
         topic: key.topic.to_string(),
@@ -110,7 +109,7 @@ fn partition(
         metadata: committed.map(|at| at.metadata.to_string()).unwrap_or_default(),
         log_start_offset: backlog.map(|backlog| backlog.log_start.get()),
         log_end_offset: backlog.map(|backlog| backlog.end.get()),
-        lag: both.map(|(at, backlog)| backlog.records(at.offset)),
+        lag: both.map(|(at, backlog)| backlog.records(at.offset).saturating_sub(finished)),
         lag_ms: both.and_then(|(at, backlog)| backlog.age_ms(at.offset, now_ms)),
         lag_reason: both
             .map_or(LagReason::None, |(at, backlog)| readers.of_partition(key).lag_reason(at.offset, backlog))

@@ -13,11 +13,6 @@ use crate::groups::{GroupCoordinators, requests as groups};
 use crate::requests::{Caller, Operation, Resource, may};
 use crate::state::BrokerState;
 
-/// Kafka's name of a group's type.
-pub const fn group_type(is_consumer: bool) -> &'static str {
-    if is_consumer { "consumer" } else { "classic" }
-}
-
 impl ListItem for ListedGroup {
     const WHAT: &'static str = "groups";
 
@@ -76,7 +71,7 @@ async fn list_local(groups: &Arc<GroupCoordinators>) -> ListGroupsResponse {
         response.covered.push(partition.get());
         response.groups.extend(listed.into_iter().map(|group| ListedGroup {
             group_id: group.id.to_string(),
-            r#type: group_type(group.is_consumer).to_owned(),
+            r#type: group.group_type.name().to_owned(),
             state: group.state.to_string(),
             protocol_type: group.protocol_type.to_string(),
             coordinator_id: state.node_id.get(),

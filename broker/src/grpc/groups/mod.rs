@@ -23,7 +23,7 @@ use vltava_proto::v1::*;
 use super::caller_of;
 use crate::groups::job::Turn;
 use crate::groups::topic::OFFSETS;
-use crate::groups::{GroupCoordinators, consumed, requests as groups};
+use crate::groups::{GroupCoordinators, consumed, requests as groups, share_requests};
 use crate::requests::backlog::{self, Backlog, Query};
 use crate::requests::{Caller, Operation, Resource, authorise};
 
@@ -111,6 +111,20 @@ impl GroupPeer for GroupService {
         Ok(Response::new(ListCommittedResponse {
             groups: found.into_iter().map(consumed::to_proto).collect(),
         }))
+    }
+
+    async fn load_share_state(
+        &self,
+        request: Request<LoadShareStateRequest>,
+    ) -> Result<Response<LoadShareStateResponse>, Status> {
+        unary!(&self.groups, request, share_requests::load_state_here)
+    }
+
+    async fn store_share_state(
+        &self,
+        request: Request<StoreShareStateRequest>,
+    ) -> Result<Response<StoreShareStateResponse>, Status> {
+        unary!(&self.groups, request, share_requests::store_state_here)
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 use vltava_coordinator::{Commit, CommitOffset, Coordinator, GroupId, GroupState, OffsetKey};
 use vltava_metadata::TopicImage;
-use vltava_model::{ErrorCode, NodeId, Offset, PartitionIndex, Refusal, TopicId};
+use vltava_model::{ErrorCode, NodeId, Offset, PartitionIndex, Refusal, TopicId, TopicPartition};
 use vltava_proto::status;
 use vltava_proto::v1::new_group_offset::To;
 use vltava_proto::v1::offset_query::At;
@@ -180,7 +180,8 @@ fn commit(
         let before = turn.groups.committed(group, &key);
         // An offset of an earlier topic of that name does not count.
         let before = before.filter(|before| before.topic_id.is_none_or(|id| id == range.topic));
-        let before = before.map(|before| before.offset);
+        let shared = turn.groups.share_progress(group, TopicPartition::new(range.topic, key.partition));
+        let before = before.map(|before| before.offset).or(shared.map(|progress| progress.records.start()));
         let offset = range.offset(to.as_ref(), before).ok_or_else(|| {
             let message =
                 format!("group '{group}' has committed nothing of {topic}-{partition} that could be shifted");
@@ -195,7 +196,15 @@ fn commit(
         });
         altered.push(AlteredGroupOffset { topic, partition, before: before.map(Offset::get), offset });
     }
-    if !validate_only {
+    if validate_only {
+        return Ok(altered);
+    }
+    if turn.groups.is_share_group(group) {
+        let start =
+            |new: CommitOffset| Some((TopicPartition::new(new.topic_id?, new.key.partition), new.offset?));
+        let starts: Vec<_> = offsets.into_iter().filter_map(start).collect();
+        turn.groups.reset_share_offsets(&mut turn.context, group, &starts, turn.output)?;
+    } else {
         let commit = Commit { member: None, instance: None, generation: None, retention: None, offsets };
         let committed = turn.groups.commit(&mut turn.context, group, commit, turn.output);
         let refused = |code| Refusal::new(code, format!("offsets of group '{group}' can't be committed"));

@@ -272,6 +272,8 @@ fn peer_rows() -> Vec<Row> {
         row("Replica/DescribeCompaction", node(), DescribeCompactionRequest::default()),
         row("GroupPeer/MeasureBacklogs", node(), MeasureBacklogsRequest::default()),
         row("GroupPeer/ListCommitted", node(), ListCommittedRequest::default()),
+        row("GroupPeer/LoadShareState", node(), LoadShareStateRequest::default()),
+        row("GroupPeer/StoreShareState", node(), StoreShareStateRequest::default()),
         row("TransactionPeer/EndTransaction", node(), EndTransactionRequest::default()),
         row("TransactionPeer/JoinTransaction", node(), JoinTransactionRequest::default()),
         row("TransactionPeer/ForwardInit", node(), InitTransactionsRequest::default()),

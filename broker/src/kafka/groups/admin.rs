@@ -17,10 +17,6 @@ use crate::kafka::context::Context;
 use crate::kafka::errors::{self, NONE};
 use crate::requests::{Operation, Resource, may};
 
-/// The type of groups whose members assign partitions among themselves.
-const CLASSIC: &str = "classic";
-/// The type of groups whose partitions the coordinator assigns.
-const CONSUMER: &str = "consumer";
 /// The state reported for a group that does not exist.
 const DEAD: &str = "Dead";
 /// The first version of DescribeGroups with an error for a group that does not exist.
@@ -45,7 +41,7 @@ pub async fn list(context: &Context, request: ListGroupsRequest) -> ListGroupsRe
         group_id: group.id.to_string(),
         protocol_type: group.protocol_type.to_string(),
         group_state: group.state.to_string(),
-        group_type: (if group.is_consumer { CONSUMER } else { CLASSIC }).to_owned(),
+        group_type: group.group_type.name().to_owned(),
     });
     let groups = groups.filter(|group| {
         matches_filter(&request.states_filter, &group.group_state)
@@ -71,8 +67,8 @@ pub async fn describe(context: &Context, request: DescribeGroupsRequest) -> Desc
         let description = description.await.map(|description| match description {
             Some(description) if description.epochs.is_none() => Ok(description),
             // After this error, clients that know consumer groups retry with ConsumerGroupDescribe.
-            Some(_) => {
-                Err(format!("group '{group_id}' is not a classic group: ConsumerGroupDescribe describes it"))
+            Some(other) => {
+                Err(format!("group '{group_id}' is a {} group, not a classic one", other.group_type.name()))
             }
             None => Err(format!("there is no group '{group_id}'")),
         });

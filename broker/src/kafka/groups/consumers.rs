@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_coordinator::{
-    ConsumerHeartbeat, ConsumerMemberDescription, GroupDescription, GroupId, MemberDescription, MemberId,
-    MemberStatus,
+    ConsumerHeartbeat, ConsumerMemberDescription, GroupDescription, GroupId, GroupType, MemberDescription,
+    MemberId, MemberStatus,
 };
 use vltava_kafka::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use vltava_kafka::messages::consumer_group_describe_response::{
@@ -173,9 +173,13 @@ fn describe_group(
     description: Option<GroupDescription>,
 ) -> Result<DescribedGroup, Refusal> {
     let description = description.ok_or_else(|| not_found(format!("there is no group '{group_id}'")))?;
-    let epochs = description.epochs.ok_or_else(|| {
-        not_found(format!("group '{group_id}' is a classic group: DescribeGroups describes it"))
-    })?;
+    let epochs =
+        description.epochs.filter(|_| description.group_type == GroupType::Consumer).ok_or_else(|| {
+            not_found(format!(
+                "group '{group_id}' is a {} group, not a consumer group",
+                description.group_type.name()
+            ))
+        })?;
     let members = description.members.into_iter().filter_map(|member| {
         let consumer = member.consumer.clone()?;
         Some((member, consumer))

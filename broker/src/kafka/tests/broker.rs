@@ -11,10 +11,14 @@ use vltava_coordinator::transactions::{Producer, TransactionRecord, TransactionS
 use vltava_coordinator::{GroupId, OffsetKey};
 use vltava_kafka::ApiKey;
 use vltava_kafka::client::{Call, decode_response, frame_request};
+use vltava_kafka::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
 use vltava_kafka::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use vltava_kafka::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use vltava_kafka::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use vltava_model::access::acl::ANY;
 use vltava_model::access::{PatternType, Permission};
 use vltava_model::{
@@ -42,6 +46,10 @@ pub(super) const ORDERS: Resource<'static> = Resource::Topic("orders");
 pub(super) const WORKERS: Resource<'static> = Resource::Group("workers");
 /// A group whose members get their partitions from the coordinator.
 pub(super) const READERS: Resource<'static> = Resource::Group("readers");
+/// A share group with a member.
+pub(super) const SHARERS: Resource<'static> = Resource::Group("sharers");
+/// A share group with an offset, and without members.
+pub(super) const IDLE: Resource<'static> = Resource::Group("idle");
 /// A transactional id with a transaction.
 pub(super) const KNOWN: Resource<'static> = Resource::TransactionalId("known");
 /// Its producer.
@@ -63,6 +71,15 @@ pub(super) fn join(group: Resource<'_>, member: &str) -> ConsumerGroupHeartbeatR
         subscribed_topic_names: Some(vec![ORDERS.name().to_owned()]),
         topic_partitions: Some(Vec::new()),
         ..ConsumerGroupHeartbeatRequest::default()
+    }
+}
+
+pub(super) fn join_share_group(member: &str) -> ShareGroupHeartbeatRequest {
+    ShareGroupHeartbeatRequest {
+        group_id: SHARERS.name().to_owned(),
+        member_id: member.to_owned(),
+        subscribed_topic_names: Some(vec![ORDERS.name().to_owned()]),
+        ..ShareGroupHeartbeatRequest::default()
     }
 }
 
@@ -106,6 +123,7 @@ impl Broker {
         let server = server(state);
         tokio::spawn(server.services.groups.clone().run());
         tokio::spawn(server.services.transactions.clone().run());
+        tokio::spawn(crate::queues::host::run_all(server.services.queues.clone()));
         let broker = Self { server, access, partitions, forwarded };
         tokio::time::timeout(TIMEOUT, broker.populate()).await.expect("its coordinators begin");
         broker
@@ -124,6 +142,12 @@ impl Broker {
         let committed = self.call(&node, 8, &commit(WORKERS)).await;
         assert_eq!(committed.topics[0].partitions[0].error_code, 0);
         assert_eq!(self.call(&node, 1, &join(READERS, "first")).await.error_code, 0);
+        assert_eq!(self.call(&node, 1, &join_share_group("first")).await.error_code, 0);
+        let partitions = vec![AlterShareGroupOffsetsRequestPartition::default()];
+        let topics =
+            vec![AlterShareGroupOffsetsRequestTopic { topic_name: ORDERS.name().to_owned(), partitions }];
+        let reset = AlterShareGroupOffsetsRequest { group_id: IDLE.name().to_owned(), topics };
+        assert_eq!(self.call(&node, 0, &reset).await.error_code, 0);
         let orders = OffsetKey { topic: ORDERS.name().into(), partition: PartitionIndex::new(0) };
         let record = TransactionRecord {
             producer: PRODUCER,
@@ -192,7 +216,7 @@ impl Broker {
     /// groups and transactions), the groups' members, and the number of requests forwarded to the controller.
     pub(super) async fn effects(&self) -> (Vec<Offset>, String, usize) {
         let ends = self.partitions.iter().map(|log| log.shared().log_end()).collect();
-        let groups = [WORKERS, READERS].map(|group| GroupId::from(group.name()));
+        let groups = [WORKERS, READERS, SHARERS].map(|group| GroupId::from(group.name()));
         let members = groups::ask_all(&self.server.services.groups, move |turn| {
             format!("{:?}", groups.each_ref().map(|group| turn.groups.describe(group)))
         });

@@ -159,7 +159,7 @@ impl SharePartition {
     }
 
     /// How many more records a member may take: each has an equal part of the window at most.
-    fn room_of(&self, member: &MemberId) -> usize {
+    pub fn room_of(&self, member: &MemberId) -> usize {
         let member = self.members.get(member).filter(|_| self.stored.is_some());
         member.map_or(0, |member| member.allowance.room(self.settings.window_max / self.members.len()))
     }

@@ -32,6 +32,10 @@ impl Allowance {
         self.limit.min(share.max(1)).saturating_sub(self.held)
     }
 
+    pub const fn held(&self) -> usize {
+        self.held
+    }
+
     pub fn take(&mut self, count: usize) {
         self.held += count;
         self.was_used_up |= self.held >= self.limit;

@@ -114,7 +114,26 @@ impl SharePartition {
 
     /// The state to store, if the last one that was stored is out of date.
     pub fn unstored(&self) -> Option<(Version, StoredState)> {
-        (!self.is_stored(self.version)).then(|| (self.version, self.window.to_stored()))
+        self.has_unstored().then(|| (self.version, self.window.to_stored()))
+    }
+
+    pub fn has_unstored(&self) -> bool {
+        !self.is_stored(self.version)
+    }
+
+    /// Has the state stored again, by which the caller learns whether it is still its own to store.
+    pub fn store_again(&mut self) {
+        self.version.0 += 1;
+    }
+
+    /// Whether it can be dropped: it has no members, nothing to store and no dead letters to write.
+    pub fn is_idle(&self) -> bool {
+        self.members.is_empty() && !self.has_unstored() && self.dead_letters().next().is_none()
+    }
+
+    /// Whether a member holds any record.
+    pub fn is_held_by(&self, member: &MemberId) -> bool {
+        self.members.get(member).is_some_and(|member| member.allowance.held() > 0)
     }
 
     /// A state of [`Self::unstored`] is durable.

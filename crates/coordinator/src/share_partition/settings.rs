@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use vltava_model::Offset;
+use vltava_model::configs::share::{BackoffMode, ShareConfig};
 
 /// A delay varies by up to this many percent, so that records that failed together do not return together.
 const JITTER_PERCENT: u64 = 20;
@@ -36,18 +37,30 @@ pub enum Backoff {
     },
 }
 
-/// Kafka's defaults.
+impl From<&ShareConfig> for Settings {
+    fn from(config: &ShareConfig) -> Self {
+        Self {
+            lock_duration: config.lock_duration,
+            delivery_limit: config.delivery_limit,
+            window_max: config.record_locks_max as usize,
+            allows_renewal: config.allows_renewal,
+            keeps_key_order: config.keeps_key_order,
+            has_dead_letters: config.dead_letter_topic.is_some(),
+            backoff: match config.backoff_mode {
+                BackoffMode::Off => Backoff::Off,
+                BackoffMode::Fixed => Backoff::Fixed(config.backoff),
+                BackoffMode::Exponential => Backoff::Exponential {
+                    first: config.backoff,
+                    max: config.backoff_max.max(config.backoff),
+                },
+            },
+        }
+    }
+}
+
 impl Default for Settings {
     fn default() -> Self {
-        Self {
-            lock_duration: Duration::from_secs(30),
-            delivery_limit: 5,
-            window_max: 2_000,
-            allows_renewal: true,
-            keeps_key_order: false,
-            has_dead_letters: false,
-            backoff: Backoff::Off,
-        }
+        Self::from(&ShareConfig::default())
     }
 }
 

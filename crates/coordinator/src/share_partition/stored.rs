@@ -51,6 +51,11 @@ impl StoredState {
         self.unfinished_count() + log_end.since(self.end)
     }
 
+    /// How many offsets after [`Self::start`] are finished.
+    pub fn finished(&self) -> u64 {
+        self.end.since(self.start()).saturating_sub(self.unfinished_count())
+    }
+
     fn unfinished_count(&self) -> u64 {
         self.unfinished.iter().map(|run| u64::from(run.count)).sum()
     }

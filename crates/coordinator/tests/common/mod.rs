@@ -105,11 +105,17 @@ pub fn partitions(bytes: &mut &[u8]) -> Vec<u32> {
 
 /// A record's compaction key.
 fn key(record: &Record) -> String {
-    use vltava_coordinator::ConsumerGroupFact;
+    use vltava_coordinator::{ConsumerGroupFact, ShareGroupFact};
     match record {
         Record::Offset { group, key, .. } => format!("offset {group} {key:?}"),
         Record::Group { group, .. } => format!("group {group}"),
         Record::PendingOffset { .. } => panic!("there are no transactions here"),
+        Record::Share { group, fact } => match fact {
+            ShareGroupFact::Group(_) => format!("share {group}"),
+            ShareGroupFact::Member(id, _) => format!("share member {group} {id}"),
+            ShareGroupFact::Assignment(id, _) => format!("share assignment {group} {id}"),
+            ShareGroupFact::State(partition, _) => format!("share state {group} {partition}"),
+        },
         Record::Consumer { group, fact } => match fact {
             ConsumerGroupFact::Group(_) => format!("epoch {group}"),
             ConsumerGroupFact::Assignment(_) => format!("assignment {group}"),
@@ -127,6 +133,7 @@ fn is_tombstone(record: &Record) -> bool {
         Record::Offset { value, .. } => value.is_none(),
         Record::Group { value, .. } => value.is_none(),
         Record::PendingOffset { .. } => false,
+        Record::Share { fact, .. } => fact.is_tombstone(),
         Record::Consumer { fact, .. } => matches!(
             fact,
             ConsumerGroupFact::Group(None)

@@ -11,6 +11,8 @@ pub struct ClusterConfig {
     pub default_replication_factor: u32,
     /// `auto.create.topics.enable`.
     pub auto_create_topics: bool,
+    /// `errors.deadletterqueue.auto.create.topics.enable`.
+    pub auto_create_dead_letter_topics: bool,
     /// `deleted.topic.retention.ms`.
     pub deleted_topic_retention_ms: u64,
     /// `auto.leader.rebalance.enable`.
@@ -39,6 +41,7 @@ impl ClusterConfig {
             num_partitions: layers.count(&table::NUM_PARTITIONS)?,
             default_replication_factor: layers.count(&table::DEFAULT_REPLICATION_FACTOR)?,
             auto_create_topics: layers.boolean(&table::AUTO_CREATE_TOPICS_ENABLE)?,
+            auto_create_dead_letter_topics: layers.boolean(&table::DEAD_LETTER_AUTO_CREATE)?,
             deleted_topic_retention_ms: layers.integer(&table::DELETED_TOPIC_RETENTION_MS)?,
             auto_leader_rebalance: layers.boolean(&table::AUTO_LEADER_REBALANCE_ENABLE)?,
             leader_imbalance_check_interval_ms: seconds.saturating_mul(1000),

@@ -4,6 +4,7 @@
 //!
 //! - `table`: the definitions.
 //! - `topic`, `broker`, `cluster`: the typed values of one resource.
+//! - `share`: the definitions and the typed values of share groups.
 //! - `kafka`: Kafka's configs that have no effect here.
 //! - `nearest`: suggestions for mistyped names, or names in another unit.
 
@@ -12,6 +13,7 @@ mod cluster;
 mod error;
 pub mod kafka;
 mod nearest;
+pub mod share;
 pub mod table;
 mod topic;
 
@@ -84,6 +86,10 @@ pub enum ConfigKind {
     Replicas,
     /// A release of Kafka that writes records in format 2, as `3.0-IV1`.
     RecordFormat,
+    /// `latest`, `earliest`, or `by_duration:` and a duration of ISO 8601.
+    OffsetReset,
+    /// The name of a topic that is not internal; empty for none.
+    TopicName,
 }
 
 impl ConfigKind {
@@ -115,6 +121,8 @@ impl fmt::Display for ConfigKind {
                 f.write_str("replicas as PARTITION:BROKER with commas between them, * or nothing")
             }
             Self::RecordFormat => f.write_str("a release of Kafka from 0.11.0 on, such as 3.0-IV1"),
+            Self::OffsetReset => f.write_str("latest, earliest, or an age as in by_duration:P1DT12H"),
+            Self::TopicName => f.write_str("the name of a topic that does not begin with __, or nothing"),
         }
     }
 }
@@ -138,6 +146,10 @@ pub enum ConfigValue {
     Groups,
     /// Of [`ConfigKind::Replicas`].
     Replicas,
+    /// Of [`ConfigKind::OffsetReset`].
+    OffsetReset(share::OffsetReset),
+    /// Of [`ConfigKind::TopicName`]: the text is the name.
+    TopicName,
 }
 
 /// The definition of one config.
@@ -227,6 +239,11 @@ impl ConfigKind {
             }
             ConfigKind::Replicas => are_replicas(trimmed).then_some(ConfigValue::Replicas),
             ConfigKind::RecordFormat => is_format_2(trimmed).then_some(ConfigValue::Word("2")),
+            ConfigKind::OffsetReset => share::OffsetReset::parse(trimmed).map(ConfigValue::OffsetReset),
+            ConfigKind::TopicName => {
+                let is_name = crate::topic_name::validate(trimmed).is_ok() && !trimmed.starts_with("__");
+                (trimmed.is_empty() || is_name).then_some(ConfigValue::TopicName)
+            }
         }
     }
 }
@@ -284,7 +301,7 @@ fn keys(scope: ConfigScope) -> impl Iterator<Item = &'static ConfigKey> {
         ConfigScope::Topic => [table::KEYS, table::TOPIC_KEYS, kafka::TOPIC_KEYS, kafka::FORMER_TOPIC_KEYS],
         ConfigScope::Broker => [table::KEYS, table::COPY_KEYS, table::BROKER_KEYS, kafka::BROKER_KEYS],
         ConfigScope::Cluster => [table::KEYS, table::COPY_KEYS, kafka::BROKER_KEYS, &[]],
-        ConfigScope::Group => [table::GROUP_KEYS, &[], &[], &[]],
+        ConfigScope::Group => [table::GROUP_KEYS, share::KEYS, &[], &[]],
     };
     tables.into_iter().flatten().copied()
 }

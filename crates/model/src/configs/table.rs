@@ -60,7 +60,7 @@ const fn cluster_wide_default(
 }
 
 /// A config of the cluster alone.
-const fn cluster(
+pub(super) const fn cluster(
     cluster_name: &'static str,
     kind: ConfigKind,
     default: &'static str,
@@ -120,6 +120,8 @@ macro_rules! keys {
         pub static $table: &[&ConfigKey] = &[$(&$name,)*];
     };
 }
+
+pub(super) use keys;
 
 keys! {
     /// The configs of topics and of the cluster. A node's config file can give each a default, under its name
@@ -230,6 +232,10 @@ keys! {
     AUTO_CREATE_TOPICS_ENABLE = cluster("auto.create.topics.enable", ConfigKind::Boolean, "true", "false",
         "Whether a topic is created when a client of a Kafka listener first requests it. For gRPC clients \
          an unknown name is an error.");
+    DEAD_LETTER_AUTO_CREATE = cluster("errors.deadletterqueue.auto.create.topics.enable", ConfigKind::Boolean,
+        "false", "true",
+        "Whether the dead-letter topic of a share group is created with its first dead letter, if its name \
+         begins with `dlq.`.");
     DELETED_TOPIC_RETENTION_MS = cluster("deleted.topic.retention.ms", integer(0, i64::MAX), "86400000", "3d",
         "How long a deleted topic stays on the disks and can be restored, in milliseconds; 0 keeps none. A \
          change also applies to topics that are deleted already. Kafka has no such config.");
@@ -291,6 +297,10 @@ keys! {
         ConfigKind::Boolean, "false", "true",
         "Whether requests to delete the topic are refused, from any user and over any protocol. Records can \
          still be deleted, by retention or on request. Kafka has no such config.");
+    DEAD_LETTER_GROUP_ENABLE = cluster_wide_default("errors.deadletterqueue.group.enable",
+        "errors.deadletterqueue.group.enable", ConfigKind::Boolean, "false", "true",
+        "Whether share groups may write their dead letters to this topic. Whoever may alter the configs of \
+         any group can then have records written to it.");
     LEADER_REPLICATION_THROTTLED_REPLICAS = ignored("leader.replication.throttled.replicas", "0:1,1:2",
         "Has no effect: leader.replication.throttled.rate applies to all replicas that a reassignment adds, \
          and to no others. Kafka's tools set and clear it.");

@@ -39,6 +39,7 @@ fn topics_have_the_configs_that_are_promised() {
         "compression.zstd.level",
         "delete.protection",
         "delete.retention.ms",
+        "errors.deadletterqueue.group.enable",
         "file.delete.delay.ms",
         "flush.messages",
         "flush.ms",
@@ -342,6 +343,8 @@ fn another(key: &ConfigKey) -> Option<String> {
         ConfigKind::List(words) => return Some(words.join(",")),
         ConfigKind::Ratio => return Some("0.123".to_owned()),
         ConfigKind::RecordFormat => return Some("1.0".to_owned()),
+        ConfigKind::OffsetReset => return Some("earliest".to_owned()),
+        ConfigKind::TopicName => return Some("dlq.billing".to_owned()),
     };
     candidates.into_iter().map(|value| value.to_string()).find(|value| value != key.default)
 }
@@ -368,5 +371,15 @@ fn every_config_has_a_reader() {
             let set = BTreeMap::from([(name, value.as_str())]);
             assert_ne!(TopicConfig::resolve(&layer(&set), &[]).unwrap(), TopicConfig::default(), "{name}");
         }
+    }
+}
+
+#[test]
+fn every_config_of_share_groups_has_a_reader() {
+    let default = share::ShareConfig::default();
+    for key in share::KEYS {
+        let value = another(key).expect("a config with one value is none");
+        let set = BTreeMap::from([(key.cluster_name, value.as_str())]);
+        assert_ne!(share::ShareConfig::resolve(&[&layer(&set)]).unwrap(), default, "{}", key.name());
     }
 }

@@ -74,6 +74,8 @@ pub struct TopicConfig {
     pub max_compaction_lag_ms: u64,
     /// `delete.protection`.
     pub is_delete_protected: bool,
+    /// `errors.deadletterqueue.group.enable`.
+    pub takes_dead_letters: bool,
 }
 
 impl TopicConfig {
@@ -134,6 +136,7 @@ impl TopicConfig {
             min_compaction_lag_ms,
             max_compaction_lag_ms: layers.integer(&table::MAX_COMPACTION_LAG_MS)?.max(min_compaction_lag_ms),
             is_delete_protected: layers.boolean(&table::DELETE_PROTECTION)?,
+            takes_dead_letters: layers.boolean(&table::DEAD_LETTER_GROUP_ENABLE)?,
         })
     }
 

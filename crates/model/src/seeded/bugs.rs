@@ -114,4 +114,7 @@ bugs! {
     FencesAfterEmptyAbort "transactions" Stalls "an abort of nothing fences its own producer"
     RefusesWhileEnding "transactions" Stalls "requests are refused, instead of waiting, while the last transaction's markers are written"
     ComparesEpochsFirst "transactions" Stalls "a commit that is repeated while its markers are written is taken for a fenced producer's"
+    LoadsForOldLeader "share groups" Stalls "a former leader takes the state of a partition away from the current one"
+    StoresForOldLeader "share groups" LosesData "a former leader overwrites what the current one has stored"
+    StoresLateWrites "share groups" LosesData "a write that was delayed overwrites a later one"
 }

@@ -1,8 +1,18 @@
-//! Settings for consumer groups.
+//! Settings for consumer groups and share groups.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::build::ConfigBuilder;
+
+/// The properties that are defaults for configs of share groups.
+const SHARE_DEFAULTS: [&str; 5] = [
+    "group.share.session.timeout.ms",
+    "group.share.heartbeat.interval.ms",
+    "group.share.record.lock.duration.ms",
+    "group.share.delivery.count.limit",
+    "group.share.partition.max.record.locks",
+];
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupsConfig {
@@ -24,6 +34,12 @@ pub struct GroupsConfig {
     pub consumer_assignors: Vec<String>,
     /// `group.consumer.migration.policy`.
     pub consumer_migration_policy: String,
+    /// The defaults for share groups, by their names as configs of a group.
+    pub share_defaults: BTreeMap<&'static str, String>,
+    /// `group.share.max.size`.
+    pub share_size_max: usize,
+    /// `group.share.max.share.sessions`.
+    pub share_sessions_max: usize,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_max_bytes: usize,
     /// `offsets.retention.minutes`.
@@ -97,6 +113,11 @@ impl ConfigBuilder {
             consumer_size_max: self.count("group.consumer.max.size"),
             consumer_assignors: self.list("group.consumer.assignors"),
             consumer_migration_policy: self.text("group.consumer.migration.policy").unwrap_or_default(),
+            share_defaults: SHARE_DEFAULTS
+                .map(|name| (name.trim_start_matches("group."), self.integer(name).to_string()))
+                .into(),
+            share_size_max: self.count("group.share.max.size"),
+            share_sessions_max: self.count("group.share.max.share.sessions"),
             offset_metadata_max_bytes: self.count("offset.metadata.max.bytes"),
             offsets_retention: Duration::from_secs(60 * self.unsigned("offsets.retention.minutes")),
             offsets_retention_check_interval: self.millis("offsets.retention.check.interval.ms"),

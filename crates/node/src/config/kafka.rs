@@ -33,7 +33,10 @@ const NO_KERBEROS: Replacement =
 const NO_DELEGATION: Replacement =
     Nothing("there are no delegation tokens: give programs users of their own, or tokens by OAUTHBEARER");
 const NO_CLASSES: Replacement = Nothing("no Java classes are loaded");
-const NO_SHARE_GROUPS: Replacement = Nothing("there are no share groups yet");
+const NO_SHARE_COORDINATOR: Replacement =
+    Nothing("the state of share groups is stored in `__consumer_offsets`");
+const NO_SHARE_LIMITS: Replacement =
+    Nothing("a share group's configs take every value that Kafka can be set to allow");
 const NO_STREAMS_GROUPS: Replacement = Nothing("there are no streams groups yet");
 const NO_TWO_PHASES: Replacement = Nothing(
     "no other system can have a part in transactions yet: they end by one request, or when their time is over",
@@ -130,9 +133,11 @@ const REPLACEMENTS: &[(&str, Replacement)] = &[
     ("group.coordinator.*", AUTOMATIC),
     ("group.consumer.assignor.offload.enable", AUTOMATIC),
     ("group.consumer.regex.refresh.interval.ms", AUTOMATIC),
-    ("group.share.*", NO_SHARE_GROUPS),
+    ("group.share.min.*", NO_SHARE_LIMITS),
+    ("group.share.max.*", NO_SHARE_LIMITS),
+    ("group.share.*", AUTOMATIC),
     ("group.streams.*", NO_STREAMS_GROUPS),
-    ("share.coordinator.*", NO_SHARE_GROUPS),
+    ("share.coordinator.*", NO_SHARE_COORDINATOR),
     ("transaction.two.phase.commit.enable", NO_TWO_PHASES),
     ("transaction.*", AUTOMATIC),
     ("add.partitions.to.txn.*", AUTOMATIC),

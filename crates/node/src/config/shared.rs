@@ -60,9 +60,14 @@ pub(super) fn check(key: &'static ConfigKey, setting: &Setting) -> Result<Value,
         Ok(ConfigValue::NoLimit) => Ok(Value::Integer(-1)),
         Ok(ConfigValue::Boolean(value)) => Ok(Value::Boolean(value)),
         Ok(ConfigValue::Word(word)) => Ok(Value::Text(word.into())),
-        Ok(ConfigValue::List(_) | ConfigValue::Ratio(_) | ConfigValue::Groups | ConfigValue::Replicas) => {
-            Ok(Value::Text(text.trim().to_owned()))
-        }
+        Ok(
+            ConfigValue::List(_)
+            | ConfigValue::Ratio(_)
+            | ConfigValue::Groups
+            | ConfigValue::Replicas
+            | ConfigValue::OffsetReset(_)
+            | ConfigValue::TopicName,
+        ) => Ok(Value::Text(text.trim().to_owned())),
         Err(_) => Err(mismatch(key, setting)),
     }
 }

@@ -1,4 +1,4 @@
-//! Records of consumer groups, as a coordinator reads them from its log.
+//! Records of groups, as a coordinator reads them from its log.
 //!
 //! Input: records, each a key and a value with their lengths in two bytes; a length of 0xffff is no value.
 
@@ -10,6 +10,7 @@ use vltava_broker::groups::records;
 use vltava_coordinator::{
     AssignmentRecord, ClassicMember, ConsumerGroupFact, ConsumerGroupRecord, ConsumerMember, Context,
     Coordinator, CurrentAssignment, Output, PatternRecord, Protocol, ReconciliationState, Record, Settings,
+    ShareAssignment, ShareGroupFact, ShareMember,
 };
 use vltava_model::{PartitionIndex, Time, TopicId, TopicPartition};
 
@@ -107,5 +108,16 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     for fact in facts {
         push(&mut seed, records::encode(Record::Consumer { group: "g".into(), fact }));
     }
-    vec![seed]
+    let member = ShareMember { topics: vec!["t".into()], ..ShareMember::default() };
+    let assignment = ShareAssignment { epoch: 2, previous_epoch: 1, partitions: [partition(0)].into() };
+    let mut of_share_group = Vec::new();
+    for fact in [
+        ShareGroupFact::Group(Some(2)),
+        ShareGroupFact::Member("a".into(), Some(Arc::new(member))),
+        ShareGroupFact::Assignment("a".into(), Some(assignment)),
+        ShareGroupFact::State(partition(0), Some(Arc::default())),
+    ] {
+        push(&mut of_share_group, records::encode(Record::Share { group: "s".into(), fact }));
+    }
+    vec![seed, of_share_group]
 }

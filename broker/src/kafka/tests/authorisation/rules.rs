@@ -12,7 +12,9 @@ use vltava_model::access::acl::ANY;
 use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp};
 use vltava_model::{ErrorCode, Sequence, TopicId};
 
-use super::broker::{Grant, KNOWN, ORDERS, PRODUCER, READERS, WORKERS, commit, join};
+use super::broker::{
+    Grant, IDLE, KNOWN, ORDERS, PRODUCER, READERS, SHARERS, WORKERS, commit, join, join_share_group,
+};
 use crate::requests::{Operation, Resource};
 
 /// A topic that does not exist.
@@ -122,6 +124,7 @@ fn batch(transactional: bool) -> Option<Bytes> {
 pub(super) fn rules() -> Vec<Rule> {
     let mut all = data_rules();
     all.extend(group_rules());
+    all.extend(share_group_rules());
     all.extend(transaction_rules());
     all.extend(topic_rules());
     all.extend(cluster_rules());
@@ -285,6 +288,79 @@ fn group_rules() -> Vec<Rule> {
                 group_ids: vec![text(READERS)]
             }),
             [group(&[(Describe, READERS)]), topic(&[(Describe, ORDERS)])],
+        ),
+    ]
+}
+
+fn share_group_rules() -> Vec<Rule> {
+    use Operation::{Delete, Describe, Read};
+    let (group_id, member_id) = (|| Some(text(SHARERS)), || Some("first".to_owned()));
+    let topic_id = TopicId::new(1).to_bytes();
+    let fetched = message!(share_fetch_request::FetchTopic {
+        topic_id: topic_id,
+        partitions: vec![Default::default()]
+    });
+    let altered = message!(alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic {
+        topic_name: text(ORDERS),
+        partitions: vec![Default::default()]
+    });
+    let described = message!(describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup {
+        group_id: text(IDLE),
+        topics: None
+    });
+    let deleted = message!(delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic {
+        topic_name: text(ORDERS)
+    });
+    vec![
+        rule(1, join_share_group("another"), [group(&[(Read, SHARERS)]), topic(&[(Describe, ORDERS)])]),
+        rule(
+            1,
+            message!(share_group_describe_request::ShareGroupDescribeRequest {
+                group_ids: vec![text(SHARERS)]
+            }),
+            [group(&[(Describe, SHARERS)]), topic(&[(Describe, ORDERS)])],
+        ),
+        rule(
+            2,
+            message!(share_fetch_request::ShareFetchRequest {
+                group_id: group_id(),
+                member_id: member_id(),
+                max_records: 1,
+                topics: vec![fetched]
+            }),
+            [group(&[(Read, SHARERS)]), topic(&[(Read, ORDERS)])],
+        ),
+        rule(
+            2,
+            message!(share_acknowledge_request::ShareAcknowledgeRequest {
+                group_id: group_id(),
+                member_id: member_id(),
+                share_session_epoch: -1
+            }),
+            [group(&[(Read, SHARERS)])],
+        ),
+        rule(
+            1,
+            message!(describe_share_group_offsets_request::DescribeShareGroupOffsetsRequest {
+                groups: vec![described]
+            }),
+            [group(&[(Describe, IDLE)]), hides("orders", &[(Describe, ORDERS)])],
+        ),
+        rule(
+            0,
+            message!(alter_share_group_offsets_request::AlterShareGroupOffsetsRequest {
+                group_id: text(IDLE),
+                topics: vec![altered]
+            }),
+            [group(&[(Read, IDLE)]), topic(&[(Read, ORDERS)])],
+        ),
+        rule(
+            0,
+            message!(delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest {
+                group_id: text(IDLE),
+                topics: vec![deleted]
+            }),
+            [group(&[(Delete, IDLE)]), topic(&[(Read, ORDERS)])],
         ),
     ]
 }

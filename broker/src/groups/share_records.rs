@@ -1,0 +1,265 @@
+//! Records of share groups. Members are stored in Kafka's formats, keys 10, 11 and 14. The states of partitions,
+//! which Kafka keeps in a topic of their own, have a key that Kafka does not use, and a protobuf message as value.
+
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use prost::Message;
+use vltava_coordinator::share_partition::{DeadLetterCause, StoredRun, StoredState};
+use vltava_coordinator::{
+    GroupId, Owner, Progress, ShareAssignment, ShareGroupFact, ShareMember, ShareState,
+};
+use vltava_kafka::messages::share_group_current_member_assignment_key::ShareGroupCurrentMemberAssignmentKey;
+use vltava_kafka::messages::share_group_current_member_assignment_value::{
+    ShareGroupCurrentMemberAssignmentValue, TopicPartitions,
+};
+use vltava_kafka::messages::share_group_member_metadata_key::ShareGroupMemberMetadataKey;
+use vltava_kafka::messages::share_group_member_metadata_value::ShareGroupMemberMetadataValue;
+use vltava_kafka::messages::share_group_metadata_key::ShareGroupMetadataKey;
+use vltava_kafka::messages::share_group_metadata_value::ShareGroupMetadataValue;
+use vltava_kafka::{DecodeError, GroupRecordKey, Versioned};
+use vltava_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use vltava_proto::v1;
+
+use super::consumer_records::{by_topic, encode_pair, partitions};
+
+/// The record type of a partition's state: far above Kafka's, whose tools skip types that they don't know.
+pub const STATE_KEY: i16 = 1000;
+const STATE_VERSION: i16 = 0;
+
+/// A record's key and value; a missing value is a tombstone.
+pub fn encode(group: &GroupId, fact: ShareGroupFact) -> (Bytes, Option<Bytes>) {
+    let group_id = group.to_string();
+    match fact {
+        ShareGroupFact::Group(epoch) => {
+            let value = epoch.map(|epoch| ShareGroupMetadataValue { epoch, metadata_hash: 0 });
+            encode_pair(&ShareGroupMetadataKey { group_id }, value)
+        }
+        ShareGroupFact::Member(member, value) => {
+            let value = value.map(|value| ShareGroupMemberMetadataValue {
+                rack_id: value.rack.as_deref().map(str::to_owned),
+                client_id: value.client_id.to_string(),
+                client_host: value.client_host.to_string(),
+                subscribed_topic_names: value.topics.iter().map(ToString::to_string).collect(),
+            });
+            encode_pair(&ShareGroupMemberMetadataKey { group_id, member_id: member.to_string() }, value)
+        }
+        ShareGroupFact::Assignment(member, value) => {
+            let topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions };
+            let value = value.map(|value| ShareGroupCurrentMemberAssignmentValue {
+                member_epoch: value.epoch,
+                previous_member_epoch: value.previous_epoch,
+                state: 0,
+                assigned_partitions: by_topic(value.partitions.iter().copied())
+                    .into_iter()
+                    .map(topic)
+                    .collect(),
+            });
+            encode_pair(
+                &ShareGroupCurrentMemberAssignmentKey { group_id, member_id: member.to_string() },
+                value,
+            )
+        }
+        ShareGroupFact::State(partition, state) => {
+            let mut key = STATE_KEY.to_be_bytes().to_vec();
+            key.put_slice(&partition.topic.to_bytes());
+            key.put_u32(partition.partition.get());
+            key.put_slice(group_id.as_bytes());
+            (key.into(), state.as_deref().map(state_value))
+        }
+    }
+}
+
+fn state_value(state: &ShareState) -> Bytes {
+    let stored = v1::StoredShareState {
+        leader_epoch: state.leader_epoch.get(),
+        owner: state.owner.map_or(0, Owner::get),
+        sequence: state.sequence,
+        progress: state.progress.as_ref().map(progress_to_proto),
+    };
+    [&STATE_VERSION.to_be_bytes()[..], &stored.encode_to_vec()].concat().into()
+}
+
+/// Whether [`decode`] takes this key.
+pub fn has(key: &GroupRecordKey) -> bool {
+    matches!(
+        key,
+        GroupRecordKey::ShareGroupMetadata(_)
+            | GroupRecordKey::ShareGroupMemberMetadata(_)
+            | GroupRecordKey::ShareGroupCurrentMemberAssignment(_)
+    )
+}
+
+/// Decodes a record about members; `None` for any other.
+pub fn decode(
+    key: GroupRecordKey,
+    value: Option<Bytes>,
+) -> Result<Option<(GroupId, ShareGroupFact)>, DecodeError> {
+    let (group, fact) = match key {
+        GroupRecordKey::ShareGroupMetadata(key) => {
+            let value = value.map(ShareGroupMetadataValue::from_bytes).transpose()?;
+            (key.group_id, ShareGroupFact::Group(value.map(|value| value.epoch)))
+        }
+        GroupRecordKey::ShareGroupMemberMetadata(key) => {
+            let value = value.map(ShareGroupMemberMetadataValue::from_bytes).transpose()?;
+            let value = value.map(|value| ShareMember {
+                rack: value.rack_id.map(Into::into),
+                client_id: value.client_id.into(),
+                client_host: value.client_host.into(),
+                topics: value.subscribed_topic_names.into_iter().map(Into::into).collect(),
+            });
+            (key.group_id, ShareGroupFact::Member(key.member_id.into(), value.map(Arc::new)))
+        }
+        GroupRecordKey::ShareGroupCurrentMemberAssignment(key) => {
+            let value = value.map(ShareGroupCurrentMemberAssignmentValue::from_bytes).transpose()?;
+            let of_topic = |topic: TopicPartitions| partitions(topic.topic_id, topic.partitions);
+            let value = value.map(|value| ShareAssignment {
+                epoch: value.member_epoch,
+                previous_epoch: value.previous_member_epoch,
+                partitions: value.assigned_partitions.into_iter().flat_map(of_topic).collect(),
+            });
+            (key.group_id, ShareGroupFact::Assignment(key.member_id.into(), value))
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some((group.into(), fact)))
+}
+
+/// Decodes a record whose key begins with [`STATE_KEY`]; `None` if it is malformed, or of a later release.
+pub fn decode_state(mut key: Bytes, value: Option<Bytes>) -> Option<(GroupId, ShareGroupFact)> {
+    key.try_get_i16().ok()?;
+    let topic = TopicId::new(key.try_get_u128().ok()?);
+    let partition = TopicPartition::new(topic, PartitionIndex::new(key.try_get_u32().ok()?));
+    let group = std::str::from_utf8(&key).ok()?.into();
+    let Some(mut value) = value else { return Some((group, ShareGroupFact::State(partition, None))) };
+    value.try_get_i16().ok().filter(|version| *version == STATE_VERSION)?;
+    let stored = v1::StoredShareState::decode(value).ok()?;
+    let state = ShareState {
+        leader_epoch: LeaderEpoch::new(stored.leader_epoch),
+        owner: Owner::new(stored.owner),
+        sequence: stored.sequence,
+        progress: stored.progress.map(progress_from_proto),
+    };
+    Some((group, ShareGroupFact::State(partition, Some(Arc::new(state)))))
+}
+
+pub fn progress_to_proto(progress: &Progress) -> v1::ShareProgress {
+    v1::ShareProgress {
+        records: Some(records_to_proto(&progress.records)),
+        leader_epoch: progress.leader_epoch.map(LeaderEpoch::get),
+        stored_at_ms: progress.at_ms,
+    }
+}
+
+pub fn progress_from_proto(progress: v1::ShareProgress) -> Progress {
+    Progress {
+        records: records_from_proto(progress.records.unwrap_or_default()),
+        leader_epoch: progress.leader_epoch.map(LeaderEpoch::new),
+        at_ms: progress.stored_at_ms,
+    }
+}
+
+pub fn records_to_proto(records: &StoredState) -> v1::ShareRecordStates {
+    let run = |run: &StoredRun| {
+        let cause = match run.dead_letter {
+            None => v1::DeadLetterCause::Unspecified,
+            Some(DeadLetterCause::Rejected) => v1::DeadLetterCause::Rejected,
+            Some(DeadLetterCause::DeliveryLimit) => v1::DeadLetterCause::DeliveryLimit,
+        };
+        v1::UnfinishedRecords {
+            first_offset: run.first.get(),
+            count: run.count,
+            delivery_count: run.deliveries.into(),
+            dead_letter: cause.into(),
+        }
+    };
+    v1::ShareRecordStates {
+        end_offset: records.end.get(),
+        unfinished: records.unfinished.iter().map(run).collect(),
+    }
+}
+
+pub fn records_from_proto(records: v1::ShareRecordStates) -> StoredState {
+    let run = |run: v1::UnfinishedRecords| StoredRun {
+        first: Offset::new(run.first_offset),
+        count: run.count,
+        deliveries: u16::try_from(run.delivery_count).unwrap_or(u16::MAX),
+        dead_letter: match run.dead_letter() {
+            v1::DeadLetterCause::Unspecified => None,
+            v1::DeadLetterCause::Rejected => Some(DeadLetterCause::Rejected),
+            v1::DeadLetterCause::DeliveryLimit => Some(DeadLetterCause::DeliveryLimit),
+        },
+    };
+    StoredState {
+        end: Offset::new(records.end_offset),
+        unfinished: records.unfinished.into_iter().map(run).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_coordinator::Record;
+
+    use super::*;
+    use crate::groups::records;
+
+    fn state() -> ShareState {
+        let run = |first, dead_letter| StoredRun {
+            first: Offset::new(first),
+            count: 2,
+            deliveries: 3,
+            dead_letter,
+        };
+        let unfinished = vec![
+            run(1, None),
+            run(4, Some(DeadLetterCause::Rejected)),
+            run(6, Some(DeadLetterCause::DeliveryLimit)),
+        ];
+        let records = StoredState { end: Offset::new(9), unfinished };
+        let progress = Some(Progress { records, leader_epoch: Some(LeaderEpoch::ZERO), at_ms: 7 });
+        ShareState { leader_epoch: LeaderEpoch::new(2), owner: Owner::new(5), sequence: 4, progress }
+    }
+
+    fn partition() -> TopicPartition {
+        TopicPartition::new(TopicId::new(0x0102), PartitionIndex::new(3))
+    }
+
+    #[test]
+    fn every_record_is_read_as_it_was_written() {
+        let member = ShareMember {
+            rack: Some("r".into()),
+            client_id: "c".into(),
+            client_host: "/h".into(),
+            topics: vec!["t".into()],
+        };
+        let assignment = ShareAssignment { epoch: 3, previous_epoch: 1, partitions: [partition()].into() };
+        for fact in [
+            ShareGroupFact::Group(Some(3)),
+            ShareGroupFact::Group(None),
+            ShareGroupFact::Member("m".into(), Some(Arc::new(member))),
+            ShareGroupFact::Member("m".into(), None),
+            ShareGroupFact::Assignment("m".into(), Some(assignment)),
+            ShareGroupFact::Assignment("m".into(), None),
+            ShareGroupFact::State(partition(), Some(Arc::new(state()))),
+            ShareGroupFact::State(partition(), Some(Arc::default())),
+            ShareGroupFact::State(partition(), None),
+        ] {
+            let record = Record::Share { group: "a:b".into(), fact };
+            let (key, value) = records::encode(record.clone());
+            assert!(key.len() + value.as_ref().map_or(0, Bytes::len) <= record.size());
+            assert_eq!(records::decode(key, value), Ok(Some(record)));
+        }
+    }
+
+    #[test]
+    fn a_state_that_can_not_be_read_is_not_skipped() {
+        let (key, value) = encode(&"g".into(), ShareGroupFact::State(partition(), Some(Arc::new(state()))));
+        assert_eq!(key, &b"\x03\xe8\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x02\0\0\0\x03g"[..]);
+        let value = value.unwrap();
+        let newer = Bytes::from([&[0, 1], &value[2..]].concat());
+        for (key, value) in [(key.clone(), newer), (key.clone(), value.slice(..9)), (key.slice(..12), value)]
+        {
+            assert!(records::decode(key, Some(value)).is_err());
+        }
+    }
+}

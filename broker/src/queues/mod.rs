@@ -1,0 +1,22 @@
+//! Share groups at the leaders of their partitions. A *queue* is one partition in one share group: it is open while
+//! members fetch from it, and keeps its state at the group's coordinator.
+//!
+//! | module | contents |
+//! |---|---|
+//! | [`session`] | the partitions of one member on this broker: its fetches and acknowledgements |
+//! | [`delivery`] | reads the records that a member can get, and acquires them |
+//! | [`host`] | the task of a queue: loads and stores its state, runs its timers |
+//! | [`dead_letters`] | writes dead letters |
+//! | [`metrics`] | what open queues hold and have done |
+//! | [`registry`] | all open queues |
+//! | [`queue`] | the state machine of one queue, as requests and its task share it |
+
+pub mod dead_letters;
+pub mod delivery;
+pub mod host;
+pub mod metrics;
+pub mod queue;
+pub mod registry;
+pub mod session;
+
+pub use registry::Queues;

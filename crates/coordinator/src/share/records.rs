@@ -1,0 +1,93 @@
+//! What is stored of a share group.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use vltava_model::{LeaderEpoch, TopicPartition};
+
+use crate::ids::MemberId;
+use crate::record::{PARTITION_BYTES, names_size};
+use crate::share_partition::StoredState;
+
+/// The size of a run of unfinished records, in bytes.
+const RUN_BYTES: usize = 30;
+
+/// The parts of a share group's state, each with a key of its own; `None` deletes it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ShareGroupFact {
+    /// The group's epoch.
+    Group(Option<i32>),
+    Member(MemberId, Option<Arc<ShareMember>>),
+    Assignment(MemberId, Option<ShareAssignment>),
+    State(TopicPartition, Option<Arc<ShareState>>),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ShareMember {
+    pub rack: Option<Arc<str>>,
+    /// `client.id`.
+    pub client_id: Arc<str>,
+    pub client_host: Arc<str>,
+    /// In alphabetical order.
+    pub topics: Vec<Arc<str>>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ShareAssignment {
+    /// The member epoch: the group's, when the member last got other partitions. 0 before it got any.
+    pub epoch: i32,
+    /// The newest epoch that the member is known to have heard of.
+    pub previous_epoch: i32,
+    /// Sorted.
+    pub partitions: Arc<[TopicPartition]>,
+}
+
+/// Stands for one load of a partition's state. It is random, so it is not used again after the state was deleted.
+pub type Owner = NonZeroU64;
+
+/// One partition in a share group.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ShareState {
+    /// Of the newest leader that has loaded it. Older ones are refused.
+    pub leader_epoch: LeaderEpoch,
+    /// Who may store it; nobody after a reset.
+    pub owner: Option<Owner>,
+    /// The number of the owner's last write. An earlier one that was delayed is ignored.
+    pub sequence: u64,
+    /// `None` until a leader has chosen where the group begins.
+    pub progress: Option<Progress>,
+}
+
+/// How far a share group has got in a partition.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Progress {
+    pub records: StoredState,
+    /// Of the leader that has stored it, whose log the offsets are about; `None` after a reset.
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// When it was stored, in milliseconds since 1970.
+    pub at_ms: i64,
+}
+
+impl ShareGroupFact {
+    pub const fn is_tombstone(&self) -> bool {
+        matches!(
+            self,
+            Self::Group(None) | Self::Member(_, None) | Self::Assignment(_, None) | Self::State(_, None)
+        )
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Self::Member(id, Some(member)) => {
+                let texts = [&member.client_id, &member.client_host].into_iter().chain(&member.rack);
+                id.as_str().len() + texts.map(|text| text.len()).sum::<usize>() + names_size(&member.topics)
+            }
+            Self::Assignment(id, Some(value)) => id.as_str().len() + PARTITION_BYTES * value.partitions.len(),
+            Self::State(_, Some(state)) => {
+                RUN_BYTES * state.progress.as_ref().map_or(0, |progress| progress.records.unfinished.len())
+            }
+            Self::Member(id, None) | Self::Assignment(id, None) => id.as_str().len(),
+            Self::Group(_) | Self::State(_, None) => 0,
+        }
+    }
+}

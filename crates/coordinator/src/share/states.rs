@@ -1,0 +1,178 @@
+//! The stored record states of share groups. A partition's leader loads one, and is its only writer until it is
+//! loaded again, reset or deleted.
+
+use std::sync::Arc;
+
+use vltava_model::seeded::{SeededBug, seeded};
+use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal, TopicPartition};
+
+use super::{Owner, Progress, ShareGroup, ShareGroupFact, ShareState, emit, no_share_group};
+use crate::coordinator::Coordinator;
+use crate::ids::GroupId;
+use crate::offsets::OffsetKey;
+use crate::output::Output;
+use crate::request::Context;
+use crate::share_partition::StoredState;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LoadedShareState {
+    /// For the leader's writes.
+    pub owner: Owner,
+    /// `None` if the group has not begun to read the partition.
+    pub progress: Option<Progress>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ShareWrite {
+    pub owner: Owner,
+    /// Rises with each attempt, from 1.
+    pub sequence: u64,
+    pub records: StoredState,
+}
+
+impl ShareGroup {
+    fn put(&mut self, id: &GroupId, partition: TopicPartition, state: ShareState, output: &mut Output) {
+        let state = Arc::new(state);
+        self.states.insert(partition, state.clone());
+        emit(output, id, ShareGroupFact::State(partition, Some(state)));
+    }
+
+    fn delete_state(&mut self, id: &GroupId, partition: TopicPartition, output: &mut Output) {
+        if self.states.remove(&partition).is_some() {
+            emit(output, id, ShareGroupFact::State(partition, None));
+        }
+    }
+}
+
+impl Coordinator {
+    /// Hands a partition's state to its leader, and refuses every write of those who loaded it before.
+    ///
+    /// # Errors
+    /// When there is no such share group, or a newer leader has loaded the state.
+    pub fn load_share_state(
+        &mut self,
+        context: &mut Context<'_>,
+        id: &GroupId,
+        (partition, leader_epoch): (TopicPartition, LeaderEpoch),
+        output: &mut Output,
+    ) -> Result<LoadedShareState, Refusal> {
+        let group = self.shares.groups.get_mut(id).ok_or_else(|| no_share_group(id))?;
+        let known = group.states.get(&partition);
+        if known.is_some_and(|known| leader_epoch < known.leader_epoch)
+            && !seeded(SeededBug::LoadsForOldLeader)
+        {
+            let message =
+                format!("a newer leader than that of epoch {leader_epoch} serves share group '{id}'");
+            return Err(Refusal::new(ErrorCode::FencedLeaderEpoch, message));
+        }
+        let progress = known.and_then(|known| known.progress.clone());
+        let owner = Owner::new((context.random)() as u64).unwrap_or(Owner::MIN);
+        let state = ShareState { leader_epoch, owner: Some(owner), sequence: 0, progress: progress.clone() };
+        group.put(id, partition, state, output);
+        Ok(LoadedShareState { owner, progress })
+    }
+
+    /// Replaces a partition's state, unless a later write of the same owner has done so.
+    ///
+    /// # Errors
+    /// `FENCED_STATE_EPOCH` when the state was loaded again, reset or deleted since the writer has loaded it.
+    pub fn store_share_state(
+        &mut self,
+        context: &mut Context<'_>,
+        id: &GroupId,
+        (partition, write): (TopicPartition, ShareWrite),
+        output: &mut Output,
+    ) -> Result<(), Refusal> {
+        let fenced = || {
+            let message = format!("the state of share group '{id}' was reset or taken over meanwhile");
+            Refusal::new(ErrorCode::FencedStateEpoch, message)
+        };
+        let ShareWrite { owner, sequence, records } = write;
+        let group = self.shares.groups.get_mut(id).ok_or_else(fenced)?;
+        let is_owned =
+            |known: &&Arc<ShareState>| known.owner == Some(owner) || seeded(SeededBug::StoresForOldLeader);
+        let known = group.states.get(&partition).filter(is_owned).ok_or_else(fenced)?;
+        if sequence > known.sequence || seeded(SeededBug::StoresLateWrites) {
+            let leader_epoch = known.leader_epoch;
+            let progress =
+                Some(Progress { records, leader_epoch: Some(leader_epoch), at_ms: context.wall_ms });
+            group.put(
+                id,
+                partition,
+                ShareState { leader_epoch, owner: Some(owner), sequence, progress },
+                output,
+            );
+        }
+        Ok(())
+    }
+
+    /// Has a share group without members begin anew at these offsets. Creates the group if it does not exist.
+    ///
+    /// # Errors
+    /// When it has members, or is of another type.
+    pub fn reset_share_offsets(
+        &mut self,
+        context: &mut Context<'_>,
+        id: &GroupId,
+        offsets: &[(TopicPartition, Offset)],
+        output: &mut Output,
+    ) -> Result<(), Refusal> {
+        self.ensure_share_group(id, output)?;
+        let has_members =
+            |code| Refusal::new(code, format!("share group '{id}' has members: stop them first"));
+        let group = self.shares.empty_group(id).map_err(has_members)?;
+        for (partition, offset) in offsets {
+            let records = StoredState { end: *offset, unfinished: Vec::new() };
+            let state = ShareState {
+                leader_epoch: group.states.get(partition).map(|known| known.leader_epoch).unwrap_or_default(),
+                owner: None,
+                sequence: 0,
+                progress: Some(Progress { records, leader_epoch: None, at_ms: context.wall_ms }),
+            };
+            group.put(id, *partition, state, output);
+        }
+        Ok(())
+    }
+
+    /// Has a share group without members forget partitions.
+    pub(crate) fn delete_share_offsets(
+        &mut self,
+        id: &GroupId,
+        keys: &[OffsetKey],
+        output: &mut Output,
+    ) -> Result<(), ErrorCode> {
+        let group = self.shares.empty_group(id)?;
+        for key in keys {
+            if let Some(topic) = self.cluster.topic(&key.topic) {
+                group.delete_state(id, TopicPartition::new(topic.id, key.partition), output);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the states of partitions that no longer exist.
+    pub fn delete_obsolete_share_states(
+        &mut self,
+        is_gone: impl Fn(TopicPartition) -> bool,
+        output: &mut Output,
+    ) {
+        let mut obsolete = Vec::new();
+        for (id, group) in &self.shares.groups {
+            obsolete.extend(group.states.keys().filter(|it| is_gone(**it)).map(|it| (id.clone(), *it)));
+        }
+        for (id, partition) in obsolete {
+            self.shares.groups[&id].delete_state(&id, partition, output);
+        }
+    }
+
+    /// How far a share group has got in a partition.
+    pub fn share_progress(&self, id: &GroupId, partition: TopicPartition) -> Option<&Progress> {
+        self.shares.groups.get(id)?.states.get(&partition)?.progress.as_ref()
+    }
+
+    /// The same for all partitions that it has begun to read, also those of deleted topics.
+    pub fn all_share_progress(&self, id: &GroupId) -> impl Iterator<Item = (TopicPartition, &Progress)> {
+        let states = self.shares.groups.get(id).into_iter().flat_map(|group| &group.states);
+        states.filter_map(|(partition, state)| Some((*partition, state.progress.as_ref()?)))
+    }
+}
