@@ -161,7 +161,7 @@ fn configs_decide_which_records_a_group_gets_and_when() {
     wait_position(&cluster, "late", (3, 0));
     let mut producer = Producer::begin(&cluster, Protocol::V2, "writer", JOBS);
     for (value, commits) in [("aborted", false), ("committed", true)] {
-        producer.write(&cluster, 0, value);
+        producer.write(&cluster, 1, value);
         producer.end(&cluster, commits);
     }
     assert_eq!(late.fetch_one(&cluster), is("committed", 1));
