@@ -41,6 +41,9 @@ struct SessionPartition {
     is_forgotten: bool,
 }
 
+/// What a fetch has found in a partition.
+pub type Fetched = (TopicPartition, Result<Delivery, Refusal>);
+
 /// Limits of a fetch, over all its partitions.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchLimits {
@@ -145,7 +148,7 @@ impl ShareSession {
         caller: &Caller,
         limits: FetchLimits,
         mut grant: impl FnMut(usize) -> usize,
-    ) -> Vec<(TopicPartition, Result<Delivery, Refusal>)> {
+    ) -> Vec<Fetched> {
         let (mut queues, mut results) = self.open_queues(caller);
         let first = limits.turn.checked_rem(queues.len()).unwrap_or(0);
         queues.rotate_left(first);
@@ -191,10 +194,7 @@ impl ShareSession {
     }
 
     /// The queues of the partitions that are fetched, and the errors of those that have none.
-    fn open_queues(
-        &self,
-        caller: &Caller,
-    ) -> (Vec<Arc<Queue>>, Vec<(TopicPartition, Result<Delivery, Refusal>)>) {
+    fn open_queues(&self, caller: &Caller) -> (Vec<Arc<Queue>>, Vec<Fetched>) {
         let state = &self.queues.state;
         let (mut queues, mut errors) = (Vec::new(), Vec::new());
         for (partition, known) in
