@@ -21,7 +21,8 @@ EXPECTED = sorted([f"{job} 1" for job in JOBS] + [f"{job} 2" for job in JOBS if 
 def librdkafka(group: str) -> list[str]:
     deliveries: list[str] = []
     end = time.monotonic() + PATIENCE
-    with ShareConsumer({"bootstrap.servers": BOOTSTRAP, "group.id": group, "share.acknowledgement.mode": "explicit"}) as consumer:
+    settings = {"bootstrap.servers": BOOTSTRAP, "group.id": group, "share.acknowledgement.mode": "explicit"}
+    with ShareConsumer(settings) as consumer:
         consumer.subscribe([TOPIC])
         while len(deliveries) < len(EXPECTED) and time.monotonic() < end:
             for message in consumer.poll(0.2):
@@ -40,7 +41,8 @@ def librdkafka(group: str) -> list[str]:
 
 def franz(group: str) -> list[str]:
     command = [FRANZ, BOOTSTRAP, group, TOPIC, str(len(EXPECTED))]
-    return subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=2 * PATIENCE, check=True).stdout.splitlines()
+    done = subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=2 * PATIENCE, check=True)
+    return done.stdout.splitlines()
 
 
 def works_off(group: str, work: Callable[[str], list[str]]) -> None:
