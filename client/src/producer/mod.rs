@@ -32,8 +32,9 @@ use crate::metadata_cache::partition_of;
 use crate::topic_id_guard::TopicIdGuard;
 use accumulator::{Accumulator, AppendError, Completion};
 pub use options::{Acks, ProducerOptions};
-pub use partitioner::{KeyHash, Partitioner, Random, RoundRobin, Sticky, murmur2};
+pub use partitioner::{KeyHash, Partitioner, Random, RoundRobin, Sticky};
 pub(crate) use transaction_context::TransactionContext;
+pub use vltava_model::key_hash::murmur2;
 
 /// A record to be written.
 #[derive(Debug, Clone, Default)]

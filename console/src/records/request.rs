@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vltava_client::producer::murmur2;
+use vltava_model::key_hash::partition_of_key;
 
 use super::OffsetRange;
 use super::merge::Direction;
@@ -88,7 +88,7 @@ impl RecordsRequest {
                 self.topic
             ))),
             (None, Some(key)) if !self.everywhere && count > 1 => {
-                let partition = (murmur2(key.as_bytes()) & 0x7fff_ffff) % count;
+                let partition = partition_of_key(key.as_bytes(), count).get();
                 Ok((partition..partition + 1, Some(partition)))
             }
             (None, _) => Ok((0..count, None)),

@@ -8,6 +8,7 @@
 //! | [`address`] | a host and a port, and how they are written |
 //! | [`ids`] | a type for every offset, epoch and identity |
 //! | [`batch`] | record batches, byte for byte Kafka's format 2: checked, read, built, compressed |
+//! | [`key_hash`] | which partition a key belongs to |
 //! | [`fields`] | a reader of big-endian integers |
 //! | [`epochs`] | where each leader epoch begins in a log |
 //! | [`configs`] | the configs of topics, brokers and the cluster, and their effective values |
@@ -29,6 +30,7 @@ pub mod epochs;
 pub mod error;
 pub mod fields;
 pub mod ids;
+pub mod key_hash;
 pub mod level;
 pub mod refusal;
 pub mod seeded;
