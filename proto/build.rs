@@ -11,6 +11,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "groups",
         "transactions",
         "subscribe",
+        "share",
+        "dead_letters",
         "producer",
         "replica",
         "controller",

@@ -13,11 +13,13 @@ use vltava_proto::v1::activity_server::ActivityServer;
 use vltava_proto::v1::admin_server::AdminServer;
 use vltava_proto::v1::condition_server::ConditionServer;
 use vltava_proto::v1::consumer_group_server::ConsumerGroupServer;
+use vltava_proto::v1::dead_letters_server::DeadLettersServer;
 use vltava_proto::v1::diagnostics_server::DiagnosticsServer;
 use vltava_proto::v1::group_admin_server::GroupAdminServer;
 use vltava_proto::v1::group_peer_server::GroupPeerServer;
 use vltava_proto::v1::log_server::LogServer;
 use vltava_proto::v1::replica_server::ReplicaServer;
+use vltava_proto::v1::share_group_server::ShareGroupServer;
 use vltava_proto::v1::transaction_admin_server::TransactionAdminServer;
 use vltava_proto::v1::transaction_peer_server::TransactionPeerServer;
 use vltava_proto::v1::transactional_producer_server::TransactionalProducerServer;
@@ -31,9 +33,11 @@ use crate::grpc::activity::ActivityService;
 use crate::grpc::admin::AdminService;
 use crate::grpc::admission::AdmissionLayer;
 use crate::grpc::condition::ConditionService;
+use crate::grpc::dead_letters::DeadLetterService;
 use crate::grpc::diagnostics::DiagnosticsService;
 use crate::grpc::groups::GroupService;
 use crate::grpc::log::{LogService, ReplicaService};
+use crate::grpc::share::ShareGroupService;
 use crate::grpc::subscribe::ConsumerGroupService;
 use crate::grpc::transactions::TransactionService;
 use crate::services::Services;
@@ -71,7 +75,7 @@ pub async fn serve(
 }
 
 pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> Routes {
-    let Services { state, groups: group_coordinators, transactions, .. } = services.clone();
+    let Services { state, groups: group_coordinators, queues, transactions } = services.clone();
     let client_limit = state.options.max_request_bytes.max(16 * 1024 * 1024) + MESSAGE_SLACK;
     let log = LogServer::new(LogService::new(&services))
         .max_decoding_message_size(client_limit)
@@ -82,11 +86,17 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
     let groups = ConsumerGroupServer::new(ConsumerGroupService::new(group_coordinators.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let group_admin = GroupAdminServer::new(GroupService::new(group_coordinators.clone()))
+    let group_admin = GroupAdminServer::new(GroupService::new(queues.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let group_peer = GroupPeerServer::new(GroupService::new(group_coordinators))
+    let share_groups = ShareGroupServer::new(ShareGroupService::new(queues.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let dead_letters = DeadLettersServer::new(DeadLetterService::new(group_coordinators))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let group_peer =
+        GroupPeerServer::new(GroupService::new(queues)).max_encoding_message_size(MAX_MESSAGE_BYTES);
     let transaction_peer = TransactionPeerServer::new(TransactionService::new(transactions.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES);
     let transactional_producer =
@@ -121,6 +131,8 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
         .add_service(WithResponseGuards(WithRequests(log)))
         .add_service(WithRequests(replica))
         .add_service(groups)
+        .add_service(WithResponseGuards(share_groups))
+        .add_service(dead_letters)
         .add_service(admin)
         .add_service(access)
         .add_service(activity)

@@ -161,7 +161,7 @@ fn is_final(before: &&Backlog) -> bool {
 
 impl Lag {
     fn records(&self) -> u64 {
-        self.backlog.records(self.offset).saturating_sub(self.finished)
+        self.backlog.unfinished(self.offset, self.finished)
     }
 
     fn labels(&self) -> Vec<String> {

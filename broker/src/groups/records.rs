@@ -11,7 +11,7 @@ use vltava_kafka::{DecodeError, GroupRecordKey, RecordKey, Versioned};
 use vltava_model::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 use super::consumer_records::{self, from_millis, to_millis};
-use super::share_records::{self, STATE_KEY};
+use super::share_records::{self, DEAD_LETTERS_KEY, STATE_KEY};
 
 const OFFSET_VERSION: i16 = 4;
 /// The last version that has an expiry time.
@@ -102,7 +102,7 @@ pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Record>, Decode
             return Ok(fact.map(|(group, fact)| Record::Consumer { group, fact }));
         }
         // Without it, the group would begin anew, and skip or repeat records.
-        Err(unknown @ DecodeError::UnknownRecord(STATE_KEY)) => {
+        Err(unknown @ DecodeError::UnknownRecord(STATE_KEY | DEAD_LETTERS_KEY)) => {
             let (group, fact) = share_records::decode_state(key, value).ok_or(unknown)?;
             Record::Share { group, fact }
         }

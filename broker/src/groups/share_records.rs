@@ -7,7 +7,8 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use vltava_coordinator::share_partition::{DeadLetterCause, StoredRun, StoredState};
 use vltava_coordinator::{
-    GroupId, Owner, Progress, ShareAssignment, ShareGroupFact, ShareMember, ShareState,
+    DeadLetterState, GroupId, OffsetRanges, Owner, Progress, RedriveProducer, RedriveStep, ShareAssignment,
+    ShareGroupFact, ShareMember, ShareState,
 };
 use vltava_kafka::messages::share_group_current_member_assignment_key::ShareGroupCurrentMemberAssignmentKey;
 use vltava_kafka::messages::share_group_current_member_assignment_value::{
@@ -18,13 +19,16 @@ use vltava_kafka::messages::share_group_member_metadata_value::ShareGroupMemberM
 use vltava_kafka::messages::share_group_metadata_key::ShareGroupMetadataKey;
 use vltava_kafka::messages::share_group_metadata_value::ShareGroupMetadataValue;
 use vltava_kafka::{DecodeError, GroupRecordKey, Versioned};
-use vltava_model::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use vltava_model::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
 use vltava_proto::v1;
 
 use super::consumer_records::{by_topic, encode_pair, partitions};
 
 /// The record type of a partition's state: far above Kafka's, whose tools skip types that they don't know.
 pub const STATE_KEY: i16 = 1000;
+/// The record type of the dead letters that are done in one partition.
+pub const DEAD_LETTERS_KEY: i16 = 1001;
+/// Of both.
 const STATE_VERSION: i16 = 0;
 
 /// A record's key and value; a missing value is a tombstone.
@@ -61,23 +65,64 @@ pub fn encode(group: &GroupId, fact: ShareGroupFact) -> (Bytes, Option<Bytes>) {
             )
         }
         ShareGroupFact::State(partition, state) => {
-            let mut key = STATE_KEY.to_be_bytes().to_vec();
-            key.put_slice(&partition.topic.to_bytes());
-            key.put_u32(partition.partition.get());
-            key.put_slice(group_id.as_bytes());
-            (key.into(), state.as_deref().map(state_value))
+            (state_key(STATE_KEY, group, partition), state.map(|it| state_value(&state_to_proto(&it))))
+        }
+        ShareGroupFact::DeadLetters(partition, state) => {
+            let value = state.map(|it| state_value(&dead_letters_to_proto(&it)));
+            (state_key(DEAD_LETTERS_KEY, group, partition), value)
         }
     }
 }
 
-fn state_value(state: &ShareState) -> Bytes {
-    let stored = v1::StoredShareState {
+fn state_key(record_type: i16, group: &GroupId, partition: TopicPartition) -> Bytes {
+    let mut key = record_type.to_be_bytes().to_vec();
+    key.put_slice(&partition.topic.to_bytes());
+    key.put_u32(partition.partition.get());
+    key.put_slice(group.as_str().as_bytes());
+    key.into()
+}
+
+fn state_value(stored: &impl Message) -> Bytes {
+    [&STATE_VERSION.to_be_bytes()[..], &stored.encode_to_vec()].concat().into()
+}
+
+fn state_to_proto(state: &ShareState) -> v1::StoredShareState {
+    v1::StoredShareState {
         leader_epoch: state.leader_epoch.get(),
         owner: state.owner.map_or(0, Owner::get),
         sequence: state.sequence,
         progress: state.progress.as_ref().map(progress_to_proto),
+    }
+}
+
+fn dead_letters_to_proto(state: &DeadLetterState) -> v1::StoredDeadLetterState {
+    let letter = |(offset, target): &(Offset, TopicPartition)| v1::RedrivenDeadLetter {
+        offset: offset.get(),
+        target_topic_id: target.topic.to_bytes().to_vec().into(),
+        target_partition: target.partition.get(),
     };
-    [&STATE_VERSION.to_be_bytes()[..], &stored.encode_to_vec()].concat().into()
+    v1::StoredDeadLetterState {
+        done: state.done.distances().collect(),
+        producer_id: state.producer.map(|it| it.id.get()),
+        producer_epoch: state.producer.map_or(0, |it| it.epoch.get().into()),
+        step: state.step.iter().flat_map(|step| &step.letters).map(letter).collect(),
+        is_for_group: state.step.as_ref().is_some_and(|step| step.is_for_group),
+    }
+}
+
+fn dead_letters_from_proto(stored: v1::StoredDeadLetterState) -> Option<DeadLetterState> {
+    let letter = |it: &v1::RedrivenDeadLetter| {
+        let topic = TopicId::from_slice(&it.target_topic_id)?;
+        let offset = Some(Offset::new(it.offset)).filter(|offset| *offset < Offset::MAX)?;
+        Some((offset, TopicPartition::new(topic, PartitionIndex::new(it.target_partition))))
+    };
+    let letters: Vec<_> = stored.step.iter().map(letter).collect::<Option<_>>()?;
+    let epoch = ProducerEpoch::new(stored.producer_epoch.try_into().ok()?);
+    Some(DeadLetterState {
+        done: OffsetRanges::from_distances(&stored.done)?,
+        producer: stored.producer_id.map(|id| RedriveProducer { id: ProducerId::new(id), epoch }),
+        step: (!letters.is_empty()).then_some(RedriveStep { letters, is_for_group: stored.is_for_group }),
+    })
 }
 
 /// Whether [`decode`] takes this key.
@@ -125,14 +170,25 @@ pub fn decode(
     Ok(Some((group.into(), fact)))
 }
 
-/// Decodes a record whose key begins with [`STATE_KEY`]; `None` if it is malformed, or of a later release.
+/// Decodes a record whose key begins with [`STATE_KEY`] or [`DEAD_LETTERS_KEY`]; `None` if it is malformed, or
+/// of a later release.
 pub fn decode_state(mut key: Bytes, value: Option<Bytes>) -> Option<(GroupId, ShareGroupFact)> {
-    key.try_get_i16().ok()?;
+    let is_of_dead_letters = key.try_get_i16().ok()? == DEAD_LETTERS_KEY;
     let topic = TopicId::new(key.try_get_u128().ok()?);
     let partition = TopicPartition::new(topic, PartitionIndex::new(key.try_get_u32().ok()?));
     let group = std::str::from_utf8(&key).ok()?.into();
-    let Some(mut value) = value else { return Some((group, ShareGroupFact::State(partition, None))) };
+    let Some(mut value) = value else {
+        let tombstone = match is_of_dead_letters {
+            true => ShareGroupFact::DeadLetters(partition, None),
+            false => ShareGroupFact::State(partition, None),
+        };
+        return Some((group, tombstone));
+    };
     value.try_get_i16().ok().filter(|version| *version == STATE_VERSION)?;
+    if is_of_dead_letters {
+        let state = dead_letters_from_proto(Message::decode(value).ok()?)?;
+        return Some((group, ShareGroupFact::DeadLetters(partition, Some(Arc::new(state)))));
+    }
     let stored = v1::StoredShareState::decode(value).ok()?;
     let state = ShareState {
         leader_epoch: LeaderEpoch::new(stored.leader_epoch),
@@ -233,7 +289,18 @@ mod tests {
             topics: vec!["t".into()],
         };
         let assignment = ShareAssignment { epoch: 3, previous_epoch: 1, partitions: [partition()].into() };
+        let dead_letters = DeadLetterState {
+            done: [0..3, 200..1 << 40]
+                .map(|it| Offset::new(it.start)..Offset::new(it.end))
+                .into_iter()
+                .collect(),
+            producer: Some(RedriveProducer { id: ProducerId::new(0), epoch: RedriveProducer::FIRST_EPOCH }),
+            step: Some(RedriveStep { letters: vec![(Offset::new(5), partition())], is_for_group: true }),
+        };
         for fact in [
+            ShareGroupFact::DeadLetters(partition(), Some(Arc::new(dead_letters))),
+            ShareGroupFact::DeadLetters(partition(), Some(Arc::default())),
+            ShareGroupFact::DeadLetters(partition(), None),
             ShareGroupFact::Group(Some(3)),
             ShareGroupFact::Group(None),
             ShareGroupFact::Member("m".into(), Some(Arc::new(member))),

@@ -1,7 +1,7 @@
 //! Requests to share groups: of their members, and of the leaders of their partitions.
 
 use vltava_coordinator::{
-    ConsumerHeartbeatResult, GroupId, LoadedShareState, Owner, ShareHeartbeat, ShareWrite,
+    ConsumerHeartbeatResult, GroupId, LoadedShareState, MemberId, Owner, ShareHeartbeat, ShareWrite,
 };
 use vltava_model::{ErrorCode, LeaderEpoch, Level, NodeId, PartitionIndex, Refusal, TopicId, TopicPartition};
 use vltava_proto::v1::group_peer_client::GroupPeerClient;
@@ -14,6 +14,16 @@ use super::share_records::{progress_from_proto, progress_to_proto, records_from_
 use super::{GroupCoordinators, requests};
 use crate::requests::{Caller, Operation, Resource, authorise};
 use crate::state::BrokerState;
+
+/// The length of a UUID as text.
+const MEMBER_ID_MAX: usize = 36;
+
+pub fn member_id(id: &str) -> Result<MemberId, Refusal> {
+    match id.chars().count() {
+        1..=MEMBER_ID_MAX => Ok(id.into()),
+        _ => Err(invalid(&format!("a member's id has 1 to {MEMBER_ID_MAX} characters"))),
+    }
+}
 
 /// Checks that every node of the cluster knows share groups.
 pub fn check_level(state: &BrokerState) -> Result<(), Refusal> {

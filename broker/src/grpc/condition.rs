@@ -17,6 +17,7 @@ use vltava_proto::v1::{
 
 use super::clients;
 use crate::channel::MAX_MESSAGE_BYTES;
+use crate::queues::status;
 use crate::requests::{Caller, Operation, Resource, authorise, disks, may};
 use crate::services::Services;
 use crate::state::BrokerState;
@@ -69,6 +70,7 @@ async fn describe(
     for broker in &mut brokers {
         let may_describe = |resource: Resource<'_>| may(caller, Operation::Describe, &resource);
         broker.abandoned_groups.retain(|it| may_describe(Resource::Group(&it.group_id)));
+        broker.unwritten_dead_letters.retain(|it| may_describe(Resource::Group(&it.group_id)));
         broker
             .overdue_transactions
             .retain(|it| may_describe(Resource::TransactionalId(&it.transactional_id)));
@@ -130,6 +132,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
         abandoned_groups: services.groups.lags.load().abandoned(now_ms),
         overdue_transactions: services.transactions.open.load().overdue(now_ms),
         throttled_clients: state.access().throttled_clients().into_iter().map(throttled_client).collect(),
+        unwritten_dead_letters: status::unwritten_dead_letters(&services.queues),
     }
 }
 

@@ -35,17 +35,24 @@ pub fn parse_request(
     let topic = topic_ref(&request.topic_id, &request.topic)?;
     let partition = PartitionIndex::new(request.partition);
     let handle = target::partition(state, caller, Operation::Read, topic, partition)?;
-    let format = RecordFormat::try_from(request.format)
-        .map_err(|_| Refusal::new(ErrorCode::InvalidRequest, "unknown record format"))?;
-    let max_bytes = match request.max_bytes as usize {
-        0 => DEFAULT_BYTES,
-        bytes => bytes.min(MAX_BYTES),
-    };
-    let max_bytes = quotas::limit_to_burst(caller, max_bytes);
+    let format = record_format(request.format)?;
+    let max_bytes = quotas::limit_to_burst(caller, max_bytes(request.max_bytes));
     let offset = Offset::new(request.offset);
     let epoch = request.leader_epoch.map(LeaderEpoch::new);
     let isolation = isolation(request.isolation_level)?;
     Ok(FetchParams { position: Position { handle, offset, max_bytes, epoch, isolation }, format })
+}
+
+pub fn record_format(format: i32) -> Result<RecordFormat, Refusal> {
+    RecordFormat::try_from(format)
+        .map_err(|_| Refusal::new(ErrorCode::InvalidRequest, "unknown record format"))
+}
+
+pub fn max_bytes(requested: u32) -> usize {
+    match requested as usize {
+        0 => DEFAULT_BYTES,
+        bytes => bytes.min(MAX_BYTES),
+    }
 }
 
 pub fn isolation(level: i32) -> Result<Isolation, Refusal> {

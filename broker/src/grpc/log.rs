@@ -25,7 +25,7 @@ use crate::state::BrokerState;
 use crate::transactions::TransactionCoordinators;
 use crate::{compaction, replication};
 
-type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The `Log` service, for clients and other brokers.
 #[derive(Clone)]
@@ -41,7 +41,7 @@ impl LogService {
 }
 
 /// A response whose messages hold memory permits until they are sent.
-fn with_guards<T>(guards: ResponseGuards, message: T) -> Response<T> {
+pub fn with_guards<T>(guards: ResponseGuards, message: T) -> Response<T> {
     let mut response = Response::new(message);
     response.extensions_mut().insert(guards);
     response

@@ -21,6 +21,7 @@ pub mod committed;
 pub mod condition;
 pub mod configs;
 pub mod consume;
+pub mod dead_letters;
 pub mod describe;
 pub mod diagnostics;
 pub mod disks;
@@ -33,13 +34,14 @@ pub mod offsets;
 pub mod plain;
 pub mod produce;
 pub mod quotas;
+pub mod share;
 pub mod subscribe;
 #[cfg(test)]
 mod tests;
 pub mod transactions;
 
 use vltava_access::grpc::caller_of;
-use vltava_model::{ErrorCode, PartitionIndex, Refusal, TopicId};
+use vltava_model::{ErrorCode, PartitionIndex, Refusal, TopicId, TopicPartition};
 
 use crate::requests::{Caller, Operation, Resource, TopicRef, may, target};
 use crate::state::BrokerState;
@@ -52,6 +54,13 @@ fn topic_ref<'a>(id: &[u8], name: &'a str) -> Result<TopicRef<'a>, Refusal> {
     let id = TopicId::from_slice(id)
         .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id has 16 bytes"))?;
     Ok(TopicRef { id: Some(id), name })
+}
+
+/// The partition that a message names by its topic's id.
+fn partition_with_id(id: &[u8], partition: u32) -> Result<TopicPartition, Refusal> {
+    let id = TopicId::from_slice(id)
+        .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id has 16 bytes"))?;
+    Ok(TopicPartition::new(id, PartitionIndex::new(partition)))
 }
 
 /// Catches up with the controller if this broker does not know the topic or partition: the client may know it

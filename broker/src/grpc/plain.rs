@@ -176,7 +176,7 @@ impl Unpacker {
     }
 }
 
-fn plain(record: Record) -> v1::Record {
+pub fn plain(record: Record) -> v1::Record {
     let headers = record.headers.into_iter();
     v1::Record {
         key: record.key,

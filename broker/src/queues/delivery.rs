@@ -12,6 +12,7 @@ use vltava_coordinator::share_partition::{AcquiredRecords, Key, LogRecord, LogSl
 use vltava_model::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES};
 use vltava_model::{ErrorCode, Offset, Refusal};
 
+use super::dead_letters::headers::RedrivenFilter;
 use super::queue::Queue;
 use crate::requests::read::{self, Position, Slice};
 use crate::state::BrokerState;
@@ -79,13 +80,16 @@ pub async fn acquire(
         if slice.bytes.len() > budget.bytes && !budget.is_unused {
             return Ok(None);
         }
-        let contents =
-            Contents::of(&slice, offset, queue.config.load().keeps_key_order).map_err(|error| {
+        let is_compacted = state.topic_config(shared.partition().topic).cleanup.compact;
+        let redriven = RedrivenFilter { group: &queue.group, topic: &shared.topic_name(), is_compacted };
+        let contents = Contents::of(&slice, offset, queue.config.load().keeps_key_order, &redriven).map_err(
+            |error| {
                 Refusal::new(
                     ErrorCode::CorruptMessage,
                     format!("{} can't be read at offset {offset}: {error}", shared.name()),
                 )
-            })?;
+            },
+        )?;
         if let Some(bytes) = slice.bytes.len().checked_div(contents.records.len()) {
             queue.bytes_per_record.store(bytes, Ordering::Relaxed);
         }
@@ -102,7 +106,8 @@ pub async fn acquire(
     }
 }
 
-/// What a part of the log has for a share group: no markers, and no aborted records if those were looked up.
+/// What a part of the log has for a share group: no markers, no aborted records if those were looked up, and
+/// none that were redriven for another group.
 struct Contents {
     records: Vec<LogRecord>,
     /// The offsets and the place of each batch.
@@ -110,7 +115,12 @@ struct Contents {
 }
 
 impl Contents {
-    fn of(slice: &Slice, from: Offset, with_keys: bool) -> Result<Self, BatchError> {
+    fn of(
+        slice: &Slice,
+        from: Offset,
+        with_keys: bool,
+        redriven: &RedrivenFilter<'_>,
+    ) -> Result<Self, BatchError> {
         let aborted = AbortedBatches::new(&slice.aborted);
         let mut contents = Self { records: Vec::new(), batches: Vec::new() };
         let mut at = 0;
@@ -128,7 +138,14 @@ impl Contents {
                 continue;
             }
             let is_compacted = header.record_count <= header.last_offset_delta;
-            if with_keys || is_compacted {
+            if redriven.may_skip(&header) {
+                for record in Batch::parse(slice.bytes.slice(place.clone()))?.records()? {
+                    let record = Some(record?).filter(|record| !redriven.skips(record));
+                    contents.records.extend(
+                        record.map(|it| LogRecord { offset: it.offset, key: key_of(it.key.as_deref()) }),
+                    );
+                }
+            } else if with_keys || is_compacted {
                 let batch = Batch::parse(slice.bytes.slice(place.clone()))?;
                 batch.visit(|it| {
                     contents.records.push(LogRecord { offset: it.offset, key: key_of(it.key) })
@@ -209,10 +226,15 @@ mod tests {
         (batches, Slice { bytes, next: Offset::new(9), aborted })
     }
 
+    fn contents(slice: &Slice, with_keys: bool) -> Contents {
+        let redriven = RedrivenFilter { group: &"g".into(), topic: "t", is_compacted: false };
+        Contents::of(slice, Offset::ZERO, with_keys, &redriven).unwrap()
+    }
+
     #[test]
     fn markers_aborted_and_removed_records_are_not_for_the_group() {
         let (_, slice) = log();
-        let records = |with_keys| Contents::of(&slice, Offset::ZERO, with_keys).unwrap().records;
+        let records = |with_keys| contents(&slice, with_keys).records;
         assert_eq!(records(false).iter().map(|it| it.offset.get()).collect::<Vec<_>>(), [0, 1, 6, 7, 8]);
         let keys: Vec<_> = records(true).iter().map(|it| it.key).collect();
         assert_eq!(keys, [key_of(Some(b"k")), Key::Null, Key::Null, key_of(Some(b"k")), Key::Null]);
@@ -221,7 +243,7 @@ mod tests {
     #[test]
     fn only_batches_with_acquired_records_are_sent() {
         let (batches, slice) = log();
-        let contents = Contents::of(&slice, Offset::ZERO, false).unwrap();
+        let contents = contents(&slice, false);
         let run = |first, last| AcquiredRecords {
             first: Offset::new(first),
             last: Offset::new(last),

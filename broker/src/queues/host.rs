@@ -44,7 +44,7 @@ async fn run(queues: Arc<Queues>, queue: Arc<Queue>) {
         biased;
         why = follow_metadata(&queues.state, &queue) => Err(why),
         served = serve(&queues, &queue) => served,
-        why = dead_letters::run(&queues.state, &queue) => Err(why),
+        why = dead_letters::writer::run(&queues.state, &queue) => Err(why),
     };
     if let Err(why) = ended {
         tracing::debug!(group = %queue.group, partition = queue.handle.shared().name(), %why, "closing a queue");

@@ -35,8 +35,7 @@ pub fn samples(queues: &Queues) -> Vec<Sample> {
     // So that the metric with more series stays within the limit.
     for queue in queues.first(MAX_SERIES / 6) {
         let shared = queue.handle.shared();
-        let end = shared.readable_end(queue.isolation());
-        let Ok(Some(summary)) = queue.with(|machine, _| machine.summary(end)) else { continue };
+        let Some(summary) = queue.summary() else { continue };
         let labels = [
             queue.group.to_string(),
             shared.topic_name().to_string(),

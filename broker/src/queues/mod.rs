@@ -6,7 +6,8 @@
 //! | [`session`] | the partitions of one member on this broker: its fetches and acknowledgements |
 //! | [`delivery`] | reads the records that a member can get, and acquires them |
 //! | [`host`] | the task of a queue: loads and stores its state, runs its timers |
-//! | [`dead_letters`] | writes dead letters |
+//! | [`dead_letters`] | writes, lists and redrives dead letters |
+//! | [`status`] | what the queues of a group hold, on all brokers |
 //! | [`metrics`] | what open queues hold and have done |
 //! | [`registry`] | all open queues |
 //! | [`queue`] | the state machine of one queue, as requests and its task share it |
@@ -18,5 +19,6 @@ pub mod metrics;
 pub mod queue;
 pub mod registry;
 pub mod session;
+pub mod status;
 
 pub use registry::Queues;

@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
-use vltava_coordinator::share_partition::{AcknowledgeError, Acknowledgement, SharePartition, Version};
+use vltava_coordinator::share_partition::{
+    AcknowledgeError, Acknowledgement, SharePartition, Summary, Version,
+};
 use vltava_coordinator::{GroupId, MemberId};
 use vltava_model::configs::share::ShareConfig;
 use vltava_model::{ErrorCode, LeaderEpoch, Refusal, Time};
@@ -27,6 +29,8 @@ pub struct Queue {
     pub config: ArcSwap<ShareConfig>,
     /// Of the last read: tells how many bytes to read for a number of records.
     pub bytes_per_record: AtomicUsize,
+    /// Why its dead letters can't be written, when that has lasted for a while.
+    pub dead_letter_error: ArcSwapOption<Refusal>,
     opened_at: Instant,
     phase: Mutex<Phase>,
     /// For those who wait for records, or for a state to be stored.
@@ -51,6 +55,7 @@ impl Queue {
             epoch,
             config: ArcSwap::from_pointee(config),
             bytes_per_record: AtomicUsize::new(0),
+            dead_letter_error: ArcSwapOption::empty(),
             opened_at: Instant::now(),
             phase: Mutex::new(Phase::Loading(BTreeSet::new())),
             changed: Notify::new(),
@@ -159,6 +164,12 @@ impl Queue {
         }
         self.wake_host();
         self.changed.notify_waiters();
+    }
+
+    /// `None` unless it is serving.
+    pub fn summary(&self) -> Option<Summary> {
+        let end = self.handle.shared().readable_end(self.isolation());
+        self.with(|machine, _| machine.summary(end)).ok().flatten()
     }
 
     pub fn is_idle(&self) -> bool {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 use vltava_coordinator::{GroupId, MemberId};
-use vltava_model::{ErrorCode, Refusal, TopicPartition};
+use vltava_model::{ErrorCode, PartitionIndex, Refusal, TopicId, TopicPartition};
 
 use super::queue::Queue;
 use crate::configs;
@@ -106,6 +106,17 @@ impl Queues {
     /// The first ones, by group and partition.
     pub fn first(&self, count: usize) -> Vec<Arc<Queue>> {
         self.open().all.values().take(count).cloned().collect()
+    }
+
+    pub fn of_group(&self, group: &GroupId) -> Vec<Arc<Queue>> {
+        let first = (group.clone(), TopicPartition::new(TopicId::new(0), PartitionIndex::new(0)));
+        let open = self.open();
+        open.all.range(first..).map(|(_, queue)| queue).take_while(|it| it.group == *group).cloned().collect()
+    }
+
+    /// Those whose dead letters could not be written at the last attempt, by group.
+    pub fn with_dead_letter_errors(&self) -> Vec<Arc<Queue>> {
+        self.open().all.values().filter(|queue| queue.dead_letter_error.load().is_some()).cloned().collect()
     }
 }
 

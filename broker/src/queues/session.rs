@@ -30,6 +30,8 @@ pub struct ShareSession {
     /// `None` once it has ended.
     partitions: Mutex<Option<BTreeMap<TopicPartition, SessionPartition>>>,
     may_fetch: AtomicBool,
+    is_interrupted: AtomicBool,
+    /// One of the two has changed.
     fetching_stopped: Notify,
 }
 
@@ -84,6 +86,7 @@ impl ShareSession {
             holder: format!("{:020}", SESSIONS.fetch_add(1, Ordering::Relaxed)).into(),
             partitions: Mutex::new(Some(BTreeMap::new())),
             may_fetch: AtomicBool::new(true),
+            is_interrupted: AtomicBool::new(false),
             fetching_stopped: Notify::new(),
         }
     }
@@ -157,7 +160,7 @@ impl ShareSession {
             let signals = queues.iter().flat_map(|queue| [queue.changed(), queue.handle.shared().changed()]);
             let mut signals: Vec<_> =
                 signals.chain([self.fetching_stopped.notified()]).map(Box::pin).collect();
-            if !self.may_fetch.load(Ordering::Acquire) {
+            if !self.may_fetch.load(Ordering::Acquire) || self.is_interrupted.swap(false, Ordering::AcqRel) {
                 return results;
             }
             let mut budget = Budget { records: limits.records, bytes: grant(limits.bytes), is_unused: true };
@@ -220,6 +223,20 @@ impl ShareSession {
     pub fn stop_fetching(&self) {
         self.may_fetch.store(false, Ordering::Release);
         self.fetching_stopped.notify_waiters();
+    }
+
+    /// Has the fetch that waits, or else the next one, return at once: its limits or partitions are out of date.
+    pub fn interrupt(&self) {
+        self.is_interrupted.store(true, Ordering::Release);
+        self.fetching_stopped.notify_waiters();
+    }
+
+    /// Takes back the records that the member holds, without counting their attempts.
+    pub fn take_back(&self) {
+        for queue in self.partitions().iter().flatten().filter_map(|(_, known)| known.queue.as_ref()) {
+            // A closed queue holds none.
+            let _ = queue.change(|machine, _| machine.take_back(&self.holder));
+        }
     }
 
     /// Releases all records that the member holds.

@@ -60,6 +60,12 @@ impl Backlog {
         self.offsets(from).saturating_sub(self.invisible)
     }
 
+    /// The same for a share group that has finished some of the offsets behind `from`. Markers and aborted
+    /// records may be among those, and must not be subtracted twice.
+    pub fn unfinished(&self, from: Offset, finished: u64) -> u64 {
+        if finished == 0 { self.records(from) } else { self.offsets(from).saturating_sub(finished) }
+    }
+
     /// Adds the result of a log lookup.
     pub fn add(&mut self, Unread { first_record, timestamp_ms, invisible }: Unread) {
         (self.first_record, self.timestamp_ms, self.invisible) = (first_record, timestamp_ms, invisible);
@@ -283,6 +289,7 @@ mod tests {
         let unknown = Backlog { timestamp_ms: None, ..backlog };
         assert_eq!((unknown.age_ms(at(12), 1_500), unknown.age_ms(at(30), 1_500)), (None, Some(0)));
         let marker = Backlog { invisible: 1, ..unknown };
+        assert_eq!(marker.unfinished(at(27), 2), 1, "the marker is one of the two");
         assert_eq!((marker.records(at(29)), marker.age_ms(at(29), 1_500)), (0, Some(0)));
     }
 }

@@ -11,9 +11,9 @@ use vltava_proto::v1::{
 };
 
 use super::{query_existing, unknown};
-use crate::groups::GroupCoordinators;
 use crate::groups::reader::Readers;
 use crate::groups::topic;
+use crate::queues::{Queues, status};
 use crate::requests::backlog::{self, Backlog, Query};
 use crate::requests::{Caller, Operation, Resource, may};
 
@@ -22,11 +22,11 @@ const CONSUMER: &str = "consumer";
 
 /// Describes a group that this broker coordinates, without the topics that the caller may not describe.
 pub async fn describe(
-    groups: &Arc<GroupCoordinators>,
+    queues: &Arc<Queues>,
     caller: &Caller,
     request: DescribeGroupRequest,
 ) -> Result<DescribeGroupResponse, Refusal> {
-    let state = &groups.state;
+    let (state, groups) = (&queues.state, &queues.groups);
     let group = GroupId::from(request.group_id);
     let id = group.clone();
     let description = query_existing(groups, caller, Operation::Describe, &group, move |turn| {
@@ -54,12 +54,19 @@ pub async fn describe(
         Some((key, Query { partition, from, client_id }))
     };
     let (keys, queries): (Vec<_>, Vec<_>) = keys.into_iter().filter_map(query).unzip();
-    let backlogs = backlog::measure(state, &queries).await;
+    let shared =
+        queries.iter().map(|query| query.partition).filter(|_| description.group_type == GroupType::Share);
+    let shared: Vec<_> = shared.collect();
+    let (backlogs, mut statuses) =
+        tokio::join!(backlog::measure(state, &queries), status::of_group(queues, &group, &shared));
     let now_ms = state.clock.now_ms();
-    let partitions = keys
-        .iter()
-        .zip(backlogs)
-        .map(|(key, backlog)| partition((key, &readers), committed.get(key), backlog.as_ref(), now_ms));
+    let partitions = keys.iter().zip(&queries).zip(backlogs).map(|((key, query), backlog)| {
+        let mut queue = statuses.remove(&query.partition);
+        if let Some(queue) = &mut queue {
+            queue.blocking_key.take_if(|_| !may(caller, Operation::Read, &Resource::Topic(&key.topic)));
+        }
+        GroupPartition { queue, ..partition((key, &readers), committed.get(key), backlog.as_ref(), now_ms) }
+    });
     Ok(DescribeGroupResponse {
         partitions: partitions.collect(),
         group: Some(ListedGroup {
@@ -109,10 +116,11 @@ fn partition(
         metadata: committed.map(|at| at.metadata.to_string()).unwrap_or_default(),
         log_start_offset: backlog.map(|backlog| backlog.log_start.get()),
         log_end_offset: backlog.map(|backlog| backlog.end.get()),
-        lag: both.map(|(at, backlog)| backlog.records(at.offset).saturating_sub(finished)),
+        lag: both.map(|(at, backlog)| backlog.unfinished(at.offset, finished)),
         lag_ms: both.and_then(|(at, backlog)| backlog.age_ms(at.offset, now_ms)),
         lag_reason: both
             .map_or(LagReason::None, |(at, backlog)| readers.of_partition(key).lag_reason(at.offset, backlog))
             .into(),
+        queue: None,
     }
 }

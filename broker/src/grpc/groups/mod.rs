@@ -24,17 +24,19 @@ use super::caller_of;
 use crate::groups::job::Turn;
 use crate::groups::topic::OFFSETS;
 use crate::groups::{GroupCoordinators, consumed, requests as groups, share_requests};
+use crate::queues::{self, Queues};
 use crate::requests::backlog::{self, Backlog, Query};
 use crate::requests::{Caller, Operation, Resource, authorise};
 
 #[derive(Clone)]
 pub struct GroupService {
     groups: Arc<GroupCoordinators>,
+    queues: Arc<Queues>,
 }
 
 impl GroupService {
-    pub fn new(groups: Arc<GroupCoordinators>) -> Self {
-        Self { groups }
+    pub fn new(queues: Arc<Queues>) -> Self {
+        Self { groups: queues.groups.clone(), queues }
     }
 }
 
@@ -51,7 +53,7 @@ impl GroupAdmin for GroupService {
         &self,
         request: Request<DescribeGroupRequest>,
     ) -> Result<Response<DescribeGroupResponse>, Status> {
-        unary!(&self.groups, request, describe::describe)
+        unary!(&self.queues, request, describe::describe)
     }
 
     async fn alter_group_offsets(
@@ -126,6 +128,16 @@ impl GroupPeer for GroupService {
     ) -> Result<Response<StoreShareStateResponse>, Status> {
         unary!(&self.groups, request, share_requests::store_state_here)
     }
+
+    async fn describe_queues(
+        &self,
+        request: Request<DescribeQueuesRequest>,
+    ) -> Result<Response<DescribeQueuesResponse>, Status> {
+        authorise(&caller_of(&request), Operation::ClusterAction, &Resource::Cluster)
+            .map_err(status::from_refusal)?;
+        let queues = queues::status::local(&self.queues, &request.into_inner().group_id.into()).await;
+        Ok(Response::new(DescribeQueuesResponse { queues }))
+    }
 }
 
 /// The error for a group that has neither members nor offsets.
@@ -135,7 +147,7 @@ fn unknown(group: &GroupId) -> Refusal {
 
 /// As [`groups::ask`], for a group that may not exist: without `__consumer_offsets` no broker coordinates
 /// any. Fails with `GROUP_ID_NOT_FOUND` then, or with `BROKER_NOT_AVAILABLE` if the metadata may be stale.
-async fn query_existing<T: Send + 'static>(
+pub async fn query_existing<T: Send + 'static>(
     groups: &GroupCoordinators,
     caller: &Caller,
     operation: Operation,

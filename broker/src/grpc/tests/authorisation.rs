@@ -236,6 +236,48 @@ fn group_rows() -> Vec<Row> {
     ]
 }
 
+fn share_rows() -> Vec<Row> {
+    use Operation::{Describe, Read, Write};
+    let group_id = || "jobs".to_owned();
+    let jobs = |operation| (operation, ResourceType::Group, "jobs");
+    let topics = vec![ORDERS.into()];
+    let heartbeat =
+        ShareHeartbeatRequest { group_id: group_id(), member_id: "m".into(), topics, ..Default::default() };
+    let open = share_consume_request::Action::Open(OpenShareSession { group_id: group_id(), format: 0 });
+    let topic_id = TopicId::new(3).to_bytes().to_vec().into();
+    let partition = Some(DeadLetterPartition { group_id: group_id(), topic_id, partition: 0 });
+    let range = Some(DeadLetterRange { partition: partition.clone(), ..Default::default() });
+    let redrive = RedriveDeadLettersRequest {
+        partition: partition.clone(),
+        offsets: vec![0],
+        target_topic: "new".into(),
+    };
+    vec![
+        row("ShareGroup/Heartbeat", [jobs(Read), orders(Describe)], heartbeat),
+        row("ShareGroup/Consume", [jobs(Read)], ShareConsumeRequest { action: Some(open) }),
+        row(
+            "DeadLetters/DescribeDeadLetters",
+            [jobs(Describe)],
+            DescribeDeadLettersRequest { group_id: group_id() },
+        ),
+        row(
+            "DeadLetters/ListDeadLetters",
+            [jobs(Describe), orders(Read)],
+            ListDeadLettersRequest { range, ..Default::default() },
+        ),
+        row(
+            "DeadLetters/RedriveDeadLetters",
+            [jobs(Read), orders(Read), (Write, ResourceType::Topic, "new")],
+            redrive,
+        ),
+        row(
+            "DeadLetters/DiscardDeadLetters",
+            [jobs(Read), orders(Read)],
+            DiscardDeadLettersRequest { partition, offsets: vec![0] },
+        ),
+    ]
+}
+
 fn transaction_rows(producer: &ProducerIdentity) -> Vec<Row> {
     use Operation::{Alter, Describe, Read, Write};
     let transactional_id = || PAYER.to_owned();
@@ -274,6 +316,7 @@ fn peer_rows() -> Vec<Row> {
         row("GroupPeer/ListCommitted", node(), ListCommittedRequest::default()),
         row("GroupPeer/LoadShareState", node(), LoadShareStateRequest::default()),
         row("GroupPeer/StoreShareState", node(), StoreShareStateRequest::default()),
+        row("GroupPeer/DescribeQueues", node(), DescribeQueuesRequest::default()),
         row("TransactionPeer/EndTransaction", node(), EndTransactionRequest::default()),
         row("TransactionPeer/JoinTransaction", node(), JoinTransactionRequest::default()),
         row("TransactionPeer/ForwardInit", node(), InitTransactionsRequest::default()),
@@ -422,6 +465,7 @@ async fn each_method_needs_its_permissions_and_no_others() {
             cluster_rows(),
             log_rows(&broker.payer),
             group_rows(),
+            share_rows(),
             transaction_rows(&broker.payer),
             peer_rows(),
         ];

@@ -16,8 +16,8 @@ use vltava_model::{
     ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Refusal, TopicId, TopicPartition,
 };
 
+use super::invalid;
 use super::sessions::{FINAL_EPOCH, OPEN_EPOCH, SessionKey};
-use super::{invalid, member_id};
 use crate::configs;
 use crate::groups::consumer_records::partitions;
 use crate::groups::share_requests;
@@ -188,7 +188,7 @@ fn session_key(
     share_requests::check_level(&context.state)?;
     let group = group.filter(|id| !id.is_empty()).ok_or_else(|| invalid("GroupId must not be empty"))?;
     authorise(&context.caller, Operation::Read, &Resource::Group(&group))?;
-    Ok((GroupId::from(group), member_id(&member.unwrap_or_default())?))
+    Ok((GroupId::from(group), share_requests::member_id(&member.unwrap_or_default())?))
 }
 
 /// A negative index becomes one that no topic has, and is the same again in the response.

@@ -12,7 +12,7 @@ use vltava_kafka::messages::share_group_heartbeat_response::{
 use vltava_metadata::Image;
 use vltava_model::{ErrorCode, Refusal, TopicId};
 
-use super::{invalid, member_id};
+use super::invalid;
 use crate::groups::consumer_records::by_topic;
 use crate::groups::{requests as groups, share_requests};
 use crate::kafka::context::Context;
@@ -72,7 +72,7 @@ fn parse_heartbeat(
         return Err(invalid("GroupId and RackId must not be empty"));
     }
     Ok(ShareHeartbeat {
-        member: member_id(&request.member_id)?,
+        member: share_requests::member_id(&request.member_id)?,
         status,
         rack: request.rack_id.map(Into::into),
         client: groups::client(&context.caller),

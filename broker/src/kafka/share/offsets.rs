@@ -91,7 +91,7 @@ async fn describe_group(
                 .map(|partition| OffsetKey { topic: (*topic_name).into(), partition });
             let found = key.ok().and_then(|key| known.get(&key));
             let lag = found.and_then(|(at, backlog)| {
-                Some(backlog.as_ref()?.records(at.committed.offset).saturating_sub(at.finished))
+                Some(backlog.as_ref()?.unfinished(at.committed.offset, at.finished))
             });
             DescribedPartition {
                 partition_index,

@@ -9,10 +9,13 @@
 //! | `membership` | heartbeats, sessions, new assignments |
 //! | `assignor` | which members read which partitions of a topic |
 //! | `states` | loads, stores, resets and deletes record states |
+//! | `dead_letters`, `offset_ranges` | which dead letters are redriven or discarded |
 //! | `records` | what is stored |
 
 mod assignor;
+mod dead_letters;
 mod membership;
+mod offset_ranges;
 mod records;
 mod states;
 
@@ -22,7 +25,9 @@ use imbl::{OrdMap, OrdSet};
 use vltava_model::{ErrorCode, Refusal, Time, TopicPartition};
 
 pub(crate) use self::assignor::NAME as ASSIGNOR;
+pub use self::dead_letters::{DeadLetterChange, DeadLetterState, RedriveProducer, RedriveStep};
 pub use self::membership::ShareHeartbeat;
+pub use self::offset_ranges::OffsetRanges;
 pub use self::records::{Owner, Progress, ShareAssignment, ShareGroupFact, ShareMember, ShareState};
 pub use self::states::{LoadedShareState, ShareWrite};
 use crate::coordinator::Coordinator;
@@ -46,6 +51,8 @@ pub(crate) struct ShareGroup {
     pub epoch: i32,
     pub members: OrdMap<MemberId, Member>,
     pub states: OrdMap<TopicPartition, Arc<ShareState>>,
+    /// By the partition of a dead-letter topic.
+    dead_letters: OrdMap<TopicPartition, Arc<DeadLetterState>>,
     /// Topics may have changed while no coordinator was running.
     is_outdated: bool,
     /// Its entry in the timers.
@@ -84,6 +91,10 @@ impl ShareGroups {
             ShareGroupFact::Assignment(_, None) => {}
             ShareGroupFact::State(partition, Some(state)) => _ = group.states.insert(partition, state),
             ShareGroupFact::State(partition, None) => _ = group.states.remove(&partition),
+            ShareGroupFact::DeadLetters(partition, Some(state)) => {
+                _ = group.dead_letters.insert(partition, state)
+            }
+            ShareGroupFact::DeadLetters(partition, None) => _ = group.dead_letters.remove(&partition),
         }
     }
 
@@ -99,6 +110,9 @@ impl ShareGroups {
             for (partition, state) in &group.states {
                 emit(&mut output, id, ShareGroupFact::State(*partition, Some(state.clone())));
             }
+            for (partition, state) in &group.dead_letters {
+                emit(&mut output, id, ShareGroupFact::DeadLetters(*partition, Some(state.clone())));
+            }
         }
         output.records
     }
@@ -111,8 +125,12 @@ impl ShareGroups {
 
     /// Deletes a group without members, with the states of its records.
     pub fn delete(&mut self, id: &GroupId, output: &mut Output) -> Result<(), ErrorCode> {
-        for partition in self.empty_group(id)?.states.keys() {
+        let group = self.empty_group(id)?;
+        for partition in group.states.keys() {
             emit(output, id, ShareGroupFact::State(*partition, None));
+        }
+        for partition in group.dead_letters.keys() {
+            emit(output, id, ShareGroupFact::DeadLetters(*partition, None));
         }
         emit(output, id, ShareGroupFact::Group(None));
         self.schedule(id, None);

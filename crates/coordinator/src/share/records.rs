@@ -5,12 +5,15 @@ use std::sync::Arc;
 
 use vltava_model::{LeaderEpoch, TopicPartition};
 
+use super::dead_letters::DeadLetterState;
 use crate::ids::MemberId;
 use crate::record::{PARTITION_BYTES, names_size};
 use crate::share_partition::StoredState;
 
 /// The size of a run of unfinished records, in bytes.
 const RUN_BYTES: usize = 30;
+/// The size of a dead letter in a step of a redrive, in bytes.
+const LETTER_BYTES: usize = 40;
 
 /// The parts of a share group's state, each with a key of its own; `None` deletes it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,6 +23,7 @@ pub enum ShareGroupFact {
     Member(MemberId, Option<Arc<ShareMember>>),
     Assignment(MemberId, Option<ShareAssignment>),
     State(TopicPartition, Option<Arc<ShareState>>),
+    DeadLetters(TopicPartition, Option<Arc<DeadLetterState>>),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -72,7 +76,11 @@ impl ShareGroupFact {
     pub const fn is_tombstone(&self) -> bool {
         matches!(
             self,
-            Self::Group(None) | Self::Member(_, None) | Self::Assignment(_, None) | Self::State(_, None)
+            Self::Group(None)
+                | Self::Member(_, None)
+                | Self::Assignment(_, None)
+                | Self::State(_, None)
+                | Self::DeadLetters(_, None)
         )
     }
 
@@ -86,8 +94,13 @@ impl ShareGroupFact {
             Self::State(_, Some(state)) => {
                 RUN_BYTES * state.progress.as_ref().map_or(0, |progress| progress.records.unfinished.len())
             }
+            Self::DeadLetters(_, Some(state)) => {
+                let varint_bytes = |distance: u64| distance.checked_ilog2().unwrap_or(0) as usize / 7 + 1;
+                let done: usize = state.done.distances().map(varint_bytes).sum();
+                done + LETTER_BYTES * state.step.as_ref().map_or(0, |step| step.letters.len())
+            }
             Self::Member(id, None) | Self::Assignment(id, None) => id.as_str().len(),
-            Self::Group(_) | Self::State(_, None) => 0,
+            Self::Group(_) | Self::State(_, None) | Self::DeadLetters(_, None) => 0,
         }
     }
 }

@@ -158,10 +158,15 @@ impl Coordinator {
     ) {
         let mut obsolete = Vec::new();
         for (id, group) in &self.shares.groups {
-            obsolete.extend(group.states.keys().filter(|it| is_gone(**it)).map(|it| (id.clone(), *it)));
+            let partitions = group.states.keys().chain(group.dead_letters.keys());
+            obsolete.extend(partitions.filter(|it| is_gone(**it)).map(|it| (id.clone(), *it)));
         }
         for (id, partition) in obsolete {
-            self.shares.groups[&id].delete_state(&id, partition, output);
+            let group = &mut self.shares.groups[&id];
+            group.delete_state(&id, partition, output);
+            if group.dead_letters.remove(&partition).is_some() {
+                emit(output, &id, ShareGroupFact::DeadLetters(partition, None));
+            }
         }
     }
 

@@ -47,6 +47,8 @@ pub struct DeadLetter {
     pub offset: Offset,
     pub deliveries: u16,
     pub cause: DeadLetterCause,
+    /// Whether it was due before the state was loaded: an earlier leader may have written it.
+    pub is_inherited: bool,
 }
 
 /// The state, for operators.
@@ -175,6 +177,19 @@ impl SharePartition {
         }
     }
 
+    /// Takes back all that a member holds and has not begun. The attempts don't count, which is how they are
+    /// stored already.
+    pub fn take_back(&mut self, member: &MemberId) {
+        let Some(holder) = self.members.get_mut(member) else { return };
+        for record in &mut self.window.records {
+            if matches!(record.state, RecordState::Acquired { member, .. } if member == holder.number) {
+                record.state = RecordState::Available;
+                record.deliveries -= 1;
+                holder.allowance.give_back();
+            }
+        }
+    }
+
     /// When the next lock or delay ends.
     pub fn next_tick(&self) -> Option<Time> {
         let end = |record: &WindowRecord| match record.state {
@@ -219,7 +234,8 @@ impl SharePartition {
     pub fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
         self.window.records.iter().filter_map(|record| match record.state {
             RecordState::Archiving(cause) if self.is_stored(record.changed_in) => {
-                Some(DeadLetter { offset: record.offset, deliveries: record.deliveries, cause })
+                let is_inherited = record.changed_in == Version::default();
+                Some(DeadLetter { offset: record.offset, deliveries: record.deliveries, cause, is_inherited })
             }
             _ => None,
         })

@@ -115,6 +115,7 @@ fn key(record: &Record) -> String {
             ShareGroupFact::Member(id, _) => format!("share member {group} {id}"),
             ShareGroupFact::Assignment(id, _) => format!("share assignment {group} {id}"),
             ShareGroupFact::State(partition, _) => format!("share state {group} {partition}"),
+            ShareGroupFact::DeadLetters(partition, _) => format!("dead letters {group} {partition}"),
         },
         Record::Consumer { group, fact } => match fact {
             ConsumerGroupFact::Group(_) => format!("epoch {group}"),

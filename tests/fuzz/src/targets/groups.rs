@@ -116,6 +116,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         ShareGroupFact::Member("a".into(), Some(Arc::new(member))),
         ShareGroupFact::Assignment("a".into(), Some(assignment)),
         ShareGroupFact::State(partition(0), Some(Arc::default())),
+        ShareGroupFact::DeadLetters(partition(0), Some(Arc::default())),
     ] {
         push(&mut of_share_group, records::encode(Record::Share { group: "s".into(), fact }));
     }

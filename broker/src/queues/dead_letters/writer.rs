@@ -1,39 +1,37 @@
 //! Writes a dead letter for each record that a share group gives up, with Kafka's headers (KIP-1191). A record keeps
 //! its place in the window until its dead letter is on every in-sync replica, however long that takes.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use vltava_coordinator::share_partition::{DeadLetter, DeadLetterCause};
+use vltava_coordinator::share_partition::DeadLetter;
 use vltava_metadata::TopicImage;
-use vltava_model::batch::{Batch, BatchBuilder, Compression, Record, RecordHeader, record_len_bound};
+use vltava_model::batch::{Batch, BatchBuilder, Compression, Record, record_len_bound};
 use vltava_model::configs::table::{
     DEAD_LETTER_AUTO_CREATE, DEAD_LETTER_GROUP_ENABLE, MESSAGE_TIMESTAMP_TYPE,
 };
 use vltava_model::{ErrorCode, Offset, PartitionIndex, Refusal};
 use vltava_proto::status;
-use vltava_proto::v1::log_client::LogClient;
-use vltava_proto::v1::produce_request::Payload;
-use vltava_proto::v1::{self, CreateTopicsRequest, NewTopic, ProduceRequest};
+use vltava_proto::v1::{CreateTopicsRequest, NewTopic};
 use vltava_transport::client_log;
 
-use super::queue::Queue;
+use super::{headers, leaders};
 use crate::configs;
-use crate::requests::append::{self, Append};
+use crate::queues::queue::Queue;
 use crate::requests::read::{self, Isolation, Position};
-use crate::requests::{Caller, TopicRef, admin};
-use crate::shard::command::Acks;
+use crate::requests::{Caller, admin};
 use crate::state::BrokerState;
 
 /// The most dead letters of one append.
 const LETTERS_MAX: usize = 500;
 /// Another dead letter is added to a batch up to this size.
 const BATCH_BYTES: usize = 1 << 20;
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// Reached after three seconds of failures.
+const REPORTED_BACKOFF: Duration = Duration::from_secs(3);
 
 /// Only topics with this prefix are created, so that a group's config can't take any name.
 const CREATED_PREFIX: &str = "dlq.";
@@ -41,6 +39,8 @@ const CREATED_PREFIX: &str = "dlq.";
 /// Returns when the queue is closed.
 pub async fn run(state: &Arc<BrokerState>, queue: &Queue) -> Refusal {
     let mut backoff = RETRY_BACKOFF_MIN;
+    // Those that were sent without a result. The window bounds them.
+    let mut in_doubt = BTreeSet::new();
     loop {
         let changed = queue.changed();
         let Some(topic) = queue.config.load().dead_letter_topic.clone() else {
@@ -53,13 +53,15 @@ pub async fn run(state: &Arc<BrokerState>, queue: &Queue) -> Refusal {
                 Err(closed) => return closed,
             };
         if letters.is_empty() {
+            in_doubt.clear();
             changed.await;
             continue;
         }
         // Boxed, or every queue's task would have room for it.
-        match Box::pin(write(state, queue, &topic, &letters)).await {
+        match Box::pin(write(state, queue, &topic, (&letters, &mut in_doubt))).await {
             Ok(count) => {
                 backoff = RETRY_BACKOFF_MIN;
+                queue.dead_letter_error.store(None);
                 let written = &letters[..count];
                 // The next round finds a closed queue.
                 let _ = queue
@@ -71,6 +73,10 @@ pub async fn run(state: &Arc<BrokerState>, queue: &Queue) -> Refusal {
                 {
                     let partition = queue.handle.shared().name();
                     tracing::warn!(group = %queue.group, partition, %refusal, "dead letters can't be written: the group stops when they fill its window{left_out}");
+                }
+                // Not at once: an election is no reason for a warning.
+                if backoff >= REPORTED_BACKOFF {
+                    queue.dead_letter_error.store(Some(Arc::new(refusal)));
                 }
                 tokio::time::sleep(backoff).await;
                 backoff = (2 * backoff).min(RETRY_BACKOFF_MAX);
@@ -84,7 +90,7 @@ async fn write(
     state: &Arc<BrokerState>,
     queue: &Queue,
     topic: &str,
-    letters: &[DeadLetter],
+    (letters, in_doubt): (&[DeadLetter], &mut BTreeSet<Offset>),
 ) -> Result<usize, Refusal> {
     let topic = find_topic(state, topic).await?;
     let bytes_max = usize::try_from(state.topic_config(topic.id).max_message_bytes).unwrap_or(usize::MAX);
@@ -93,8 +99,11 @@ async fn write(
     let now_ms = state.clock.now_ms();
     let mut batch = BatchBuilder::new(Compression::None);
     let mut originals = Vec::new();
+    let source_topic = queue.handle.shared().topic_name();
     for letter in letters {
-        let headers = headers(queue, letter);
+        let source = (&queue.group, &*source_topic, queue.handle.partition());
+        let headers =
+            headers::of_letter(source, letter, letter.is_inherited || in_doubt.contains(&letter.offset));
         if copies && originals.last().is_none_or(|last: &Record| last.offset < letter.offset) {
             originals = read_batch(state, queue, letter.offset).await?;
         }
@@ -113,27 +122,11 @@ async fn write(
     }
     let count = batch.record_count() as usize;
     let partition = PartitionIndex::new(queue.handle.partition().partition.get() % topic.partition_count());
-    append_to(state, &topic, partition, batch.build()).await?;
+    let sent = || letters[..count].iter().map(|letter| letter.offset);
+    in_doubt.extend(sent());
+    leaders::append(state, topic.topic_partition(partition), batch.build()).await?;
+    sent().for_each(|offset| _ = in_doubt.remove(&offset));
     Ok(count)
-}
-
-fn headers(queue: &Queue, letter: &DeadLetter) -> Vec<RecordHeader> {
-    let partition = queue.handle.partition();
-    let message = match letter.cause {
-        DeadLetterCause::Rejected => "rejected by a member",
-        DeadLetterCause::DeliveryLimit => "delivery limit reached",
-    };
-    let headers = [
-        ("topic", queue.handle.shared().topic_name().to_string()),
-        // Not among Kafka's. The name may belong to another topic by the time that the record is looked for.
-        ("topic.id", partition.topic.to_string()),
-        ("partition", partition.partition.to_string()),
-        ("offset", letter.offset.to_string()),
-        ("group", queue.group.to_string()),
-        ("delivery.count", letter.deliveries.to_string()),
-        ("message", message.to_owned()),
-    ];
-    headers.map(|(name, value)| RecordHeader::new(format!("__dlq.errors.{name}"), Some(value.into()))).into()
 }
 
 /// The records of the batch that has an offset; none if that was deleted.
@@ -184,42 +177,4 @@ async fn find_topic(state: &BrokerState, name: &str) -> Result<Arc<TopicImage>, 
         return Err(Refusal::new(ErrorCode::InvalidConfig, message));
     }
     Ok(topic)
-}
-
-/// Appends at the partition's leader, on any broker.
-async fn append_to(
-    state: &Arc<BrokerState>,
-    topic: &TopicImage,
-    partition: PartitionIndex,
-    batch: Bytes,
-) -> Result<(), Refusal> {
-    let leader = topic.partition(partition).and_then(|it| it.leader).ok_or_else(|| {
-        Refusal::new(ErrorCode::LeaderNotAvailable, format!("{}-{partition} has no leader now", topic.name))
-    })?;
-    if leader == state.node_id {
-        let append = Append {
-            topic: TopicRef::with_id(topic.id),
-            partition,
-            acks: Acks::All,
-            timeout: WRITE_TIMEOUT,
-            expected_epoch: None,
-            transaction: None,
-        };
-        let pending =
-            append::begin(state, &Caller::node(), &append, |_| Ok(batch), std::time::Instant::now());
-        return pending.wait(state).await.map(drop);
-    }
-    let request = ProduceRequest {
-        topic_id: topic.id.to_bytes().to_vec().into(),
-        partition: partition.get(),
-        acks: v1::Acks::All.into(),
-        timeout_ms: WRITE_TIMEOUT.as_millis() as u32,
-        payload: Some(Payload::Batch(batch)),
-        ..ProduceRequest::default()
-    };
-    let call = async |channel| LogClient::new(channel).append(request).await;
-    match state.peers.request(leader, 2 * WRITE_TIMEOUT, call).await?.error {
-        Some(error) => Err(Refusal::new(status::code_of(&error), error.message)),
-        None => Ok(()),
-    }
 }

@@ -1,0 +1,196 @@
+//! The headers of dead letters, which are Kafka's (KIP-1191) and two more, and of redriven records.
+
+use std::str::FromStr;
+
+use vltava_coordinator::share_partition::{DeadLetter, DeadLetterCause};
+use vltava_coordinator::{GroupId, RedriveProducer};
+use vltava_model::batch::{BatchHeader, Record, RecordHeader};
+use vltava_model::{Offset, PartitionIndex, Sequence, TopicId, TopicPartition};
+
+const PREFIX: &str = "__dlq.errors.";
+const REDRIVEN_FOR: &str = "redriven-for";
+
+/// A dead letter as it was read.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Letter {
+    pub offset: Offset,
+    pub timestamp_ms: i64,
+    pub source: Source,
+    pub deliveries: u32,
+    pub reason: String,
+    /// Whether an earlier attempt to write it may have succeeded.
+    pub may_be_repeated: bool,
+    pub copy: Option<Record>,
+}
+
+/// The record that a dead letter is about.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Source {
+    pub topic: String,
+    /// Dead letters that Kafka has written don't have it.
+    pub topic_id: Option<TopicId>,
+    pub partition: PartitionIndex,
+    pub offset: Offset,
+}
+
+/// They follow the record's own headers.
+pub fn of_letter(
+    (group, topic, partition): (&GroupId, &str, TopicPartition),
+    letter: &DeadLetter,
+    may_be_repeated: bool,
+) -> Vec<RecordHeader> {
+    let message = match letter.cause {
+        DeadLetterCause::Rejected => "rejected by a member",
+        DeadLetterCause::DeliveryLimit => "delivery limit reached",
+    };
+    let headers = [
+        ("topic", topic.to_owned()),
+        // The name may belong to another topic by the time that the record is looked for.
+        ("topic.id", partition.topic.to_string()),
+        ("partition", partition.partition.to_string()),
+        ("offset", letter.offset.to_string()),
+        ("group", group.to_string()),
+        ("delivery.count", letter.deliveries.to_string()),
+        ("message", message.to_owned()),
+    ];
+    let headers = headers.into_iter().chain(may_be_repeated.then(|| ("repeated", "true".to_owned())));
+    headers.map(|(name, value)| RecordHeader::new(format!("{PREFIX}{name}"), Some(value.into()))).collect()
+}
+
+impl Letter {
+    /// `None` unless the record is a dead letter of this group.
+    pub fn parse(mut record: Record, group: &GroupId) -> Option<Self> {
+        // The copy may be another group's dead letter, with the same headers.
+        let first = record.headers.iter().rposition(|it| it.key.strip_prefix(PREFIX) == Some("topic"))?;
+        let (own, others): (Vec<_>, Vec<_>) =
+            record.headers.split_off(first).into_iter().partition(|it| it.key.starts_with(PREFIX));
+        record.headers.extend(others);
+        if text(&own, "group")? != group.as_str() {
+            return None;
+        }
+        let source = Source {
+            topic: text(&own, "topic")?.to_owned(),
+            topic_id: parsed(&own, "topic.id"),
+            partition: PartitionIndex::new(parsed(&own, "partition")?),
+            offset: Offset::from_wire(parsed(&own, "offset")?)?,
+        };
+        let has_copy = record.key.is_some() || record.value.is_some() || !record.headers.is_empty();
+        Some(Self {
+            offset: record.offset,
+            timestamp_ms: record.timestamp_ms,
+            source,
+            deliveries: parsed(&own, "delivery.count").unwrap_or(0),
+            reason: text(&own, "message").unwrap_or_default().to_owned(),
+            may_be_repeated: text(&own, "repeated").is_some(),
+            copy: has_copy.then_some(record),
+        })
+    }
+}
+
+fn text<'a>(headers: &'a [RecordHeader], name: &str) -> Option<&'a str> {
+    let header = headers.iter().find(|header| header.key.strip_prefix(PREFIX) == Some(name))?;
+    std::str::from_utf8(header.value.as_deref()?).ok()
+}
+
+fn parsed<T: FromStr>(headers: &[RecordHeader], name: &str) -> Option<T> {
+    text(headers, name)?.parse().ok()
+}
+
+/// Replaces the header of an earlier redrive, with none if the record is for all groups.
+pub fn set_redriven_for(headers: &mut Vec<RecordHeader>, group: Option<&GroupId>, topic: &str) {
+    headers.retain(|header| header.key != REDRIVEN_FOR);
+    headers
+        .extend(group.map(|group| RecordHeader::new(REDRIVEN_FOR, Some(format!("{group}@{topic}").into()))));
+}
+
+/// Tells the records that were redriven for other groups than one, in one topic.
+pub struct RedrivenFilter<'a> {
+    pub group: &'a GroupId,
+    pub topic: &'a str,
+    pub is_compacted: bool,
+}
+
+impl RedrivenFilter<'_> {
+    /// Whether the records of a batch have to be looked at.
+    pub fn may_skip(&self, batch: &BatchHeader) -> bool {
+        match batch.producer() {
+            Some(stamp) => {
+                stamp.epoch >= RedriveProducer::FIRST_EPOCH
+                    && stamp.base_sequence == Sequence::ZERO
+                    && !batch.is_transactional
+            }
+            // Compaction takes the producer from old batches.
+            None => self.is_compacted,
+        }
+    }
+
+    pub fn skips(&self, record: &Record) -> bool {
+        let header = record.headers.iter().rfind(|header| header.key == REDRIVEN_FOR);
+        let value = header.and_then(|header| std::str::from_utf8(header.value.as_deref()?).ok());
+        // A topic's name has no '@'.
+        let named = value.and_then(|value| value.rsplit_once('@'));
+        named.is_some_and(|(group, topic)| topic == self.topic && group != self.group.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(headers: Vec<RecordHeader>) -> Record {
+        Record { offset: Offset::new(9), timestamp_ms: 5, key: None, value: None, headers }
+    }
+
+    fn headers(group: &str, offset: u64) -> Vec<RecordHeader> {
+        let cause = DeadLetterCause::Rejected;
+        let letter = DeadLetter { offset: Offset::new(offset), deliveries: 2, cause, is_inherited: false };
+        let partition = TopicPartition::new(TopicId::new(0xabc), PartitionIndex::new(3));
+        of_letter((&group.into(), "jobs", partition), &letter, offset == 2)
+    }
+
+    #[test]
+    fn the_dead_letter_of_a_dead_letter_has_the_first_as_its_copy() {
+        let twice = record([headers("a", 1), headers("b", 2)].concat());
+        assert_eq!(Letter::parse(twice.clone(), &"a".into()), None);
+        let outer = Letter::parse(twice, &"b".into()).unwrap();
+        assert_eq!((outer.source.offset.get(), outer.may_be_repeated), (2, true));
+        let inner = Letter::parse(outer.copy.unwrap(), &"a".into()).unwrap();
+        let source = Source {
+            topic: "jobs".into(),
+            topic_id: Some(TopicId::new(0xabc)),
+            partition: PartitionIndex::new(3),
+            offset: Offset::new(1),
+        };
+        assert_eq!(
+            (inner.source, inner.deliveries, inner.may_be_repeated, inner.copy),
+            (source, 2, false, None)
+        );
+    }
+
+    #[test]
+    fn a_record_with_unreadable_headers_is_no_dead_letter() {
+        for broken in ["partition", "offset", "group", "topic"] {
+            let mut headers = headers("a", 1);
+            headers
+                .iter_mut()
+                .filter(|it| it.key.ends_with(broken))
+                .for_each(|it| it.value = Some(vec![0xff].into()));
+            assert_eq!(Letter::parse(record(headers), &"a".into()), None, "{broken}");
+        }
+    }
+
+    #[test]
+    fn only_other_groups_skip_a_redriven_record_and_only_in_its_topic() {
+        let mut headers = Vec::new();
+        set_redriven_for(&mut headers, Some(&"earlier".into()), "jobs");
+        set_redriven_for(&mut headers, Some(&"a@b".into()), "jobs");
+        let redriven = record(headers);
+        let skips = |group: &str, topic| {
+            RedrivenFilter { group: &group.into(), topic, is_compacted: false }.skips(&redriven)
+        };
+        assert_eq!(
+            [skips("a@b", "jobs"), skips("earlier", "jobs"), skips("a", "copies")],
+            [false, true, false]
+        );
+    }
+}

@@ -1,0 +1,63 @@
+//! The record of a dead letter: its copy, or else the original in the topic that the group has read.
+
+use std::sync::Arc;
+
+use vltava_model::batch::Record;
+use vltava_model::{ErrorCode, Offset, Refusal, TopicPartition};
+
+use super::headers::{Letter, Source};
+use super::leaders::{self, ReadRecords};
+use crate::requests::{Caller, Operation, Resource, authorise};
+use crate::state::BrokerState;
+
+/// The record, or why it can't be had, now or later.
+pub type RecordOrLoss = Result<Record, Refusal>;
+
+pub struct Originals<'a> {
+    state: &'a Arc<BrokerState>,
+    caller: &'a Caller,
+    /// The last read, and where it began: neighbouring dead letters are mostly about neighbouring records.
+    last: Option<(TopicPartition, Offset, ReadRecords)>,
+}
+
+impl<'a> Originals<'a> {
+    pub fn new(state: &'a Arc<BrokerState>, caller: &'a Caller) -> Self {
+        Self { state, caller, last: None }
+    }
+
+    /// # Errors
+    /// When the original's partition can't be read now.
+    pub async fn record_of(&mut self, letter: &Letter) -> Result<RecordOrLoss, Refusal> {
+        if let Some(copy) = &letter.copy {
+            return Ok(Ok(copy.clone()));
+        }
+        let Source { topic_id, partition, offset, .. } = letter.source;
+        let image = self.state.image();
+        let found =
+            topic_id.and_then(|id| image.topic(id)).filter(|topic| topic.partition(partition).is_some());
+        let Some(topic) = found else { return Ok(Err(deleted(&letter.source))) };
+        // Whoever may write to the dead-letter topic can name any record.
+        if let Err(refusal) = authorise(self.caller, Operation::Read, &Resource::Topic(&topic.name)) {
+            let message = format!("{} may not read topic '{}'", self.caller.principal, letter.source.topic);
+            return Ok(Err(Refusal { message, ..refusal }));
+        }
+        let partition = topic.topic_partition(partition);
+        let has_it = |(of, from, read): &(_, Offset, ReadRecords)| {
+            *of == partition && (*from..read.next).contains(&offset)
+        };
+        let last = match self.last.take().filter(has_it) {
+            Some(last) => last,
+            None => (partition, offset, leaders::read(self.state, partition, offset).await?),
+        };
+        let records = &self.last.insert(last).2.records;
+        let place = records.binary_search_by_key(&offset, |record| record.offset);
+        Ok(place.map(|place| records[place].clone()).map_err(|_| deleted(&letter.source)))
+    }
+}
+
+fn deleted(Source { topic, partition, offset, .. }: &Source) -> Refusal {
+    let message = format!(
+        "the dead letter has no copy of its record, and offset {offset} of {topic}-{partition} was deleted"
+    );
+    Refusal::new(ErrorCode::OffsetOutOfRange, message)
+}
