@@ -4,6 +4,7 @@
 mod access;
 mod activity;
 mod condition;
+mod dead_letters;
 mod deleted_topics;
 mod diagnostics;
 mod groups;
@@ -18,6 +19,7 @@ use vltava_model::{ErrorCode, TopicId};
 use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::*;
 
+pub use self::dead_letters::DeadLetterScan;
 pub use self::deleted_topics::DeleteOptions;
 use self::retry::{CallKind, SHORT_RETRY_TIMEOUT, call};
 pub use self::topic_survey::TopicSurvey;

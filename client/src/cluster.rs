@@ -245,9 +245,15 @@ impl Client {
         &self,
         address: &str,
     ) -> Result<(LogClient<SecuredChannel>, StreamSlot), ClientError> {
+        let (channel, slot) = self.stream_channel(address)?;
+        Ok((log_client(channel), slot))
+    }
+
+    /// The same for a stream of any service.
+    pub(crate) fn stream_channel(&self, address: &str) -> Result<(SecuredChannel, StreamSlot), ClientError> {
         let mut cache = self.cache();
         let (channel, slot) = self.connections(&mut cache, address)?.reserve_slot(|| self.open(address))?;
-        Ok((log_client(self.with_credentials(channel)), slot))
+        Ok((self.with_credentials(channel), slot))
     }
 
     /// Updates the cache from a response, and starts the metadata watcher unless it runs.

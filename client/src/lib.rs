@@ -36,6 +36,7 @@
 //! | [`producer`] | [`Producer`]: batches by partition, retries in order, idempotence, bounded memory |
 //! | [`transactions`] | [`TransactionalProducer`]: records and consumer offsets that are committed atomically |
 //! | [`consumer`] | [`Consumer`]: manual or group assignment, positions, commits, pausing, leader changes |
+//! | [`consumer::share`] | [`ShareConsumer`]: a member of a share group, which acknowledges single records |
 //! | [`admin`] | [`Admin`]: topics, configs, brokers, the controller quorum |
 //! | [`security`] | [`Security`]: TLS and credentials |
 //! | [`error`] | [`ClientError`]: what failed, whether to retry, and whether the request took effect |
@@ -59,9 +60,10 @@ mod topic_id_guard;
 pub mod transactions;
 mod waits;
 
-pub use admin::{Admin, DeleteOptions, TopicSurvey};
+pub use admin::{Admin, DeadLetterScan, DeleteOptions, TopicSurvey};
 pub use bytes::Bytes;
 pub use cluster::{Client, ClientOptions};
+pub use consumer::share::{AcknowledgeType, ShareConsumer, ShareOptions, ShareRecord};
 pub use consumer::{
     CommitOffset, ConsumedRecord, Consumer, ConsumerOptions, Isolation, OffsetReset, Rebalance, StartAt,
     Subscription, TopicPartition,

@@ -5,6 +5,7 @@ use tokio::time::timeout;
 use vltava_model::{ErrorCode, NodeId};
 use vltava_proto::v1::group_admin_client::GroupAdminClient;
 use vltava_proto::v1::new_group_offset::To;
+use vltava_proto::v1::share_group_client::ShareGroupClient;
 use vltava_proto::v1::*;
 
 use super::{Admin, CallKind, call};
@@ -25,6 +26,14 @@ impl Admin {
         let brokers = timeout(SLOW_RESPONSE, log.metadata(request)).await.ok()?.ok()?;
         self.client.update_metadata(brokers.get_ref());
         self.client.broker_address(coordinator)
+    }
+
+    /// For a member of a share group, which finds its coordinator as an administrator does.
+    pub(crate) async fn share_heartbeat(
+        &self,
+        request: ShareHeartbeatRequest,
+    ) -> Result<ShareHeartbeatResponse, ClientError> {
+        call!(self, ShareGroupClient, heartbeat, request, CallKind::Idempotent)
     }
 
     /// Lists all consumer groups; see [`ListGroupsResponse::error`] for those that are missing.

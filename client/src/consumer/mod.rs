@@ -16,6 +16,7 @@ mod fetcher;
 mod group;
 mod offsets;
 mod options;
+pub mod share;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

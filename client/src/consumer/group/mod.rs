@@ -18,6 +18,8 @@ mod session;
 mod subscription;
 mod transactional;
 
+pub(super) use session::is_permanent;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -126,7 +126,7 @@ fn stream_ended_error() -> ClientError {
 }
 
 /// Follows the server's `action`, which also covers error codes that this release does not know.
-fn is_permanent(error: &ClientError) -> bool {
+pub(in crate::consumer) fn is_permanent(error: &ClientError) -> bool {
     match error.detail() {
         Some(detail) => detail.action() == ErrorAction::GiveUp,
         None => !error.is_retriable(),
