@@ -89,6 +89,32 @@ export const resetOffsets = (group) => ({
   },
 });
 
+/** One dead letter, or else those that the form selects. @type {(group: string, id: string | null, discard: boolean) => ChangeForm} */
+export const handleDeadLetters = (group, id, discard) => ({
+  kind: "dead-letters",
+  title: `${discard ? "Discard" : "Redrive"} ${id ? `dead letter ${id}` : "dead letters"} of ${group}`,
+  action: discard ? "Discard" : "Redrive",
+  isDangerous: discard,
+  fields: () => [
+    !id && { name: "key", label: "Key", placeholder: "any" },
+    !id && { name: "reason", label: "Reason has", placeholder: "anything" },
+    !id && { name: "since", label: `Given up since (${ZONE})`, type: "datetime-local" },
+    !id && { name: "until", label: "Given up before", type: "datetime-local" },
+    !discard && { name: "to", label: "To topic", placeholder: "their own, for this group alone" },
+    !id && { name: "rate", label: "A second", type: "number", min: 1, placeholder: "as many as possible" },
+  ],
+  request: ({ key, reason, since, until, to, rate }) => ({
+    group, id, discard,
+    key: key || null,
+    reason: reason || null,
+    since_ms: since ? new Date(since).getTime() : null,
+    until_ms: until ? new Date(until).getTime() : null,
+    to: to?.trim() || null,
+    rate: numberOrNull(rate),
+  }),
+  next: () => link("dead-letters", { name: group }),
+});
+
 /** @type {(topic: string) => ChangeForm} */
 export const sendRecord = (topic) => ({
   kind: "record",

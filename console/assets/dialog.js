@@ -20,6 +20,7 @@ function open(form) {
   /** @type {{message: string, command?: string} | null} */
   let error = null;
   let isApplying = false;
+  let isStopped = false;
   /** Counts edits and previews, so that a late preview of other values is dropped. */
   let version = 0;
   /** @type {(request: object, query?: string) => Promise<ChangeReport>} */
@@ -43,7 +44,14 @@ function open(form) {
     isApplying = true;
     redraw();
     try {
-      outcome = await send(preview.request, "?apply=true");
+      // A long change takes many requests, each of which says where the next goes on.
+      const { request } = preview;
+      let { progress } = preview.report;
+      do {
+        outcome = await send(progress ? { ...request, progress } : request, "?apply=true");
+        ({ progress } = outcome);
+        if (progress) redraw();
+      } while (progress && !isStopped);
       if (form.next) location.hash = form.next(values);
     } catch (failure) {
       const refused = refusal(failure);
@@ -77,6 +85,7 @@ function open(form) {
       error && h("div", { key: "error", class: "failure", role: "alert" }, advice(error)),
       h("footer", { key: "footer" },
         h("button", { key: "close", type: "button", disabled: isApplying, onclick: () => dialog.close() }, outcome ? "Close" : "Cancel"),
+        isApplying && outcome && h("button", { key: "stop", type: "button", onclick: () => { isStopped = true; } }, "Stop"),
         // Two buttons in two places: neither a second Enter nor a double click makes the change.
         preview && h("button", { key: "apply", type: "button", class: form.isDangerous ? "primary danger" : "primary", disabled: isApplying, onclick: apply }, form.action),
         !outcome && h("button", { key: "preview", class: preview ? null : "primary", disabled: isApplying }, "Preview"))));

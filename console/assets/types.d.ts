@@ -118,6 +118,8 @@ interface ChangeReport {
   command: string;
   topic_id: string | null;
   old_offsets: string | null;
+  /** The next request repeats it, until the change is complete. */
+  progress: object | null;
 }
 
 interface NodeData { id: number; cluster: Outline | null }
@@ -214,7 +216,10 @@ interface ConfigRow {
 
 interface Lag { lag: number | null; lag_ms: number | null; lag_reason: string | null; trend?: string | null }
 interface GroupRow extends Lag { group: string; type: string; state: string; coordinator: number; members: number | null }
-interface GroupAbout extends GroupRow { protocol: string }
+interface QueueTotals { in_progress: number; delayed: number; given_up: number; attempts: number; rejections: number; blocked: string | null }
+interface GroupAbout extends GroupRow { protocol: string; queue: QueueTotals | null }
+interface DeadLetterRow { id: string; timestamp_ms: number; topic: string; partition: number; offset: number; key: string | null; attempts: number; reason: string }
+interface DeadLetterData extends DeadLetterRow { record: RecordRow | null; record_error: string | null }
 interface GroupPartitionRow extends Lag {
   topic: string;
   partition: number;

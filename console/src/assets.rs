@@ -38,6 +38,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/brokers.js",
     "pages/configs.js",
     "pages/controllers.js",
+    "pages/dead-letters.js",
     "pages/groups.js",
     "pages/index.js",
     "pages/moves.js",

@@ -70,6 +70,45 @@ pub struct GroupDetails {
     group: Group,
     /// The assignment strategy, such as `range`.
     protocol: String,
+    /// Of a share group, while members fetch.
+    queue: Option<QueueTotals>,
+}
+
+/// Over all partitions of a share group.
+#[derive(Serialize, Default, PartialEq, Debug)]
+struct QueueTotals {
+    in_progress: u64,
+    delayed: u64,
+    given_up: u64,
+    attempts: u64,
+    rejections: u64,
+    /// The first partition that waits for a key, with the record that has it.
+    blocked: Option<String>,
+}
+
+impl QueueTotals {
+    fn of(partitions: &[GroupPartition]) -> Option<Self> {
+        let mut totals = None;
+        for (at, status) in partitions.iter().filter_map(|at| Some((at, at.queue.as_ref()?))) {
+            let totals: &mut Self = totals.get_or_insert_default();
+            totals.in_progress += status.in_progress;
+            totals.delayed += status.delayed;
+            totals.given_up += status.given_up;
+            totals.attempts += status.attempts;
+            totals.rejections += status.rejections;
+            if let (None, Some(offset)) = (&totals.blocked, status.blocking_offset) {
+                let key =
+                    status.blocking_key.as_ref().map(|key| format!(", key {}", String::from_utf8_lossy(key)));
+                totals.blocked = Some(format!(
+                    "offset {offset} of {}-{}{}",
+                    at.topic,
+                    at.partition,
+                    key.unwrap_or_default()
+                ));
+            }
+        }
+        totals
+    }
 }
 
 #[derive(Serialize, PartialEq, Debug)]
@@ -171,6 +210,11 @@ impl Groups {
         readers.map(|group| group.group.clone()).collect()
     }
 
+    pub fn is_share_group(&self, name: &str) -> bool {
+        let place = self.groups.binary_search_by(|group| group.group.as_str().cmp(name));
+        place.is_ok_and(|place| self.groups[place].r#type == "share")
+    }
+
     /// Lists all groups, and asks each one's coordinator for its lag.
     pub async fn ask(admin: &Admin) -> Result<Self, ClientError> {
         let listed = admin.list_groups().await?;
@@ -257,7 +301,11 @@ impl Lag {
 
 impl From<DescribeGroupResponse> for GroupDetails {
     fn from(found: DescribeGroupResponse) -> Self {
-        Self { protocol: found.protocol.clone(), group: found.into() }
+        Self {
+            protocol: found.protocol.clone(),
+            queue: QueueTotals::of(&found.partitions),
+            group: found.into(),
+        }
     }
 }
 

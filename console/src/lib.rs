@@ -8,7 +8,7 @@
 //! | `assets` | the pages themselves: HTML, CSS and JavaScript without a build step |
 //! | `query`, `list`, `response` | a request's parameters; filtered, sorted and paginated lists; data and errors as JSON |
 //! | `node`, `cluster` | the data for the head of every page |
-//! | `topics`, `deleted_topics`, `configs`, `groups`, `brokers`, `moves`, `controllers`, `transactions` | the data of one page each |
+//! | `topics`, `deleted_topics`, `configs`, `groups`, `dead_letters`, `brokers`, `moves`, `controllers`, `transactions` | the data of one page each |
 //! | `activity` | the overview's data, and rates for the rows of lists |
 //! | `changes`, `shell` | changes with their previews; the command lines that do the same |
 //! | `records` | the records of a topic, read from either end |
@@ -27,6 +27,7 @@ mod changes;
 mod cluster;
 mod configs;
 mod controllers;
+mod dead_letters;
 mod deleted_topics;
 mod disks;
 mod groups;
@@ -102,6 +103,8 @@ pub fn router(options: Options) -> Router {
         .route("/api/groups", get(groups::list))
         .route("/api/group", get(groups::partitions))
         .route("/api/members", get(groups::members))
+        .route("/api/dead-letters", get(dead_letters::list))
+        .route("/api/dead-letter", get(dead_letters::show))
         .route("/api/brokers", get(brokers::list))
         .route("/api/broker", get(brokers::describe))
         .route("/api/moves", get(moves::list))

@@ -118,6 +118,55 @@ test("offsets are reset, and the old ones come as a file", async () => {
   }
 });
 
+test("dead letters are shown, redriven at a rate, and discarded", async () => {
+  const group = `queue${MARKUP}`;
+  const count = async () => (await cluster.json("dead-letters", "list", "--", group)).count;
+  await cluster.cli("topics", "create", "jobs", "--partitions", "1");
+  await cluster.cli("topics", "create", "failed", "--partitions", "1");
+  await cluster.cli("configs", "alter", `--group=${group}`, "--add-config", "errors.deadletterqueue.topic.name=failed");
+  await cluster.produce("jobs", ["first"]);
+  await cluster.cli("consume", "jobs", `--share-group=${group}`, "--from-beginning", "--max-messages", "1");
+  // As a leader writes them, or Kafka.
+  const headers = (offset) => Object.entries({ topic: "jobs", partition: 0, offset, group, "delivery.count": 5, message: `no ${MARKUP}` })
+    .map(([name, value]) => ({ key: `__dlq.errors.${name}`, value: String(value) }));
+  const letters = Array.from({ length: 12 }, (_, at) => JSON.stringify({ key: `key-${at}`, value: `job ${at} ${MARKUP}`, headers: headers(at) }));
+  fs.writeFileSync(cluster.file("letters"), letters.join("\n"));
+  await cluster.shell(`vltava --server ${cluster.servers()} produce failed --input json < letters`);
+
+  await tab.visit("group", { name: group });
+  await tab.page.getByRole("link", { name: "Dead letters" }).click();
+  await tab.sees(/^12 dead letters$/, "key-11");
+  await tab.shoot("dead-letters");
+  await tab.page.getByRole("link", { name: "0:3", exact: true }).click();
+  await tab.sees(`job 3 ${MARKUP}`);
+  await tab.shoot("dead-letter");
+  await tab.press("Discard");
+  await tab.sees("Discards 1 dead letter");
+  await tab.apply("Discard");
+  await tab.press("Close");
+  await tab.sees(/^11 dead letters$/);
+
+  await tab.press("Redrive");
+  await tab.preview({ Key: "key-0" });
+  await paste();
+  assert.equal(await count(), 10);
+  await tab.press("Redrive");
+  await tab.preview({ "A second": 1 });
+  await tab.sees("Redrives 10 dead letters");
+  await tab.apply("Redrive");
+  await tab.sees(/Redrove \d of 10 dead letters/);
+  await tab.shoot("redrive");
+  await tab.press("Stop");
+  await tab.press("Close");
+  assert(await count() > 0, "it has stopped");
+  await tab.press("Redrive");
+  await tab.preview();
+  await tab.apply("Redrive");
+  await tab.press("Close");
+  await tab.sees("There are no dead letters");
+  assert.equal((await cluster.cli("consume", "jobs", "--from-beginning", "--to-end")).trim().split("\n").length, 12);
+});
+
 test("the offsets of a group with members stay", async () => {
   const member = cluster.spawn(["consume", "orders", "--group", "running"]);
   await tab.visit("members", { name: "running" });

@@ -19,12 +19,23 @@ const GROUP = {
     ["State", state(about.state)],
     ["Lag", `${count(about.lag, "record")}, ${duration(about.lag_ms)}`],
     Boolean(about.lag_reason ?? about.trend) && ["Why", heldUpBy(about)],
+    ...queueFacts(about),
+    about.type === "share" && ["Given up", to("dead-letters", { name: about.group }, "Dead letters")],
     ["Members", number(about.members)],
     ["Assignor", about.protocol || NONE],
     ["Type", about.type],
     ["Coordinator", toBroker(about.coordinator)],
   ],
 };
+
+/** @type {(about: GroupAbout) => (Fact | false)[]} */
+const queueFacts = ({ lag, queue }) => (queue ? [
+  ["Waiting", `${number(lag === null ? null : Math.max(0, lag - queue.in_progress - queue.given_up))}${queue.delayed ? `, ${number(queue.delayed)} between attempts` : ""}`],
+  ["In progress", number(queue.in_progress)],
+  ["Attempts", number(queue.attempts)],
+  ["Rejections", number(queue.rejections)],
+  queue.blocked !== null && ["Waits for", warned(queue.blocked, "warn")],
+] : []);
 
 /** What holds a group up, and where its lag goes. @param {Pick<Lag, "lag_reason" | "trend">} row */
 export const heldUpBy = ({ lag_reason: reason, trend }) => (reason ? [warned(reason, "warn"), trend && h("small", {}, trend)] : trend || none());

@@ -2,6 +2,7 @@
 
 import { broker, brokerConfigs, brokers } from "./brokers.js";
 import { controllers } from "./controllers.js";
+import { deadLetter, deadLetters } from "./dead-letters.js";
 import { group, groups, members, readers } from "./groups.js";
 import { moves } from "./moves.js";
 import { overview } from "./overview.js";
@@ -12,5 +13,6 @@ import { transaction, transactions } from "./transactions.js";
 /** @type {Record<string, Page>} */
 export const PAGES = {
   overview, topics, deleted, topic, records, readers, configs: topicConfigs, groups, group, members,
+  "dead-letters": deadLetters, "dead-letter": deadLetter,
   brokers, broker, "broker-configs": brokerConfigs, moves, controllers, transactions, transaction,
 };

@@ -184,10 +184,17 @@ function row(record, page, toggle, complete) {
 
 /** @type {(record: RecordRow, complete: OnRecord) => Child} */
 function details(record, complete) {
-  const cut = (/** @type {Content | null} */ part) => part?.cut && h("p", { class: "warning" }, `Only the beginning of ${count(part.bytes, "byte")} is shown.`);
   const isCut = [record.key, record.value, ...record.headers.map(({ value }) => value)].some((part) => part?.cut && part.base64 === undefined);
   return [
     h("p", { class: "quiet" }, `Partition ${record.partition}, offset ${number(record.offset)}`, record.timestamp_ms !== null && `, ${inUtc(record.timestamp_ms)} UTC`, isCut && [" ", h("button", { onclick: () => complete(record) }, "Show all of it")]),
+    recordParts(record),
+  ];
+}
+
+/** Key, headers and value. @type {(record: RecordRow) => Child} */
+export function recordParts(record) {
+  const cut = (/** @type {Content | null} */ part) => part?.cut && h("p", { class: "warning" }, `Only the beginning of ${count(part.bytes, "byte")} is shown.`);
+  return [
     h("h3", {}, "Key"), content(record.key), cut(record.key),
     record.headers.length > 0 && [h("h3", {}, "Headers"), h("dl", { class: "headers" }, record.headers.map(({ key, value }) => h("div", {}, h("dt", {}, key), h("dd", {}, content(value), cut(value)))))],
     h("h3", {}, "Value"), content(record.value), cut(record.value),

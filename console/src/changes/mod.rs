@@ -7,9 +7,11 @@
 //! | `topics` | creates, deletes and restores a topic |
 //! | `config` | sets or clears a config |
 //! | `offsets` | resets the offsets of a group |
+//! | `dead_letters` | redrives or discards dead letters |
 //! | `record` | sends a record |
 
 mod config;
+mod dead_letters;
 mod offsets;
 mod record;
 mod topics;
@@ -69,6 +71,8 @@ pub struct Report {
     topic_id: Option<String>,
     /// The offsets before a reset, as CSV.
     old_offsets: Option<String>,
+    /// Of a change that takes several requests: the next one repeats it. `None` at the end.
+    progress: Option<dead_letters::Progress>,
 }
 
 /// One request for a change or for its preview.
@@ -108,6 +112,7 @@ pub async fn handle(
         "restore-topic" => topics::restore(&change, parse(&body)?).await,
         "config" => config::alter(&change, parse(&body)?).await,
         "offsets" => offsets::reset(&change, parse(&body)?).await,
+        "dead-letters" => dead_letters::handle(&change, parse(&body)?).await,
         "record" => record::send(&change, parse(&body)?).await,
         _ => return Err(ApiError::InvalidRequest(format!("there is no change `{kind}`"))),
     };

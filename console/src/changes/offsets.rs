@@ -83,7 +83,7 @@ pub(super) async fn reset(
     })
 }
 
-fn in_utc(ms: i64) -> Result<String, ApiError> {
+pub(super) fn in_utc(ms: i64) -> Result<String, ApiError> {
     let time = DateTime::from_timestamp_millis(ms).filter(|_| ms >= 0);
     let time = time.ok_or_else(|| ApiError::InvalidRequest(format!("{ms} is no time since 1970")))?;
     Ok(time.to_rfc3339_opts(SecondsFormat::AutoSi, true))

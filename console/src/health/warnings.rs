@@ -53,6 +53,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     }
     warnings.extend(blocked_moves(&snapshot.moves));
     warnings.extend(abandoned_groups(&snapshot.conditions));
+    warnings.extend(unwritten_dead_letters(&snapshot.conditions));
     warnings.extend(overdue_transactions(&snapshot.conditions));
     warnings.extend(throttled_clients(&snapshot.conditions));
     warnings
@@ -298,6 +299,18 @@ fn abandoned_groups(conditions: &[BrokerCondition]) -> Option<Problem> {
         CommandLine::new("groups delete").operand(&oldest.group_id)
     );
     Some(Problem::new("abandoned-group", what, remedy))
+}
+
+fn unwritten_dead_letters(conditions: &[BrokerCondition]) -> Option<Problem> {
+    let groups = || conditions.iter().flat_map(|broker| &broker.unwritten_dead_letters);
+    let worst = groups().max_by_key(|group| group.count)?;
+    let names: BTreeSet<String> = groups().map(|group| group.group_id.clone()).collect();
+    let what = format!(
+        "dead letters can't be written, and share groups stop when these fill share.partition.max.record.locks: {} wait in {}",
+        groups().map(|group| group.count).sum::<u64>(),
+        some_of(&names.into_iter().collect::<Vec<_>>())
+    );
+    Some(Problem::new("dead-letters", what, worst.cause.clone()))
 }
 
 fn overdue_transactions(conditions: &[BrokerCondition]) -> Option<Problem> {

@@ -14,7 +14,7 @@
 
 mod merge;
 mod range_reader;
-mod record_view;
+pub mod record_view;
 mod request;
 
 use std::collections::BTreeMap;
