@@ -13,6 +13,7 @@ const NOUNS: Aliases = &[
     ("configs", &["config"]),
     ("connections", &["connection"]),
     ("context", &["ctx", "contexts", "profile"]),
+    ("dead-letters", &["dlq", "dead-letter"]),
     ("groups", &["group", "consumer-groups", "consumer-group"]),
     ("quotas", &["quota"]),
     ("topics", &["topic"]),

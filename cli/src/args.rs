@@ -18,7 +18,7 @@ use crate::{
     acls, brokers, cluster, completions, configs, connections, consume, dev, files, groups, inspect, perf,
     produce, quorum, quotas, rebalance, security, server, top, topics, transactions, upgrade, users,
 };
-use crate::{aliases, contexts, support_bundle};
+use crate::{aliases, contexts, dead_letters, support_bundle};
 
 /// The release, and the commit if it is known.
 pub const VERSION: &str = env!("VLTAVA_VERSION");
@@ -123,6 +123,8 @@ pub enum Command {
     Consume(consume::ConsumeArgs),
     /// Show and delete consumer groups, reset their offsets
     Groups(groups::GroupsArgs),
+    /// Show what a share group has given up, and send it again
+    DeadLetters(dead_letters::DeadLettersArgs),
     /// Show and abort transactions, find what holds up readers
     Transactions(transactions::TransactionsArgs),
     /// Show brokers, empty them, and let them leave

@@ -16,6 +16,7 @@ mod confirmation;
 mod connections;
 mod consume;
 mod contexts;
+mod dead_letters;
 mod dev;
 mod disk_usage;
 mod exit;
@@ -29,6 +30,7 @@ mod output;
 mod perf;
 mod produce;
 mod producers;
+mod progress_line;
 mod quorum;
 mod quotas;
 mod rebalance;
@@ -107,6 +109,12 @@ fn dispatch(cli: Cli, context: &Context, on_wait: impl FnMut(&str)) -> CliResult
         Command::Groups(args) => {
             block_on(run_with_timeout(context, Response, exit_on_signal(groups::run(args, context)), on_wait))
         }
+        Command::DeadLetters(args) => block_on(run_with_timeout(
+            context,
+            Stream,
+            exit_on_signal(dead_letters::run(args, context)),
+            on_wait,
+        )),
         Command::Transactions(args) => block_on(run_with_timeout(
             context,
             Response,

@@ -4,7 +4,8 @@ mod group_reader;
 mod offset_lookup;
 mod printer;
 mod reader;
-mod record_format;
+pub mod record_format;
+mod share_reader;
 mod template;
 
 use std::time::Duration;
@@ -17,6 +18,7 @@ use vltava_node::config::parse_duration;
 use self::group_reader::GroupReadOptions;
 use self::reader::{End, ReadOptions, RecordReader};
 use self::record_format::RecordFormat;
+use self::share_reader::ShareReadOptions;
 use self::template::{PLACEHOLDERS, Template, template};
 use crate::args::Context;
 use crate::client;
@@ -39,6 +41,9 @@ Examples:
   as a member of a group, which reads each record once; start it several times to share the work:
   vltava consume orders --group billing --from-beginning
 
+  as a member of a share group, in which many can read the same partition:
+  vltava consume jobs --share-group workers --from-beginning
+
   a copy of a topic, with keys, headers, timestamps and tombstones, also of binary data:
   vltava consume orders --from-beginning --to-end --output json | vltava produce copy --input json";
 
@@ -55,7 +60,11 @@ waited for, while the others are read.
 With --group, all who name the same group share the partitions, and what was printed is committed every second and at \
 the end: whoever reads on begins there. When a member is killed, the others have its partitions after 3 seconds, and \
 print again what it had not committed. --from-beginning, --offset earliest and --timestamp say then where to begin in \
-partitions of which the group has committed nothing; without them, with records written from now on.",
+partitions of which the group has committed nothing; without them, with records written from now on.
+
+With --share-group, each record goes to one of those who name the same group, and is accepted when it is printed. The \
+group's configs say where it begins and whether it reads committed records only; --from-beginning sets \
+share.auto.offset.reset=earliest.",
     after_help = EXAMPLES,
     after_long_help = format!("{EXAMPLES}\n\n{}\n\n{PLACEHOLDERS}", times::FORMS)
 )]
@@ -69,6 +78,10 @@ pub struct ConsumeArgs {
     /// Share the partitions with all who name the same group, and go on where it has committed
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["partitions", "end"])]
     group: Option<String>,
+
+    /// Take single records from a queue that all who name the same share group work on
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partitions", "end", "offset", "timestamp", "isolation"])]
+    share_group: Option<String>,
 
     /// Begin with the oldest records
     #[arg(long)]
@@ -274,6 +287,11 @@ pub async fn run(args: ConsumeArgs, context: &Context) -> CliResult {
     // The reader of a pipe may have stopped, which blocks every write: so a second signal ends the process at
     // once.
     tokio::spawn(async move { second_signal.second().await.exit() });
+    if let Some(group) = args.share_group.clone() {
+        let ReadOptions { topics, limit, timeout, .. } = options;
+        let options = ShareReadOptions { group, topics, from_beginning: args.from_beginning, limit, timeout };
+        return share_reader::run(options, context, args.record_format(context.format), &signals).await;
+    }
     if let Some(group_options) = group_options {
         return group_reader::run(
             group_options,

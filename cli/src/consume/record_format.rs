@@ -103,7 +103,7 @@ pub fn print_headers(
 
 /// Bytes that are not UTF-8 are in the `_base64` fields.
 #[derive(Serialize)]
-struct Json<'a> {
+pub struct Json<'a> {
     topic: &'a str,
     partition: u32,
     offset: u64,

@@ -10,6 +10,7 @@ use vltava_model::ErrorCode;
 use vltava_proto::v1::{DescribeGroupResponse, GroupMember, GroupPartition, LagReason, NamedPartition};
 
 use super::list::Group;
+use super::queue_view::{self, QueueView};
 use crate::args::Context;
 use crate::client::{self, FirstError};
 use crate::exit::CliResult;
@@ -30,7 +31,11 @@ Examples:
 COMMITTED is the next offset that the group reads. LAG counts the records that it has not committed, and SECONDS is how old the \
 first of them is by its timestamp. A group's lag is the sum of its partitions', and the age of the oldest record. REASON is what keeps the \
 group from reading on, where that is known: no members, an open transaction that readers of committed records wait for, a quota, or a member \
-that does not ask for records (it has paused the partition, or is busy).")]
+that does not ask for records (it has paused the partition, or is busy).
+
+Of a share group, COMMITTED is the first record that is not finished, and LAG counts the unfinished ones. While members fetch, a second \
+table divides them into WAITING (DELAYED of them between two attempts), IN PROGRESS, and GIVEN UP without a dead letter yet; ATTEMPTS and \
+REJECTIONS count from when the partition's leader began to serve the members.")]
 pub struct DescribeArgs {
     /// Which groups; all without one
     groups: Vec<String>,
@@ -69,6 +74,9 @@ struct Partition {
     lag_reason: Option<&'static str>,
     /// The member that the partition is assigned to.
     member: Option<String>,
+    /// Of a share group, while members fetch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queue: Option<QueueView>,
 }
 
 #[derive(Serialize)]
@@ -137,6 +145,7 @@ impl From<DescribeGroupResponse> for GroupDescription {
             lag_seconds: at.lag_ms.map(seconds),
             lag_reason: lag_reason(at.lag_reason()),
             member: owners.get(&(&*at.topic, at.partition)).map(|member| (*member).to_owned()),
+            queue: QueueView::of(at),
         };
         Self {
             lag: described.partitions.iter().filter_map(|partition| partition.lag).sum(),
@@ -208,6 +217,9 @@ fn block(group: &GroupDescription) -> String {
         }
         text.extend(rows.render().lines().map(|line| format!("  {line}\n")));
     }
+    let queues =
+        group.partitions.iter().filter_map(|at| Some((&*at.topic, at.partition, at.queue.as_ref()?)));
+    text.extend(queue_view::text(&queues.collect::<Vec<_>>()).lines().map(|line| format!("  {line}\n")));
     for at in &group.partitions {
         if let (Some(committed), Some(start)) = (at.committed_offset, at.log_start_offset)
             && committed < start

@@ -6,6 +6,7 @@ mod list;
 mod offsets_file;
 mod old_offsets;
 pub mod partition_selection;
+mod queue_view;
 mod reset;
 
 use clap::{Args, Subcommand};

@@ -14,7 +14,6 @@
 //! | `reassignments` | describes and cancels moves that are under way |
 //! | `watch` | waits until all partitions have moved |
 //! | `copy_progress` | how much is copied, and how long the rest takes |
-//! | `progress_line` | shows progress on standard error |
 //! | `interruption` | what an interrupted command prints |
 
 pub mod copy_progress;
@@ -22,7 +21,6 @@ mod interruption;
 pub mod plan;
 pub mod plan_file;
 pub mod planner_input;
-mod progress_line;
 pub mod reassignments;
 pub mod submit;
 pub mod throttle;

@@ -11,13 +11,13 @@ use vltava_proto::v1::{BrokerLogDirs, DescribeLogDirsRequest, Reassignment};
 use super::copy_progress::{CopiedAmount, CopyJob, CopyRate, PartitionName, time_for};
 use super::plan::partitions;
 use super::planner_input::partition_name;
-use super::progress_line::ProgressLine;
 use super::reassignments::count_obstacles;
 use super::throttle::Throttles;
 use crate::args::Context;
 use crate::disk_usage;
 use crate::exit::CliResult;
 use crate::output::grouped;
+use crate::progress_line::ProgressLine;
 
 /// The pause between two requests: short at first, so that small moves end at once.
 const MIN_PAUSE: Duration = Duration::from_millis(50);

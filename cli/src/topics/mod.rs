@@ -12,7 +12,7 @@ mod purge;
 mod reassign;
 mod records;
 mod undelete;
-mod usage;
+pub mod usage;
 
 use clap::{Args, Subcommand};
 

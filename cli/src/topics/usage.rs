@@ -81,6 +81,20 @@ impl Groups {
         }
     }
 
+    /// The groups that read a topic now or may come back to it, and whether each is a share group.
+    pub fn of_topic(&self, topic: &str) -> impl Iterator<Item = (&str, bool)> {
+        let reading =
+            self.groups.iter().filter(move |group| group.partitions.iter().any(|at| at.topic == topic));
+        reading
+            .filter_map(|it| it.group.as_ref())
+            .map(|group| (group.group_id.as_str(), group.r#type == "share"))
+    }
+
+    /// Why there may be more groups.
+    pub fn missing(&self) -> Option<&str> {
+        self.missing.as_deref()
+    }
+
     /// The groups that read a topic, with the number of their members. A group without members counts if it
     /// has committed offsets since `since_ms`: its consumers assign partitions by hand.
     fn readers(&self, topic: &str, since_ms: i64) -> Vec<(String, usize)> {

@@ -38,6 +38,8 @@
 //! | `subscribers` | members of one group by gRPC and by Kafka's protocol, some of which die |
 //! | `groups` | consumer groups as administrators see and change them |
 //! | `share_groups` | share groups: locks, retries and dead letters, while leaders and coordinators are killed |
+//! | `share_consumers` | members of share groups by gRPC, the Rust client and `vltava consume` |
+//! | `dead_letters` | dead letters that are listed, redriven and discarded |
 //! | `lag` | the lag of groups in topics with transactions |
 //! | `transactions` | open, committed and aborted transactions at both isolation levels |
 //! | `transaction_commands` | transactions as administrators see and abort them |
@@ -70,6 +72,7 @@ mod configs;
 mod console;
 mod cross_protocol;
 mod damage;
+mod dead_letters;
 mod deleted_topics;
 mod descriptors;
 mod disks;
@@ -101,6 +104,7 @@ mod requests;
 mod restarts;
 mod security;
 mod serving;
+mod share_consumers;
 mod share_groups;
 mod share_member;
 mod stale_metadata;

@@ -14,14 +14,14 @@ use crate::share_member::{ACCEPT, REJECT, RELEASE, RENEW, ShareMember, result};
 use crate::support::{RECOVERY, create, rng, three, wait_in_sync};
 use crate::transactional_producer::{GROUP, Producer, Protocol, coordinator};
 
-const JOBS: &str = "jobs";
-const WORKERS: &str = "workers";
+pub const JOBS: &str = "jobs";
+pub const WORKERS: &str = "workers";
 
 /// Members send no heartbeats here, and locks end only where a test says so.
-const CONFIG: &str = "offsets.topic.num.partitions = 2\ntransaction.state.log.num.partitions = 1\n\
+pub const CONFIG: &str = "offsets.topic.num.partitions = 2\ntransaction.state.log.num.partitions = 1\n\
     group.share.session.timeout.ms = 3600000\ngroup.share.record.lock.duration.ms = 3600000\n";
 
-fn single(extra: &str) -> Cluster {
+pub fn single(extra: &str) -> Cluster {
     let extra = format!("{CONFIG}{extra}");
     let cluster =
         Cluster::with(ClusterOptions { nodes: vec![Role::Both], extra, ..ClusterOptions::default() });
@@ -29,18 +29,18 @@ fn single(extra: &str) -> Cluster {
     cluster
 }
 
-fn configure(cluster: &Cluster, group: &str, configs: &[&str]) {
+pub fn configure(cluster: &Cluster, group: &str, configs: &[&str]) {
     let configs =
         configs.iter().chain(&["share.auto.offset.reset=earliest"]).flat_map(|it| ["--add-config", *it]);
     cluster.cli(&["configs", "alter", "--group", group].into_iter().chain(configs).collect::<Vec<_>>()).ok();
 }
 
-fn produce(cluster: &Cluster, lines: &str) {
+pub fn produce(cluster: &Cluster, lines: &str) {
     cluster.cli_with(&["produce", JOBS], lines.as_bytes()).ok();
 }
 
 /// The start offset and the lag, once they are as expected.
-fn wait_position(cluster: &Cluster, group: &str, expected: (u64, u64)) {
+pub fn wait_position(cluster: &Cluster, group: &str, expected: (u64, u64)) {
     let found = wait::until("the group's position", RECOVERY, || {
         let described = cluster.cli(&["groups", "describe", group, "--output", "json"]);
         let described: Value = serde_json::from_str(&described.out).map_err(|_| described.err)?;

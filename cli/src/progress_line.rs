@@ -50,7 +50,7 @@ impl Drop for ProgressLine {
     }
 }
 
-/// The interval grows with the elapsed time, so that moves of many hours do not fill a log file.
+/// The interval grows with the elapsed time, so that work of many hours does not fill a log file.
 fn next_line(elapsed: Duration) -> Duration {
     elapsed + MIN_INTERVAL.max(elapsed / 5)
 }

@@ -1,0 +1,54 @@
+//! `vltava dead-letters`: the records that a share group has given up.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `selection` | the flags that select dead letters, and a scan with progress |
+//! | `list`, `show` | print them |
+//! | `redrive` | `redrive` and `discard` |
+
+mod list;
+mod redrive;
+mod selection;
+mod show;
+
+use clap::{Args, Subcommand};
+
+use crate::args::Context;
+use crate::exit::CliResult;
+
+/// Show what a share group has given up, and send it again
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  vltava dead-letters list workers
+  vltava dead-letters show workers --id 0:17
+  vltava dead-letters redrive workers --since -2h --rate 100
+  vltava dead-letters discard workers --reason rejected
+
+A record gets a dead letter when a member rejects it, or its last attempt fails, if the group has the config \
+errors.deadletterqueue.topic.name. Those that are redriven or discarded stay in that topic, and are no longer shown here.")]
+pub struct DeadLettersArgs {
+    #[command(subcommand)]
+    command: DeadLettersCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum DeadLettersCommand {
+    /// Count dead letters by topic and reason, and list the first ones
+    List(list::ListArgs),
+    /// Show dead letters with their records
+    Show(show::ShowArgs),
+    /// Send their records again
+    Redrive(redrive::RedriveArgs),
+    /// Give them up for good
+    Discard(redrive::DiscardArgs),
+}
+
+pub async fn run(args: DeadLettersArgs, context: &Context) -> CliResult {
+    match args.command {
+        DeadLettersCommand::List(args) => list::run(args, context).await,
+        DeadLettersCommand::Show(args) => show::run(args, context).await,
+        DeadLettersCommand::Redrive(args) => redrive::redrive(args, context).await,
+        DeadLettersCommand::Discard(args) => redrive::discard(args, context).await,
+    }
+}

@@ -1,0 +1,222 @@
+//! `vltava dead-letters`: each record is redriven once, for its own group, also when a step of that is interrupted.
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use vltava_client::AcknowledgeType::{Accept, Reject, Release};
+use vltava_client::{Admin, Client, ClientError, ErrorCode};
+use vltava_proto::v1::RedriveDeadLettersRequest;
+use vltava_proto::v1::dead_letters_client::DeadLettersClient;
+use vltava_tests::{Cluster, Role, wait};
+
+use crate::share_consumers::Worker;
+use crate::share_groups::{JOBS, WORKERS, configure, single, wait_position};
+use crate::support::{PATIENT, RECOVERY, create};
+use crate::warnings::{wait_cleared, wait_warned};
+
+const FAILED: &str = "failed";
+const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name=failed";
+const COPY: &str = "errors.deadletterqueue.copy.record.enable=true";
+
+fn create_dead_letter_topic(cluster: &Cluster) {
+    create(cluster, FAILED, 1, 1, &["errors.deadletterqueue.group.enable=true"]);
+}
+
+fn produce(cluster: &Cluster, lines: &str) {
+    cluster
+        .cli_with(&["produce", JOBS, "--key-separator", ":", "--header", "trace=7"], lines.as_bytes())
+        .ok();
+}
+
+fn reject(cluster: &Cluster, group: &str, count: usize) {
+    let mut worker = Worker::join(cluster, group, JOBS);
+    worker.work(count, |_| Reject);
+    worker.close();
+}
+
+#[track_caller]
+fn run(cluster: &Cluster, verb: &str, flags: &[&str]) -> Value {
+    cluster.cli(&[&["dead-letters", verb, WORKERS, "--output", "json"], flags].concat()).json()
+}
+
+#[track_caller]
+fn wait_count(cluster: &Cluster, count: u64) {
+    let found = wait::until("dead letters", RECOVERY, || {
+        let listed = cluster.cli(&["dead-letters", "list", WORKERS, "--output", "json"]);
+        let parsed: Value = serde_json::from_str(&listed.out).map_err(|_| listed.err)?;
+        (parsed["count"] == count).then_some(()).ok_or(listed.out)
+    });
+    found.unwrap_or_else(|error| panic!("{error}, not {count}\n{}", cluster.logs()));
+}
+
+fn read(cluster: &Cluster, topic: &str) -> Vec<String> {
+    let read =
+        cluster.cli(&["consume", topic, "--from-beginning", "--to-end", "--format", "%k=%s %h\\n"]).ok();
+    read.lines().map(str::to_owned).collect()
+}
+
+#[test]
+fn dead_letters_are_selected_redriven_for_their_group_and_discarded() {
+    let mut cluster = single("");
+    produce(&cluster, "a:bad\nb:bad\nc:flaky\nd:good\n");
+    configure(&cluster, WORKERS, &[TOPIC_NAME, COPY, "share.delivery.count.limit=2"]);
+    configure(&cluster, "auditors", &[TOPIC_NAME]);
+    cluster.cli(&["groups", "reset-offsets", "billing", "--topic", JOBS, "--to-latest"]).ok();
+    let mut worker = Worker::join(&cluster, WORKERS, JOBS);
+    worker.work(5, |value| match value {
+        "bad" => Reject,
+        "flaky" => Release,
+        _ => Accept,
+    });
+    wait_warned(&cluster, "dead-letters", "3 wait in workers");
+    create_dead_letter_topic(&cluster);
+    wait_cleared(&cluster, "dead-letters");
+    wait_position(&cluster, WORKERS, (4, 0));
+    reject(&cluster, "auditors", 4);
+    wait_position(&cluster, "auditors", (4, 0));
+
+    let listed = run(&cluster, "list", &[]);
+    let reasons =
+        listed["reasons"].as_array().unwrap().iter().map(|it| (it["reason"].clone(), it["count"].clone()));
+    let expected = [(json!("delivery limit reached"), json!(1)), (json!("rejected by a member"), json!(2))];
+    assert_eq!(reasons.collect::<Vec<_>>(), expected, "{listed}");
+    for (flags, count) in [
+        (["--key", "b"], 1),
+        (["--reason", "REJECTED"], 2),
+        (["--until", "-1h"], 0),
+        (["--since", "-1h"], 3),
+        (["--topic", "x"], 0),
+    ] {
+        assert_eq!(run(&cluster, "list", &flags)["count"], count, "{flags:?}");
+    }
+    let shown = &run(&cluster, "show", &["--reason", "limit"])["dead_letters"][0];
+    let record = &shown["record"];
+    assert_eq!(
+        (&shown["attempts"], &record["value"], &record["offset"]),
+        (&json!(2), &json!("flaky"), &json!(2))
+    );
+    assert_eq!(record["headers"], json!([{"key": "trace", "value": "7"}]));
+
+    let planned = cluster.cli(&["dead-letters", "redrive", WORKERS, "--dry-run"]);
+    assert!(planned.err.contains("a second time (--to sends them elsewhere): billing\n"), "{planned:?}");
+    assert_eq!(planned.ok(), "Would redrive 3 dead letters of group workers.\n");
+    let id = shown["id"].as_str().unwrap();
+    assert_eq!(run(&cluster, "redrive", &["--id", id])["done"], 1);
+    assert_eq!(cluster.cli(&["dead-letters", "redrive", WORKERS, "--id", id]).code, Some(3), "it is done");
+    produce(&cluster, "e:new\n");
+    assert_eq!(read(&cluster, JOBS)[4..], ["c=flaky trace=7,redriven-for=workers@jobs", "e=new trace=7"]);
+    assert_eq!(worker.work(2, |_| Accept), [("flaky".to_owned(), 1), ("new".to_owned(), 1)]);
+    assert_eq!(
+        cluster.cli(&["consume", JOBS, "--share-group", "auditors", "--max-messages", "1"]).ok(),
+        "new\n"
+    );
+    worker.close();
+
+    create(&cluster, "manual", 1, 1, &[]);
+    assert_eq!(run(&cluster, "redrive", &["--key", "a", "--to", "manual"])["done"], 1);
+    assert_eq!(read(&cluster, "manual"), ["a=bad trace=7"]);
+    cluster.kill(1);
+    cluster.restart(1);
+    wait_count(&cluster, 1);
+    assert_eq!(run(&cluster, "discard", &[])["done"], 1);
+    assert_eq!((&run(&cluster, "list", &[])["count"], read(&cluster, JOBS).len()), (&json!(0), 6));
+    let others = cluster.cli(&["dead-letters", "list", "auditors"]).ok();
+    assert!(others.starts_with("Group auditors has 4 dead letters in failed."), "{others}");
+    cluster.assert_healthy();
+}
+
+#[test]
+fn originals_are_read_at_a_rate_and_those_that_are_lost_or_refused_stay() {
+    let cluster = single("");
+    create_dead_letter_topic(&cluster);
+    produce(&cluster, &(0..32).map(|at| format!("k{at}:v{at}\n")).collect::<String>());
+    configure(&cluster, WORKERS, &[TOPIC_NAME]);
+    reject(&cluster, WORKERS, 32);
+    wait_count(&cluster, 32);
+    cluster.cli(&["topics", "delete-records", JOBS, "--partition", "0", "--before-offset", "2"]).ok();
+    assert_eq!(run(&cluster, "list", &["--key", "k5"])["count"], 1);
+    let lost = &run(&cluster, "show", &[])["dead_letters"][0]["record_error"];
+    assert!(lost.as_str().unwrap().contains("offset 0 of jobs-0 was deleted"), "{lost}");
+
+    create(&cluster, "tiny", 1, 1, &["max.message.bytes=70"]);
+    let refused = cluster.cli(&["dead-letters", "redrive", WORKERS, "--key", "k5", "--to", "tiny"]);
+    assert!(refused.code == Some(1) && refused.err.contains("max.message.bytes"), "{refused:?}");
+
+    let began_at = Instant::now();
+    let redriven = cluster.cli(&["dead-letters", "redrive", WORKERS, "--rate", "20"]);
+    assert!(began_at.elapsed() >= Duration::from_millis(1_400));
+    assert!(
+        redriven.code == Some(1) && redriven.err.contains("2 dead letters could not be handled"),
+        "{redriven:?}"
+    );
+    let expected: Vec<_> =
+        (2..32).map(|at| format!("k{at}=v{at} trace=7,redriven-for=workers@jobs")).collect();
+    assert_eq!(read(&cluster, JOBS)[30..], expected);
+    assert_eq!(run(&cluster, "list", &[])["count"], 2);
+}
+
+#[test]
+fn a_step_that_has_no_result_is_repeated_without_duplicates() {
+    let mut cluster = single(&format!("{PATIENT}\noffsets.topic.replication.factor = 1"));
+    create_dead_letter_topic(&cluster);
+    produce(&cluster, "a:1\nb:2\nc:3\n");
+    configure(&cluster, WORKERS, &[TOPIC_NAME, COPY]);
+    reject(&cluster, WORKERS, 3);
+    wait_count(&cluster, 3);
+    let follower = cluster.add_node(Role::Broker);
+    cluster.restart(follower);
+    cluster.wait_ready_node(follower);
+    cluster.cli(&["topics", "reassign", JOBS, "--partition", "0", "--to", &format!("1,{follower}")]).ok();
+    let coordinator = format!("127.0.0.1:{}", cluster.node(1).grpc);
+
+    cluster.pause(follower);
+    let in_doubt = tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let described =
+            Admin::new(Client::connect(&coordinator).unwrap()).describe_dead_letters(WORKERS).await;
+        let partition = described.unwrap().ranges.remove(0).partition;
+        let request =
+            RedriveDeadLettersRequest { partition, offsets: vec![0, 1], target_topic: String::new() };
+        DeadLettersClient::connect(format!("http://{coordinator}"))
+            .await
+            .unwrap()
+            .redrive_dead_letters(request)
+            .await
+    });
+    assert_eq!(ClientError::from(in_doubt.unwrap_err()).code(), ErrorCode::RequestTimedOut);
+    cluster.resume(follower);
+    let is_committed = || Some(read(&cluster, JOBS)).filter(|it| it.len() == 5).ok_or("not yet".to_owned());
+    wait::until("the records of that step", RECOVERY, is_committed).unwrap();
+    assert_eq!(cluster.terminate(1), Some(0));
+    cluster.restart(1);
+
+    wait_count(&cluster, 3);
+    assert_eq!(run(&cluster, "redrive", &[])["done"], 3);
+    let keys: String = read(&cluster, JOBS).iter().map(|line| &line[..1]).collect();
+    assert_eq!(keys, "abcabc");
+    assert_eq!(run(&cluster, "list", &[])["count"], 0);
+}
+
+#[test]
+fn a_dead_letter_that_was_written_twice_counts_once() {
+    let cluster = single("");
+    create_dead_letter_topic(&cluster);
+    produce(&cluster, "a:1\n");
+    configure(&cluster, WORKERS, &[TOPIC_NAME]);
+    reject(&cluster, WORKERS, 1);
+    wait_count(&cluster, 1);
+    // As a new leader writes it, behind many dead letters of another group.
+    let mut letter =
+        cluster.cli(&["consume", FAILED, "--from-beginning", "--to-end", "--output", "json"]).json();
+    letter["headers"].as_array_mut().unwrap().push(json!({"key": "__dlq.errors.repeated", "value": "true"}));
+    let others = format!("{}\n", letter.to_string().replace(WORKERS, "others")).repeat(3_000);
+    cluster.cli_with(&["produce", FAILED, "--input", "json"], format!("{others}{letter}\n").as_bytes()).ok();
+    assert_eq!(run(&cluster, "list", &[])["count"], 1);
+    assert_eq!(run(&cluster, "discard", &[])["done"], 1);
+    assert_eq!(run(&cluster, "list", &[])["count"], 0);
+
+    // The same record that fails again is another matter.
+    wait_position(&cluster, WORKERS, (1, 0));
+    cluster.cli(&["groups", "reset-offsets", WORKERS, "--topic", JOBS, "--to-earliest"]).ok();
+    reject(&cluster, WORKERS, 1);
+    wait_count(&cluster, 1);
+}

@@ -1,0 +1,237 @@
+//! Members of share groups by gRPC, the Rust client and `vltava consume --share-group`.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use vltava_client::{
+    AcknowledgeType, Client, ClientError, ErrorCode, ShareConsumer, ShareOptions, ShareRecord,
+};
+use vltava_proto::v1::share_consume_request::Action;
+use vltava_proto::v1::share_consume_response::Event;
+use vltava_proto::v1::share_group_client::ShareGroupClient;
+use vltava_proto::v1::{
+    self, AcknowledgeRecords, AcknowledgedRange, FetchShared, OpenShareSession, PartitionAcknowledgements,
+    ShareConsumeRequest, ShareHeartbeatRequest, SharedPartition, SharedPartitions,
+};
+use vltava_tests::{Cluster, wait};
+
+use crate::share_groups::{CONFIG, JOBS, WORKERS, configure, produce, single, wait_position};
+use crate::support::{RECOVERY, create, three, wait_in_sync};
+
+/// A [`ShareConsumer`] for tests that block.
+pub struct Worker {
+    pub consumer: ShareConsumer,
+    runtime: Runtime,
+}
+
+impl Worker {
+    pub fn join(cluster: &Cluster, group: &str, topic: &str) -> Self {
+        let runtime = Runtime::new().expect("threads can be started");
+        let consumer = runtime.block_on(async {
+            let client = Client::connect(&cluster.servers()).expect("the addresses are well formed");
+            ShareConsumer::new(client, group, [topic], ShareOptions::default())
+        });
+        Self { consumer, runtime }
+    }
+
+    /// At least one record.
+    #[track_caller]
+    pub fn poll(&mut self) -> Vec<ShareRecord> {
+        let records = self.runtime.block_on(self.consumer.poll(RECOVERY)).expect("it may read");
+        assert!(!records.is_empty(), "no record has come");
+        records
+    }
+
+    pub fn commit(&mut self) -> Result<(), ClientError> {
+        self.runtime.block_on(self.consumer.commit())
+    }
+
+    pub fn close(self) {
+        self.runtime.block_on(self.consumer.close()).expect("its acknowledgements are stored");
+    }
+
+    /// Acknowledges so many deliveries as `decide` says, and returns their values with their delivery counts.
+    #[track_caller]
+    pub fn work(&mut self, count: usize, decide: impl Fn(&str) -> AcknowledgeType) -> Vec<(String, u32)> {
+        let mut seen = Vec::new();
+        while seen.len() < count {
+            for held in self.poll() {
+                self.consumer.acknowledge(&held, decide(&value(&held)));
+                seen.push((value(&held), held.delivery_count));
+            }
+        }
+        self.commit().expect("it holds them");
+        seen
+    }
+}
+
+fn value(held: &ShareRecord) -> String {
+    String::from_utf8_lossy(held.record.value.as_deref().unwrap_or_default()).into_owned()
+}
+
+#[test]
+fn an_attempt_counts_unless_the_member_closes() {
+    let mut cluster = single("");
+    produce(&cluster, "a\nb\nc\nd\ne\nf\ng\nh\ni\nj\n");
+    configure(&cluster, WORKERS, &["share.delivery.count.limit=2"]);
+    let first = |worker: &mut Worker| {
+        worker.poll().iter().map(|it| (value(it), it.delivery_count)).collect::<Vec<_>>()
+    };
+    for _ in 0..3 {
+        let mut worker = Worker::join(&cluster, WORKERS, JOBS);
+        assert_eq!(first(&mut worker), [("a".to_owned(), 1)]);
+        worker.close();
+    }
+    let mut crashing = Worker::join(&cluster, WORKERS, JOBS);
+    assert_eq!(first(&mut crashing), [("a".to_owned(), 1)]);
+    let described = cluster.cli(&["groups", "describe", WORKERS, "--output", "json"]).json();
+    let queue = &described["groups"][0]["partitions"][0]["queue"];
+    assert_eq!((&queue["in_progress"], &queue["waiting"]), (&json!(1), &json!(9)), "{described}");
+    drop(crashing);
+    wait::until("the end of its session", RECOVERY, || {
+        let described = cluster.cli(&["groups", "describe", WORKERS]).ok();
+        if described.contains("IN PROGRESS") { Err(described) } else { Ok(()) }
+    })
+    .unwrap();
+    let mut worker = Worker::join(&cluster, WORKERS, JOBS);
+    let held = worker.poll().remove(0);
+    assert_eq!((value(&held), held.delivery_count), ("a".to_owned(), 2));
+    for acknowledge_type in [AcknowledgeType::Renew, AcknowledgeType::Accept] {
+        worker.consumer.acknowledge(&held, acknowledge_type);
+        assert_eq!(worker.commit(), Ok(()));
+    }
+    worker.close();
+
+    // The command gets more records than it prints, and must not use up their attempts.
+    let consume =
+        |count: &str| cluster.cli(&["consume", JOBS, "--share-group", WORKERS, "--max-messages", count]).ok();
+    assert_eq!(["2", "2", "2", "3"].map(consume).concat(), "b\nc\nd\ne\nf\ng\nh\ni\nj\n");
+    wait_position(&cluster, WORKERS, (10, 0));
+
+    let new =
+        cluster.cli(&["consume", JOBS, "--share-group", "new", "--from-beginning", "--max-messages", "1"]);
+    assert!(new.err.contains("share.auto.offset.reset is earliest") && new.out == "a\n", "{new:?}");
+    cluster.cli(&["groups", "reset-offsets", "plain", "--topic", JOBS, "--to-earliest"]).ok();
+    let other_type = cluster.cli(&["consume", JOBS, "--share-group", "plain"]);
+    assert!(other_type.code != Some(0) && other_type.err.contains("is a consumer group"), "{other_type:?}");
+    cluster.assert_healthy();
+}
+
+#[test]
+fn a_group_that_waits_for_a_key_names_it() {
+    let cluster = single("");
+    cluster.cli_with(&["produce", JOBS, "--key-separator", ":"], "hot:x\n".repeat(150).as_bytes()).ok();
+    configure(&cluster, WORKERS, &["share.key.order=true", "share.partition.max.record.locks=100"]);
+    let (mut holder, mut idle) =
+        (Worker::join(&cluster, WORKERS, JOBS), Worker::join(&cluster, WORKERS, JOBS));
+    assert_eq!(holder.poll().len(), 1);
+    wait::until("a full window", RECOVERY, || {
+        assert_eq!(idle.runtime.block_on(idle.consumer.poll(Duration::from_millis(50))), Ok(Vec::new()));
+        let described = cluster.cli(&["groups", "describe", WORKERS]).ok();
+        described.contains("wait for offset 0, with the key 'hot'").then_some(()).ok_or(described)
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_stream_sends_plain_records_and_outlasts_wrong_requests() {
+    let cluster = single("");
+    cluster.cli_with(&["produce", JOBS, "--compression", "zstd"], b"a\nb\nc\n").ok();
+    configure(&cluster, WORKERS, &[]);
+    let exchange = async {
+        let mut service = ShareGroupClient::connect(format!("http://{}", cluster.servers())).await.unwrap();
+        let (group_id, topics) = (WORKERS.to_owned(), vec![JOBS.to_owned()]);
+        let join = ShareHeartbeatRequest {
+            group_id: group_id.clone(),
+            member_id: "m".into(),
+            topics,
+            ..Default::default()
+        };
+        let nameless =
+            service.heartbeat(ShareHeartbeatRequest { member_id: String::new(), ..join.clone() }).await;
+        assert_eq!(ClientError::from(nameless.unwrap_err()).code(), ErrorCode::InvalidRequest);
+        let mut partitions = loop {
+            match service.heartbeat(join.clone()).await.map_err(ClientError::from) {
+                Ok(joined) => break joined.into_inner().assignment.unwrap().partitions,
+                Err(error) => assert!(error.is_retriable(), "{error}"),
+            }
+        };
+        let jobs = partitions[0].clone();
+        partitions.push(SharedPartition { partition: 9, ..jobs.clone() });
+
+        let (requests, sent) = mpsc::unbounded_channel();
+        let send = |action| requests.send(ShareConsumeRequest { action: Some(action) }).unwrap();
+        send(Action::Open(OpenShareSession { group_id, ..Default::default() }));
+        send(Action::Partitions(SharedPartitions { partitions }));
+        send(Action::Fetch(FetchShared { max_records: 1, max_bytes: 0 }));
+        let mut responses = service.consume(UnboundedReceiverStream::new(sent)).await.unwrap().into_inner();
+        let mut next = async || responses.message().await.map(|response| response.unwrap().event.unwrap());
+        let Ok(Event::Failed(unknown)) = next().await else { panic!("partition 9 does not exist") };
+        assert_eq!(unknown.error.unwrap().name, "UNKNOWN_TOPIC_OR_PARTITION");
+        for (offset, value) in [(0, "a"), (1, "b")] {
+            let Ok(Event::Delivered(delivered)) = next().await else { panic!("there are records") };
+            let [only] = &delivered.records[..] else { panic!("{delivered:?}") };
+            let record = only.record.as_ref().unwrap();
+            assert_eq!(
+                (record.offset, record.value.as_deref(), only.delivery_count),
+                (offset, Some(value.as_bytes()), 1)
+            );
+            let accept = v1::AcknowledgeType::Accept as i32;
+            for (last_offset, r#type, errors) in [(u64::MAX, accept, 1), (offset, 9, 1), (offset, accept, 0)]
+            {
+                let ranges = vec![AcknowledgedRange { first_offset: offset, last_offset, r#type }];
+                let partitions = vec![PartitionAcknowledgements { partition: Some(jobs.clone()), ranges }];
+                send(Action::Acknowledge(AcknowledgeRecords { correlation_id: 7, partitions }));
+                let Ok(Event::Acknowledged(result)) = next().await else { panic!("no more was fetched") };
+                assert_eq!((result.correlation_id, result.errors.len()), (7, errors), "{result:?}");
+            }
+            send(Action::Fetch(FetchShared { max_records: 1 - offset as u32, max_bytes: 0 }));
+        }
+        send(Action::Open(OpenShareSession::default()));
+        assert_eq!(ClientError::from(next().await.unwrap_err()).code(), ErrorCode::InvalidRequest);
+    };
+    Runtime::new().unwrap().block_on(async { tokio::time::timeout(RECOVERY, exchange).await }).unwrap();
+    wait_position(&cluster, WORKERS, (2, 1));
+}
+
+#[test]
+fn the_rust_client_follows_leaders_and_gets_nothing_that_it_has_accepted() {
+    let mut cluster = three(CONFIG);
+    create(&cluster, JOBS, 3, 3, &[]);
+    wait_in_sync(&cluster, JOBS, 3, 3);
+    configure(&cluster, WORKERS, &["share.delivery.count.limit=25"]);
+    let mut worker = Worker::join(&cluster, WORKERS, JOBS);
+    let (mut seen, mut confirmed) = (BTreeSet::new(), BTreeSet::new());
+    let produce = |cluster: &Cluster, numbers: Range<usize>| {
+        let lines: String = numbers.map(|at| format!("{at}:{at}\n")).collect();
+        cluster.cli_with(&["produce", JOBS, "--key-separator", ":"], lines.as_bytes()).ok();
+    };
+    for (partition, first) in [(1, 0), (2, 300)] {
+        produce(&cluster, first..first + 150);
+        let victim = cluster.leader(JOBS, partition);
+        while seen.len() < first + 300 {
+            let records = worker.poll();
+            for held in &records {
+                assert!(!confirmed.contains(&value(held)), "{held:?} was accepted before");
+                seen.insert(value(held));
+                worker.consumer.acknowledge(held, AcknowledgeType::Accept);
+            }
+            if seen.len() > first + 30 && cluster.runs(victim) {
+                cluster.kill(victim);
+                produce(&cluster, first + 150..first + 300);
+            }
+            if worker.commit().is_ok() {
+                confirmed.extend(records.iter().map(value));
+            }
+        }
+        cluster.restart(victim);
+        wait_in_sync(&cluster, JOBS, 3, 3);
+    }
+    assert!(!confirmed.is_empty());
+    cluster.assert_healthy();
+}
