@@ -13,6 +13,7 @@
 //! | [`recorder`] | recording from many threads |
 //! | [`mod@format`] | the file format |
 //! | [`check`] | the checker and its verdict |
+//! | [`queue`] | the history of a partition in a share group, which stays in memory, and its checker |
 //! | [`replicas`] | comparing the replicas on disk after a run |
 //! | [`report`] | the verdict as text |
 //! | [`generate`] | valid and broken histories from a seed, to test the checker |
@@ -36,6 +37,7 @@ pub mod format;
 pub mod generate;
 pub mod keys;
 pub mod payload;
+pub mod queue;
 pub mod recorder;
 mod refs;
 pub mod replicas;
