@@ -7,7 +7,7 @@
 //!
 //! | module | what |
 //! |---|---|
-//! | [`workload`] | producers, consumers and administrators, by gRPC and by the Kafka protocol |
+//! | [`workload`] | producers, consumers and administrators, by gRPC and by the Kafka protocol; queues |
 //! | [`moves`] | the administrator that reassigns partitions |
 //! | `run` | what workloads share: addresses, topics, progress, the history |
 //! | `memory_history` | a history in memory, and its check |
@@ -18,6 +18,7 @@
 //! | [`transactional`] | records and groups' offsets in transactions |
 //! | [`committed`] | filters out aborted records |
 //! | [`member`] | a member of a group |
+//! | [`share_member`], [`share_consumer`] | a member of a share group: its heartbeats, and its records |
 //! | [`page()`] | an HTTP GET from a node |
 
 pub mod cluster;
@@ -31,6 +32,8 @@ mod page;
 pub mod producer;
 mod run;
 pub mod security;
+pub mod share_consumer;
+pub mod share_member;
 pub mod transactional;
 pub mod workload;
 

@@ -5,6 +5,7 @@
 
 pub mod grpc;
 pub mod kafka;
+pub mod queues;
 
 use std::time::Duration;
 

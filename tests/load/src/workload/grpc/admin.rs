@@ -8,11 +8,13 @@ use tokio::task::JoinSet;
 use vltava_client::{Admin, Client, ClientError};
 use vltava_history::event::{Action, ClientRef, Retention, Role};
 use vltava_model::{ErrorCode, Offset, TopicId};
-use vltava_proto::v1::{CreatePartitionsRequest, NewTopic};
+use vltava_proto::v1::{
+    AlterConfigsRequest, ConfigResource, ConfigTarget, CreatePartitionsRequest, NewTopic,
+};
 
 use super::{PollErrors, produce_at_rate, tail};
 use crate::workload::kafka::TRANSACTION_TOPICS;
-use crate::workload::pause;
+use crate::workload::{pause, queues};
 use crate::{Run, Topic, TopicUse};
 
 /// How many temporary topics [`Administrator::alter_topics`] has at a time: few, so that names are reused.
@@ -43,12 +45,13 @@ impl Administrator {
     }
 
     /// Creates a topic with three replicas, or finds the one that a request with a lost response created.
-    pub async fn create_topic(
+    /// Returns its id and the number of its partitions. The history and the workloads do not learn of it.
+    pub(crate) async fn create_undeclared_topic(
         &self,
         name: &str,
         partitions: u32,
         configs: &[(&str, String)],
-    ) -> Result<Topic, ClientError> {
+    ) -> Result<(TopicId, u32), ClientError> {
         let topic = NewTopic {
             name: name.to_owned(),
             partition_count: partitions,
@@ -68,6 +71,17 @@ impl Administrator {
             };
         let id = TopicId::from_slice(&id)
             .ok_or_else(|| ClientError::new(ErrorCode::UnknownServerError, "a topic id is not 16 bytes"))?;
+        Ok((id, partitions))
+    }
+
+    /// Creates or finds a topic with three replicas, and adds it to the run.
+    pub async fn create_topic(
+        &self,
+        name: &str,
+        partitions: u32,
+        configs: &[(&str, String)],
+    ) -> Result<Topic, ClientError> {
+        let (id, partitions) = self.create_undeclared_topic(name, partitions, configs).await?;
         match self.run.topic_by_id(id) {
             Some((_, TopicUse::Deleted)) => {
                 self.delete_topic(id).await?;
@@ -77,11 +91,25 @@ impl Administrator {
             None => {
                 let is_compacted = configs.contains(&("cleanup.policy", "compact".to_owned()));
                 let retention = if is_compacted { Retention::Latest } else { Retention::Everything };
-                let usage =
-                    if TRANSACTION_TOPICS.contains(&name) { TopicUse::Reserved } else { TopicUse::Shared };
+                let is_reserved = TRANSACTION_TOPICS.contains(&name) || name == queues::JOBS;
+                let usage = if is_reserved { TopicUse::Reserved } else { TopicUse::Shared };
                 Ok(self.run.add_topic(name, id, partitions, retention, usage))
             }
         }
+    }
+
+    pub(crate) async fn configure_group(
+        &self,
+        id: &str,
+        configs: &[(&str, String)],
+    ) -> Result<(), ClientError> {
+        let request = AlterConfigsRequest {
+            target: Some(ConfigTarget { resource: ConfigResource::Group.into(), name: id.to_owned() }),
+            set: configs.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect(),
+            ..AlterConfigsRequest::default()
+        };
+        let action = Action::Other(format!("set the configs of group {id}"));
+        self.run.record_admin(self.id, action, self.admin.alter_configs(request)).await.map(drop)
     }
 
     async fn delete_topic(&self, id: TopicId) -> Result<(), ClientError> {

@@ -30,6 +30,7 @@ pub use follow::follow;
 pub use group_member::consume_in_group;
 pub use process::process;
 pub use produce::produce;
+pub(super) use produce::produce_to;
 pub use transact::transact;
 
 /// The topics of [`transact`] and [`process`]. No other workload writes to them.

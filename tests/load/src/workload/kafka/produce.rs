@@ -3,25 +3,39 @@
 use std::collections::BTreeMap;
 
 use rand::RngExt;
+use rand::rngs::StdRng;
 use tokio::time::Instant;
 use vltava_history::event::{Acks, PartitionRef, Produce, Role};
+use vltava_history::keys::KeyValue;
 
-use crate::Run;
 use crate::producer::Producer;
 use crate::workload::{BurstOptions, pause};
+use crate::{Run, Topic};
 
 /// As many batches as brokers remember of an idempotent producer.
 const IN_FLIGHT_MAX: usize = 5;
 
 /// Writes until the run is stopped, and returns when every record has an outcome.
 pub async fn produce(run: Run, name: String, bursts: BurstOptions) {
+    produce_to(run, name, bursts, Run::pick_topic, |_| None).await;
+}
+
+/// The same to the topics that `pick_topic` returns. `key_of` takes the sequence number of a record that needs
+/// no key for compaction.
+pub async fn produce_to(
+    run: Run,
+    name: String,
+    bursts: BurstOptions,
+    pick_topic: fn(&Run, &mut StdRng) -> Option<Topic>,
+    key_of: fn(u64) -> Option<Vec<u8>>,
+) {
     let mut random = run.random(&name);
     let client = run.recorder().client(&name, Role::IdempotentProducer);
     let mut producer = Producer::new(run.kafka_cluster(&name));
     let mut next_seq: BTreeMap<PartitionRef, u64> = BTreeMap::new();
     while !run.is_stopped() {
         pause(&mut random, bursts.pause_max).await;
-        let Some(topic) = run.pick_topic(&mut random) else { continue };
+        let Some(topic) = pick_topic(&run, &mut random) else { continue };
         let index = random.random_range(0..topic.partitions.len());
         let partition = topic.partitions[index];
         let place = run.recorder().partition_identity(partition);
@@ -31,7 +45,10 @@ pub async fn produce(run: Run, name: String, bursts: BurstOptions) {
         for _ in 0..random.random_range(1..=IN_FLIGHT_MAX.min(bursts.records_max)) {
             let count = random.random_range(1..=bursts.records_max.div_ceil(IN_FLIGHT_MAX));
             ranges.push((*next_seq, count as u32));
-            let record = |seq| place.contents(client, seq, random.random_range(60..400));
+            let record = |seq| {
+                let KeyValue { key, value } = place.contents(client, seq, random.random_range(60..400));
+                KeyValue { key: key.or_else(|| key_of(seq)), value }
+            };
             batches.push((*next_seq..).take(count).map(record).collect());
             *next_seq += count as u64;
         }
