@@ -15,6 +15,7 @@ use vltava_load::moves::{self, ExpectedReplicas, MoveOptions};
 use vltava_load::transactional::Version;
 use vltava_load::workload::grpc::PollErrors;
 use vltava_load::workload::kafka::{Group, TRANSACTION_TOPICS};
+use vltava_load::workload::queues::{self, Queues};
 use vltava_load::workload::{BurstOptions, grpc, kafka};
 use vltava_load::{Endpoints, Harness, Run};
 
@@ -42,6 +43,9 @@ const KAFKA_BURSTS: BurstOptions = BurstOptions {
     delivery_timeout: Duration::from_secs(20),
 };
 
+/// Of the share groups' topic: fewer than a group has members, so that these share some.
+const QUEUE_PARTITIONS: u32 = 2;
+
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// How long clients may take to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
@@ -58,6 +62,8 @@ pub struct LoadOptions {
     pub rate: u32,
     /// Partitions of each permanent topic.
     pub partitions: u32,
+    /// Gets the histories of the share groups.
+    pub queues: Queues,
     pub seed: u64,
 }
 
@@ -118,6 +124,7 @@ impl Load {
         for name in TRANSACTION_TOPICS {
             administrator.create_topic(name, options.partitions, &[]).await?;
         }
+        queues::create(&administrator, QUEUE_PARTITIONS).await?;
         tasks.spawn(grpc::recreate_topic(run.clone(), RECREATED_TOPIC, rate));
         for number in 0..3 {
             tasks.spawn(grpc::sample(run.clone(), format!("sampler {number}"), 60, true));
@@ -128,6 +135,11 @@ impl Load {
                     format!("{} member {number}", group.id),
                     group,
                 ));
+            }
+            tasks.spawn(queues::produce(run.clone(), format!("job producer {number}")));
+            for group in queues::GROUPS {
+                let name = format!("{} member {number}", group.id);
+                tasks.spawn(queues::work(run.clone(), name, group, options.queues.clone()));
             }
         }
         let bursts = BurstOptions { records_max: 10, ..KAFKA_BURSTS };
@@ -215,7 +227,8 @@ impl Moves {
     }
 }
 
-/// The final read. A partition that can't be read to its end within `timeout` is a violation.
+/// The final read. A partition that can't be read to its end within `timeout` is a violation, and so is a
+/// share group that can't finish its records within as much again.
 pub async fn read_everything(
     options: &LoadOptions,
     harness: &Arc<RunLog>,
@@ -226,4 +239,5 @@ pub async fn read_everything(
     let deadline = Instant::now() + timeout;
     grpc::read_to_end(&run, topics, Duration::from_secs(5), deadline).await;
     kafka::read_transactions_to_end(&run, topics, deadline).await;
+    queues::finish(&run, topics, &options.queues, Instant::now() + timeout).await;
 }

@@ -48,6 +48,7 @@ use clap::Parser;
 use tokio::runtime::Runtime;
 use vltava_history::check::{self, Verdict};
 use vltava_history::report;
+use vltava_load::workload::queues::Queues;
 use vltava_tests::cargo;
 
 use args::{Args, NetworkKind};
@@ -198,7 +199,14 @@ fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
     let history = run_dir.path().join("history.vlh");
     let run_log =
         RunLog::new(&history, &run_dir.path().join("run.log"), seed, &title, &version, !args.quiet)?;
-    let run = Run { args, seed, runtime: &runtime, run_log: Arc::new(run_log), stop: &stop };
+    let run = Run {
+        args,
+        seed,
+        runtime: &runtime,
+        run_log: Arc::new(run_log),
+        queues: Queues::default(),
+        stop: &stop,
+    };
     let outcome = run.execute(cluster, &plan, &history);
     let should_keep = args.keep || !matches!(outcome, Ok(RunOutcome::Passed | RunOutcome::Interrupted));
     if should_keep {
@@ -240,6 +248,7 @@ struct Run<'a> {
     seed: u64,
     runtime: &'a Runtime,
     run_log: Arc<RunLog>,
+    queues: Queues,
     stop: &'a AtomicBool,
 }
 
@@ -276,6 +285,7 @@ impl Run<'_> {
             moved_within: (!self.args.no_moves).then_some(timeout),
             rate: self.args.rate,
             partitions: self.args.partitions,
+            queues: self.queues.clone(),
             seed: self.seed,
         };
         let load = self.runtime.block_on(Load::start(options.clone(), self.run_log.clone()))?;
@@ -305,8 +315,15 @@ impl Run<'_> {
         history: &Path,
     ) -> Fallible<RunOutcome> {
         let violations = self.run_log.violations();
-        let summary =
-            Summary { verdict, stats, testbed, comparison, recovered_after, violations: &violations };
+        let summary = Summary {
+            verdict,
+            queues: &self.queues,
+            stats,
+            testbed,
+            comparison,
+            recovered_after,
+            violations: &violations,
+        };
         let text = summary.text();
         println!("{text}");
         fs::write(history.with_file_name("summary.txt"), &text)?;

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use vltava_history::At;
 use vltava_history::check::{Judgement, Recovery, Verdict};
+use vltava_load::workload::kafka::TRANSACTION_TOPICS;
+use vltava_load::workload::queues::{JOBS, Queues};
 
 use crate::disk::DiskCounts;
 use crate::faults::Testbed;
@@ -13,6 +15,7 @@ use crate::nemesis::FaultStats;
 
 pub struct Summary<'a> {
     pub verdict: &'a Verdict,
+    pub queues: &'a Queues,
     pub stats: &'a FaultStats,
     pub testbed: &'a Testbed,
     pub comparison: &'a ReplicaComparison,
@@ -69,11 +72,11 @@ impl Summary<'_> {
     }
 
     /// A partition of a transactional topic gets its next record when earlier transactions have ended, not as
-    /// soon as it is writable.
+    /// soon as it is writable, and jobs come with long pauses.
     fn is_written_continuously(&self, recovery: &Recovery) -> bool {
         let name = self.verdict.liveness.names.get(&recovery.partition);
         let topic = name.and_then(|name| name.rsplit_once('-')).map(|(topic, _)| topic);
-        !topic.is_some_and(|topic| vltava_load::workload::kafka::TRANSACTION_TOPICS.contains(&topic))
+        !topic.is_some_and(|topic| TRANSACTION_TOPICS.contains(&topic) || topic == JOBS)
     }
 
     /// Like [`Self::recoveries`], without the time in which other faults made writes impossible.
@@ -156,6 +159,7 @@ impl Summary<'_> {
             counts.read_during_load, counts.read_after_load, counts.commits, counts.admin
         );
         let _ = writeln!(text, "transactions committed {}, aborted {}", counts.committed, counts.aborted);
+        let _ = writeln!(text, "{}", self.queues.summary());
         let _ = writeln!(
             text,
             "faults {}: kills {}, network cuts {}, power cuts {} of one and {} of all; skipped {}",

@@ -14,6 +14,7 @@ use vltava_load::member::Protocol;
 use vltava_load::moves::{self, ExpectedReplicas, MoveOptions};
 use vltava_load::transactional::Version;
 use vltava_load::workload::kafka::{Group, TRANSACTION_TOPICS};
+use vltava_load::workload::queues::{self, Queues};
 use vltava_load::workload::{BurstOptions, grpc, kafka};
 use vltava_load::{Endpoints, Harness, MemoryHistory, Run};
 use vltava_model::{Offset, TopicPartition};
@@ -33,6 +34,12 @@ const COMPACTED_TOPIC: &str = "compacted";
 /// The prefix of topics that are created and deleted during the run.
 const TEMPORARY_PREFIX: &str = "passing";
 
+/// The most partitions of the share groups' topic: fewer than a group has members, so that these share some.
+const QUEUE_PARTITIONS_MAX: u32 = 2;
+
+/// The pause before a request to create something is repeated.
+const CREATE_BACKOFF: Duration = Duration::from_millis(200);
+
 /// Drawn from the seed.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadOptions {
@@ -46,6 +53,7 @@ pub struct LoadOptions {
     /// `delete.retention.ms` of the compacted topic.
     pub delete_retention: Millis,
     pub moves: Option<Moves>,
+    pub has_queues: bool,
 }
 
 /// The parameters of a run in which replicas are moved.
@@ -104,6 +112,7 @@ pub struct Load {
     pub run: Run,
     /// The replicas that moved partitions must end up with.
     pub expected_replicas: ExpectedReplicas,
+    pub queues: Queues,
     options: LoadOptions,
     harness: Arc<SimHarness>,
 }
@@ -121,7 +130,13 @@ impl Load {
             ..Endpoints::default()
         };
         let run = Run::new(harness.clone(), endpoints, seed);
-        Self { run, expected_replicas: ExpectedReplicas::default(), options, harness }
+        Self {
+            run,
+            expected_replicas: ExpectedReplicas::default(),
+            queues: Queues::default(),
+            options,
+            harness,
+        }
     }
 
     /// Whether the initial topics exist. The compacted one is created last.
@@ -158,6 +173,16 @@ impl Load {
             let version = if number.is_multiple_of(2) { Version::V1 } else { Version::V2 };
             load.spawn(kafka::transact(run(), format!("transactional producer {number}"), version, bursts));
             load.spawn(kafka::process(run(), format!("cashier {number}"), version, bursts.delivery_timeout));
+            if load.options.has_queues {
+                load.spawn(queues::produce(run(), format!("job producer {number}")));
+                for group in queues::GROUPS {
+                    // Three members in all, on two hosts.
+                    for which in 0..number {
+                        let name = format!("{} member {number}.{which}", group.id);
+                        load.spawn(queues::work(run(), name, group, load.queues.clone()));
+                    }
+                }
+            }
         })
     }
 
@@ -175,6 +200,13 @@ impl Load {
                 });
             }
             let administrator = grpc::Administrator::new(run, "administrator", None);
+            if options.has_queues {
+                let partitions = options.partitions.min(QUEUE_PARTITIONS_MAX);
+                while let Err(error) = queues::create(&administrator, partitions).await {
+                    tracing::debug!(%error, "the queues are not created yet");
+                    tokio::time::sleep(CREATE_BACKOFF).await;
+                }
+            }
             let mut random = run.random("administrator");
             let names = (0..options.topics).map(|number| format!("lasting-{number}"));
             let names =
@@ -192,20 +224,22 @@ impl Load {
                         break;
                     };
                     tracing::debug!(%error, "the topic is not created yet");
-                    tokio::time::sleep(Duration::from_millis(200)).await;
+                    tokio::time::sleep(CREATE_BACKOFF).await;
                 }
             }
             administrator.alter_topics(random, TEMPORARY_PREFIX, options.admin_pause_max, draw_configs).await;
         }))
     }
 
-    /// The program that reads everything in the end.
+    /// The program that reads everything in the end, and finishes the records of share groups.
     pub fn final_reader(&self, timeout: Millis) -> Program {
         let run = self.run.clone();
+        let queues = self.queues.clone();
         let timeout = Duration::from_millis(timeout);
         Box::pin(self.counted(async move {
             grpc::read_to_end(&run, &run.topics(), Duration::from_secs(10), Instant::now() + timeout).await;
             kafka::read_transactions_to_end(&run, &run.topics(), Instant::now() + timeout).await;
+            queues::finish(&run, &run.topics(), &queues, Instant::now() + timeout / 2).await;
         }))
     }
 

@@ -42,6 +42,8 @@ pub struct Plan {
     pub seed: u64,
     /// How long faults are injected; by default drawn from the seed.
     pub duration: Option<Millis>,
+    /// Whether share groups are among the clients; by default drawn from the seed.
+    pub has_queues: Option<bool>,
     /// Whether every event is printed.
     pub trace: bool,
 }
@@ -77,7 +79,10 @@ pub fn run(plan: Plan) -> Outcome {
     let delete_retention =
         if fault_options.rolls_back() { LONG_DELETE_RETENTION } else { SHORT_DELETE_RETENTION };
     let bursts = BurstOptions { pause_max, records_max, delivery_timeout };
-    let options = LoadOptions { topics, partitions, bursts, admin_pause_max, delete_retention, moves };
+    // From a stream of its own, so that a seed without queues means what it meant before there were any.
+    let has_queues = plan.has_queues.unwrap_or_else(|| random::stream(plan.seed, "queues").random());
+    let options =
+        LoadOptions { topics, partitions, bursts, admin_pause_max, delete_retention, moves, has_queues };
     let client_watermarks = ClientWatermarks::default();
     let load = Load::new(plan.seed, options, client_watermarks.clone());
     let mut world = World::new(plan.seed, brokers, Invariants::new(client_watermarks));
@@ -88,7 +93,10 @@ pub fn run(plan: Plan) -> Outcome {
     }
     let (verdict, problems) = load.check();
     outcome.problems.extend(problems);
-    let verdict = summarize(&verdict);
+    let mut verdict = summarize(&verdict);
+    if has_queues {
+        verdict = format!("{verdict}; {}", load.queues.summary());
+    }
     let unexplained = world.exits.iter().filter(|exit| exit.causes.is_empty());
     outcome.problems.extend(unexplained.map(|exit| {
         format!("{} exited at {} ms, and no fault explains it: {}", exit.host, exit.at, exit.reason)

@@ -12,7 +12,7 @@ fn run(args: &[&str]) -> String {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let args = ["--seed", "7", "--seconds", "3", "--trace"];
+    let args = ["--seed", "7", "--seconds", "3", "--queues", "1", "--trace"];
     let one = run(&args);
     let other = run(&args);
     let differs = one.lines().zip(other.lines()).position(|(one, other)| one != other);
@@ -23,6 +23,8 @@ fn the_same_seed_gives_the_same_trace() {
 
 #[test]
 fn another_seed_gives_another_trace() {
-    let last = |seed: &str| run(&["--seed", seed, "--seconds", "1"]).lines().last().map(str::to_owned);
+    let last = |seed: &str| {
+        run(&["--seed", seed, "--seconds", "1", "--queues", "0"]).lines().last().map(str::to_owned)
+    };
     assert_ne!(last("1"), last("2"));
 }

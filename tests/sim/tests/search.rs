@@ -7,17 +7,24 @@ const SECONDS: &str = "30";
 
 #[test]
 fn seeds_pass() {
+    assert_seeds_pass("0");
+}
+
+#[test]
+fn seeds_with_queues_pass() {
+    assert_seeds_pass("1");
+}
+
+fn assert_seeds_pass(queues: &str) {
     let seeds =
         std::env::var("VLTAVA_SIM_SEEDS").map_or(1, |seeds| seeds.parse().expect("a number of seeds"));
     for seed in 1..=seeds {
         let seed: u64 = seed;
-        let args = ["--seed", &seed.to_string(), "--seconds", SECONDS];
+        let args = ["--seed", &seed.to_string(), "--seconds", SECONDS, "--queues", queues];
         let output = Command::new(env!("CARGO_BIN_EXE_vltava-sim")).args(args).output();
         let output = output.expect("the simulator can be started");
         let text = String::from_utf8_lossy(&output.stdout);
-        assert!(
-            output.status.success(),
-            "\nseed {seed}: replay with `cargo xtask sim --seed {seed} --seconds {SECONDS}`:\n{text}"
-        );
+        let args = args.join(" ");
+        assert!(output.status.success(), "\nseed {seed}: replay with `cargo xtask sim {args}`:\n{text}");
     }
 }
