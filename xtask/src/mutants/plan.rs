@@ -13,6 +13,8 @@ pub(super) enum Harness {
     Decisions,
     /// A whole cluster in one process.
     Cluster,
+    /// The same with share groups.
+    ClusterWithQueues,
     /// Log directories that are crashed.
     DirectoryCrashes,
     /// Log directories whose files are damaged.
@@ -29,6 +31,8 @@ pub(super) enum Harness {
     TransactionRules,
     /// A coordinator's responses to the leaders of share partitions.
     ShareStates,
+    /// The members, leaders and stored state of one share partition.
+    SharePartition,
 }
 
 /// How a harness is run.
@@ -84,6 +88,11 @@ impl Harness {
                 seeds: Some(("VLTAVA_SIM_SEEDS", 100)),
                 timeout: Duration::from_secs(900),
             },
+            Self::ClusterWithQueues => Recipe {
+                name: "cluster simulation with queues",
+                tests: &["seeds_with_queues_pass"],
+                ..Self::Cluster.recipe()
+            },
             Self::DirectoryCrashes => {
                 crash_trial("crashes", &["a_log_directory_keeps_all_acknowledged_data_after_any_crash"])
             }
@@ -138,6 +147,14 @@ impl Harness {
                 tests: &["only_the_last_leader_to_load_a_state_stores_it"],
                 seeds: None,
                 timeout: Duration::from_secs(60),
+            },
+            Self::SharePartition => Recipe {
+                name: "share partition simulation",
+                folder: "coordinator",
+                target: "share_partition",
+                tests: &["simulation::no_record_is_lost_or_delivered_after_its_end"],
+                seeds: Some(("VLTAVA_SEEDS", 1_000)),
+                timeout: Duration::from_secs(600),
             },
         }
     }
@@ -216,6 +233,14 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         SeededBug::LoadsForOldLeader | SeededBug::StoresForOldLeader | SeededBug::StoresLateWrites => {
             &[Harness::ShareStates]
         }
+        SeededBug::ForgetsHeldRecords
+        | SeededBug::RepeatsFinishedRecords
+        | SeededBug::CountsAttemptAtLoad
+        | SeededBug::ForgetsAttempts
+        | SeededBug::ForgetsDeadLetters
+        | SeededBug::FreesKeyDuringBackoff
+        | SeededBug::OversleepsBackoff => &[Harness::SharePartition],
+        SeededBug::ConfirmsBeforeStoring => &[Harness::ClusterWithQueues],
         SeededBug::CompactsLastValues
         | SeededBug::DropsTombstonesAtOnce
         | SeededBug::ForgetsGroups

@@ -12,6 +12,7 @@ use vltava_kafka::messages::share_acknowledge_response::{self as acknowledged, S
 use vltava_kafka::messages::share_fetch_request::ShareFetchRequest;
 use vltava_kafka::messages::share_fetch_response::{self as fetched, ShareFetchResponse};
 use vltava_model::access::QuotaKey;
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{
     ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Refusal, TopicId, TopicPartition,
 };
@@ -244,6 +245,9 @@ async fn confirm(
     pending: Vec<(TopicPartition, PendingAcknowledgements)>,
     outcomes: &mut Outcomes,
 ) {
+    if seeded(SeededBug::ConfirmsBeforeStoring) {
+        return;
+    }
     for (partition, applied) in pending {
         if let Err(refusal) = applied.wait(&context.state).await {
             outcomes.entry(partition).or_default().acknowledge_error = Some(refusal);

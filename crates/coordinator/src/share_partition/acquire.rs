@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use fnv::FnvHashSet;
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Offset, Time};
 
 use super::partition::SharePartition;
@@ -49,6 +50,9 @@ impl KeyOrder {
     fn pass(&mut self, record: &WindowRecord, is_stored: bool) -> bool {
         let has_freed_key = is_stored && matches!(record.state, RecordState::Archiving(_));
         if !self.is_kept || has_freed_key {
+            return true;
+        }
+        if seeded(SeededBug::FreesKeyDuringBackoff) && matches!(record.state, RecordState::Delayed(_)) {
             return true;
         }
         let was_sure = !self.is_unsure;

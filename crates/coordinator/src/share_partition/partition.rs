@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Offset, Time};
 
 use super::allowance::Allowance;
@@ -193,6 +194,7 @@ impl SharePartition {
     /// When the next lock or delay ends.
     pub fn next_tick(&self) -> Option<Time> {
         let end = |record: &WindowRecord| match record.state {
+            RecordState::Delayed(_) if seeded(SeededBug::OversleepsBackoff) => None,
             RecordState::Delayed(until) | RecordState::Acquired { until, .. } => Some(until),
             RecordState::Available | RecordState::Archiving(_) | RecordState::Finished => None,
         };

@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Offset, Time};
 
 use super::stored::{StoredRun, StoredState, Version};
@@ -74,7 +75,11 @@ impl Window {
     pub fn load(state: &StoredState) -> Self {
         let records = state.unfinished.iter().flat_map(|run| {
             (0..run.count).map(|index| WindowRecord {
-                deliveries: run.deliveries,
+                deliveries: match run.dead_letter {
+                    None if seeded(SeededBug::CountsAttemptAtLoad) => run.deliveries + 1,
+                    None if seeded(SeededBug::ForgetsAttempts) => 0,
+                    _ => run.deliveries,
+                },
                 state: run.dead_letter.map_or(RecordState::Available, RecordState::Archiving),
                 ..WindowRecord::new(Offset::new(run.first.get() + u64::from(index)), Key::Unread)
             })
@@ -86,6 +91,11 @@ impl Window {
         let mut unfinished: Vec<StoredRun> = Vec::new();
         for record in &self.records {
             let (deliveries, dead_letter) = match record.state {
+                RecordState::Acquired { .. } if seeded(SeededBug::ForgetsHeldRecords) => continue,
+                RecordState::Archiving(_) if seeded(SeededBug::ForgetsDeadLetters) => continue,
+                RecordState::Finished if seeded(SeededBug::RepeatsFinishedRecords) => {
+                    (record.deliveries, None)
+                }
                 RecordState::Available | RecordState::Delayed(_) => (record.deliveries, None),
                 // The loss of a leader must not use up a record's attempts.
                 RecordState::Acquired { .. } => (record.deliveries - 1, None),

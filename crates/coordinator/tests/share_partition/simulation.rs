@@ -211,6 +211,8 @@ impl Simulation {
 
 #[test]
 fn no_record_is_lost_or_delivered_after_its_end() {
+    let bug = std::env::var(vltava_model::seeded::VARIABLE).ok();
+    vltava_model::seeded::plant(bug.as_deref()).expect("a seeded bug that this build contains");
     let number = |name: &str| std::env::var(name).ok().map(|value| value.parse().expect("a number"));
     let seeds =
         number("VLTAVA_SEED").map_or(0..number("VLTAVA_SEEDS").unwrap_or(100), |seed: u64| seed..seed + 1);

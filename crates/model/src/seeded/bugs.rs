@@ -117,4 +117,12 @@ bugs! {
     LoadsForOldLeader "share groups" Stalls "a former leader takes the state of a partition away from the current one"
     StoresForOldLeader "share groups" LosesData "a former leader overwrites what the current one has stored"
     StoresLateWrites "share groups" LosesData "a write that was delayed overwrites a later one"
+    ForgetsHeldRecords "share groups" LosesData "records that members hold are stored as finished"
+    RepeatsFinishedRecords "share groups" LosesData "the write that confirms an acceptance still has the record as unfinished"
+    ConfirmsBeforeStoring "share groups" LosesData "a leader confirms acknowledgements that the coordinator has not stored"
+    CountsAttemptAtLoad "share groups" LosesData "a new leader counts an attempt for every unfinished record, delivered or not"
+    ForgetsAttempts "share groups" LosesData "a new leader counts the attempts of every record from the start"
+    ForgetsDeadLetters "share groups" LosesData "a record that waits for its dead letter is stored as finished"
+    FreesKeyDuringBackoff "share groups" LosesData "a released record is overtaken by the next one of its key while it waits"
+    OversleepsBackoff "share groups" Stalls "no timer ends the wait of a released record"
 }
