@@ -6,7 +6,7 @@ use clap::Args;
 use serde::Serialize;
 use vltava_proto::v1::DeadLetter;
 
-use super::selection::{SelectionArgs, Summary, counted};
+use super::selection::{LetterSummary, SelectionArgs, counted};
 use crate::args::Context;
 use crate::client;
 use crate::exit::CliResult;
@@ -58,7 +58,7 @@ struct Reason {
 #[derive(Serialize)]
 struct Listed {
     #[serde(flatten)]
-    summary: Summary,
+    summary: LetterSummary,
     /// Its beginning, as text.
     key: Option<String>,
 }
@@ -68,7 +68,7 @@ pub async fn run(args: ListArgs, context: &Context) -> CliResult {
     let mut reasons = BTreeMap::new();
     selection.for_each(|letter| add(&mut reasons, letter)).await?;
     let count = reasons.values().map(|it| it.count).sum();
-    let listed = |(summary, letter): (Summary, DeadLetter)| {
+    let listed = |(summary, letter): (LetterSummary, DeadLetter)| {
         let key = letter.record.and_then(|record| record.key);
         Listed {
             summary,

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use vltava_client::Admin;
 use vltava_proto::v1::DeadLetterResult;
 
-use super::selection::{Selection, SelectionArgs, counted};
+use super::selection::{LetterSelection, SelectionArgs, counted};
 use crate::args::Context;
 use crate::client::{self, FirstError};
 use crate::exit::{CliError, CliResult};
@@ -183,7 +183,7 @@ fn other_readers(groups: &Groups, own: &str, topics: &BTreeSet<String>, to: Opti
 }
 
 async fn apply(
-    (admin, selection): (&Admin, &Selection),
+    (admin, selection): (&Admin, &LetterSelection),
     action: Action<'_>,
     rate: Option<u32>,
     report: &mut Report,

@@ -51,7 +51,7 @@ fn id(text: &str) -> Result<(u32, u64), String> {
 }
 
 /// The dead letters that existed when a command began.
-pub struct Selection {
+pub struct LetterSelection {
     admin: Admin,
     /// The dead-letter topic.
     pub topic: String,
@@ -60,7 +60,7 @@ pub struct Selection {
 }
 
 impl SelectionArgs {
-    pub async fn select(&self, admin: &Admin) -> CliResult<Selection> {
+    pub async fn select(&self, admin: &Admin) -> CliResult<LetterSelection> {
         let described = admin.describe_dead_letters(&self.group).await?;
         if described.topic.is_empty() {
             let (name, config) = (shell_word(&self.group), DEAD_LETTER_TOPIC.name());
@@ -80,7 +80,7 @@ impl SelectionArgs {
         };
         let ranges =
             if self.ids.is_empty() { described.ranges } else { of_ids(&described.ranges, &self.ids) };
-        Ok(Selection { admin: admin.clone(), topic: described.topic, ranges, filter })
+        Ok(LetterSelection { admin: admin.clone(), topic: described.topic, ranges, filter })
     }
 
     /// Dead letters that are named by id must exist.
@@ -111,7 +111,7 @@ fn of_ids(ranges: &[DeadLetterRange], ids: &[(u32, u64)]) -> Vec<DeadLetterRange
     ids.into_iter().filter_map(single).collect()
 }
 
-impl Selection {
+impl LetterSelection {
     pub fn scan(&self) -> DeadLetterScan {
         DeadLetterScan::new(self.admin.clone(), self.ranges.clone(), self.filter.clone())
     }
@@ -124,19 +124,19 @@ impl Selection {
             letters.iter().for_each(&mut visit);
             found += letters.len() as u64;
             let looked_at = grouped(all - scan.offsets_left());
-            let text = format!("{} dead letters in {looked_at} of {} offsets", grouped(found), grouped(all));
+            let text = format!("{} in {looked_at} of {} offsets", counted(found), grouped(all));
             progress.show(began_at.elapsed(), &text);
         }
         Ok(())
     }
 
     /// The first ones, with their records.
-    pub async fn first(&self, count: usize) -> CliResult<Vec<(Summary, DeadLetter)>> {
+    pub async fn first(&self, count: usize) -> CliResult<Vec<(LetterSummary, DeadLetter)>> {
         let (mut scan, mut found) = (self.scan().with_records(), Vec::new());
         while found.len() < count
             && let Some((partition, letters)) = scan.next(count - found.len()).await?
         {
-            found.extend(letters.into_iter().map(|letter| (Summary::new(&partition, &letter), letter)));
+            found.extend(letters.into_iter().map(|letter| (LetterSummary::new(&partition, &letter), letter)));
         }
         Ok(found)
     }
@@ -144,7 +144,7 @@ impl Selection {
 
 /// What is printed of every dead letter.
 #[derive(Serialize)]
-pub struct Summary {
+pub struct LetterSummary {
     pub id: String,
     pub timestamp_ms: i64,
     pub topic: String,
@@ -154,7 +154,7 @@ pub struct Summary {
     pub reason: String,
 }
 
-impl Summary {
+impl LetterSummary {
     fn new(partition: &DeadLetterPartition, letter: &DeadLetter) -> Self {
         Self {
             id: format!("{}:{}", partition.partition, letter.offset),

@@ -5,7 +5,7 @@ use serde::Serialize;
 use vltava_model::batch::RecordHeader;
 use vltava_proto::v1::DeadLetter;
 
-use super::selection::{SelectionArgs, Summary};
+use super::selection::{LetterSummary, SelectionArgs};
 use crate::args::Context;
 use crate::client;
 use crate::consume::record_format::{Json, RecordView};
@@ -83,8 +83,8 @@ fn headers(letter: &DeadLetter) -> Vec<RecordHeader> {
     headers.map(|header| RecordHeader::new(header.key.clone(), header.value.clone())).collect()
 }
 
-fn block(summary: &Summary, letter: &DeadLetter) -> String {
-    let Summary { id, timestamp_ms, topic, partition, offset, attempts, reason } = summary;
+fn block(summary: &LetterSummary, letter: &DeadLetter) -> String {
+    let LetterSummary { id, timestamp_ms, topic, partition, offset, attempts, reason } = summary;
     let mut text = format!(
         "Dead letter: {id}\nGiven up:    {}\nReason:      {}\nAttempts:    {attempts}\nRecord:      offset {offset} of {}-{partition}\n",
         time_text(*timestamp_ms),

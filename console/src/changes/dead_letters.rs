@@ -36,11 +36,11 @@ pub struct DeadLetterRequest {
     /// Dead letters a second.
     rate: Option<std::num::NonZeroU32>,
     /// From the preview, or the request before: later dead letters are not touched.
-    progress: Option<Progress>,
+    progress: Option<ChangeProgress>,
 }
 
 #[derive(Serialize, Deserialize, Default, Debug)]
-pub struct Progress {
+pub struct ChangeProgress {
     /// Of the dead-letter topic.
     topic_id: String,
     /// Partition, start and end of what is left.
@@ -79,7 +79,7 @@ impl DeadLetterRequest {
     }
 }
 
-impl Progress {
+impl ChangeProgress {
     fn set_ranges(&mut self, scan: &DeadLetterScan) {
         self.ranges.clear();
         for range in scan.ranges() {
@@ -122,7 +122,7 @@ async fn preview(change: &Change<'_>, request: &DeadLetterRequest) -> Result<Rep
         ranges = range_of(&ranges, id)?.into_iter().collect();
     }
     let mut scan = request.scan(change, ranges);
-    let mut progress = Progress::default();
+    let mut progress = ChangeProgress::default();
     progress.set_ranges(&scan);
     let (mut count, mut topics, deadline) = (0, BTreeSet::new(), Instant::now() + PREVIEW_TIME);
     while Instant::now() < deadline
@@ -177,7 +177,7 @@ async fn other_readers(
 async fn apply(
     change: &Change<'_>,
     request: &DeadLetterRequest,
-    mut progress: Progress,
+    mut progress: ChangeProgress,
 ) -> Result<Report, ApiError> {
     let mut scan = request.scan(change, progress.ranges(&request.group));
     let deadline = Instant::now() + REQUEST_TIME;

@@ -72,7 +72,7 @@ pub struct Report {
     /// The offsets before a reset, as CSV.
     old_offsets: Option<String>,
     /// Of a change that takes several requests: the next one repeats it. `None` at the end.
-    progress: Option<dead_letters::Progress>,
+    progress: Option<dead_letters::ChangeProgress>,
 }
 
 /// One request for a change or for its preview.

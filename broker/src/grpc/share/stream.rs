@@ -53,7 +53,7 @@ struct Unconfirmed {
 
 /// What is left of the client's last fetch.
 #[derive(Clone, Copy, Default)]
-struct Grant {
+struct FetchGrant {
     records: usize,
     bytes: usize,
 }
@@ -74,7 +74,7 @@ struct MemberStream {
     /// Those that the session fetches.
     partitions: Mutex<BTreeSet<TopicPartition>>,
     /// `None` once the client has ended its side.
-    grant: watch::Sender<Option<Grant>>,
+    grant: watch::Sender<Option<FetchGrant>>,
     out: mpsc::Sender<Result<BudgetedEvent, Status>>,
 }
 
@@ -127,7 +127,7 @@ impl MemberStream {
             session: ShareSession::new(queues.clone(), group.clone()),
             group,
             partitions: Mutex::default(),
-            grant: watch::Sender::new(Some(Grant::default())),
+            grant: watch::Sender::new(Some(FetchGrant::default())),
             out,
         })
     }
@@ -175,7 +175,7 @@ impl MemberStream {
                     self.set_partitions(&partitions).map_err(from_refusal)?
                 }
                 Some(Action::Fetch(fetch)) => {
-                    let grant = Grant {
+                    let grant = FetchGrant {
                         records: fetch.max_records as usize,
                         bytes: fetch::max_bytes(fetch.max_bytes),
                     };
@@ -248,7 +248,7 @@ impl MemberStream {
         let mut grants = self.grant.subscribe();
         let mut turn = 0;
         loop {
-            let is_open = |grant: &Option<Grant>| grant.is_none_or(|it| it.records > 0 && it.bytes > 0);
+            let is_open = |grant: &Option<FetchGrant>| grant.is_none_or(|it| it.records > 0 && it.bytes > 0);
             let Some(grant) = grants.wait_for(is_open).await.ok().and_then(|grant| *grant) else {
                 return Ok(());
             };

@@ -1,5 +1,6 @@
 //! The record of a dead letter: its copy, or else the original in the topic that the group has read.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vltava_model::batch::Record;
@@ -10,19 +11,22 @@ use super::leaders::{self, ReadRecords};
 use crate::requests::{Caller, Operation, Resource, authorise};
 use crate::state::BrokerState;
 
+/// Earlier reads are dropped when they have more bytes.
+const KEPT_BYTES: usize = 8 << 20;
+
 /// The record, or why it can't be had, now or later.
 pub type RecordOrLoss = Result<Record, Refusal>;
 
 pub struct Originals<'a> {
     state: &'a Arc<BrokerState>,
     caller: &'a Caller,
-    /// The last read, and where it began: neighbouring dead letters are mostly about neighbouring records.
-    last: Option<(TopicPartition, Offset, ReadRecords)>,
+    /// The last read of each partition, and where it began: the next dead letter is mostly about a record nearby.
+    reads: BTreeMap<TopicPartition, (Offset, ReadRecords)>,
 }
 
 impl<'a> Originals<'a> {
     pub fn new(state: &'a Arc<BrokerState>, caller: &'a Caller) -> Self {
-        Self { state, caller, last: None }
+        Self { state, caller, reads: BTreeMap::new() }
     }
 
     /// # Errors
@@ -42,14 +46,14 @@ impl<'a> Originals<'a> {
             return Ok(Err(Refusal { message, ..refusal }));
         }
         let partition = topic.topic_partition(partition);
-        let has_it = |(of, from, read): &(_, Offset, ReadRecords)| {
-            *of == partition && (*from..read.next).contains(&offset)
-        };
-        let last = match self.last.take().filter(has_it) {
-            Some(last) => last,
-            None => (partition, offset, leaders::read(self.state, partition, offset).await?),
-        };
-        let records = &self.last.insert(last).2.records;
+        let has_it = |(from, read): &(Offset, ReadRecords)| (*from..read.next).contains(&offset);
+        if !self.reads.get(&partition).is_some_and(has_it) {
+            if self.reads.values().map(|(_, read)| read.bytes).sum::<usize>() > KEPT_BYTES {
+                self.reads.clear();
+            }
+            self.reads.insert(partition, (offset, leaders::read(self.state, partition, offset).await?));
+        }
+        let records = &self.reads[&partition].1.records;
         let place = records.binary_search_by_key(&offset, |record| record.offset);
         Ok(place.map(|place| records[place].clone()).map_err(|_| deleted(&letter.source)))
     }

@@ -30,7 +30,7 @@ const OVERHEAD_BYTES: usize = 128;
 pub type Results = BTreeMap<Offset, Result<(), Refusal>>;
 
 /// The first dead letters of a request.
-struct Selection {
+struct NamedLetters {
     /// Those that are not done.
     letters: Vec<Letter>,
     /// Of the other offsets.
@@ -49,7 +49,7 @@ struct Redriven {
 /// Handles the first of the offsets, which are in order.
 pub async fn discard(partition: &DeadLetterPartition, offsets: &[Offset]) -> Result<Results, Refusal> {
     let state = finish_step(partition).await?;
-    let Selection { letters, mut results, empty } = select(partition, &state, offsets).await?;
+    let NamedLetters { letters, mut results, empty } = select(partition, &state, offsets).await?;
     if !letters.is_empty() {
         let discarded: Vec<_> = letters.iter().map(|letter| letter.offset).collect();
         results.extend(discarded.iter().map(|offset| (*offset, Ok(()))));
@@ -68,7 +68,7 @@ pub async fn redrive(
     let broker = partition.broker();
     let to = to.map(|name| writable(broker, caller, TopicRef::named(name))).transpose()?;
     let state = finish_step(partition).await?;
-    let Selection { letters, mut results, empty } = select(partition, &state, offsets).await?;
+    let NamedLetters { letters, mut results, empty } = select(partition, &state, offsets).await?;
     let mut originals = Originals::new(broker, caller);
     let deadline = Instant::now() + READ_TIME;
     let (mut records, mut bytes, mut bytes_max) = (Vec::new(), 0, STEP_BYTES);
@@ -172,12 +172,12 @@ async fn select(
     partition: &DeadLetterPartition,
     state: &DeadLetterState,
     offsets: &[Offset],
-) -> Result<Selection, Refusal> {
+) -> Result<NamedLetters, Refusal> {
     let is_open = |offset: &Offset| !state.done.contains(*offset);
     let open = offsets.iter().find(|it| is_open(it)).zip(offsets.last());
     let Some((first, last)) = open else {
         let results = offsets.iter().map(|offset| (*offset, Ok(()))).collect();
-        return Ok(Selection { letters: Vec::new(), results, empty: Vec::new() });
+        return Ok(NamedLetters { letters: Vec::new(), results, empty: Vec::new() });
     };
     let page = partition.read(*first..last.next()).await?;
     let is_named = |letter: &Letter| offsets.binary_search(&letter.offset).is_ok();
@@ -195,7 +195,7 @@ async fn select(
     };
     let is_other = |offset: &&Offset| letters.binary_search_by_key(*offset, |it| it.offset).is_err();
     let results = offsets.iter().take_while(|it| **it < page.next).filter(is_other).map(result).collect();
-    Ok(Selection { letters, results, empty })
+    Ok(NamedLetters { letters, results, empty })
 }
 
 fn writable(state: &BrokerState, caller: &Caller, topic: TopicRef<'_>) -> Result<Arc<TopicImage>, Refusal> {

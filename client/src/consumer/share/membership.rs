@@ -22,13 +22,13 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 type Assignment = Result<Arc<[SharedPartition]>, ClientError>;
 
 /// The member leaves when it is dropped.
-pub(super) struct Membership {
+pub(super) struct ShareMembership {
     assignment: watch::Receiver<Assignment>,
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
 
-impl Membership {
+impl ShareMembership {
     pub(super) fn join(client: &Client, group: &str, topics: &[String], client_id: &str) -> Self {
         let join = ShareHeartbeatRequest {
             group_id: group.to_owned(),

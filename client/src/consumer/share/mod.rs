@@ -31,8 +31,8 @@ use vltava_proto::v1::share_consume_response::Event;
 use vltava_proto::v1::{FetchShared, SharedPartitionError};
 
 use self::buffer::RecordBuffer;
-use self::membership::Membership;
-use self::session::{Session, SessionEvent, SessionId, partition_from_proto};
+use self::membership::ShareMembership;
+use self::session::{LeaderSession, SessionEvent, SessionId, partition_from_proto};
 use super::{ConsumedRecord, deadline};
 use crate::backoff::Backoff;
 use crate::cluster::Client;
@@ -105,8 +105,8 @@ pub struct ShareConsumer {
     group: String,
     topics: Vec<String>,
     options: ShareOptions,
-    membership: Membership,
-    sessions: BTreeMap<SessionId, Session>,
+    membership: ShareMembership,
+    sessions: BTreeMap<SessionId, LeaderSession>,
     last_session: SessionId,
     /// Bounded by what the sessions have asked for.
     events: mpsc::UnboundedReceiver<SessionEvent>,
@@ -141,7 +141,7 @@ impl ShareConsumer {
         let (group, topics): (_, Vec<String>) = (group.into(), topics.into_iter().map(Into::into).collect());
         let (event_sender, events) = mpsc::unbounded_channel();
         Self {
-            membership: Membership::join(&client, &group, &topics, &options.client_id),
+            membership: ShareMembership::join(&client, &group, &topics, &options.client_id),
             metadata_updates: client.metadata_updates(),
             _watches: topics.iter().map(|topic| client.watch_topic(topic)).collect(),
             client,
@@ -172,7 +172,7 @@ impl ShareConsumer {
     /// permission.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<ShareRecord>, ClientError> {
         let until = deadline(timeout);
-        self.sessions.values_mut().for_each(Session::send_acknowledgements);
+        self.sessions.values_mut().for_each(LeaderSession::send_acknowledgements);
         let fetch = FetchShared {
             max_records: self.options.max_poll_records.max(1),
             max_bytes: self.options.max_fetch_bytes,
@@ -216,8 +216,8 @@ impl ShareConsumer {
     /// When one since the last commit has failed, as when a lock had expired or a leader has changed: its record may
     /// be delivered again. The consumer can go on.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
-        self.sessions.values_mut().for_each(Session::send_acknowledgements);
-        self.wait_while(Session::has_unconfirmed).await;
+        self.sessions.values_mut().for_each(LeaderSession::send_acknowledgements);
+        self.wait_while(LeaderSession::has_unconfirmed).await;
         self.acknowledge_error.take().map_or(Ok(()), Err)
     }
 
@@ -227,14 +227,14 @@ impl ShareConsumer {
     /// # Errors
     /// As [`Self::commit`].
     pub async fn close(mut self) -> Result<(), ClientError> {
-        self.sessions.values_mut().for_each(Session::close);
+        self.sessions.values_mut().for_each(LeaderSession::close);
         self.wait_while(|session| session.has_unconfirmed() || session.is_open()).await;
         self.membership.leave().await;
         self.acknowledge_error.map_or(Ok(()), Err)
     }
 
     /// Ends the sessions that still wait after the request timeout.
-    async fn wait_while(&mut self, waits: fn(&Session) -> bool) {
+    async fn wait_while(&mut self, waits: fn(&LeaderSession) -> bool) {
         let until = deadline(self.client.request_timeout());
         let _wait = self.client.wait_for(format!("acknowledging records of group '{}'", self.group));
         while let Some((id, _)) = self.sessions.iter().find(|(_, session)| waits(session)) {
@@ -350,7 +350,7 @@ impl ShareConsumer {
         for (leader, partitions) in by_leader {
             self.last_session += 1;
             let events = (self.last_session, self.event_sender.clone());
-            let mut session = Session::open(self.client.clone(), leader, &self.group, events);
+            let mut session = LeaderSession::open(self.client.clone(), leader, &self.group, events);
             session.set_partitions(partitions);
             self.sessions.insert(self.last_session, session);
         }

@@ -26,7 +26,7 @@ pub(super) type SessionId = u64;
 /// `None` when the leader has accepted the stream. An error is its last event.
 pub(super) type SessionEvent = (SessionId, Result<Option<Event>, ClientError>);
 
-pub(super) struct Session {
+pub(super) struct LeaderSession {
     pub(super) leader: NodeId,
     /// Bounded by the deliveries, since nearly each message follows one.
     requests: mpsc::UnboundedSender<ShareConsumeRequest>,
@@ -40,7 +40,7 @@ pub(super) struct Session {
     task: AbortHandle,
 }
 
-impl Session {
+impl LeaderSession {
     pub(super) fn open(
         client: Client,
         leader: NodeId,
@@ -150,7 +150,7 @@ impl Session {
     }
 }
 
-impl Drop for Session {
+impl Drop for LeaderSession {
     fn drop(&mut self) {
         self.task.abort();
     }
