@@ -50,13 +50,13 @@ Java compiles code while it runs: after too short a warm-up Kafka needs up to te
 Vltava limits the rate at which it compacts, and Kafka does not: each repetition of the row
 \"compaction\" takes Vltava some 4 minutes.
 
-Needs Java 17, Maven, a C++ compiler, Perl, 8 GB of memory, 10 GB of disk, and a machine that
+Needs a JDK of Java 17, Maven, a C++ compiler, Perl, 8 GB of memory, 10 GB of disk, and a machine that
 does nothing else.
 
 Examples, in the project's folder:
   cargo build --release                                           the binary that is measured
-  cargo run --release --manifest-path bench/compare/Cargo.toml    everything, about 75 minutes
-  ... -- --quick                                                  each row once, about 30 minutes
+  cargo run --release --manifest-path bench/compare/Cargo.toml    everything, about two hours
+  ... -- --quick                                                  each row once, about 50 minutes
   ... -- --rows backlog,one-in-flight --warm-up 90                some rows; --list names them
   ... -- --baseline old/vltava --without-kafka                    is a change better or worse?
   ... -- --kafka-config num.io.threads=4 --vltava-config 'num.io.threads = 4'";

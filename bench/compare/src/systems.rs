@@ -297,6 +297,8 @@ ssl.keystore.location={dir}/{CERTIFICATES}/node-{HOST}.pem
 offsets.topic.replication.factor={replicas}
 transaction.state.log.replication.factor={replicas}
 transaction.state.log.min.isr={in_sync}
+share.coordinator.state.topic.replication.factor={replicas}
+share.coordinator.state.topic.min.isr={in_sync}
 # No default: what deleted topics took is free before the next load.
 log.segment.delete.delay.ms=1000
 {more}

@@ -27,6 +27,10 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The ListOffsets timestamp that asks for the end offset.
 const LATEST: i64 = -1;
 
+/// The types of resources that have configs.
+const TOPIC_RESOURCE: i8 = 2;
+const GROUP_RESOURCE: i8 = 32;
+
 /// A topic that exists, with the address of each partition's leader.
 pub struct Topic {
     pub name: String,
@@ -139,11 +143,20 @@ impl Topic {
 
 /// Sets a config of a topic.
 pub fn configure(cluster: &Cluster, topic: &str, name: &str, value: &str) -> Fallible<()> {
+    alter(cluster, (TOPIC_RESOURCE, topic), name, value)
+}
+
+/// Sets a config of a group, which need not exist yet.
+pub fn configure_group(cluster: &Cluster, group: &str, name: &str, value: &str) -> Fallible<()> {
+    alter(cluster, (GROUP_RESOURCE, group), name, value)
+}
+
+fn alter(cluster: &Cluster, (resource_type, resource): (i8, &str), name: &str, value: &str) -> Fallible<()> {
     let config =
         AlterableConfig { name: name.to_owned(), config_operation: 0, value: Some(value.to_owned()) };
-    let topic =
-        AlterConfigsResource { resource_type: 2, resource_name: topic.to_owned(), configs: vec![config] };
-    let request = IncrementalAlterConfigsRequest { resources: vec![topic], validate_only: false };
+    let resource =
+        AlterConfigsResource { resource_type, resource_name: resource.to_owned(), configs: vec![config] };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
     let response = Connection::open(cluster.address())?.call(1, &request)?;
     match response.responses.first() {
         Some(altered) if altered.error_code == 0 => Ok(()),

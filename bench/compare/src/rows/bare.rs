@@ -40,18 +40,29 @@ pub fn request(
     records: usize,
     has_keys: bool,
 ) -> Fallible<Vec<u8>> {
+    Ok(request_with(topic, partition, acks, batch(records, RECORD, has_keys)?))
+}
+
+/// A batch of `records` records, whose values have `bytes` bytes.
+pub fn batch(records: usize, bytes: usize, has_keys: bool) -> Fallible<Bytes> {
     let mut batch = BatchBuilder::new(Compression::None);
+    let value = vec![b'v'; bytes];
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis();
     for at in 0..records {
         let key = has_keys.then(|| at.to_string());
         let key = key.as_ref().map(String::as_bytes);
-        batch.append(i64::try_from(now)?, key, Some(&[b'v'; RECORD]), &[])?;
+        batch.append(i64::try_from(now)?, key, Some(&value), &[])?;
     }
-    let partition_data = vec![PartitionProduceData { index: partition as i32, records: Some(batch.build()) }];
+    Ok(batch.build())
+}
+
+/// A Produce request with one batch.
+pub fn request_with(topic: &str, partition: usize, acks: i16, batch: Bytes) -> Vec<u8> {
+    let partition_data = vec![PartitionProduceData { index: partition as i32, records: Some(batch) }];
     let topic = TopicProduceData { name: topic.to_owned(), partition_data, ..TopicProduceData::default() };
     let request =
         ProduceRequest { acks, timeout_ms: 30_000, topic_data: vec![topic], ..ProduceRequest::default() };
-    Ok(connection::frame(VERSION, &request))
+    connection::frame(VERSION, &request)
 }
 
 pub fn check(response: &ProduceResponse) -> Fallible<()> {

@@ -9,6 +9,7 @@
 //! | `latency` | single records, beside the disk's own syncs |
 //! | `compaction` | a steady load while another topic is compacted |
 //! | `groups`, `loading`, `rebalance` | commits, coordinators, members |
+//! | `share`, `members` | share groups, with Kafka's Java client |
 //! | `tls` | librdkafka's throughput with and without TLS |
 //! | `transactions` | the latency of transactions, and the throughput of a transactional producer |
 
@@ -20,7 +21,9 @@ mod fetches;
 mod groups;
 mod latency;
 mod loading;
+mod members;
 mod rebalance;
+mod share;
 mod tail;
 mod tls;
 mod transactions;
@@ -139,6 +142,16 @@ const TLS_FIGURES: &[Figure] = &[
     figure("rate", "MB/s", Target::RatioAtLeast(1.0)),
     figure("rate without", "MB/s", Target::Unset),
     figure("broker's CPU", "CPU-s/GB", Target::Unset),
+];
+
+const SHARE_RATE_FIGURES: &[Figure] = &[
+    figure("accepted", "records/s", Target::RatioAtLeast(2.0)),
+    figure("broker's CPU", "CPU-s/million", Target::RatioAtMost(0.5)),
+];
+
+const SHARE_WORK_FIGURES: &[Figure] = &[
+    figure("share of the ideal rate with batches of 1", "", Target::AtLeast(0.9)),
+    figure("with batches of 500", "", Target::AtLeast(0.9)),
 ];
 
 /// All rows. Those that can share a cluster are adjacent.
@@ -296,6 +309,71 @@ pub const ALL: &[Row] = &[
         settings: &[],
         warm_up: WarmUp::Load,
         take: tls::fetch,
+    },
+    Row {
+        id: "share",
+        about: "1 node, a share group with one member in Java accepts a backlog of records of 100 bytes in 4 partitions",
+        nodes: 1,
+        columns: SYNCED_TOO,
+        figures: SHARE_RATE_FIGURES,
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: share::one_member,
+    },
+    Row {
+        id: "share-8",
+        about: "the same with 8 members",
+        nodes: 1,
+        columns: AS_RELEASED,
+        figures: SHARE_RATE_FIGURES,
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: share::several_members,
+    },
+    Row {
+        id: "share-latency",
+        about: "1,000 records/s from a producer with linger.ms=0 to these 8 members",
+        nodes: 1,
+        columns: SYNCED_OR_NOT,
+        figures: &[figure("p50", "ms", Target::Unset), figure("p99", "ms", Target::RatioAtMost(0.5))],
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: share::latency,
+    },
+    Row {
+        id: "share-work",
+        about: "32 members on 4 partitions with 20 ms of work a record, produced in batches of 1 and of 500",
+        nodes: 1,
+        columns: AS_RELEASED,
+        figures: SHARE_WORK_FIGURES,
+        settings: &[],
+        warm_up: WarmUp::Cluster,
+        take: share::even_work,
+    },
+    Row {
+        id: "share-work-uneven",
+        about: "the same with 1 to 200 ms of work a record",
+        nodes: 1,
+        columns: AS_RELEASED,
+        figures: SHARE_WORK_FIGURES,
+        settings: &[],
+        warm_up: WarmUp::Cluster,
+        take: share::uneven_work,
+    },
+    Row {
+        id: "share-beside",
+        about: "a consumer group reads a backlog beside a share group, and beside a second consumer group",
+        nodes: 1,
+        columns: AS_RELEASED,
+        figures: &[
+            figure("rate beside the share group by that beside the other", "", Target::AtLeast(0.9)),
+            figure("rate beside the share group", "records/s", Target::Unset),
+            figure("beside the other", "records/s", Target::Unset),
+            figure("the share group's rate", "records/s", Target::Unset),
+        ],
+        settings: &[],
+        warm_up: WarmUp::Load,
+        take: share::beside,
     },
     Row {
         id: "group-memory",
