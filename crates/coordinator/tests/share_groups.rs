@@ -6,12 +6,12 @@ mod common;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::{Topics, compacted, partition};
+use common::{Topics, compacted, partition, stored};
 use vltava_coordinator::share_partition::StoredState;
 use vltava_coordinator::{
     Client, Commit, CommitOffset, ConsumerHeartbeatResult, Context, Coordinator, GroupId, GroupState,
-    GroupType, MemberStatus, OffsetKey, Output, Owner, Record, Settings, ShareGroupFact, ShareHeartbeat,
-    ShareSettings, ShareWrite,
+    GroupType, MemberStatus, OffsetKey, Output, Owner, Record, Settings, ShareHeartbeat, ShareSettings,
+    ShareWrite,
 };
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, Time, TopicPartition};
 
@@ -129,17 +129,6 @@ fn load(topics: &Topics, log: &[Record], now: Time) -> Coordinator {
     log.iter().for_each(|record| groups.replay(record.clone()));
     groups.begin(now);
     groups
-}
-
-/// Which epoch a member has heard of is only stored with its next assignment.
-fn stored(groups: &Coordinator) -> Vec<Record> {
-    let mut records = groups.snapshot(None, usize::MAX).0;
-    for record in &mut records {
-        if let Record::Share { fact: ShareGroupFact::Assignment(_, Some(assignment)), .. } = record {
-            assignment.previous_epoch = 0;
-        }
-    }
-    records
 }
 
 #[test]

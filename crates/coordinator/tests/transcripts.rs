@@ -5,16 +5,21 @@
 //!
 //! | line | meaning |
 //! |---|---|
-//! | `settings delay=0s max=2 retention=5s` | before anything else: `group.initial.rebalance.delay.ms`, `group.max.size`, `offsets.retention.minutes` |
+//! | `settings delay=0s max=2 retention=5s` | before anything else: `group.initial.rebalance.delay.ms`, `group.max.size` and `group.share.max.size`, `offsets.retention.minutes` |
 //! | `join a [instance=i] [protocols=range,sticky] [type=consumer] [session=10s] [rebalance=60s] [old] [skips] [connection=1] [anew]` | client `a` joins, with its id if it was given one; `old`: it does not support `MEMBER_ID_REQUIRED`; `skips`: it supports `skip_assignment`; `anew`: it has forgotten its id |
 //! | `sync a [generation=2] [a=0,1 b=2]` | fetches its assignment; a leader supplies all of them |
 //! | `heartbeat a [generation=2]`, `leave a`, `leave instance=i` | |
 //! | `beat a [epoch=2]` | a heartbeat of the consumer protocol (KIP-848): the first one joins, `epoch=-1` leaves |
+//! | `share a [reads=orders,audit] [epoch=2]` | a heartbeat of a share group's member: the first one joins, `epoch=-1` leaves |
+//! | `topic orders 4`, `topic orders none` | a topic is created or given partitions; it is deleted |
 //! | `commit a orders/0=17 [generation=2]`, `commit - orders/0=17` | as a member, and from outside; `generation=-1`: from outside, with an id; `orders/0=none` deletes it |
 //! | `fetch a [generation=2]` | whether it may read the committed offsets |
 //! | `offsets`, `describe`, `delete-offsets orders/0`, `delete-group`, `expire` | |
 //! | `wait 3s` | time passes |
 //! | `restart` | another coordinator loads the group from the stored records |
+
+#[allow(dead_code, reason = "it also serves the tests of other groups")]
+mod common;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -23,11 +28,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use common::Topics;
 use vltava_coordinator::{
-    Client, Commit, CommitOffset, ConsumerHeartbeat, Context, Coordinator, GroupId, Heartbeat, Join, Leave,
-    MemberId, MemberStatus, OffsetKey, Output, Protocol, Record, Reply, Settings, Sync, Token,
+    Client, Cluster, Commit, CommitOffset, ConsumerHeartbeat, Context, Coordinator, GroupId, GroupType,
+    Heartbeat, Join, Leave, MemberId, MemberStatus, OffsetKey, Output, Protocol, Record, Reply, Settings,
+    ShareGroupFact, ShareHeartbeat, Sync, Token,
 };
-use vltava_model::{Offset, PartitionIndex, Time};
+use vltava_model::{Offset, PartitionIndex, Time, TopicPartition};
 
 /// A line of a script, with its `name=value` arguments.
 struct Line<'a> {
@@ -78,6 +85,7 @@ fn key(name: &str) -> Option<OffsetKey> {
 struct Fixture {
     settings: Arc<Settings>,
     coordinator: Coordinator,
+    topics: Topics,
     now: Duration,
     ids: u128,
     /// The client of each token.
@@ -97,6 +105,7 @@ impl Fixture {
         Self {
             coordinator: Coordinator::new(settings.clone()),
             settings,
+            topics: Topics::default(),
             now: Duration::ZERO,
             ids: 0,
             requesters: Vec::new(),
@@ -122,7 +131,7 @@ impl Fixture {
         let mut context = Context { now: Time::new(self.now), wall_ms, random: &mut random, members: 0 };
         let result = action(&mut self.coordinator, &mut context, &mut output);
         for record in output.records {
-            self.print(format_args!("store {}", show_record(&record)));
+            self.print(format_args!("store {}", show_record(&record, &self.topics)));
             self.stored.push(record);
         }
         for (token, reply) in output.replies {
@@ -185,6 +194,7 @@ impl Fixture {
                 let settings = Arc::make_mut(&mut self.settings);
                 settings.initial_delay = line.seconds("delay").unwrap_or(settings.initial_delay);
                 settings.members_max = line.number("max").unwrap_or(settings.members_max);
+                settings.share.members_max = line.number("max").unwrap_or(settings.share.members_max);
                 settings.offsets_retention = line.seconds("retention").unwrap_or(settings.offsets_retention);
                 self.coordinator = Coordinator::new(self.settings.clone());
             }
@@ -266,6 +276,8 @@ impl Fixture {
                     Err(refusal) => refusal.code.to_string(),
                 });
             }
+            "share" => self.share_heartbeat(&group, line),
+            "topic" => self.change_topic(line.client.into(), line.parts[0].0.parse().ok()),
             "delete-offsets" => {
                 let keys = std::iter::once(line.client).chain(line.parts.iter().map(|(name, _)| *name));
                 let keys = keys.filter_map(key).collect();
@@ -289,6 +301,15 @@ impl Fixture {
             }
             "describe" => match self.coordinator.describe(&group) {
                 None => self.print("no such group"),
+                Some(description) if description.group_type == GroupType::Share => {
+                    let epoch = description.epochs.expect("a share group has them").group;
+                    self.print(format_args!("{} share group, epoch {epoch}", description.state));
+                    for member in description.members {
+                        let details = member.consumer.expect("a share group's member has them");
+                        let partitions = show_partitions(&details.assigned, &self.topics);
+                        self.print(format_args!("{}: epoch {} {partitions}", member.member, details.epoch));
+                    }
+                }
                 Some(description) => {
                     self.print(format_args!(
                         "{} {} {}",
@@ -345,13 +366,16 @@ impl Fixture {
         }
     }
 
-    fn heartbeat(&self, line: &Line) -> ConsumerHeartbeat {
-        let member_status = match line.number("epoch").or_else(|| self.generations.get(line.client).copied())
-        {
+    fn status(&self, line: &Line) -> MemberStatus {
+        match line.number("epoch").or_else(|| self.generations.get(line.client).copied()) {
             None | Some(0) => MemberStatus::Joining,
             Some(-1) => MemberStatus::Leaving,
             Some(epoch) => MemberStatus::Member(epoch),
-        };
+        }
+    }
+
+    fn heartbeat(&self, line: &Line) -> ConsumerHeartbeat {
+        let member_status = self.status(line);
         let is_joining = member_status == MemberStatus::Joining;
         ConsumerHeartbeat {
             member: line.client.into(),
@@ -365,6 +389,41 @@ impl Fixture {
             assignor: None,
             owned: is_joining.then(Vec::new),
         }
+    }
+
+    fn share_heartbeat(&mut self, group: &GroupId, line: &Line) {
+        let status = self.status(line);
+        let topics = line.get("reads").or((status == MemberStatus::Joining).then_some("orders"));
+        let heartbeat = ShareHeartbeat {
+            member: line.client.into(),
+            status,
+            rack: None,
+            client: Client { id: line.client.into(), host: "/127.0.0.1".into(), connection: 0 },
+            topics: topics.map(|names| names.split(',').map(Into::into).collect()),
+        };
+        let response =
+            self.execute(|groups, context, output| groups.share_heartbeat(context, group, heartbeat, output));
+        match response.map(|response| (response.epoch, response.assignment)) {
+            Ok((Some(epoch), assignment)) => {
+                self.generations.insert(line.client.to_owned(), epoch);
+                let partitions = assignment.map(|all| format!(" {}", show_partitions(&all, &self.topics)));
+                self.print(format_args!("epoch {epoch}{}", partitions.unwrap_or_default()));
+            }
+            Ok((None, _)) => {
+                self.generations.remove(line.client);
+                self.print("left");
+            }
+            Err(refusal) => self.print(refusal.code),
+        }
+    }
+
+    fn change_topic(&mut self, name: Arc<str>, partitions: Option<u32>) {
+        match partitions {
+            Some(partitions) => _ = self.topics.topics.insert(name.clone(), partitions),
+            None => _ = self.topics.topics.remove(&name),
+        }
+        self.coordinator.set_cluster(Arc::new(self.topics.clone()));
+        self.execute(|groups, context, output| groups.topics_changed(context, &[name], output));
     }
 
     fn wait(&mut self, time: Duration) {
@@ -382,13 +441,14 @@ impl Fixture {
     }
 
     fn restart(&mut self) {
-        let snapshot = self.coordinator.snapshot(None, usize::MAX).0;
+        let snapshot = common::stored(&self.coordinator);
         self.coordinator = Coordinator::new(self.settings.clone());
+        self.coordinator.set_cluster(Arc::new(self.topics.clone()));
         for record in self.stored.clone() {
             self.coordinator.replay(record);
         }
         // A snapshot equals the replay of all records.
-        assert_eq!(self.coordinator.snapshot(None, usize::MAX).0, snapshot);
+        assert_eq!(common::stored(&self.coordinator), snapshot);
         self.coordinator.begin(Time::new(self.now));
     }
 }
@@ -403,7 +463,32 @@ fn text(bytes: &Bytes) -> &str {
     std::str::from_utf8(bytes).expect("assignments in scripts are text")
 }
 
-fn show_record(record: &Record) -> String {
+fn show_partitions(partitions: &[TopicPartition], topics: &Topics) -> String {
+    let show = |it: &TopicPartition| {
+        format!(
+            "{}/{}",
+            topics.name(it.topic).expect("no partition of a deleted topic is assigned"),
+            it.partition
+        )
+    };
+    format!("[{}]", partitions.iter().map(show).collect::<Vec<_>>().join(" "))
+}
+
+fn show_share_fact(fact: &ShareGroupFact, topics: &Topics) -> String {
+    match fact {
+        ShareGroupFact::Group(Some(epoch)) => format!("epoch {epoch}"),
+        ShareGroupFact::Group(None) => "no group".to_owned(),
+        ShareGroupFact::Member(id, Some(member)) => format!("{id} reads {}", member.topics.join(",")),
+        ShareGroupFact::Member(id, None) => format!("no member {id}"),
+        ShareGroupFact::Assignment(id, Some(assignment)) => {
+            format!("{id}: epoch {} {}", assignment.epoch, show_partitions(&assignment.partitions, topics))
+        }
+        ShareGroupFact::Assignment(id, None) => format!("{id}: no assignment"),
+        other => panic!("scripts are about members, not {other:?}"),
+    }
+}
+
+fn show_record(record: &Record, topics: &Topics) -> String {
     match record {
         Record::Offset { key, value, .. } => {
             let value = value.as_ref().map_or_else(|| "nothing".to_owned(), |at| at.offset.to_string());
@@ -419,7 +504,7 @@ fn show_record(record: &Record) -> String {
             format!("generation {}: {}", group.generation, members.join(" "))
         }
         Record::Consumer { fact, .. } => format!("{fact:?}"),
-        Record::Share { fact, .. } => format!("{fact:?}"),
+        Record::Share { fact, .. } => show_share_fact(fact, topics),
         Record::PendingOffset { .. } => panic!("there are no transactions here"),
     }
 }

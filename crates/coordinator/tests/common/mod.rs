@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use vltava_coordinator::{Cluster, GroupConfigs, GroupId, Record, Topic};
+use vltava_coordinator::{Cluster, Coordinator, GroupConfigs, GroupId, Record, ShareGroupFact, Topic};
 use vltava_model::{PartitionIndex, TopicId, TopicPartition};
 
 /// Partition counts by topic name. Topic ids are derived from the names.
@@ -51,6 +51,19 @@ impl Cluster for Topics {
     fn configs(&self, _: &GroupId) -> GroupConfigs {
         self.configs
     }
+}
+
+/// What a coordinator that loads the log has to know. Which epoch a share group's member has heard of is only
+/// stored with its next assignment.
+#[allow(dead_code, reason = "only the tests with share groups need it")]
+pub fn stored(groups: &Coordinator) -> Vec<Record> {
+    let mut records = groups.snapshot(None, usize::MAX).0;
+    for record in &mut records {
+        if let Record::Share { fact: ShareGroupFact::Assignment(_, Some(assignment)), .. } = record {
+            assignment.previous_epoch = 0;
+        }
+    }
+    records
 }
 
 /// Encodes a consumer's subscription, with the partitions of one topic that it owns.

@@ -262,6 +262,46 @@ fn members_choose_among_the_assignors_that_the_broker_has() {
 }
 
 #[test]
+fn static_members_that_return_with_another_assignor_get_its_assignment() {
+    let mut fixture = Fixture::new(&[("t", 1), ("u", 1)]);
+    let member = |instance: &str, assignor: &str, heartbeat| ConsumerHeartbeat {
+        instance: Some(instance.into()),
+        assignor: Some(assignor.into()),
+        ..heartbeat
+    };
+    let target_sizes = |fixture: &mut Fixture| {
+        fixture.wait(2);
+        let members = fixture.groups.describe(&group()).expect("the group exists").members;
+        let mut sizes: Vec<_> =
+            members.into_iter().flat_map(|it| it.consumer).map(|it| it.target.len()).collect();
+        sizes.sort_unstable();
+        sizes
+    };
+    for id in ["a", "b"] {
+        fixture.heartbeat(member(id, "uniform", joining(id, &["t", "u"])));
+    }
+    assert_eq!(target_sizes(&mut fixture), [1, 1]);
+    for id in ["a", "b"] {
+        let pausing = ConsumerHeartbeat { status: MemberStatus::Pausing, ..heartbeat(id, 0) };
+        fixture.heartbeat(member(id, "uniform", pausing));
+    }
+    for (id, instance) in [("a2", "a"), ("b2", "b")] {
+        fixture.heartbeat(member(instance, "range", joining(id, &["t", "u"])));
+    }
+    assert_eq!(target_sizes(&mut fixture), [0, 2], "partitions with the same number go to one member");
+}
+
+#[test]
+fn the_first_member_of_an_emptied_group_gets_its_partitions() {
+    let mut fixture = Fixture::new(&[("t", 2)]);
+    fixture.heartbeat(joining("a", &["t"]));
+    fixture.wait(60);
+    assert_eq!(fixture.state(), GroupState::Empty);
+    assert_eq!(fixture.heartbeat(joining("b", &["t"])).1, Some(vec![0, 1]));
+    assert_eq!(fixture.state(), GroupState::Stable);
+}
+
+#[test]
 fn the_heartbeat_interval_grows_with_the_member_count() {
     let mut fixture = Fixture::new(&[("t", 1)]);
     fixture.heartbeat(joining("a", &["t"]));

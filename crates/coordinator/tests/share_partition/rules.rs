@@ -13,7 +13,7 @@ use crate::queue::Queue;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn queue(settings: Settings, records: usize) -> Queue {
+pub fn queue(settings: Settings, records: usize) -> Queue {
     Queue::new(settings, vec![Some(Key::Null); records])
 }
 
@@ -22,12 +22,12 @@ fn by_key(keys: &[u64], settings: Settings) -> Queue {
 }
 
 impl Queue {
-    fn offsets(&mut self, member: &str, records_max: usize) -> Vec<u64> {
+    pub fn offsets(&mut self, member: &str, records_max: usize) -> Vec<u64> {
         self.fetch(member, records_max).into_iter().map(|(offset, _)| offset).collect()
     }
 
     #[track_caller]
-    fn settle(&mut self, member: &str, offsets: &[u64], kind: AcknowledgeType) {
+    pub fn settle(&mut self, member: &str, offsets: &[u64], kind: AcknowledgeType) {
         self.acknowledge(member, offsets.iter().map(|offset| (*offset, kind))).expect("it holds them");
         self.store();
     }
@@ -41,7 +41,7 @@ impl Queue {
     }
 
     /// Raises a member's allowance to 2 to the power of `rounds`, with one record less than that.
-    fn warm_up(&mut self, member: &str, rounds: usize) {
+    pub fn warm_up(&mut self, member: &str, rounds: usize) {
         (0..rounds).for_each(|_| _ = self.work(member, Duration::ZERO));
     }
 }
