@@ -40,6 +40,7 @@
 //! | `share_groups` | share groups: locks, retries and dead letters, while leaders and coordinators are killed |
 //! | `share_consumers` | members of share groups by gRPC, the Rust client and `vltava consume` |
 //! | `dead_letters` | dead letters that are listed, redriven and discarded |
+//! | `share_races` | share groups while sessions, leaders, logs and feature levels change; their memory |
 //! | `lag` | the lag of groups in topics with transactions |
 //! | `transactions` | open, committed and aborted transactions at both isolation levels |
 //! | `transaction_commands` | transactions as administrators see and abort them |
@@ -107,6 +108,7 @@ mod serving;
 mod share_consumers;
 mod share_groups;
 mod share_member;
+mod share_races;
 mod stale_metadata;
 mod streams;
 mod subscribers;

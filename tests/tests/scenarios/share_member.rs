@@ -7,6 +7,7 @@ use vltava_kafka::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch, ShareAcknowledgeRequest,
 };
 use vltava_kafka::messages::share_fetch_request::{FetchPartition, FetchTopic, ShareFetchRequest};
+use vltava_kafka::messages::share_fetch_response::ShareFetchResponse;
 use vltava_kafka::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use vltava_model::ErrorCode;
 use vltava_model::batch::Batch;
@@ -30,7 +31,7 @@ pub struct Delivered {
 }
 
 pub struct ShareMember {
-    pub group: &'static str,
+    pub group: String,
     pub id: String,
     topic: &'static str,
     topic_id: [u8; 16],
@@ -43,10 +44,31 @@ pub fn result(code: i16) -> Result<(), ErrorCode> {
     if code == 0 { Ok(()) } else { Err(ErrorCode::from_number(code).expect("it is a known error")) }
 }
 
+/// The records of the first partition that a fetch has acquired, or its error.
+pub fn delivered(answer: &ShareFetchResponse) -> Result<Vec<Delivered>, String> {
+    result(answer.error_code).map_err(|code| format!("{code}: {:?}", answer.error_message))?;
+    let partition = &answer.responses[0].partitions[0];
+    result(partition.error_code).map_err(|code| format!("{code}: {:?}", partition.error_message))?;
+    let batches =
+        Batch::split(partition.records.clone().unwrap_or_default(), usize::MAX).expect("they are whole");
+    let mut records = batches.iter().flat_map(|batch| batch.records().expect("they are whole").flatten());
+    let mut delivered = Vec::new();
+    for run in &partition.acquired_records {
+        for offset in run.first_offset..=run.last_offset {
+            let record =
+                records.find(|it| it.offset.get() == offset as u64).expect("an acquired record is sent");
+            let value = String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned();
+            delivered.push(Delivered { offset, deliveries: run.delivery_count, value });
+        }
+    }
+    Ok(delivered)
+}
+
 impl ShareMember {
     /// Joins a group that reads partition 0 of a topic.
     pub fn join(cluster: &Cluster, group: &'static str, id: &str, topic: &'static str) -> Self {
-        let mut member = Self { group, id: id.to_owned(), topic, topic_id: [0; 16], session: None };
+        let mut member =
+            Self { group: group.to_owned(), id: id.to_owned(), topic, topic_id: [0; 16], session: None };
         member.heartbeat(cluster, 0);
         let topics = Some(vec![MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() }]);
         let request = MetadataRequest { topics, ..MetadataRequest::default() };
@@ -60,22 +82,33 @@ impl ShareMember {
         self.heartbeat(cluster, -1);
     }
 
-    fn heartbeat(&self, cluster: &Cluster, member_epoch: i32) {
-        let request = ShareGroupHeartbeatRequest {
-            group_id: self.group.to_owned(),
+    /// A member with the same id and topic in a group of that name, which it has not joined yet.
+    pub fn in_group(&self, group: &str) -> Self {
+        Self { group: group.to_owned(), id: self.id.clone(), session: None, ..*self }
+    }
+
+    pub fn heartbeat_request(&self, member_epoch: i32) -> ShareGroupHeartbeatRequest {
+        ShareGroupHeartbeatRequest {
+            group_id: self.group.clone(),
             member_id: self.id.clone(),
             member_epoch,
             rack_id: None,
             subscribed_topic_names: Some(vec![self.topic.to_owned()]),
-        };
+        }
+    }
+
+    /// Returns the member's new epoch.
+    pub fn heartbeat(&self, cluster: &Cluster, member_epoch: i32) -> i32 {
+        let request = self.heartbeat_request(member_epoch);
         let answer =
-            ask(cluster, || coordinator(cluster, GROUP, self.group), 1, &request, |it| it.error_code);
+            ask(cluster, || coordinator(cluster, GROUP, &self.group), 1, &request, |it| it.error_code);
         assert_eq!(result(answer.error_code), Ok(()), "{answer:?}");
+        answer.member_epoch
     }
 
     pub fn fetch_request(&self, epoch: i32, wait: Duration) -> ShareFetchRequest {
         ShareFetchRequest {
-            group_id: Some(self.group.to_owned()),
+            group_id: Some(self.group.clone()),
             member_id: Some(self.id.clone()),
             share_session_epoch: epoch,
             max_wait_ms: wait.as_millis() as i32,
@@ -98,23 +131,9 @@ impl ShareMember {
         };
         let answer =
             connection.call(2, &self.fetch_request(epoch, wait)).map_err(|error| error.to_string())?;
-        result(answer.error_code).map_err(|code| format!("{code}: {:?}", answer.error_message))?;
-        let partition = &answer.responses[0].partitions[0];
-        result(partition.error_code).map_err(|code| format!("{code}: {:?}", partition.error_message))?;
+        let records = delivered(&answer)?;
         self.session = Some((connection, epoch + 1));
-        let batches =
-            Batch::split(partition.records.clone().unwrap_or_default(), usize::MAX).expect("they are whole");
-        let mut records = batches.iter().flat_map(|batch| batch.records().expect("they are whole").flatten());
-        let mut delivered = Vec::new();
-        for run in &partition.acquired_records {
-            for offset in run.first_offset..=run.last_offset {
-                let record =
-                    records.find(|it| it.offset.get() == offset as u64).expect("an acquired record is sent");
-                let value = String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned();
-                delivered.push(Delivered { offset, deliveries: run.delivery_count, value });
-            }
-        }
-        Ok(delivered)
+        Ok(records)
     }
 
     /// Waits for records.
@@ -142,7 +161,7 @@ impl ShareMember {
         let acknowledgement_batches: Vec<_> = all.into_iter().map(batch).collect();
         let (connection, epoch) = self.session.as_mut().ok_or(ErrorCode::ShareSessionNotFound)?;
         let request = ShareAcknowledgeRequest {
-            group_id: Some(self.group.to_owned()),
+            group_id: Some(self.group.clone()),
             member_id: Some(self.id.clone()),
             share_session_epoch: *epoch,
             is_renew_ack: acknowledgement_batches.iter().any(|it| it.acknowledge_types == [RENEW]),
