@@ -42,7 +42,7 @@ struct DeadLetters<'a> {
 #[derive(Serialize)]
 struct Shown<'a> {
     #[serde(flatten)]
-    summary: &'a Summary,
+    summary: &'a LetterSummary,
     /// As `consume` prints it.
     record: Option<Json<'a>>,
     /// Why there is none.
