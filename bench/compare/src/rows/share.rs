@@ -60,7 +60,7 @@ fn run(members: &mut Members, time: Duration, records_max: u64) -> Fallible<Coun
 
 /// Gives Java the time to compile the client, and leaves half of the backlog.
 fn warm_up(load: &Load<'_, '_>, members: &mut Members, backlog: u64) -> Fallible<Count> {
-    run(members, 2 * load.span.time, backlog / 2)
+    run(members, 4 * load.span.time, backlog / 2)
 }
 
 /// Ends before the first partition is likely to run dry.
@@ -101,8 +101,8 @@ pub fn latency(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     let workload =
         Workload { produced: PRODUCED_PER_SECOND, ..Workload::of(GroupType::Share, SEVERAL_MEMBERS) };
     let mut members = Members::start(load.cluster, &topic, "share", &workload)?;
-    // At this rate Java takes longer to compile the client.
-    let before = run(&mut members, 3 * load.span.time, u64::MAX)?;
+    // Java compiles the client meanwhile.
+    let before = run(&mut members, 4 * load.span.time, u64::MAX)?;
     std::thread::sleep(load.span.time);
     let after = members.count()?;
     drop(members);
