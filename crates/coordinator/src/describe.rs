@@ -172,7 +172,7 @@ pub struct ConsumerMemberDescription {
     pub topics: Vec<Arc<str>>,
     /// The regular expression that it also subscribes by.
     pub pattern: Option<Arc<str>>,
-    /// The partitions that it owns.
+    /// The partitions that it owns, with those that it has yet to revoke.
     pub assigned: Vec<TopicPartition>,
     /// Its target assignment.
     pub target: Vec<TopicPartition>,
@@ -269,7 +269,7 @@ impl GroupDescription {
                 rack: member.metadata.rack.clone(),
                 topics: member.metadata.topics.clone(),
                 pattern: member.metadata.pattern.clone(),
-                assigned: member.assigned.keys().copied().collect(),
+                assigned: member.assigned.clone().union(member.revoking.clone()).keys().copied().collect(),
                 target: member.target.iter().copied().collect(),
                 is_classic: member.metadata.classic.is_some(),
             }),

@@ -292,6 +292,18 @@ fn static_members_that_return_with_another_assignor_get_its_assignment() {
 }
 
 #[test]
+fn a_member_is_described_with_the_partitions_that_it_has_yet_to_revoke() {
+    let mut fixture = Fixture::new(&[("t", 2)]);
+    fixture.heartbeat(joining("a", &["t"]));
+    fixture.wait(2);
+    fixture.heartbeat(joining("b", &["t"]));
+    assert_eq!(fixture.heartbeat(heartbeat("a", 1)), (1, Some(vec![0])));
+    let description = fixture.groups.describe(&group()).expect("the group exists");
+    let a = description.members[0].consumer.clone().expect("a consumer group member");
+    assert_eq!((a.assigned, a.target), (partitions_of_t(&[0, 1]), partitions_of_t(&[0])));
+}
+
+#[test]
 fn the_first_member_of_an_emptied_group_gets_its_partitions() {
     let mut fixture = Fixture::new(&[("t", 2)]);
     fixture.heartbeat(joining("a", &["t"]));
