@@ -12,7 +12,7 @@ use vltava_proto::v1::DeadLetterResult;
 use super::selection::{LetterSelection, SelectionArgs, counted};
 use crate::args::Context;
 use crate::client::{self, FirstError};
-use crate::exit::{CliError, CliResult};
+use crate::exit::{CliError, CliResult, Failure};
 use crate::output::{self, grouped};
 use crate::progress_line::ProgressLine;
 use crate::text::one_line;
@@ -138,7 +138,8 @@ async fn run(args: &CommonArgs, action: Action<'_>, context: &Context) -> CliRes
             return Err(CliError::failed("nothing was changed"));
         }
         if let Err(error) = apply((&admin, &selection), action, args.rate, &mut report).await {
-            errors.add(error.context("run the command again for the rest"));
+            let may_pass = error.failure() == Failure::Unavailable;
+            errors.add(if may_pass { error.context("run the command again for the rest") } else { error });
         } else if report.failed > 0 {
             errors
                 .add(CliError::failed(format!("{} could not be handled, and stay", counted(report.failed))));
