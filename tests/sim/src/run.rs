@@ -79,7 +79,7 @@ pub fn run(plan: Plan) -> Outcome {
     let delete_retention =
         if fault_options.rolls_back() { LONG_DELETE_RETENTION } else { SHORT_DELETE_RETENTION };
     let bursts = BurstOptions { pause_max, records_max, delivery_timeout };
-    // From a stream of its own, so that a seed without queues means what it meant before there were any.
+    // From a stream of its own, so that `--queues` changes no other draw of the seed.
     let has_queues = plan.has_queues.unwrap_or_else(|| random::stream(plan.seed, "queues").random());
     let options =
         LoadOptions { topics, partitions, bursts, admin_pause_max, delete_retention, moves, has_queues };
