@@ -20,9 +20,12 @@ use super::subscription::Subscription;
 use super::throttle::Throttle;
 use crate::state::BrokerState;
 
-/// After this time the next replica gets its turn: a throttled copy that producers outrun must not starve the
-/// others.
+/// After this time a throttled copy gives its turn to the next replica: producers may outrun it for ever.
 const TURN_MAX: Duration = Duration::from_secs(60);
+
+/// What a copy gets in bytes per second, however busy the nodes are. On nodes that are short of CPU, pieces
+/// are slow for reasons that pauses do not cure, and the congestion window alone would allow a tenth of this.
+const RATE_MIN: f64 = 512.0 * 1024.0;
 
 /// A copy that is at most this far behind is about to join the ISR. Producers then wait for it, so it must
 /// not be throttled.
@@ -122,7 +125,22 @@ struct Sample {
 
 struct CopyTurn {
     since: Instant,
+    /// The bytes sent since then.
+    sent: u64,
     lap: Lap,
+}
+
+impl CopyTurn {
+    /// Whether the copy must go on regardless of other traffic.
+    fn is_urgent(&self, next: Offset, end: Offset, now: Instant) -> bool {
+        self.lap.is_outrun(next, end) || (self.sent as f64) < (now - self.since).as_secs_f64() * RATE_MIN
+    }
+
+    /// Only a throttle ends a turn. Without one the copy is sure to finish, but only as long as it has the
+    /// turn: copies that took turns would each lose in waiting what they had gained on their producers.
+    fn is_over(&self, is_throttled: bool, now: Instant) -> bool {
+        is_throttled && now - self.since >= TURN_MAX
+    }
 }
 
 /// One round of catching up: from the copy's position at some time to the leader's log end at that time.
@@ -200,7 +218,7 @@ impl Copier {
 
     /// The slot that has the turn.
     pub(super) fn first(&mut self, now: Instant) -> Option<u32> {
-        if self.turn.as_ref().is_some_and(|turn| now - turn.since >= TURN_MAX) {
+        if self.turn.as_ref().is_some_and(|turn| turn.is_over(self.is_throttled(), now)) {
             self.turn = None;
             self.queue.rotate_left(1);
         }
@@ -211,19 +229,23 @@ impl Copier {
     /// `end`.
     pub(super) fn permission(&mut self, next: Offset, end: Offset, now: Instant) -> SendPermission {
         let lap = Lap { at: now, from: next, to: end };
-        let turn = self.turn.get_or_insert(CopyTurn { since: now, lap });
-        let is_outrun = turn.lap.is_outrun(next, end);
+        let turn = self.turn.get_or_insert(CopyTurn { since: now, sent: 0, lap });
+        let is_urgent = turn.is_urgent(next, end, now);
         let rate = self.sample_rate(now);
         if let Some(at) = rate.and_then(|rate| self.throttle.free_at(rate, now)) {
             return SendPermission::At(at);
         }
-        match lock(&self.in_flight.inner).congestion.permission(is_outrun, now) {
+        match lock(&self.in_flight.inner).congestion.permission(is_urgent, now) {
             // Smaller pieces at a lower rate: a quarter of a second's worth each.
             SendPermission::Send(bytes) => {
                 SendPermission::Send(rate.map_or(bytes, |rate| bytes.min((rate / 4).max(1))))
             }
             later => later,
         }
+    }
+
+    fn is_throttled(&self) -> bool {
+        self.sample.is_some_and(|sample| sample.rate.is_some())
     }
 
     /// Returns the configured throttle. Periodically checks whether there are producers to yield to.
@@ -260,12 +282,12 @@ impl Copier {
         let end = subscription.next;
         self.in_flight.sent(slot, Piece { end, bytes, begun });
         // Bytes sent without a throttle do not count against a later one.
-        if self.sample.is_some_and(|sample| sample.rate.is_some()) {
+        if self.is_throttled() {
             self.throttle.sent(bytes);
         }
-        if let Some(turn) = &mut self.turn
-            && end >= turn.lap.to
-        {
+        let Some(turn) = &mut self.turn else { return };
+        turn.sent += bytes;
+        if end >= turn.lap.to {
             if now - turn.lap.at <= ABOUT_TO_JOIN {
                 subscription.joining_until = Some(now + JOINING_MAX);
             }
@@ -290,5 +312,28 @@ mod tests {
         assert!(!lap.is_outrun(at(0), at(1000)), "nobody produces");
         assert!(lap.is_outrun(at(199), at(1100)));
         assert!(!lap.is_outrun(at(200), at(1100)), "two records for each new one");
+    }
+
+    fn turn_of_a_quiet_partition(since: Instant, sent: u64) -> CopyTurn {
+        CopyTurn { since, sent, lap: Lap { at: since, from: Offset::new(0), to: Offset::new(1000) } }
+    }
+
+    #[test]
+    fn a_copy_below_the_least_rate_does_not_yield() {
+        let since = Instant::now();
+        let turn = turn_of_a_quiet_partition(since, 1024 * 1024);
+        let is_urgent =
+            |ms| turn.is_urgent(Offset::new(10), Offset::new(1000), since + Duration::from_millis(ms));
+        assert!(!is_urgent(1900));
+        assert!(is_urgent(2100));
+    }
+
+    #[test]
+    fn only_a_throttled_copy_loses_its_turn() {
+        let since = Instant::now();
+        let turn = turn_of_a_quiet_partition(since, 0);
+        assert!(!turn.is_over(true, since + TURN_MAX / 2));
+        assert!(turn.is_over(true, since + TURN_MAX));
+        assert!(!turn.is_over(false, since + 100 * TURN_MAX));
     }
 }
