@@ -13,6 +13,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "subscribe",
         "share",
         "dead_letters",
+        "schedule",
+        "queue",
         "producer",
         "replica",
         "controller",

@@ -123,16 +123,18 @@ impl Broker {
         spawn(Box::pin(damage::run(state.clone())));
         spawn(Box::pin(deleted_topics::run(state.clone())));
         let services = Services::new(state.clone());
-        let Services { groups, queues, transactions, .. } = services.clone();
+        let Services { groups, queues, schedules, transactions, .. } = services.clone();
         spawn(Box::pin(maintain(groups.clone(), shards.clone())));
         spawn(Box::pin(watch_directories(state.clone(), shards.clone())));
         spawn(Box::pin(disks::watch(state.clone())));
         spawn(Box::pin(scrubber::run(state.clone())));
-        spawn(Box::pin(compaction::run(state.clone())));
+        spawn(Box::pin(compaction::run(schedules.clone())));
         spawn(Box::pin(groups.clone().run()));
         spawn(Box::pin(OFFSETS.keep_replicated(state.clone())));
         spawn(Box::pin(lag::run(groups)));
         spawn(Box::pin(queues::host::run_all(queues)));
+        spawn(Box::pin(schedules.clone().keep_states()));
+        spawn(Box::pin(crate::schedules::tasks::run(schedules)));
         spawn(Box::pin(transactions.clone().run()));
         spawn(Box::pin(TRANSACTIONS.keep_replicated(state.clone())));
         spawn(Box::pin(open::run(transactions)));
@@ -429,6 +431,7 @@ impl BrokerHandle {
         ));
         samples.extend(self.services.groups.lags.load().samples(self.state.clock.now_ms()));
         samples.extend(queues::metrics::samples(&self.services.queues));
+        samples.extend(crate::schedules::status::samples(&self.services.schedules));
         samples.extend(self.services.transactions.open.load().samples(self.state.clock.now_ms()));
         samples.extend(file_samples(&self.state.directories.file_metrics()));
         samples.extend(connections::samples(&self.state.connection_limits));

@@ -1,9 +1,10 @@
-//! Compacts the logs of topics with `cleanup.policy=compact`: one log at a time in each log directory, under
-//! a shared rate limit. Every replica compacts independently.
+//! Compacts the logs of topics with `cleanup.policy=compact` or `deliver.to`: one log at a time in each log
+//! directory, under a shared rate limit. Every replica compacts independently.
 //!
 //! Decides when and in which order. `vltava_commitlog::log::Compactor` does the work, and the shard installs
 //! the results. `tombstones` finds the tombstones that other replicas still need.
 
+mod delivered;
 mod rate_limiter;
 mod tombstones;
 
@@ -13,18 +14,22 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use vltava_commitlog::log::{
     CompactError, CompactionResult, CompactionSettings, CompactionStats, CompactionStep, Compactor,
     DirtyStats, LogReader, ReadError,
 };
 use vltava_model::DirectoryId;
 use vltava_model::configs::TopicConfig;
+use vltava_schedule::ScheduleState;
 use vltava_storage::{is_full, is_out_of_descriptors};
 
+use self::delivered::{Delivered, Passes};
 use self::rate_limiter::RateLimiter;
 use self::tombstones::Tombstones;
 pub use self::tombstones::describe;
 pub use crate::options::CompactionPace as Pace;
+use crate::schedules::{Schedules, state_requests};
 use crate::scrubber;
 use crate::shard::command::Command;
 use crate::shard::handle::PartitionHandle;
@@ -37,10 +42,13 @@ struct Candidate {
     stats: DirtyStats,
     /// `None` while the cluster's time is uncertain.
     now_ms: Option<i64>,
+    /// With `deliver.to`.
+    schedule: Option<ScheduleState>,
 }
 
 /// Runs until the task is aborted.
-pub async fn run(state: Arc<BrokerState>) {
+pub async fn run(schedules: Arc<Schedules>) {
+    let state = &schedules.state;
     let directories = state.directories.working();
     let buffer_bytes = state.options.compaction.buffer_bytes / directories.len().max(1);
     let limiter = Arc::new(RateLimiter::new(state.options.compaction.bytes_per_second));
@@ -49,6 +57,8 @@ pub async fn run(state: Arc<BrokerState>) {
     for directory in directories {
         let cleaner = Cleaner {
             state: state.clone(),
+            schedules: schedules.clone(),
+            passes: Passes::default(),
             directory,
             limiter: limiter.clone(),
             buffer_bytes,
@@ -67,6 +77,8 @@ pub async fn run(state: Arc<BrokerState>) {
 /// Compacts the logs of one directory.
 struct Cleaner {
     state: Arc<BrokerState>,
+    schedules: Arc<Schedules>,
+    passes: Passes,
     directory: DirectoryId,
     limiter: Arc<RateLimiter>,
     /// Memory for the map of keys.
@@ -85,10 +97,11 @@ impl Cleaner {
     }
 
     async fn run_round(&mut self) {
+        self.passes.retain(|partition| self.state.partition(partition).is_some());
         let mut candidates = Vec::new();
         for (partition, handle) in self.state.partitions().iter() {
             if self.state.directories.of(*partition) == Some(self.directory) {
-                candidates.extend(candidate(&self.state, handle).await);
+                candidates.extend(candidate(&self.schedules, handle).await);
             }
         }
         let with_old_tombstones = candidates.iter().filter(|log| has_old_tombstones(&log.stats, log.now_ms));
@@ -103,7 +116,7 @@ impl Cleaner {
         due.sort_by_key(|(dirty_ppm, _)| std::cmp::Reverse(*dirty_ppm));
         for (_, handle) in due {
             // The previous logs may have taken hours, during which the topic's configs may have changed.
-            if let Some(log) = candidate(&self.state, &handle).await
+            if let Some(log) = candidate(&self.schedules, &handle).await
                 && self.is_due(&log)
             {
                 self.compact(log).await;
@@ -112,12 +125,15 @@ impl Cleaner {
     }
 
     fn is_due(&self, log: &Candidate) -> bool {
-        is_due(&log.stats, &log.config, log.now_ms, self.tombstones.has_removable(log.handle.partition()))
+        let partition = log.handle.partition();
+        let is_due = is_due(&log.stats, &log.config, log.now_ms, self.tombstones.has_removable(partition));
+        log.schedule.as_ref().map_or(is_due, |schedule| self.passes.is_due(partition, schedule, is_due))
     }
 
     /// Compacts one log. A failure is harmless: the next round retries.
     async fn compact(&mut self, log: Candidate) {
-        let Candidate { handle, reader, config, stats, .. } = log;
+        let Candidate { handle, reader, config, stats, schedule, .. } = log;
+        let (began_at, finished) = (Instant::now(), schedule.as_ref().map(|schedule| schedule.finished));
         let settings = CompactionSettings {
             now_ms: self.state.clock.certain_ms().ok(),
             delete_retention: Duration::from_millis(config.delete_retention_ms),
@@ -134,6 +150,9 @@ impl Cleaner {
         let directories = self.state.directories.clone();
         let directory = self.directory;
         compactor.limit_space(move || directories.spare_bytes(directory));
+        if let Some(schedule) = schedule {
+            compactor.remove_delivered(Delivered(schedule));
+        }
         let mut next = Some(compactor);
         while let Some(compactor) = next.take() {
             let (rest, step) = step(compactor).await;
@@ -152,7 +171,10 @@ impl Cleaner {
                         return;
                     }
                 }
-                Ok((CompactionStep::Done(stats), _)) => self.on_finished(&handle, stats),
+                Ok((CompactionStep::Done(stats), _)) => {
+                    finished.into_iter().for_each(|it| self.passes.record(handle.partition(), it, began_at));
+                    self.on_finished(&handle, stats);
+                }
                 Err(error) => self.on_failed(&handle, &reader, error),
             }
         }
@@ -211,11 +233,13 @@ impl Cleaner {
 }
 
 /// Measures the dirty part of a log; `None` if its topic is not compacted.
-async fn candidate(state: &BrokerState, handle: &PartitionHandle) -> Option<Candidate> {
+async fn candidate(schedules: &Schedules, handle: &PartitionHandle) -> Option<Candidate> {
+    let state = &schedules.state;
     let now_ms = state.clock.certain_ms().ok();
     let shared = handle.shared();
     let config = state.topic_config(handle.partition().topic);
-    let reader = shared.reader().filter(|_| config.cleanup.compact)?;
+    let is_scheduled = config.delivery.is_some() && !shared.is_deleted();
+    let reader = shared.reader().filter(|_| config.cleanup.compact || is_scheduled)?;
     let limit = shared.last_stable().min(shared.durable_end());
     let appended_before = match (config.min_compaction_lag_ms, now_ms) {
         (0, _) => None,
@@ -226,7 +250,15 @@ async fn candidate(state: &BrokerState, handle: &PartitionHandle) -> Option<Cand
     let own = reader.clone();
     let measured = vltava_threads::offload(move || own.dirty_stats(limit, appended_before)).await;
     match measured.unwrap_or_else(|ended| std::panic::resume_unwind(ended.into_panic())) {
-        Ok(stats) => Some(Candidate { handle: handle.clone(), reader, config, stats, now_ms }),
+        Ok(stats) if is_scheduled && stats.clean_bytes + stats.dirty_bytes == 0 => None,
+        Ok(stats) => {
+            let schedule = match is_scheduled {
+                // If it can't be read now, the next round tries again.
+                true => Some(state_requests::load(schedules, handle.partition(), None).await.ok()?.1),
+                false => None,
+            };
+            Some(Candidate { handle: handle.clone(), reader, config, stats, now_ms, schedule })
+        }
         Err(error) => {
             scrubber::handle_read_error(state, shared, &reader, &error);
             None

@@ -151,6 +151,13 @@ impl Directories {
         Some(chosen)
     }
 
+    /// The disk and the folder of a partition's log, unless its directory has failed.
+    pub fn folder_of(&self, partition: TopicPartition) -> Option<(DirectoryId, Arc<dyn Storage>, PathBuf)> {
+        let id = self.of(partition).filter(|id| !self.has_failed(*id))?;
+        let directory = self.get(id);
+        Some((id, directory.storage.clone(), lock(&directory.handle).partition_path(partition)))
+    }
+
     fn get(&self, id: DirectoryId) -> &Directory {
         self.all.get(&id).expect("partitions are placed in directories that exist")
     }

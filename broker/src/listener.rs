@@ -18,7 +18,10 @@ use vltava_proto::v1::diagnostics_server::DiagnosticsServer;
 use vltava_proto::v1::group_admin_server::GroupAdminServer;
 use vltava_proto::v1::group_peer_server::GroupPeerServer;
 use vltava_proto::v1::log_server::LogServer;
+use vltava_proto::v1::queue_server::QueueServer;
 use vltava_proto::v1::replica_server::ReplicaServer;
+use vltava_proto::v1::schedule_peer_server::SchedulePeerServer;
+use vltava_proto::v1::scheduled_delivery_server::ScheduledDeliveryServer;
 use vltava_proto::v1::share_group_server::ShareGroupServer;
 use vltava_proto::v1::transaction_admin_server::TransactionAdminServer;
 use vltava_proto::v1::transaction_peer_server::TransactionPeerServer;
@@ -37,6 +40,8 @@ use crate::grpc::dead_letters::DeadLetterService;
 use crate::grpc::diagnostics::DiagnosticsService;
 use crate::grpc::groups::GroupService;
 use crate::grpc::log::{LogService, ReplicaService};
+use crate::grpc::queue::QueueService;
+use crate::grpc::schedule::ScheduleService;
 use crate::grpc::share::ShareGroupService;
 use crate::grpc::subscribe::ConsumerGroupService;
 use crate::grpc::transactions::TransactionService;
@@ -75,7 +80,7 @@ pub async fn serve(
 }
 
 pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> Routes {
-    let Services { state, groups: group_coordinators, queues, transactions } = services.clone();
+    let Services { state, groups: group_coordinators, queues, schedules, transactions } = services.clone();
     let client_limit = state.options.max_request_bytes.max(16 * 1024 * 1024) + MESSAGE_SLACK;
     let log = LogServer::new(LogService::new(&services))
         .max_decoding_message_size(client_limit)
@@ -95,6 +100,13 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
     let dead_letters = DeadLettersServer::new(DeadLetterService::new(group_coordinators))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let queue = QueueServer::new(QueueService::new(state.clone()))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let scheduled_delivery = ScheduledDeliveryServer::new(ScheduleService(schedules.clone()))
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let schedule_peer =
+        SchedulePeerServer::new(ScheduleService(schedules)).max_decoding_message_size(client_limit);
     let group_peer =
         GroupPeerServer::new(GroupService::new(queues)).max_encoding_message_size(MAX_MESSAGE_BYTES);
     let transaction_peer = TransactionPeerServer::new(TransactionService::new(transactions.clone()))
@@ -132,7 +144,10 @@ pub(crate) fn routes(services: Services, health: HealthServer<impl Health>) -> R
         .add_service(WithRequests(replica))
         .add_service(groups)
         .add_service(WithResponseGuards(share_groups))
+        .add_service(queue)
         .add_service(dead_letters)
+        .add_service(scheduled_delivery)
+        .add_service(schedule_peer)
         .add_service(admin)
         .add_service(access)
         .add_service(activity)

@@ -40,6 +40,13 @@ impl Peers {
         Ok(channel)
     }
 
+    /// For a stream to a broker, which may be this one.
+    pub fn stream_channel(&self, node: NodeId) -> Result<Channel, Refusal> {
+        let address = channel::broker_address(&self.image.load(), node);
+        let address = address.ok_or_else(|| unavailable(node, "its address is not known"))?;
+        self.channel(node, address).map_err(|error| unavailable(node, &error.to_string()))
+    }
+
     /// Sends a request to another broker, and waits for the response no longer than `timeout`. Fails with the
     /// broker's own error, or with `BROKER_NOT_AVAILABLE` if it does not respond.
     pub async fn request<T, F>(
@@ -51,18 +58,22 @@ impl Peers {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let unavailable = |why: &str| {
-            Refusal::new(ErrorCode::BrokerNotAvailable, format!("broker {node} does not answer: {why}"))
-        };
-        let address = channel::broker_address(&self.image.load(), node);
-        let address = address.ok_or_else(|| unavailable("its address is not known"))?;
-        let channel = self.channel(node, address).map_err(|error| unavailable(&error.to_string()))?;
-        match tokio::time::timeout(timeout, request(channel)).await {
+        match tokio::time::timeout(timeout, request(self.stream_channel(node)?)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            // A status without details comes from the connection, not from the broker.
-            Ok(Err(status)) if status.details().is_empty() => Err(unavailable(&status::cause_of(&status))),
-            Ok(Err(status)) => Err(status::refusal_of(&status)),
-            Err(_) => Err(unavailable("it takes too long")),
+            Ok(Err(status)) => Err(refusal_of(node, &status)),
+            Err(_) => Err(unavailable(node, "it takes too long")),
         }
+    }
+}
+
+fn unavailable(node: NodeId, why: &str) -> Refusal {
+    Refusal::new(ErrorCode::BrokerNotAvailable, format!("broker {node} does not answer: {why}"))
+}
+
+/// A status without details comes from the connection, not from the broker.
+pub fn refusal_of(node: NodeId, status: &Status) -> Refusal {
+    match status.details().is_empty() {
+        true => unavailable(node, &status::cause_of(status)),
+        false => status::refusal_of(status),
     }
 }

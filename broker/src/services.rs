@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::groups::GroupCoordinators;
 use crate::queues::Queues;
+use crate::schedules::Schedules;
 use crate::state::BrokerState;
 use crate::transactions::TransactionCoordinators;
 
@@ -12,6 +13,7 @@ pub struct Services {
     pub state: Arc<BrokerState>,
     pub groups: Arc<GroupCoordinators>,
     pub queues: Arc<Queues>,
+    pub schedules: Arc<Schedules>,
     pub transactions: Arc<TransactionCoordinators>,
 }
 
@@ -20,6 +22,7 @@ impl Services {
         let groups = Arc::new(GroupCoordinators::new(state.clone()));
         let transactions = Arc::new(TransactionCoordinators::new(groups.clone()));
         let queues = Arc::new(Queues::new(groups.clone()));
-        Self { state, groups, queues, transactions }
+        let schedules = Arc::new(Schedules::new(state.clone()));
+        Self { state, groups, queues, schedules, transactions }
     }
 }

@@ -18,7 +18,7 @@ use crate::{
     acls, brokers, cluster, completions, configs, connections, consume, dev, files, groups, inspect, perf,
     produce, quorum, quotas, rebalance, security, server, top, topics, transactions, upgrade, users,
 };
-use crate::{aliases, contexts, dead_letters, support_bundle};
+use crate::{aliases, contexts, dead_letters, support_bundle, work};
 
 /// The release, and the commit if it is known.
 pub const VERSION: &str = env!("VLTAVA_VERSION");
@@ -121,6 +121,8 @@ pub enum Command {
     Produce(produce::ProduceArgs),
     /// Read records: each value is a line of standard output
     Consume(consume::ConsumeArgs),
+    /// Run a program for each record of a queue
+    Work(work::WorkArgs),
     /// Show and delete consumer groups, reset their offsets
     Groups(groups::GroupsArgs),
     /// Show what a share group has given up, and send it again

@@ -47,6 +47,7 @@ mod transactions;
 mod upgrade;
 mod users;
 mod watch;
+mod work;
 
 use std::process::ExitCode;
 
@@ -105,6 +106,11 @@ fn dispatch(cli: Cli, context: &Context, on_wait: impl FnMut(&str)) -> CliResult
         }
         Command::Consume(args) => {
             block_on(run_with_timeout(context, Stream, consume::run(args, context), on_wait))
+        }
+        Command::Work(args) => {
+            // Here `--timeout` is that of a job.
+            let context = &Context { timeout: None, ..context.clone() };
+            block_on(run_with_timeout(context, Stream, work::run(args, context), on_wait))
         }
         Command::Groups(args) => {
             block_on(run_with_timeout(context, Response, exit_on_signal(groups::run(args, context)), on_wait))

@@ -9,6 +9,7 @@ mod deleted_topics;
 mod diagnostics;
 mod groups;
 mod retry;
+mod schedules;
 mod topic_survey;
 mod transactions;
 
@@ -22,6 +23,7 @@ use vltava_proto::v1::*;
 pub use self::dead_letters::DeadLetterScan;
 pub use self::deleted_topics::DeleteOptions;
 use self::retry::{CallKind, SHORT_RETRY_TIMEOUT, call};
+pub use self::schedules::TopicSchedule;
 pub use self::topic_survey::TopicSurvey;
 use crate::backoff::Backoff;
 use crate::channel::MAX_MESSAGE_BYTES;

@@ -59,8 +59,9 @@ mod streams;
 mod topic_id_guard;
 pub mod transactions;
 mod waits;
+mod work_stream;
 
-pub use admin::{Admin, DeadLetterScan, DeleteOptions, TopicSurvey};
+pub use admin::{Admin, DeadLetterScan, DeleteOptions, TopicSchedule, TopicSurvey};
 pub use bytes::Bytes;
 pub use cluster::{Client, ClientOptions};
 pub use consumer::share::{AcknowledgeType, ShareConsumer, ShareOptions, ShareRecord};
@@ -82,3 +83,4 @@ pub use vltava_proto::v1 as proto;
 pub use vltava_proto::v1::NewTopic;
 pub use vltava_transport::{ClientTlsOptions, Pem};
 pub use waits::{Wait, Waiting};
+pub use work_stream::WorkStream;

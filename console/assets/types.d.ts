@@ -182,7 +182,10 @@ interface TopicRow extends Rated {
   leaderless: number;
   arriving: number;
 }
+interface Schedule { waiting: number; next_due_ms: number | null; last_due_ms: number | null; refused: number; hold: string | null; is_complete: boolean }
+
 interface TopicAbout extends Rated {
+  schedule: Schedule | null;
   replication_factor: number;
   min_insync_replicas: number | null;
   configs: Record<string, string>;
@@ -216,7 +219,7 @@ interface ConfigRow {
 
 interface Lag { lag: number | null; lag_ms: number | null; lag_reason: string | null; trend?: string | null }
 interface GroupRow extends Lag { group: string; type: string; state: string; coordinator: number; members: number | null }
-interface QueueTotals { in_progress: number; delayed: number; given_up: number; attempts: number; rejections: number; blocked: string | null }
+interface QueueTotals { in_progress: number; delayed: number; given_up: number; attempts: number; rejections: number; expiries: number; blocked: string | null }
 interface GroupAbout extends GroupRow { protocol: string; queue: QueueTotals | null }
 interface DeadLetterRow { id: string; timestamp_ms: number; topic: string; partition: number; offset: number; key: string | null; attempts: number; reason: string }
 interface DeadLetterData extends DeadLetterRow { record: RecordRow | null; record_error: string | null }

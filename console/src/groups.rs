@@ -82,6 +82,7 @@ struct QueueTotals {
     given_up: u64,
     attempts: u64,
     rejections: u64,
+    expiries: u64,
     /// The first partition that waits for a key, with the record that has it.
     blocked: Option<String>,
 }
@@ -96,6 +97,7 @@ impl QueueTotals {
             totals.given_up += status.given_up;
             totals.attempts += status.attempts;
             totals.rejections += status.rejections;
+            totals.expiries += status.expiries;
             if let (None, Some(offset)) = (&totals.blocked, status.blocking_offset) {
                 let key =
                     status.blocking_key.as_ref().map(|key| format!(", key {}", String::from_utf8_lossy(key)));

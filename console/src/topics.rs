@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use vltava_client::ClientError;
+use vltava_client::{ClientError, TopicSchedule};
 use vltava_model::ErrorCode;
 use vltava_model::access::AclOperation;
 use vltava_model::access::acl::ANY;
@@ -55,6 +55,31 @@ pub struct TopicDetails {
     /// Without partitions whose leaders did not respond.
     records: u64,
     traffic: Option<Traffic>,
+    /// With `deliver.to`.
+    schedule: Option<Schedule>,
+}
+
+#[derive(Serialize, PartialEq, Debug)]
+struct Schedule {
+    waiting: u64,
+    next_due_ms: Option<i64>,
+    last_due_ms: Option<i64>,
+    refused: u64,
+    hold: Option<String>,
+    is_complete: bool,
+}
+
+impl From<TopicSchedule> for Schedule {
+    fn from(it: TopicSchedule) -> Self {
+        Self {
+            waiting: it.waiting(),
+            next_due_ms: it.next_due_ms(),
+            last_due_ms: it.last_due_ms(),
+            refused: it.refused(),
+            hold: it.hold().map(str::to_owned),
+            is_complete: it.is_complete,
+        }
+    }
 }
 
 #[derive(Serialize, PartialEq, Debug)]
@@ -119,7 +144,10 @@ pub async fn describe(
     let rates = activity::histories(&session, vec![name.to_owned()]);
     let (topic, disks, moves, rates) =
         tokio::join!(find(&session, name), session.disks(), session.moves(), rates);
-    let (mut about, partitions) = details(topic?, &disks, &moves);
+    let topic = topic?;
+    let schedule = session.admin.describe_schedule(&topic).await?;
+    let (mut about, partitions) = details(topic, &disks, &moves);
+    about.schedule = schedule.map(Schedule::from);
     about.traffic = activity::of_topic(rates.as_ref(), name);
     Ok(Json(page(partitions, PARTITIONS, &query)?.with_about(about)))
 }
@@ -212,6 +240,7 @@ fn details(topic: TopicDescription, disks: &Disks, moves: &Moves) -> (TopicDetai
         configs: topic.configs.into_iter().collect(),
         records: partitions.iter().filter_map(|at| at.records).sum(),
         traffic: None,
+        schedule: None,
         name,
     };
     (about, partitions)

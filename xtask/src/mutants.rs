@@ -94,20 +94,11 @@ impl Builds {
         let target = tools::target(root);
         let recipes = chosen.iter().flat_map(|bug| harnesses(*bug)).map(|harness| harness.recipe());
         let (units, others): (Vec<Recipe>, Vec<Recipe>) = recipes.partition(Recipe::is_unit);
-        let mut packages: Vec<_> = units.iter().map(|recipe| format!("vltava-{}", recipe.folder)).collect();
-        packages.sort_unstable();
-        packages.dedup();
-        let mut targets: Vec<_> = others.iter().map(|recipe| recipe.target.to_owned()).collect();
+        let mut targets: Vec<_> = others.iter().map(|recipe| format!("--test={}", recipe.target)).collect();
+        targets.extend((!units.is_empty()).then(|| "--lib".to_owned()));
         targets.sort_unstable();
         targets.dedup();
-        let mut programs = Programs::new();
-        if !packages.is_empty() {
-            programs.extend(build(root, &target, "--lib", ("-p", &packages))?);
-        }
-        if !targets.is_empty() {
-            // With the workspace's unified features; otherwise nearly everything would be rebuilt.
-            programs.extend(build(root, &target, "--workspace", ("--test", &targets))?);
-        }
+        let programs = build(root, &target, &targets)?;
         let runs = target.join("mutants");
         fs::create_dir_all(&runs).map_err(|error| format!("{}: {error}", runs.display()))?;
         Ok(Self { runs, programs })
@@ -148,24 +139,20 @@ enum RunStatus {
     TimedOut,
 }
 
-/// Builds tests with all seeded bugs: those in `scope` that `option` selects for each of `names`.
-fn build(
-    root: &Path,
-    target: &Path,
-    scope: &str,
-    (option, names): (&str, &[String]),
-) -> Result<Programs, String> {
+/// Builds the tests that the options `targets` select, with all seeded bugs.
+fn build(root: &Path, target: &Path, targets: &[String]) -> Result<Programs, String> {
     let features = "vltava-model/seeded-bugs";
     let output = cargo::command(root)
-        .args(["test", "--no-run", scope, "--features", features])
-        .args(names.iter().flat_map(|name| [option, name]))
+        // With the workspace's unified features; otherwise nearly everything would be built once more.
+        .args(["test", "--no-run", "--workspace", "--features", features])
+        .args(targets)
         .args(["--message-format", "json-render-diagnostics", "--target-dir"])
         .arg(target)
         .stderr(Stdio::inherit())
         .output()
         .map_err(|error| format!("cargo: {error}"))?;
     if !output.status.success() {
-        return Err(format!("{} does not build with {features}", names.join(", ")));
+        return Err(format!("{} does not build with {features}", targets.join(" ")));
     }
     let lines = String::from_utf8_lossy(&output.stdout).into_owned();
     let artifacts = lines.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());

@@ -7,8 +7,8 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
 use vltava_coordinator::share_partition::{DeadLetterCause, StoredRun, StoredState};
 use vltava_coordinator::{
-    DeadLetterState, GroupId, OffsetRanges, Owner, Progress, RedriveProducer, RedriveStep, ShareAssignment,
-    ShareGroupFact, ShareMember, ShareState,
+    DeadLetterState, GroupId, Owner, Progress, RedriveProducer, RedriveStep, ShareAssignment, ShareGroupFact,
+    ShareMember, ShareState,
 };
 use vltava_kafka::messages::share_group_current_member_assignment_key::ShareGroupCurrentMemberAssignmentKey;
 use vltava_kafka::messages::share_group_current_member_assignment_value::{
@@ -19,7 +19,9 @@ use vltava_kafka::messages::share_group_member_metadata_value::ShareGroupMemberM
 use vltava_kafka::messages::share_group_metadata_key::ShareGroupMetadataKey;
 use vltava_kafka::messages::share_group_metadata_value::ShareGroupMetadataValue;
 use vltava_kafka::{DecodeError, GroupRecordKey, Versioned};
-use vltava_model::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition};
+use vltava_model::{
+    LeaderEpoch, Offset, OffsetRanges, PartitionIndex, ProducerEpoch, ProducerId, TopicId, TopicPartition,
+};
 use vltava_proto::v1;
 
 use super::consumer_records::{by_topic, encode_pair, partitions};
@@ -221,6 +223,7 @@ pub fn records_to_proto(records: &StoredState) -> v1::ShareRecordStates {
             None => v1::DeadLetterCause::Unspecified,
             Some(DeadLetterCause::Rejected) => v1::DeadLetterCause::Rejected,
             Some(DeadLetterCause::DeliveryLimit) => v1::DeadLetterCause::DeliveryLimit,
+            Some(DeadLetterCause::Expired) => v1::DeadLetterCause::Expired,
         };
         v1::UnfinishedRecords {
             first_offset: run.first.get(),
@@ -229,9 +232,14 @@ pub fn records_to_proto(records: &StoredState) -> v1::ShareRecordStates {
             dead_letter: cause.into(),
         }
     };
+    let reason = |(offset, reason): (&Offset, &Arc<str>)| v1::DeadLetterReason {
+        offset: offset.get(),
+        reason: reason.to_string(),
+    };
     v1::ShareRecordStates {
         end_offset: records.end.get(),
         unfinished: records.unfinished.iter().map(run).collect(),
+        reasons: records.reasons.iter().map(reason).collect(),
     }
 }
 
@@ -244,11 +252,13 @@ pub fn records_from_proto(records: v1::ShareRecordStates) -> StoredState {
             v1::DeadLetterCause::Unspecified => None,
             v1::DeadLetterCause::Rejected => Some(DeadLetterCause::Rejected),
             v1::DeadLetterCause::DeliveryLimit => Some(DeadLetterCause::DeliveryLimit),
+            v1::DeadLetterCause::Expired => Some(DeadLetterCause::Expired),
         },
     };
     StoredState {
         end: Offset::new(records.end_offset),
         unfinished: records.unfinished.into_iter().map(run).collect(),
+        reasons: records.reasons.into_iter().map(|it| (Offset::new(it.offset), it.reason.into())).collect(),
     }
 }
 
@@ -271,7 +281,8 @@ mod tests {
             run(4, Some(DeadLetterCause::Rejected)),
             run(6, Some(DeadLetterCause::DeliveryLimit)),
         ];
-        let records = StoredState { end: Offset::new(9), unfinished };
+        let records =
+            StoredState { end: Offset::new(9), unfinished, reasons: [(Offset::new(7), "no".into())].into() };
         let progress = Some(Progress { records, leader_epoch: Some(LeaderEpoch::ZERO), at_ms: 7 });
         ShareState { leader_epoch: LeaderEpoch::new(2), owner: Owner::new(5), sequence: 4, progress }
     }

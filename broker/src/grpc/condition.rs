@@ -19,6 +19,7 @@ use super::clients;
 use crate::channel::MAX_MESSAGE_BYTES;
 use crate::queues::status;
 use crate::requests::{Caller, Operation, Resource, authorise, disks, may};
+use crate::schedules;
 use crate::services::Services;
 use crate::state::BrokerState;
 
@@ -56,7 +57,7 @@ impl Condition for ConditionService {
     }
 }
 
-/// Omits the groups and transactional ids that the caller may not describe.
+/// Omits the topics, groups and transactional ids that the caller may not describe.
 async fn describe(
     services: &Services,
     caller: &Caller,
@@ -70,6 +71,7 @@ async fn describe(
     for broker in &mut brokers {
         let may_describe = |resource: Resource<'_>| may(caller, Operation::Describe, &resource);
         broker.abandoned_groups.retain(|it| may_describe(Resource::Group(&it.group_id)));
+        broker.delivery_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
         broker.unwritten_dead_letters.retain(|it| may_describe(Resource::Group(&it.group_id)));
         broker
             .overdue_transactions
@@ -133,6 +135,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
         overdue_transactions: services.transactions.open.load().overdue(now_ms),
         throttled_clients: state.access().throttled_clients().into_iter().map(throttled_client).collect(),
         unwritten_dead_letters: status::unwritten_dead_letters(&services.queues),
+        delivery_problems: schedules::status::problems(&services.schedules),
     }
 }
 

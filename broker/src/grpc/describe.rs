@@ -22,7 +22,7 @@ use crate::state::BrokerState;
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The log start offset and high watermark of the partitions whose leaders responded.
-type OffsetRanges = BTreeMap<TopicPartition, (u64, u64)>;
+type LogBounds = BTreeMap<TopicPartition, (u64, u64)>;
 
 /// Needs a current image if all topics are requested, a named one is missing, or this broker has left the
 /// cluster.
@@ -50,7 +50,7 @@ pub async fn topics(
         request.names.into_iter().map(named).collect()
     };
     let offsets = match without_offsets {
-        true => OffsetRanges::new(),
+        true => LogBounds::new(),
         false => offsets(state, selected.iter().flatten()).await,
     };
     let describe = |topic: Result<Arc<TopicImage>, (String, Refusal)>| match topic {
@@ -76,7 +76,7 @@ pub async fn topics(
     Ok(DescribeTopicsResponse { topics: selected.into_iter().map(describe).collect(), metadata_offset })
 }
 
-fn partitions(topic: &TopicImage, offsets: &OffsetRanges) -> Vec<PartitionDescription> {
+fn partitions(topic: &TopicImage, offsets: &LogBounds) -> Vec<PartitionDescription> {
     topic
         .partitions()
         .map(|(index, partition)| {
@@ -95,8 +95,8 @@ fn partitions(topic: &TopicImage, offsets: &OffsetRanges) -> Vec<PartitionDescri
 async fn offsets<'a>(
     state: &Arc<BrokerState>,
     topics: impl Iterator<Item = &'a Arc<TopicImage>>,
-) -> OffsetRanges {
-    let mut known = OffsetRanges::new();
+) -> LogBounds {
+    let mut known = LogBounds::new();
     let mut tasks = JoinSet::new();
     for topic in topics {
         let mut by_leader: BTreeMap<NodeId, Vec<PartitionIndex>> = BTreeMap::new();
@@ -129,7 +129,7 @@ async fn remote_offsets(
     leader: NodeId,
     topic: &TopicImage,
     indexes: &[PartitionIndex],
-) -> Option<OffsetRanges> {
+) -> Option<LogBounds> {
     let earliest = indexes.iter().map(|index| offset_query(index, offset_query::At::Earliest(true)));
     let latest = indexes.iter().map(|index| offset_query(index, offset_query::At::Latest(true)));
     let results = list_leader_offsets(state, leader, topic, earliest.chain(latest).collect()).await.ok()?;

@@ -33,7 +33,9 @@ pub mod metadata;
 pub mod offsets;
 pub mod plain;
 pub mod produce;
+pub mod queue;
 pub mod quotas;
+pub mod schedule;
 pub mod share;
 pub mod subscribe;
 #[cfg(test)]

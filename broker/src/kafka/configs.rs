@@ -65,7 +65,8 @@ fn kind(kind: PropertyKind) -> i8 {
             ConfigKind::Word(_)
             | ConfigKind::RecordFormat
             | ConfigKind::OffsetReset
-            | ConfigKind::TopicName => STRING,
+            | ConfigKind::TopicName
+            | ConfigKind::Text => STRING,
             ConfigKind::Integer { max, .. } if max <= i32::MAX.into() => INT,
             ConfigKind::Integer { .. } | ConfigKind::Limit { .. } => LONG,
         },

@@ -13,6 +13,7 @@ use vltava_model::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES};
 use vltava_model::{ErrorCode, Offset, Refusal};
 
 use super::dead_letters::headers::RedrivenFilter;
+use super::expiry::Expiry;
 use super::queue::Queue;
 use crate::requests::read::{self, Position, Slice};
 use crate::state::BrokerState;
@@ -35,6 +36,8 @@ pub struct Budget {
     pub bytes: usize,
     /// Whether it has nothing yet: its first batch may exceed `bytes`.
     pub is_unused: bool,
+    /// Whether the member never asks for more records than it can work on.
+    pub has_own_limit: bool,
 }
 
 impl Delivery {
@@ -56,6 +59,9 @@ pub async fn acquire(
         queue.check_leader(state)?;
         let next = queue.with(|machine, _| {
             machine.log_starts_at(shared.log_start());
+            if budget.has_own_limit {
+                machine.trust(member);
+            }
             Some((machine.next_offset(member)?, machine.room_of(member)))
         })?;
         let isolation = queue.isolation();
@@ -82,14 +88,15 @@ pub async fn acquire(
         }
         let is_compacted = state.topic_config(shared.partition().topic).cleanup.compact;
         let redriven = RedrivenFilter { group: &queue.group, topic: &shared.topic_name(), is_compacted };
-        let contents = Contents::of(&slice, offset, queue.config.load().keeps_key_order, &redriven).map_err(
-            |error| {
+        let config = queue.config.load_full();
+        let expiry = Expiry::of(&config, &state.clock);
+        let contents =
+            Contents::of(&slice, offset, (config.keeps_key_order, expiry), &redriven).map_err(|error| {
                 Refusal::new(
                     ErrorCode::CorruptMessage,
                     format!("{} can't be read at offset {offset}: {error}", shared.name()),
                 )
-            },
-        )?;
+            })?;
         if let Some(bytes) = slice.bytes.len().checked_div(contents.records.len()) {
             queue.bytes_per_record.store(bytes, Ordering::Relaxed);
         }
@@ -118,7 +125,7 @@ impl Contents {
     fn of(
         slice: &Slice,
         from: Offset,
-        with_keys: bool,
+        (with_keys, expiry): (bool, Option<Expiry>),
         redriven: &RedrivenFilter<'_>,
     ) -> Result<Self, BatchError> {
         let aborted = AbortedBatches::new(&slice.aborted);
@@ -138,21 +145,32 @@ impl Contents {
                 continue;
             }
             let is_compacted = header.record_count <= header.last_offset_delta;
-            if redriven.may_skip(&header) {
+            let may_skip = redriven.may_skip(&header);
+            if may_skip || expiry.is_some() {
                 for record in Batch::parse(slice.bytes.slice(place.clone()))?.records()? {
-                    let record = Some(record?).filter(|record| !redriven.skips(record));
-                    contents.records.extend(
-                        record.map(|it| LogRecord { offset: it.offset, key: key_of(it.key.as_deref()) }),
-                    );
+                    let record = Some(record?).filter(|record| !(may_skip && redriven.skips(record)));
+                    contents.records.extend(record.map(|it| LogRecord {
+                        offset: it.offset,
+                        key: key_of(it.key.as_deref()),
+                        is_expired: expiry.is_some_and(|expiry| expiry.is_over(&it)),
+                    }));
                 }
             } else if with_keys || is_compacted {
                 let batch = Batch::parse(slice.bytes.slice(place.clone()))?;
                 batch.visit(|it| {
-                    contents.records.push(LogRecord { offset: it.offset, key: key_of(it.key) })
+                    contents.records.push(LogRecord {
+                        offset: it.offset,
+                        key: key_of(it.key),
+                        is_expired: false,
+                    })
                 })?;
             } else {
                 let offsets = (header.base_offset.get()..header.end_offset().get()).map(Offset::new);
-                contents.records.extend(offsets.map(|offset| LogRecord { offset, key: Key::Unread }));
+                contents.records.extend(offsets.map(|offset| LogRecord {
+                    offset,
+                    key: Key::Unread,
+                    is_expired: false,
+                }));
             }
             contents.batches.push((header.base_offset..header.end_offset(), place));
         }
@@ -228,7 +246,7 @@ mod tests {
 
     fn contents(slice: &Slice, with_keys: bool) -> Contents {
         let redriven = RedrivenFilter { group: &"g".into(), topic: "t", is_compacted: false };
-        Contents::of(slice, Offset::ZERO, with_keys, &redriven).unwrap()
+        Contents::of(slice, Offset::ZERO, (with_keys, None), &redriven).unwrap()
     }
 
     #[test]

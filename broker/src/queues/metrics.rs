@@ -19,7 +19,7 @@ fn states(summary: &Summary) -> [(&'static str, u64); 4] {
     ]
 }
 
-fn events(Summary { counters, .. }: &Summary) -> [(&'static str, u64); 6] {
+fn events(Summary { counters, .. }: &Summary) -> [(&'static str, u64); 7] {
     [
         ("delivered", counters.deliveries),
         ("accepted", counters.accepted),
@@ -27,13 +27,14 @@ fn events(Summary { counters, .. }: &Summary) -> [(&'static str, u64); 6] {
         ("rejected", counters.rejected),
         ("lock-expired", counters.expired_locks),
         ("delivery-limit", counters.exhausted),
+        ("expired", counters.expired),
     ]
 }
 
 pub fn samples(queues: &Queues) -> Vec<Sample> {
     let (mut by_state, mut by_event) = (Vec::new(), Vec::new());
     // So that the metric with more series stays within the limit.
-    for queue in queues.first(MAX_SERIES / 6) {
+    for queue in queues.first(MAX_SERIES / 7) {
         let shared = queue.handle.shared();
         let Some(summary) = queue.summary() else { continue };
         let labels = [

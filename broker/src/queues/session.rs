@@ -29,6 +29,8 @@ pub struct ShareSession {
     holder: MemberId,
     /// `None` once it has ended.
     partitions: Mutex<Option<BTreeMap<TopicPartition, SessionPartition>>>,
+    /// Whether the member never asks for more records than it can work on.
+    pub has_own_limit: bool,
     may_fetch: AtomicBool,
     is_interrupted: AtomicBool,
     /// One of the two has changed.
@@ -85,6 +87,7 @@ impl ShareSession {
             group,
             holder: format!("{:020}", SESSIONS.fetch_add(1, Ordering::Relaxed)).into(),
             partitions: Mutex::new(Some(BTreeMap::new())),
+            has_own_limit: false,
             may_fetch: AtomicBool::new(true),
             is_interrupted: AtomicBool::new(false),
             fetching_stopped: Notify::new(),
@@ -163,7 +166,8 @@ impl ShareSession {
             if !self.may_fetch.load(Ordering::Acquire) || self.is_interrupted.swap(false, Ordering::AcqRel) {
                 return results;
             }
-            let mut budget = Budget { records: limits.records, bytes: grant(limits.bytes), is_unused: true };
+            let (bytes, has_own_limit) = (grant(limits.bytes), self.has_own_limit);
+            let mut budget = Budget { records: limits.records, bytes, is_unused: true, has_own_limit };
             for queue in &queues {
                 let Some(result) =
                     delivery::acquire(&self.queues.state, queue, &self.holder, budget).await.transpose()

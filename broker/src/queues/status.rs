@@ -77,6 +77,7 @@ pub async fn local(queues: &Queues, group: &GroupId) -> Vec<DescribedQueue> {
             given_up: summary.dead_letters,
             attempts: summary.counters.deliveries,
             rejections: summary.counters.rejected,
+            expiries: summary.counters.expired,
             is_full: summary.is_full,
             blocking_offset: summary.blocking_record.map(Offset::get),
             blocking_key,

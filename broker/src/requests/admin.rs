@@ -1,9 +1,11 @@
 //! Forwards requests to the active controller, and responds once this broker's metadata includes the change,
 //! so that clients read their own writes.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_model::configs::table::DELIVER_TO;
 use vltava_model::{ErrorCode, MetadataOffset, Refusal, TopicId};
 use vltava_proto::status;
 use vltava_proto::v1::{self, ConfigResource};
@@ -79,7 +81,9 @@ pub async fn create_topics(
     mut request: v1::CreateTopicsRequest,
 ) -> Result<v1::CreateTopicsResponse, Refusal> {
     let refused = remove_refused(&mut request.topics, |topic| {
-        let refusal = authorise_create(caller, &topic.name).err()?;
+        let refusal = authorise_create(caller, &topic.name)
+            .and_then(|()| authorise_target(caller, &topic.configs))
+            .err()?;
         let name = topic.name.clone();
         Some(v1::CreatedTopic { name, error: Some(refusal.into()), ..v1::CreatedTopic::default() })
     });
@@ -119,6 +123,17 @@ fn random_topic_id(_: &v1::NewTopic) -> bytes::Bytes {
 fn authorise_create(caller: &Caller, name: &str) -> Result<(), Refusal> {
     let all = may(caller, Operation::Create, &Resource::Cluster);
     authorise(caller, Operation::Create, &if all { Resource::Cluster } else { Resource::Topic(name) })
+}
+
+/// Whoever sets `deliver.to` has records written to that topic.
+fn authorise_target(caller: &Caller, configs: &HashMap<String, String>) -> Result<(), Refusal> {
+    let target = configs.get(DELIVER_TO.name()).map(|name| name.trim()).filter(|name| !name.is_empty());
+    let authorised =
+        target.map_or(Ok(()), |name| authorise(caller, Operation::Write, &Resource::Topic(name)));
+    authorised.map_err(|refusal| Refusal {
+        message: format!("{}, which deliver.to needs", refusal.message),
+        ..refusal
+    })
 }
 
 /// Creates an internal topic if it does not exist.
@@ -306,7 +321,8 @@ pub async fn alter_configs(
     match resource {
         Resource::Cluster => check_changeable(request.set.keys().chain(&request.clear))?,
         Resource::Group(_) => check_allowed(&state.options, &request.set)?,
-        Resource::Topic(_) | Resource::TransactionalId(_) | Resource::User(_) => {}
+        Resource::Topic(_) => authorise_target(caller, &request.set)?,
+        Resource::TransactionalId(_) | Resource::User(_) => {}
     }
     forward_and_wait!(state, caller, request, admin::alter_configs)
 }

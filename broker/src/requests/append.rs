@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use vltava_model::batch::{Batch, MAX_BATCH_BYTES};
+use vltava_model::configs::{CleanupPolicy, TopicConfig};
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
 
 use super::membership::{self, Membership};
 use super::validation::{self, InvalidBatch, RecordError};
 use super::{Caller, Operation, Resource, TopicRef, authorise, authorise_any_topic, may, target};
+use crate::cluster_time::HoldReason;
 use crate::shard::command::{Acks, AppendOrigin, Command, Produce, ProduceAck, ProduceFailure};
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
@@ -124,14 +126,15 @@ pub fn begin(
     encoded: impl FnOnce(i64) -> Result<Bytes, Refusal>,
     now: Instant,
 ) -> PendingAppend {
-    let queued = prepare(state, caller, append, encoded, now).and_then(|(queued, command)| {
-        queued.handle.send(command).map_err(|full| {
-            state.metrics.refused_full_queue.add(1);
-            let message = format!("{full}: nothing was written, send it again later");
-            Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)
-        })?;
-        Ok(queued)
-    });
+    let queued =
+        prepare(state, caller, append, TopicLimits::Apply, encoded, now).and_then(|(queued, command)| {
+            queued.handle.send(command).map_err(|full| {
+                state.metrics.refused_full_queue.add(1);
+                let message = format!("{full}: nothing was written, send it again later");
+                Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)
+            })?;
+            Ok(queued)
+        });
     PendingAppend(queued.map_err(Box::new))
 }
 
@@ -143,7 +146,35 @@ pub async fn begin_with_backpressure(
     encoded: impl FnOnce(i64) -> Result<Bytes, Refusal>,
     now: Instant,
 ) -> PendingAppend {
-    match prepare(state, caller, append, encoded, now) {
+    queue(prepare(state, caller, append, TopicLimits::Apply, encoded, now)).await
+}
+
+/// Like [`begin_with_backpressure`], for the copies of scheduled records. They were checked against the topic's limits
+/// when their step began: if a repeated one were refused, nobody could tell whether the first was appended.
+pub async fn begin_copies(state: &Arc<BrokerState>, append: &Append<'_>, batch: Bytes) -> PendingAppend {
+    let (node, now) = (Caller::node(), Instant::now());
+    queue(prepare(state, &node, append, TopicLimits::Waived, |_| Ok(batch), now)).await
+}
+
+/// Whether the topic's rules for sizes, keys and timestamps apply to a batch.
+#[derive(PartialEq, Eq)]
+enum TopicLimits {
+    Apply,
+    Waived,
+}
+
+fn without_limits(config: &TopicConfig) -> TopicConfig {
+    TopicConfig {
+        max_message_bytes: u64::MAX,
+        cleanup: CleanupPolicy::DELETE,
+        timestamp_before_max_ms: u64::MAX,
+        timestamp_after_max_ms: u64::MAX,
+        ..config.clone()
+    }
+}
+
+async fn queue(prepared: Result<(QueuedAppend, Command), InvalidBatch>) -> PendingAppend {
+    match prepared {
         Ok((queued, command)) => {
             queued.handle.send_waiting(command).await;
             PendingAppend(Ok(queued))
@@ -163,11 +194,22 @@ fn prepare(
     state: &Arc<BrokerState>,
     caller: &Caller,
     append: &Append<'_>,
+    limits: TopicLimits,
     encoded: impl FnOnce(i64) -> Result<Bytes, Refusal>,
     now: Instant,
 ) -> Result<(QueuedAppend, Command), InvalidBatch> {
     let handle = target::partition(state, caller, Operation::Write, append.topic, append.partition)?;
-    let config = state.topic_config(handle.partition().topic);
+    let mut config = state.topic_config(handle.partition().topic);
+    if limits == TopicLimits::Waived {
+        config = Arc::new(without_limits(&config));
+    }
+    // With a clock that is behind, the records would be due too early.
+    if config.delivery.is_some()
+        && let Err(why @ HoldReason::Unconfirmed) = state.clock.certain_ms()
+    {
+        let message = format!("no records can be scheduled now: {why}");
+        return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message).into());
+    }
     let max =
         config.max_message_bytes.min(state.options.max_batch_bytes.min(MAX_BATCH_BYTES) as u64) as usize;
     let wall_ms = state.clock.now_ms();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use vltava_metadata::{Image, TopicImage};
-use vltava_model::{ErrorCode, PartitionIndex, Refusal, TopicId, TopicPartition};
+use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal, TopicId, TopicPartition};
 
 use super::{Caller, Operation, Resource, authorise, may};
 use crate::shard::handle::PartitionHandle;
@@ -120,6 +120,20 @@ pub fn partition(
     }
     let message = format!("topic '{}' has no partition {partition}", topic.name);
     Err(state.not_found_error(&image, ErrorCode::UnknownTopicOrPartition, message))
+}
+
+/// The leader of a partition that the broker itself wants to use.
+pub fn leader(state: &BrokerState, partition: TopicPartition) -> Result<NodeId, Refusal> {
+    let image = state.image();
+    let name = image.topic(partition.topic).map(|topic| topic.name.clone()).ok_or_else(|| {
+        Refusal::new(ErrorCode::UnknownTopicId, format!("the topic with id {} was deleted", partition.topic))
+    })?;
+    image.partition(partition).and_then(|it| it.leader).ok_or_else(|| {
+        Refusal::new(
+            ErrorCode::LeaderNotAvailable,
+            format!("{name}-{} has no leader now", partition.partition),
+        )
+    })
 }
 
 /// Turns an error code about a partition into a refusal with a message and the current leader.

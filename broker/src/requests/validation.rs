@@ -1,9 +1,10 @@
 //! Validates a client's batch against the rules of its topic, and recompresses it where the topic or other
 //! clients need that.
 
-use vltava_model::batch::{Batch, Record, RecordsSummary, TimestampType};
+use vltava_model::batch::{Batch, Record, RecordView, RecordsSummary, TimestampType};
 use vltava_model::configs::TopicConfig;
 use vltava_model::{ErrorCode, Refusal};
+use vltava_schedule::Timing;
 
 /// Limit on the record errors of a rejected batch. Above it none is listed, and the error applies to the
 /// whole batch.
@@ -46,6 +47,12 @@ pub fn validate(
     now_ms: i64,
     max: usize,
 ) -> Result<ValidatedBatch, InvalidBatch> {
+    if let Some(delivery) = &config.delivery {
+        let due_ms = now_ms.saturating_add_unsigned(delivery.delay_ms);
+        let summary = validate_scheduled(&batch, now_ms, due_ms)?;
+        let batch = compress(batch.with_due_time(now_ms, due_ms), &summary, config, max)?;
+        return Ok(ValidatedBatch { batch, append_time_ms: Some(now_ms) });
+    }
     let summary = batch.validate_records()?;
     // Overrides whatever the client wrote into the header.
     let batch = batch.with_create_time(summary.newest_timestamp);
@@ -62,11 +69,49 @@ pub fn validate(
     Ok(ValidatedBatch { batch, append_time_ms: is_stamped.then_some(now_ms) })
 }
 
+/// Also checks the headers that say when each record is due.
+fn validate_scheduled(batch: &Batch, now_ms: i64, due_ms: i64) -> Result<RecordsSummary, InvalidBatch> {
+    let mut errors = RecordErrors::default();
+    let check = |record: RecordView<'_>| {
+        if let Err(error) = Timing::parse(&record, now_ms, due_ms) {
+            errors.add(record.offset.since(batch.header().base_offset) as u32, error.to_string());
+        }
+    };
+    let summary = batch.validate_and_visit(check)?;
+    if errors.count == 0 { Ok(summary) } else { Err(errors.into_invalid_batch(ErrorCode::InvalidRecord)) }
+}
+
+#[derive(Default)]
+struct RecordErrors {
+    count: usize,
+    first: Vec<RecordError>,
+}
+
+impl RecordErrors {
+    fn add(&mut self, index: u32, message: String) {
+        self.count += 1;
+        if self.count <= RECORD_ERRORS_MAX {
+            self.first.push(RecordError { index, message });
+        }
+    }
+
+    fn into_invalid_batch(self, code: ErrorCode) -> InvalidBatch {
+        let Self { count, first: mut records } = self;
+        let message = records.first().map_or_else(String::new, |RecordError { index, message }| {
+            let others = if count > 1 { format!(" (and {} more)", count - 1) } else { String::new() };
+            format!("record {index} of the batch can't be stored{others}: {message}")
+        });
+        if count > RECORD_ERRORS_MAX {
+            records.clear();
+        }
+        InvalidBatch { refusal: Refusal::new(code, message), records }
+    }
+}
+
 /// Lists the records that the topic rejects.
 fn invalid_records(batch: &Batch, config: &TopicConfig, now_ms: i64) -> InvalidBatch {
     let mut code = ErrorCode::InvalidRecord;
-    let mut count = 0;
-    let mut errors = Vec::new();
+    let mut errors = RecordErrors::default();
     let records = match batch.records() {
         Ok(records) => records,
         Err(error) => return error.into(),
@@ -80,19 +125,9 @@ fn invalid_records(batch: &Batch, config: &TopicConfig, now_ms: i64) -> InvalidB
         if record_code == ErrorCode::InvalidTimestamp {
             code = record_code;
         }
-        count += 1;
-        if count <= RECORD_ERRORS_MAX {
-            errors.push(RecordError { index, message });
-        }
+        errors.add(index, message);
     }
-    let message = errors.first().map_or_else(String::new, |RecordError { index, message }| {
-        let others = if count > 1 { format!(" (and {} more)", count - 1) } else { String::new() };
-        format!("record {index} of the batch can't be stored{others}: {message}")
-    });
-    if count > RECORD_ERRORS_MAX {
-        errors.clear();
-    }
-    InvalidBatch { refusal: Refusal::new(code, message), records: errors }
+    errors.into_invalid_batch(code)
 }
 
 fn record_error(record: &Record, config: &TopicConfig, now_ms: i64) -> Option<(ErrorCode, String)> {

@@ -67,6 +67,8 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         is_delete_protected: _,
         // Read by `queues/dead_letters.rs`.
         takes_dead_letters: _,
+        // Read by `schedules/`, by retention, and when a client's batch is checked.
+        delivery: _,
     } = config;
     // The active segment is never compacted.
     let segment_ms = if cleanup.compact { segment_ms.min(max_compaction_lag_ms) } else { segment_ms };

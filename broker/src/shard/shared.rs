@@ -1,7 +1,7 @@
 //! The state of a partition that can be read without asking its shard: role, epoch, offsets, and access to
 //! its log.
 //!
-//! Written by the owning shard only, except for its topic. Readers see a consistent snapshot of (role, epoch,
+//! Written by the owning shard only, except for its topic and what its schedule needs. Readers see a consistent snapshot of (role, epoch,
 //! log) and watermarks that only rise within it.
 
 use std::io;
@@ -70,6 +70,7 @@ pub struct PartitionShared {
     first_unstable: AtomicU64,
     log_end: AtomicU64,
     durable_end: AtomicU64,
+    scheduled_from: AtomicU64,
     moved: Notify,
     on_damage: DamageHook,
 }
@@ -87,6 +88,7 @@ impl PartitionShared {
             first_unstable: AtomicU64::new(STABLE),
             log_end: AtomicU64::new(0),
             durable_end: AtomicU64::new(0),
+            scheduled_from: AtomicU64::new(0),
             moved: Notify::new(),
             on_damage,
         }
@@ -178,6 +180,16 @@ impl PartitionShared {
     /// Up to where the log is on stable storage.
     pub fn durable_end(&self) -> Offset {
         Offset::new(self.durable_end.load(Ordering::Acquire))
+    }
+
+    /// With `deliver.to`: no record below this offset has yet to be delivered.
+    pub fn scheduled_from(&self) -> Offset {
+        Offset::new(self.scheduled_from.load(Ordering::Acquire))
+    }
+
+    /// Called by the task that delivers the partition's records; with 0 when it ends.
+    pub fn set_scheduled_from(&self, offset: Offset) {
+        self.scheduled_from.store(offset.get(), Ordering::Release);
     }
 
     /// Completes at the next change of role or watermark. Call it before reading the state, then await it.

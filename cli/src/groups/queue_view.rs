@@ -15,6 +15,7 @@ pub struct QueueView {
     given_up: u64,
     attempts: u64,
     rejections: u64,
+    expiries: u64,
     is_full: bool,
     blocking_offset: Option<u64>,
     blocking_key: Option<String>,
@@ -30,6 +31,7 @@ impl QueueView {
             given_up: status.given_up,
             attempts: status.attempts,
             rejections: status.rejections,
+            expiries: status.expiries,
             is_full: status.is_full,
             blocking_offset: status.blocking_offset,
             blocking_key: status.blocking_key.as_ref().map(|key| String::from_utf8_lossy(key).into_owned()),
@@ -51,11 +53,12 @@ pub fn text(queues: &[(&str, u32, &QueueView)]) -> String {
         "given up",
         "attempts",
         "rejections",
+        "expiries",
     ]);
     let mut notes = String::new();
     for (topic, partition, it) in queues {
-        let [delayed, in_progress, given_up, attempts, rejections] =
-            [it.delayed, it.in_progress, it.given_up, it.attempts, it.rejections]
+        let [delayed, in_progress, given_up, attempts, rejections, expiries] =
+            [it.delayed, it.in_progress, it.given_up, it.attempts, it.rejections, it.expiries]
                 .map(|count| count.to_string());
         rows.add([
             (*topic).to_owned(),
@@ -66,6 +69,7 @@ pub fn text(queues: &[(&str, u32, &QueueView)]) -> String {
             given_up,
             attempts,
             rejections,
+            expiries,
         ]);
         if let Some(offset) = it.blocking_offset {
             let key = it

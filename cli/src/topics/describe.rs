@@ -7,11 +7,12 @@ use clap::Args;
 use serde::Serialize;
 use vltava_proto::v1::{PartitionDescription, TopicDescription};
 
+use super::schedule_view::ScheduleView;
 use super::topic_id;
 use crate::args::Context;
 use crate::client::{self, FirstError};
 use crate::disk_usage::{self, DiskUsage};
-use crate::exit::CliResult;
+use crate::exit::{CliError, CliResult};
 use crate::moves::copy_progress::PartitionName;
 use crate::moves::planner_input::{new_replicas, partition_name};
 use crate::output::{self, Rows, numbers, or_dash};
@@ -56,6 +57,9 @@ struct Topic {
     /// With each partition counted once; `None` if brokers did not respond.
     size_bytes: Option<u64>,
     partitions: Vec<Partition>,
+    /// With `deliver.to`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<ScheduleView>,
 }
 
 #[derive(Serialize)]
@@ -100,7 +104,13 @@ pub async fn run(args: DescribeArgs, context: &Context) -> CliResult {
         match &topic.error {
             Some(detail) => errors.add(client::resource_error(detail)),
             None if args.only_problems => topics.extend(problems(topic, &disks, &arriving)),
-            None => topics.push(view(topic, &disks)),
+            None => {
+                let schedule = admin.describe_schedule(&topic).await.unwrap_or_else(|error| {
+                    errors.add(CliError::from(error).context(format!("asking what waits in {}", topic.name)));
+                    None
+                });
+                topics.push(Topic { schedule: schedule.map(ScheduleView::from), ..view(topic, &disks) });
+            }
         }
     }
     topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -154,6 +164,7 @@ fn view(topic: TopicDescription, disks: &DiskUsage) -> Topic {
         configs: topic.configs.into_iter().collect(),
         internal: topic.internal,
         partitions,
+        schedule: None,
     }
 }
 
@@ -220,6 +231,7 @@ fn block(topic: &Topic) -> String {
             ));
         }
     }
+    table.extend(topic.schedule.iter().map(ScheduleView::text));
     let kind = if topic.internal { "  Internal" } else { "" };
     format!(
         "Topic: {}  Id: {}  Partitions: {}  Replicas: {}  Size: {}  Configs: {configs}{kind}\n{table}",

@@ -34,6 +34,7 @@ const queueFacts = ({ lag, queue }) => (queue ? [
   ["In progress", number(queue.in_progress)],
   ["Attempts", number(queue.attempts)],
   ["Rejections", number(queue.rejections)],
+  queue.expiries > 0 && ["Expired", number(queue.expiries)],
   queue.blocked !== null && ["Waits for", warned(queue.blocked, "warn")],
 ] : []);
 

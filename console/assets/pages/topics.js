@@ -27,6 +27,18 @@ export const TOPIC = {
 /** @returns {Tab[]} */
 const topicsTabs = () => [["topics", "In use"], ["deleted", "Deleted"]];
 
+/** @param {number | null} at */
+const moment = (at) => (at === null ? none() : h("time", { title: inBothZones(at) }, local(at).slice(0, 19)));
+
+/** @type {(schedule: Schedule | null) => (Fact | false)[]} */
+const scheduleFacts = (schedule) => (schedule ? [
+  ["Waiting", `${schedule.is_complete ? "" : "at least "}${number(schedule.waiting)}`],
+  [`Next due (${ZONE})`, moment(schedule.next_due_ms)],
+  [`Last due (${ZONE})`, moment(schedule.last_due_ms)],
+  schedule.refused > 0 && ["Refused by the target", warned(number(schedule.refused), "warn")],
+  schedule.hold !== null && ["Held back", warned(schedule.hold, "warn")],
+] : []);
+
 export const topics = listPage(/** @type {List<TopicRow>} */ ({
   title: "Topics",
   tabs: topicsTabs,
@@ -64,7 +76,7 @@ export const deleted = listPage(/** @type {List<DeletedRow>} */ ({
     { name: "partition_count", label: "Partitions", show: (row) => number(row.partition_count), number: true, wide: 1 },
     {
       name: "deleted_at_ms", label: `Deleted (${ZONE})`, width: "room", number: true, wide: 1,
-      show: ({ deleted_at_ms: at }) => (at === null ? none() : h("time", { title: inBothZones(at) }, local(at).slice(0, 19))),
+      show: (row) => moment(row.deleted_at_ms),
     },
     { name: "time_left_ms", label: "Kept for", show: (row) => duration(row.time_left_ms), number: true },
     { label: "", number: true, show: (row) => mayChange() && changeButton("Restore", () => restoreTopic(row), { class: "small", "aria-label": `Restore ${row.name}` }) },
@@ -79,6 +91,7 @@ export const topic = listPage(/** @type {List<PartitionRow, TopicAbout>} */ ({
   empty: () => "It has no partitions.",
   facts: (about) => [
     ...rateFacts(about),
+    ...scheduleFacts(about.schedule),
     ["Records", number(about.records)],
     ["Size", bytes(about.size_bytes)],
     ["Replicas", number(about.replication_factor)],

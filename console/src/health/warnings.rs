@@ -6,7 +6,7 @@ use vltava_model::Level;
 use vltava_proto::levels;
 use vltava_proto::v1::{
     BrokerCondition, BrokerLogDirs, CertificateExpiry, DescribeClusterResponse, PartitionDescription,
-    TopicDescription,
+    PartitionSchedule, TopicDescription,
 };
 
 use super::snapshot::ConfigValues;
@@ -54,6 +54,8 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     warnings.extend(blocked_moves(&snapshot.moves));
     warnings.extend(abandoned_groups(&snapshot.conditions));
     warnings.extend(unwritten_dead_letters(&snapshot.conditions));
+    warnings.extend(held_deliveries(&snapshot.conditions));
+    warnings.extend(refused_deliveries(&snapshot.conditions));
     warnings.extend(overdue_transactions(&snapshot.conditions));
     warnings.extend(throttled_clients(&snapshot.conditions));
     warnings
@@ -311,6 +313,43 @@ fn unwritten_dead_letters(conditions: &[BrokerCondition]) -> Option<Problem> {
         some_of(&names.into_iter().collect::<Vec<_>>())
     );
     Some(Problem::new("dead-letters", what, worst.cause.clone()))
+}
+
+/// The first partition that `has_problem` with its topic, and the names of all topics that have one.
+fn delivery_problem(
+    conditions: &[BrokerCondition],
+    has_problem: fn(&PartitionSchedule) -> bool,
+) -> Option<(&str, &PartitionSchedule, String)> {
+    let problems = conditions.iter().flat_map(|broker| &broker.delivery_problems);
+    let by_topic: BTreeMap<_, _> = problems
+        .filter_map(|it| Some((&it.topic, it.schedule.as_ref().filter(|it| has_problem(it))?)))
+        .collect();
+    let (topic, schedule) = by_topic.first_key_value()?;
+    Some((topic, schedule, some_of(&by_topic.keys().copied().cloned().collect::<Vec<_>>())))
+}
+
+fn held_deliveries(conditions: &[BrokerCondition]) -> Option<Problem> {
+    let (_, schedule, topics) = delivery_problem(conditions, |it| it.hold.is_some())?;
+    Some(Problem::new(
+        "delivery-held",
+        format!("scheduled records are held back in {topics}"),
+        schedule.hold.clone()?,
+    ))
+}
+
+fn refused_deliveries(conditions: &[BrokerCondition]) -> Option<Problem> {
+    let (topic, schedule, topics) = delivery_problem(conditions, |it| it.refused > 0)?;
+    let why = if schedule.refusal.is_empty() {
+        String::new()
+    } else {
+        format!("; the last one because {}", schedule.refusal)
+    };
+    let what = format!(
+        "the target refuses scheduled records of {topics}: {} in {topic}-{}, from offset {} on{why}",
+        schedule.refused, schedule.partition, schedule.first_refused_offset?
+    );
+    let remedy = "they stay, and are delivered when the target's configs or deliver.to allow it".to_owned();
+    Some(Problem::new("delivery-refused", what, remedy))
 }
 
 fn overdue_transactions(conditions: &[BrokerCondition]) -> Option<Problem> {

@@ -5,7 +5,10 @@
 mod assignment;
 mod names;
 
+use std::collections::BTreeMap;
+
 use vltava_metadata::{ConfigTarget, record};
+use vltava_model::configs::table::DELIVER_TO;
 use vltava_model::configs::{self, ConfigScope};
 use vltava_model::{ErrorCode, NodeId, PartitionIndex, TopicId, TopicPartition, topic_name};
 use vltava_proto::v1::{CreateTopicsRequest, CreateTopicsResponse, CreatedTopic, MetadataRecord, NewTopic};
@@ -18,7 +21,7 @@ use names::TopicNames;
 
 use super::alter_configs::check_value;
 use super::topic_rules::TopicRules;
-use super::{Decision, Refusal, View, offset_after};
+use super::{Decision, Refusal, View, delivery_rules, offset_after};
 use crate::placement::{Placement, PlacementError};
 
 /// Creates topics; each succeeds or fails by itself, and the request as a whole never fails.
@@ -82,6 +85,8 @@ struct TopicCreator<'a> {
     view: &'a View<'a>,
     placement: Placement,
     names: TopicNames,
+    /// `deliver.to` of the topics that are created.
+    targets: BTreeMap<String, String>,
     partitions_left: u32,
     random: StdRng,
 }
@@ -97,6 +102,7 @@ impl<'a> TopicCreator<'a> {
         Self {
             placement: placement(view, &mut random),
             names: TopicNames::of(view.image, topics.iter().map(|topic| topic.name.as_str())),
+            targets: BTreeMap::new(),
             partitions_left: view.settings.max_partitions_per_request,
             random,
             view,
@@ -114,6 +120,8 @@ impl<'a> TopicCreator<'a> {
         }
         self.names.check(&new_topic.name)?;
         let configs = check_configs(self.view, new_topic)?;
+        let own = |name: &str| configs.iter().find(|(of, _)| *of == name).map(|(_, value)| *value);
+        delivery_rules::check(self.view, &new_topic.name, own, &self.targets)?;
         let assignments = match new_topic.assignments.is_empty() {
             true => self.place(new_topic)?,
             false => self.assigned(new_topic)?,
@@ -131,6 +139,7 @@ impl<'a> TopicCreator<'a> {
         let target = ConfigTarget::Topic(new_topic.name.as_str().into());
         records.extend(configs.iter().map(|(name, value)| record::config(&target, name, Some(value))));
         self.names.reserve(&new_topic.name);
+        self.targets.extend(own(DELIVER_TO.name()).map(|target| (new_topic.name.clone(), target.to_owned())));
         let replication_factor = assignments.first().map_or(0, Vec::len);
         let response = CreatedTopic {
             name: new_topic.name.clone(),

@@ -22,6 +22,7 @@
 //! - the login secret comes before the first user.
 
 mod access_rules;
+mod delivery_rules;
 mod entries;
 mod isr_removal;
 mod topic_rules;

@@ -1,6 +1,7 @@
 //! Restores a deleted topic: it gets a name again, and its configs. Its partitions keep their leaders and
 //! in-sync replicas.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vltava_metadata::{Deletion, FormerName, PartitionImage, TopicImage, record};
@@ -8,7 +9,7 @@ use vltava_model::{ErrorCode, Level, TopicId};
 use vltava_proto::v1::{MetadataRecord, UndeleteTopicRequest, UndeleteTopicResponse};
 
 use super::create_topics::check_name;
-use super::{Decision, Refusal, View, offset_after};
+use super::{Decision, Refusal, View, delivery_rules, offset_after};
 
 /// How many former names of a topic are recorded. They matter only to transactions that were open then.
 const FORMER_NAMES_MAX: usize = 4;
@@ -47,6 +48,7 @@ pub fn decide(
         return Err(Refusal::new(ErrorCode::TopicAlreadyExists, what));
     }
     check_name(view, name)?;
+    delivery_rules::check(view, name, |config| view.image.own_config(topic, config), &BTreeMap::new())?;
     let mut former_names = topic.former_names.clone();
     if *topic.name != **name {
         former_names.push(FormerName { name: topic.name.clone(), until_ms: deletion.time_ms });

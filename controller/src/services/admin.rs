@@ -11,7 +11,7 @@ use vltava_proto::v1::*;
 
 use super::authorisation::{Operation, admit, log_changes};
 use super::changes::Change;
-use super::{describe, refused, status_of};
+use super::{delivery_author, describe, refused, status_of};
 use crate::decide;
 use crate::options::ConditionHook;
 use crate::queue::{Queue, QueueError};
@@ -42,7 +42,7 @@ impl Admin for AdminService {
         &self,
         request: Request<CreateTopicsRequest>,
     ) -> Result<Response<CreateTopicsResponse>, Status> {
-        decide!(self, request, create_topics, Alter)
+        decide!(self, request, create_topics, Alter, delivery_author::of_new_topics)
     }
 
     async fn delete_topics(
@@ -118,7 +118,7 @@ impl Admin for AdminService {
         &self,
         request: Request<AlterConfigsRequest>,
     ) -> Result<Response<AlterConfigsResponse>, Status> {
-        decide!(self, request, alter_configs, AlterConfigs)
+        decide!(self, request, alter_configs, AlterConfigs, delivery_author::of_changed_configs)
     }
 
     async fn describe_cluster(

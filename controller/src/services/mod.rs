@@ -2,9 +2,14 @@
 
 /// Authorises a request, has `decide/<module>` decide it, and writes its changes to the audit log.
 macro_rules! decide {
-    ($self:ident, $request:ident, $module:ident, $operation:ident) => {{
+    ($self:ident, $request:ident, $module:ident, $operation:ident $(, $amend:path)?) => {{
         let caller = admit(&$request, Operation::$operation)?;
         let request = $request.into_inner();
+        $(let request = {
+            let mut amended = request;
+            $amend(&caller, &mut amended);
+            amended
+        };)?
         let is_audited = caller.access.is_enabled();
         let decided = $self.queue.decide(move |view| {
             let decision = decide::$module::decide(view, &request)?;
@@ -21,6 +26,7 @@ pub(crate) mod admin;
 pub(crate) mod authorisation;
 pub(crate) mod changes;
 pub(crate) mod controller;
+mod delivery_author;
 pub(crate) mod describe;
 pub(crate) mod diagnostics;
 pub(crate) mod raft;

@@ -90,6 +90,6 @@ pub use request::{
 };
 pub use settings::{ConsumerSettings, Migration, Settings, ShareSettings};
 pub use share::{
-    DeadLetterChange, DeadLetterState, LoadedShareState, OffsetRanges, Owner, Progress, RedriveProducer,
-    RedriveStep, ShareAssignment, ShareGroupFact, ShareHeartbeat, ShareMember, ShareState, ShareWrite,
+    DeadLetterChange, DeadLetterState, LoadedShareState, Owner, Progress, RedriveProducer, RedriveStep,
+    ShareAssignment, ShareGroupFact, ShareHeartbeat, ShareMember, ShareState, ShareWrite,
 };

@@ -102,7 +102,7 @@ impl Fixture {
     }
 
     fn store(&mut self, owner: Owner, sequence: u64, end: u64) -> Result<(), ErrorCode> {
-        let records = StoredState { end: Offset::new(end), unfinished: Vec::new() };
+        let records = StoredState::at(Offset::new(end));
         let write = (first(), ShareWrite { owner, sequence, records });
         let stored =
             self.step(|groups, context, output| groups.store_share_state(context, &group(), write, output));

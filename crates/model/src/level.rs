@@ -47,6 +47,9 @@ impl Level {
     pub const UNDELETE: Self = Self(3);
     /// Share groups: earlier releases would ignore their records, and let consumer groups take their ids.
     pub const SHARE_GROUPS: Self = Self(3);
+    /// `deliver.to`: brokers of earlier releases would deliver nothing, and delete what waits.
+    pub const SCHEDULED_DELIVERY: Self = Self(3);
+
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);
 

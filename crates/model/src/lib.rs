@@ -8,6 +8,7 @@
 //! | [`address`] | a host and a port, and how they are written |
 //! | [`ids`] | a type for every offset, epoch and identity |
 //! | [`batch`] | record batches, byte for byte Kafka's format 2: checked, read, built, compressed |
+//! | [`offset_ranges`] | a set of offsets |
 //! | [`key_hash`] | which partition a key belongs to |
 //! | [`fields`] | a reader of big-endian integers |
 //! | [`epochs`] | where each leader epoch begins in a log |
@@ -32,6 +33,7 @@ pub mod fields;
 pub mod ids;
 pub mod key_hash;
 pub mod level;
+pub mod offset_ranges;
 pub mod refusal;
 pub mod seeded;
 pub mod text;
@@ -45,5 +47,6 @@ pub use address::Address;
 pub use error::{ErrorClass, ErrorCode};
 pub use ids::*;
 pub use level::{Level, LevelRange};
+pub use offset_ranges::OffsetRanges;
 pub use refusal::Refusal;
 pub use time::Time;

@@ -20,8 +20,9 @@ pub enum TopicNameError {
     Character(char),
 }
 
-/// The names that are reserved for internal topics, as in Kafka.
-pub const RESERVED: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+/// The names that are reserved for internal topics: Kafka's, and one more.
+pub const RESERVED: [&str; 4] =
+    ["__consumer_offsets", "__transaction_state", "__share_group_state", "__schedule_state"];
 
 /// Checks a topic name against Kafka's rule.
 ///

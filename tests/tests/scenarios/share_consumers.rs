@@ -184,7 +184,12 @@ fn a_stream_sends_plain_records_and_outlasts_wrong_requests() {
             let accept = v1::AcknowledgeType::Accept as i32;
             for (last_offset, r#type, errors) in [(u64::MAX, accept, 1), (offset, 9, 1), (offset, accept, 0)]
             {
-                let ranges = vec![AcknowledgedRange { first_offset: offset, last_offset, r#type }];
+                let ranges = vec![AcknowledgedRange {
+                    first_offset: offset,
+                    last_offset,
+                    r#type,
+                    ..Default::default()
+                }];
                 let partitions = vec![PartitionAcknowledgements { partition: Some(jobs.clone()), ranges }];
                 send(Action::Acknowledge(AcknowledgeRecords { correlation_id: 7, partitions }));
                 let Ok(Event::Acknowledged(result)) = next().await else { panic!("no more was fetched") };

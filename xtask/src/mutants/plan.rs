@@ -13,7 +13,7 @@ pub(super) enum Harness {
     Decisions,
     /// A whole cluster in one process.
     Cluster,
-    /// The same with share groups.
+    /// The same with share groups and scheduled delivery.
     ClusterWithQueues,
     /// Log directories that are crashed.
     DirectoryCrashes,
@@ -33,6 +33,12 @@ pub(super) enum Harness {
     ShareStates,
     /// The members, leaders and stored state of one share partition.
     SharePartition,
+    /// The leaders, log and target of one scheduled partition.
+    Schedule,
+    /// A keeper's responses to the leaders of scheduled partitions.
+    ScheduleStates,
+    /// Passes of the cleaner over a scheduled log.
+    ScheduleCleaner,
 }
 
 /// How a harness is run.
@@ -156,8 +162,32 @@ impl Harness {
                 seeds: Some(("VLTAVA_SEEDS", 1_000)),
                 timeout: Duration::from_secs(600),
             },
+            Self::Schedule => unit_tests(
+                ("schedule simulation", "schedule", "vltava_schedule"),
+                &[
+                    "tests::every_record_is_delivered_once_when_it_is_due",
+                    "tests::a_copy_has_the_record_without_the_headers_that_delay_it",
+                    "tests::a_refused_record_holds_up_no_other_and_goes_when_the_target_takes_it",
+                ],
+            ),
+            Self::ScheduleStates => unit_tests(
+                ("states of schedules", "broker", "vltava_broker"),
+                &["schedules::state_host::tests::only_the_last_load_stores_and_only_forwards"],
+            ),
+            Self::ScheduleCleaner => unit_tests(
+                ("cleaning of schedules", "commitlog", "vltava_commitlog"),
+                &["log::compaction::tests::a_scheduled_log_loses_only_what_is_delivered_or_replaced"],
+            ),
         }
     }
+}
+
+/// Tests of a library that take no seeds.
+fn unit_tests(
+    (name, folder, target): (&'static str, &'static str, &'static str),
+    tests: &'static [&'static str],
+) -> Recipe {
+    Recipe { name, folder, target, tests, seeds: None, timeout: Duration::from_secs(120) }
 }
 
 /// Tests of the crate `crash`.
@@ -240,7 +270,21 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         | SeededBug::ForgetsDeadLetters
         | SeededBug::FreesKeyDuringBackoff
         | SeededBug::OversleepsBackoff => &[Harness::SharePartition],
-        SeededBug::ConfirmsBeforeStoring => &[Harness::ClusterWithQueues],
+        SeededBug::DeliversEarly
+        | SeededBug::RepeatsStepAsNew
+        | SeededBug::ForgetsStep
+        | SeededBug::KeepsOnePosition
+        | SeededBug::ReplacesByKeyAlone
+        | SeededBug::IgnoresReplacements
+        | SeededBug::CleansWhatWaits
+        | SeededBug::ForgetsRefused
+        | SeededBug::CopiesScheduleHeaders => &[Harness::Schedule],
+        SeededBug::StoresScheduleOfOldLeader => &[Harness::ScheduleStates],
+        SeededBug::DropsReplacementsAtOnce => &[Harness::ScheduleCleaner],
+        SeededBug::ConfirmsBeforeStoring
+        | SeededBug::SendsBeforeSaving
+        | SeededBug::DeliversAborted
+        | SeededBug::RetainsNothingThatWaits => &[Harness::ClusterWithQueues],
         SeededBug::CompactsLastValues
         | SeededBug::DropsTombstonesAtOnce
         | SeededBug::ForgetsGroups

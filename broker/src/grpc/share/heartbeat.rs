@@ -9,7 +9,7 @@ use crate::groups::{GroupCoordinators, requests as groups, share_requests};
 use crate::requests::{Caller, Operation, Resource, authorise};
 
 /// Every description of the group includes it.
-const CLIENT_ID_MAX: usize = 255;
+pub const CLIENT_ID_MAX: usize = 255;
 
 pub async fn heartbeat(
     groups: &GroupCoordinators,

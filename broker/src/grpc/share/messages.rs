@@ -1,5 +1,7 @@
 //! Converts the messages of a member's stream.
 
+use std::time::Duration;
+
 use vltava_coordinator::share_partition::{AcknowledgeType, Acknowledgement, AcquiredRecords};
 use vltava_model::{ErrorCode, Offset, Refusal, TopicPartition};
 use vltava_proto::v1::{
@@ -7,6 +9,9 @@ use vltava_proto::v1::{
 };
 
 use crate::grpc::partition_with_id;
+
+/// A record keeps its place in the window while it waits.
+const DELAY_MAX: Duration = Duration::from_secs(3600);
 
 pub fn invalid(why: impl Into<String>) -> Refusal {
     Refusal::new(ErrorCode::InvalidRequest, why)
@@ -28,15 +33,28 @@ pub fn partition_error(partition: TopicPartition, refusal: Refusal) -> SharedPar
 pub fn acknowledgement(range: &AcknowledgedRange) -> Result<Acknowledgement, Refusal> {
     let acknowledge_type = match range.r#type() {
         v1::AcknowledgeType::Accept => AcknowledgeType::Accept,
-        v1::AcknowledgeType::Release => AcknowledgeType::Release,
+        v1::AcknowledgeType::Release => range
+            .delay_ms
+            .map(delay)
+            .transpose()?
+            .map_or(AcknowledgeType::Release, AcknowledgeType::ReleaseAfter),
+        v1::AcknowledgeType::GiveBack => AcknowledgeType::GiveBack,
         v1::AcknowledgeType::Reject => AcknowledgeType::Reject,
         v1::AcknowledgeType::Renew => AcknowledgeType::Renew,
         v1::AcknowledgeType::Unspecified => {
-            return Err(invalid(format!("an acknowledgement's type is 1 to 4, not {}", range.r#type)));
+            return Err(invalid(format!("an acknowledgement's type is 1 to 5, not {}", range.r#type)));
         }
     };
     let (first, last) = (Offset::new(range.first_offset), Offset::new(range.last_offset));
-    Ok(Acknowledgement { first, last, types: vec![acknowledge_type] })
+    let reason = (!range.reason.is_empty()).then(|| range.reason.as_str().into());
+    Ok(Acknowledgement { first, last, types: vec![acknowledge_type], reason })
+}
+
+pub fn delay(delay_ms: u32) -> Result<Duration, Refusal> {
+    let too_long = "a released record waits an hour at most: for longer, send it to a topic with deliver.to";
+    Some(Duration::from_millis(delay_ms.into()))
+        .filter(|it| *it <= DELAY_MAX)
+        .ok_or_else(|| invalid(too_long))
 }
 
 pub fn acquired_range(run: &AcquiredRecords) -> AcquiredRange {

@@ -6,8 +6,8 @@
 //! | [`stream`] | a share session that is bound to a stream, at a leader |
 //! | [`messages`] | converts acknowledgements and records |
 
-mod heartbeat;
-mod messages;
+pub(super) mod heartbeat;
+pub(super) mod messages;
 mod stream;
 
 use std::sync::Arc;

@@ -120,11 +120,13 @@ impl MemberStream {
         let group = GroupId::from(open.group_id);
         authorise(&caller, Operation::Read, &Resource::Group(group.as_str()))?;
         share_requests::check_level(&queues.state)?;
+        let mut session = ShareSession::new(queues.clone(), group.clone());
+        session.has_own_limit = open.has_own_limit;
         Ok(Self {
             state: queues.state.clone(),
             caller,
             format: fetch::record_format(open.format)?,
-            session: ShareSession::new(queues.clone(), group.clone()),
+            session,
             group,
             partitions: Mutex::default(),
             grant: watch::Sender::new(Some(FetchGrant::default())),

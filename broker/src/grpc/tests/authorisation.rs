@@ -243,7 +243,10 @@ fn share_rows() -> Vec<Row> {
     let topics = vec![ORDERS.into()];
     let heartbeat =
         ShareHeartbeatRequest { group_id: group_id(), member_id: "m".into(), topics, ..Default::default() };
-    let open = share_consume_request::Action::Open(OpenShareSession { group_id: group_id(), format: 0 });
+    let open =
+        share_consume_request::Action::Open(OpenShareSession { group_id: group_id(), ..Default::default() });
+    let join = JoinQueue { group_id: group_id(), topics: vec![ORDERS.into()], ..Default::default() };
+    let schedule = DescribeScheduleRequest { topic: ORDERS.into(), here: false };
     let topic_id = TopicId::new(3).to_bytes().to_vec().into();
     let partition = Some(DeadLetterPartition { group_id: group_id(), topic_id, partition: 0 });
     let range = Some(DeadLetterRange { partition: partition.clone(), ..Default::default() });
@@ -255,6 +258,12 @@ fn share_rows() -> Vec<Row> {
     vec![
         row("ShareGroup/Heartbeat", [jobs(Read), orders(Describe)], heartbeat),
         row("ShareGroup/Consume", [jobs(Read)], ShareConsumeRequest { action: Some(open) }),
+        row(
+            "Queue/Work",
+            [jobs(Read), orders(Read)],
+            WorkRequest { action: Some(work_request::Action::Join(join)) },
+        ),
+        row("ScheduledDelivery/DescribeSchedule", [orders(Describe)], schedule),
         row(
             "DeadLetters/DescribeDeadLetters",
             [jobs(Describe)],
@@ -317,6 +326,9 @@ fn peer_rows() -> Vec<Row> {
         row("GroupPeer/LoadShareState", node(), LoadShareStateRequest::default()),
         row("GroupPeer/StoreShareState", node(), StoreShareStateRequest::default()),
         row("GroupPeer/DescribeQueues", node(), DescribeQueuesRequest::default()),
+        row("SchedulePeer/LoadScheduleState", node(), LoadScheduleStateRequest::default()),
+        row("SchedulePeer/StoreScheduleState", node(), StoreScheduleStateRequest::default()),
+        row("SchedulePeer/AppendCopies", node(), AppendCopiesRequest::default()),
         row("TransactionPeer/EndTransaction", node(), EndTransactionRequest::default()),
         row("TransactionPeer/JoinTransaction", node(), JoinTransactionRequest::default()),
         row("TransactionPeer/ForwardInit", node(), InitTransactionsRequest::default()),

@@ -236,7 +236,7 @@ fn parse_batch(
         _ => Err(invalid(format!("an acknowledge type is 0 to 3, or 4 with IsRenewAck, not {number}"))),
     };
     let types = types.into_iter().map(parse_type).collect::<Result<_, _>>()?;
-    Ok(Acknowledgement { first: offset(first)?, last: offset(last)?, types })
+    Ok(Acknowledgement { first: offset(first)?, last: offset(last)?, types, reason: None })
 }
 
 /// Waits until the acknowledgements are stored.

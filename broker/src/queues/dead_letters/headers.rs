@@ -39,10 +39,13 @@ pub fn of_letter(
     letter: &DeadLetter,
     may_be_repeated: bool,
 ) -> Vec<RecordHeader> {
-    let message = match letter.cause {
+    let cause = match letter.cause {
         DeadLetterCause::Rejected => "rejected by a member",
         DeadLetterCause::DeliveryLimit => "delivery limit reached",
+        DeadLetterCause::Expired => "expired",
     };
+    let message =
+        letter.reason.as_ref().map_or_else(|| cause.to_owned(), |reason| format!("{cause}: {reason}"));
     let headers = [
         ("topic", topic.to_owned()),
         // The name may belong to another topic by the time that the record is looked for.
@@ -51,7 +54,7 @@ pub fn of_letter(
         ("offset", letter.offset.to_string()),
         ("group", group.to_string()),
         ("delivery.count", letter.deliveries.to_string()),
-        ("message", message.to_owned()),
+        ("message", message),
     ];
     let headers = headers.into_iter().chain(may_be_repeated.then(|| ("repeated", "true".to_owned())));
     headers.map(|(name, value)| RecordHeader::new(format!("{PREFIX}{name}"), Some(value.into()))).collect()
@@ -143,7 +146,13 @@ mod tests {
 
     fn headers(group: &str, offset: u64) -> Vec<RecordHeader> {
         let cause = DeadLetterCause::Rejected;
-        let letter = DeadLetter { offset: Offset::new(offset), deliveries: 2, cause, is_inherited: false };
+        let letter = DeadLetter {
+            offset: Offset::new(offset),
+            deliveries: 2,
+            cause,
+            reason: None,
+            is_inherited: false,
+        };
         let partition = TopicPartition::new(TopicId::new(0xabc), PartitionIndex::new(3));
         of_letter((&group.into(), "jobs", partition), &letter, offset == 2)
     }

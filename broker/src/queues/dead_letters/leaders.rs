@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use vltava_model::batch::{Batch, BatchError, Record};
-use vltava_model::{ErrorCode, NodeId, Offset, Refusal, TopicPartition};
+use vltava_model::{ErrorCode, Offset, Refusal, TopicPartition};
 use vltava_proto::status;
 use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::produce_request::Payload;
@@ -36,26 +36,13 @@ pub struct ReadRecords {
     pub bytes: usize,
 }
 
-fn leader(state: &BrokerState, partition: TopicPartition) -> Result<NodeId, Refusal> {
-    let image = state.image();
-    let name = image.topic(partition.topic).map(|topic| topic.name.clone()).ok_or_else(|| {
-        Refusal::new(ErrorCode::UnknownTopicId, format!("the topic with id {} was deleted", partition.topic))
-    })?;
-    image.partition(partition).and_then(|it| it.leader).ok_or_else(|| {
-        Refusal::new(
-            ErrorCode::LeaderNotAvailable,
-            format!("{name}-{} has no leader now", partition.partition),
-        )
-    })
-}
-
 /// Returns when every in-sync replica has the batch.
 pub async fn append(
     state: &Arc<BrokerState>,
     partition: TopicPartition,
     batch: Bytes,
 ) -> Result<(), Refusal> {
-    let leader = leader(state, partition)?;
+    let leader = target::leader(state, partition)?;
     if leader == state.node_id {
         let append = Append {
             topic: TopicRef::with_id(partition.topic),
@@ -115,7 +102,7 @@ async fn read_batches(
     partition: TopicPartition,
     offset: Offset,
 ) -> Result<(Bytes, Offset), Refusal> {
-    let leader = leader(state, partition)?;
+    let leader = target::leader(state, partition)?;
     if leader == state.node_id {
         let topic = TopicRef::with_id(partition.topic);
         let handle = target::partition(state, &Caller::node(), Operation::Read, topic, partition.partition)?;

@@ -7,6 +7,7 @@ use std::time::Instant;
 use vltava_commitlog::durability::EntryBody;
 use vltava_commitlog::log::{CompactionResult, DeletedSegment, DeletionReason, LogError, RetentionScope};
 use vltava_model::Offset;
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_partition::Event;
 
 use super::{Host, Payload};
@@ -88,7 +89,8 @@ impl Host {
 
     /// Installs a compacted segment, and returns whether that succeeded.
     pub fn install(&mut self, turn: &mut Turn<'_>, compacted: CompactionResult) -> bool {
-        if !self.assign.config.cleanup.compact {
+        let is_scheduled = self.assign.config.delivery.is_some() && !self.shared.is_deleted();
+        if !self.assign.config.cleanup.compact && !is_scheduled {
             // The policy has changed since this compaction began.
             return false;
         }
@@ -113,15 +115,18 @@ impl Host {
     /// The offset up to which retention may delete, if all groups that it waits for have read up to
     /// `consumed`.
     fn deletable_below(&self, consumed: Offset) -> Result<Offset, LogError> {
-        let high_watermark = self.machine.offsets().high_watermark;
+        let mut limit = self.machine.offsets().high_watermark;
+        if self.assign.config.delivery.is_some() && !seeded(SeededBug::RetainsNothingThatWaits) {
+            limit = limit.min(self.shared.scheduled_from().max(self.log.log_start()));
+        }
         if !self.waits_for_groups() {
-            return Ok(high_watermark);
+            return Ok(limit);
         }
         let size_limit = match self.assign.config.retention_until_consumed_max_bytes {
             Some(bytes) => self.log.start_of_newest(bytes)?,
             None => Offset::ZERO,
         };
         // Records below the log start were deleted on request, and go in any case.
-        Ok(consumed.max(size_limit).max(self.log.log_start()).min(high_watermark))
+        Ok(consumed.max(size_limit).max(self.log.log_start()).min(limit))
     }
 }

@@ -67,6 +67,7 @@ impl LeaderSession {
         session.send(Action::Open(OpenShareSession {
             group_id: group.to_owned(),
             format: RecordFormat::Batches.into(),
+            has_own_limit: false,
         }));
         session
     }
@@ -201,7 +202,12 @@ fn ranges(offsets: BTreeMap<Offset, AcknowledgeType>) -> Vec<AcknowledgedRange> 
         let offset = offset.get();
         match ranges.last_mut().filter(|last| last.last_offset + 1 == offset && last.r#type == r#type) {
             Some(last) => last.last_offset = offset,
-            None => ranges.push(AcknowledgedRange { first_offset: offset, last_offset: offset, r#type }),
+            None => ranges.push(AcknowledgedRange {
+                first_offset: offset,
+                last_offset: offset,
+                r#type,
+                ..Default::default()
+            }),
         }
     }
     ranges

@@ -250,3 +250,19 @@ fn a_deletion_cancels_reassignments_and_holds_up_no_decommission() {
     assert_eq!(cluster.partition(id, 0).isr, [NodeId::new(2)]);
     assert!(register_broker::decide(&cluster.view(), &registration(1, 2)).is_err(), "it is decommissioned");
 }
+
+#[test]
+fn no_loop_of_scheduled_topics_is_closed_by_a_restore_or_within_one_request() {
+    let mut cluster = Cluster::of(&[1]);
+    let first = cluster.topic("a", &[&[1]], &[("deliver.to", "b")]);
+    cluster.delete(&["a"]);
+    cluster.topic("b", &[&[1]], &[("deliver.to", "a")]);
+    assert_eq!(cluster.undelete("a", None, ""), Err(ErrorCode::InvalidConfig));
+    assert_eq!(cluster.undelete("a", None, "c"), Ok(first));
+
+    let topics = [("x", "y"), ("y", "x")].map(|(name, to)| new_topic(name, &[&[1]], &[("deliver.to", to)]));
+    let request = CreateTopicsRequest { topics: topics.into(), ..Default::default() };
+    let decision = create_topics::decide(&cluster.view(), &request).unwrap();
+    let created = cluster.commit(decision).topics;
+    assert_eq!([error_of(&created[0].error), error_of(&created[1].error)], ["NONE", "INVALID_CONFIG"]);
+}

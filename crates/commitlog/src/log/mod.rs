@@ -55,7 +55,7 @@ pub use aborted::{AbortedBatches, AbortedTransaction};
 pub use append::{AppendedBatch, AppendedRun};
 pub use compaction::{
     CompactError, CompactionResult, CompactionSettings, CompactionStats, CompactionStep, Compactor,
-    DirtyStats,
+    DeliveryRule, DeliveryStatus, DirtyStats,
 };
 pub use config::LogConfig;
 pub use damage::Damage;

@@ -7,9 +7,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use vltava_model::{ErrorCode, Offset, ProducerEpoch, ProducerId, Refusal, TopicPartition};
+use vltava_model::{ErrorCode, Offset, OffsetRanges, ProducerEpoch, ProducerId, Refusal, TopicPartition};
 
-use super::{OffsetRanges, ShareGroupFact, emit, no_share_group};
+use super::{ShareGroupFact, emit, no_share_group};
 use crate::coordinator::Coordinator;
 use crate::ids::GroupId;
 use crate::output::Output;

@@ -9,13 +9,12 @@
 //! | `membership` | heartbeats, sessions, new assignments |
 //! | `assignor` | which members read which partitions of a topic |
 //! | `states` | loads, stores, resets and deletes record states |
-//! | `dead_letters`, `offset_ranges` | which dead letters are redriven or discarded |
+//! | `dead_letters` | which dead letters are redriven or discarded |
 //! | `records` | what is stored |
 
 mod assignor;
 mod dead_letters;
 mod membership;
-mod offset_ranges;
 mod records;
 mod states;
 
@@ -27,7 +26,6 @@ use vltava_model::{ErrorCode, Refusal, Time, TopicPartition};
 pub(crate) use self::assignor::NAME as ASSIGNOR;
 pub use self::dead_letters::{DeadLetterChange, DeadLetterState, RedriveProducer, RedriveStep};
 pub use self::membership::ShareHeartbeat;
-pub use self::offset_ranges::OffsetRanges;
 pub use self::records::{Owner, Progress, ShareAssignment, ShareGroupFact, ShareMember, ShareState};
 pub use self::states::{LoadedShareState, ShareWrite};
 use crate::coordinator::Coordinator;

@@ -92,7 +92,11 @@ impl ShareGroupFact {
             }
             Self::Assignment(id, Some(value)) => id.as_str().len() + PARTITION_BYTES * value.partitions.len(),
             Self::State(_, Some(state)) => {
-                RUN_BYTES * state.progress.as_ref().map_or(0, |progress| progress.records.unfinished.len())
+                let size = |records: &StoredState| {
+                    let reasons = records.reasons.values().map(|reason| RUN_BYTES + reason.len());
+                    RUN_BYTES * records.unfinished.len() + reasons.sum::<usize>()
+                };
+                state.progress.as_ref().map_or(0, |progress| size(&progress.records))
             }
             Self::DeadLetters(_, Some(state)) => {
                 let varint_bytes = |distance: u64| distance.checked_ilog2().unwrap_or(0) as usize / 7 + 1;

@@ -122,7 +122,7 @@ impl Coordinator {
             |code| Refusal::new(code, format!("share group '{id}' has members: stop them first"));
         let group = self.shares.empty_group(id).map_err(has_members)?;
         for (partition, offset) in offsets {
-            let records = StoredState { end: *offset, unfinished: Vec::new() };
+            let records = StoredState::at(*offset);
             let state = ShareState {
                 leader_epoch: group.states.get(partition).map(|known| known.leader_epoch).unwrap_or_default(),
                 owner: None,

@@ -1,11 +1,19 @@
 //! Checks and applies a member's acknowledgements: all of a request, or none.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use vltava_model::{Offset, Time};
 
 use super::partition::SharePartition;
 use super::stored::Version;
 use super::window::{DeadLetterCause, MemberNumber, RecordState};
 use crate::MemberId;
+
+/// A reason is cut to this length.
+const REASON_BYTES_MAX: usize = 256;
+/// While so many wait for their dead letters with a reason, further ones get none: all are stored with each change.
+const REASONS_MAX: usize = 1000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AcknowledgeType {
@@ -14,6 +22,10 @@ pub enum AcknowledgeType {
     Accept,
     /// For another attempt.
     Release,
+    /// The same, with this wait in the place of the group's backoff.
+    ReleaseAfter(Duration),
+    /// The member has not begun it: the attempt does not count.
+    GiveBack,
     /// It is not tried again.
     Reject,
     /// The lock begins anew.
@@ -27,6 +39,8 @@ pub struct Acknowledgement {
     pub last: Offset,
     /// One for all offsets, or one for each.
     pub types: Vec<AcknowledgeType>,
+    /// For the dead letters of those that are given up by this.
+    pub reason: Option<Arc<str>>,
 }
 
 /// The first three are Kafka's `INVALID_REQUEST`, the others `INVALID_RECORD_STATE`.
@@ -89,20 +103,26 @@ impl SharePartition {
                         self.counters.accepted += 1;
                         self.change(place, RecordState::Finished);
                     }
-                    AcknowledgeType::Release => {
-                        self.counters.released += 1;
-                        let delay = self.settings.backoff.delay(record.offset, record.deliveries);
-                        let next = if delay.is_zero() {
-                            RecordState::Available
-                        } else {
-                            RecordState::Delayed(now.after(delay))
-                        };
-                        self.retry(place, next);
+                    AcknowledgeType::Release => self.release(
+                        place,
+                        self.settings.backoff.delay(record.offset, record.deliveries),
+                        now,
+                    ),
+                    AcknowledgeType::ReleaseAfter(delay) => self.release(place, delay, now),
+                    // Which is how it is stored already.
+                    AcknowledgeType::GiveBack => {
+                        let record = &mut self.window.records[place];
+                        (record.state, record.deliveries) = (RecordState::Available, record.deliveries - 1);
+                        holder.allowance.give_back();
+                        continue;
                     }
                     AcknowledgeType::Reject => {
                         self.counters.rejected += 1;
                         self.give_up(place, DeadLetterCause::Rejected);
                     }
+                }
+                if let Some(reason) = &acknowledgement.reason {
+                    self.keep_reason(place, reason);
                 }
                 holder.allowance.give_back();
                 must_be_stored = self.version();
@@ -112,9 +132,26 @@ impl SharePartition {
         Ok(must_be_stored)
     }
 
+    fn release(&mut self, place: usize, delay: Duration, now: Time) {
+        self.counters.released += 1;
+        self.retry(
+            place,
+            if delay.is_zero() { RecordState::Available } else { RecordState::Delayed(now.after(delay)) },
+        );
+    }
+
+    fn keep_reason(&mut self, place: usize, reason: &str) {
+        let record = self.window.records[place];
+        if matches!(record.state, RecordState::Archiving(_)) && self.window.reasons.len() < REASONS_MAX {
+            self.window
+                .reasons
+                .insert(record.offset, reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].into());
+        }
+    }
+
     fn check_form(&self, acknowledgements: &[Acknowledgement]) -> Result<(), AcknowledgeError> {
         let mut previous = None;
-        for Acknowledgement { first, last, types } in acknowledgements {
+        for Acknowledgement { first, last, types, .. } in acknowledgements {
             if first > last || previous.replace(last) >= Some(first) {
                 return Err(AcknowledgeError::OutOfOrder);
             }

@@ -7,7 +7,7 @@ use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Offset, Time};
 
 use super::partition::SharePartition;
-use super::window::{Key, MemberNumber, RecordState, WindowRecord};
+use super::window::{DeadLetterCause, Key, MemberNumber, RecordState, WindowRecord};
 use crate::MemberId;
 
 /// A part of the log.
@@ -25,6 +25,8 @@ pub struct LogRecord {
     pub offset: Offset,
     /// Must have been read if the group keeps the order of keys.
     pub key: Key,
+    /// Whether its time to live is over.
+    pub is_expired: bool,
 }
 
 /// Consecutive records that a member has acquired. Those of one fetch are in order, and do not overlap.
@@ -187,17 +189,25 @@ impl SharePartition {
         if !self.may_grow(order) || !slice.offsets.contains(&self.window.end) {
             return false;
         }
-        let Some(LogRecord { offset, key }) = unread.split_off_first().copied() else {
+        let Some(LogRecord { offset, key, is_expired }) = unread.split_off_first().copied() else {
             self.skip_to(slice.offsets.end);
             return false;
         };
         self.skip_to(offset);
         self.window.records.push(WindowRecord::new(offset, key));
         self.window.end = Offset::new(offset.get() + 1);
+        if is_expired {
+            self.expire(self.window.records.len() - 1);
+        }
         true
     }
 
-    /// Learns the keys of the window's records, and finishes those that wait and are no longer in the log.
+    fn expire(&mut self, place: usize) {
+        self.counters.expired += 1;
+        self.give_up(place, DeadLetterCause::Expired);
+    }
+
+    /// Learns the keys of the window's records, and ends those that wait and have expired, or are no longer in the log.
     fn compare_with_log(&mut self, slice: &LogSlice<'_>) {
         let first = self.window.records.partition_point(|record| record.offset < slice.offsets.start);
         let mut logged = slice.records.iter().peekable();
@@ -205,6 +215,10 @@ impl SharePartition {
             let record = &mut self.window.records[place];
             while logged.next_if(|logged| logged.offset < record.offset).is_some() {}
             match (logged.next_if(|logged| logged.offset == record.offset), record.state) {
+                (Some(logged), RecordState::Available | RecordState::Delayed(_)) if logged.is_expired => {
+                    record.key = logged.key;
+                    self.expire(place);
+                }
                 (Some(logged), _) if logged.key != Key::Unread => record.key = logged.key,
                 (None, RecordState::Available | RecordState::Delayed(_)) => {
                     self.change(place, RecordState::Finished)

@@ -18,18 +18,32 @@ pub(super) struct Allowance {
     was_used_up: bool,
     /// Locks that end by then were taken under a limit that has been halved for them already.
     halved_for: Time,
+    /// Whether `limit` does not count.
+    is_lifted: bool,
 }
 
 impl Default for Allowance {
     fn default() -> Self {
-        Self { limit: 1, held: 0, in_time: 0, was_used_up: false, halved_for: Time::default() }
+        Self {
+            limit: 1,
+            held: 0,
+            in_time: 0,
+            was_used_up: false,
+            halved_for: Time::default(),
+            is_lifted: false,
+        }
     }
 }
 
 impl Allowance {
     /// How many more it may take, if `share` is its part of the window.
     pub fn room(&self, share: usize) -> usize {
-        self.limit.min(share.max(1)).saturating_sub(self.held)
+        let limit = if self.is_lifted { usize::MAX } else { self.limit };
+        limit.min(share.max(1)).saturating_sub(self.held)
+    }
+
+    pub const fn lift(&mut self) {
+        self.is_lifted = true;
     }
 
     pub const fn held(&self) -> usize {

@@ -1,6 +1,7 @@
 //! One partition in one share group: its members, its timers, its dead letters, and what is stored of it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Offset, Time};
@@ -40,14 +41,18 @@ pub struct Counters {
     pub expired_locks: u64,
     /// Given up at the delivery limit.
     pub exhausted: u64,
+    /// Given up because their time to live was over.
+    pub expired: u64,
 }
 
 /// A record whose dead letter is to be written.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeadLetter {
     pub offset: Offset,
     pub deliveries: u16,
     pub cause: DeadLetterCause,
+    /// What the member has said of its last attempt.
+    pub reason: Option<Arc<str>>,
     /// Whether it was due before the state was loaded: an earlier leader may have written it.
     pub is_inherited: bool,
 }
@@ -74,7 +79,7 @@ impl SharePartition {
     pub fn starting_at(offset: Offset, settings: Settings) -> Self {
         Self {
             settings,
-            window: Window { records: Vec::new(), end: offset },
+            window: Window::load(&StoredState::at(offset)),
             members: BTreeMap::new(),
             last_member: MemberNumber::default(),
             version: Version::default(),
@@ -90,6 +95,7 @@ impl SharePartition {
         let mut loaded = Self { window: Window::load(state), ..Self::starting_at(state.end, settings) };
         if valid_end < state.end {
             loaded.window.records.retain(|record| record.offset < valid_end);
+            loaded.window.reasons.retain(|offset, _| *offset < valid_end);
             loaded.window.end = valid_end;
         } else {
             loaded.stored = Some(loaded.version);
@@ -165,6 +171,13 @@ impl SharePartition {
         }
     }
 
+    /// Lets a member hold as many records as it asks for, up to its part of the window: it knows how many it can work on.
+    pub fn trust(&mut self, member: &MemberId) {
+        if let Some(member) = self.members.get_mut(member) {
+            member.allowance.lift();
+        }
+    }
+
     /// Releases all that a member holds. The attempts count, or a record that kills its readers would come
     /// back for ever.
     pub fn leave(&mut self, member: &MemberId) {
@@ -237,7 +250,8 @@ impl SharePartition {
         self.window.records.iter().filter_map(|record| match record.state {
             RecordState::Archiving(cause) if self.is_stored(record.changed_in) => {
                 let is_inherited = record.changed_in == Version::default();
-                Some(DeadLetter { offset: record.offset, deliveries: record.deliveries, cause, is_inherited })
+                let (offset, reason) = (record.offset, self.window.reasons.get(&record.offset).cloned());
+                Some(DeadLetter { offset, deliveries: record.deliveries, cause, reason, is_inherited })
             }
             _ => None,
         })
@@ -294,6 +308,9 @@ impl SharePartition {
     pub(super) fn change(&mut self, place: usize, state: RecordState) {
         self.version.0 += 1;
         let record = &mut self.window.records[place];
+        if matches!(record.state, RecordState::Archiving(_)) {
+            self.window.reasons.remove(&record.offset);
+        }
         (record.state, record.changed_in) = (state, self.version);
     }
 

@@ -1,5 +1,8 @@
 //! What outlives a leader.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use vltava_model::Offset;
 
 use super::window::DeadLetterCause;
@@ -15,6 +18,8 @@ pub struct StoredState {
     pub end: Offset,
     /// The records below `end` that are not finished, in order.
     pub unfinished: Vec<StoredRun>,
+    /// What members have said of those that wait for their dead letters.
+    pub reasons: BTreeMap<Offset, Arc<str>>,
 }
 
 /// Records with consecutive offsets and the same state.
@@ -41,6 +46,11 @@ pub enum InvalidState {
 const UNFINISHED_MAX: u64 = 100_000;
 
 impl StoredState {
+    /// With every record below `end` finished.
+    pub const fn at(end: Offset) -> Self {
+        Self { end, unfinished: Vec::new(), reasons: BTreeMap::new() }
+    }
+
     /// The first record that is not finished.
     pub fn start(&self) -> Offset {
         self.unfinished.first().map_or(self.end, |run| run.first)

@@ -3,7 +3,9 @@
 //! There are some thousands at most, and a request concerns hundreds: a vector that is scanned is cheaper than
 //! indexes that are kept for each record.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Offset, Time};
@@ -25,6 +27,8 @@ pub enum Key {
 pub enum DeadLetterCause {
     Rejected,
     DeliveryLimit,
+    /// Its time to live is over.
+    Expired,
 }
 
 /// Stands for a member from its joining to its leaving; one that joins again gets another number.
@@ -62,6 +66,8 @@ pub(super) struct Window {
     pub records: Vec<WindowRecord>,
     /// The first offset that has not been read.
     pub end: Offset,
+    /// What members have said of records that wait for their dead letters.
+    pub reasons: BTreeMap<Offset, Arc<str>>,
 }
 
 impl WindowRecord {
@@ -84,7 +90,7 @@ impl Window {
                 ..WindowRecord::new(Offset::new(run.first.get() + u64::from(index)), Key::Unread)
             })
         });
-        Self { records: records.collect(), end: state.end }
+        Self { records: records.collect(), end: state.end, reasons: state.reasons.clone() }
     }
 
     pub fn to_stored(&self) -> StoredState {
@@ -113,7 +119,7 @@ impl Window {
                 }
             }
         }
-        StoredState { end: self.end, unfinished }
+        StoredState { end: self.end, unfinished, reasons: self.reasons.clone() }
     }
 
     /// The first record that is not finished, or not known to be by a next leader.

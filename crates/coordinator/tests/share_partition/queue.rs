@@ -18,6 +18,8 @@ pub struct Queue {
     /// The most offsets of one read.
     pub read_max: u64,
     pub stored: StoredState,
+    /// The time to live of the records below this offset is over.
+    pub expired_below: u64,
     pub now: Time,
 }
 
@@ -29,7 +31,8 @@ impl Queue {
             log: log.into_iter().collect(),
             log_start: 0,
             read_max: 1_000,
-            stored: StoredState { end: Offset::ZERO, unfinished: Vec::new() },
+            expired_below: 0,
+            stored: StoredState::at(Offset::ZERO),
             now: Time::default(),
         };
         queue.store();
@@ -73,7 +76,13 @@ impl Queue {
             }
             let end = (from.get() + self.read_max).min(self.log_end().get());
             let key = |key| if self.settings.keeps_key_order { key } else { Key::Unread };
-            let record = |at| Some(LogRecord { offset: Offset::new(at), key: key(self.log[at as usize]?) });
+            let record = |at| {
+                Some(LogRecord {
+                    offset: Offset::new(at),
+                    key: key(self.log[at as usize]?),
+                    is_expired: at < self.expired_below,
+                })
+            };
             let records: Vec<_> = (from.get()..end).filter_map(record).collect();
             let slice = LogSlice { offsets: from..Offset::new(end), records: &records };
             let runs = self.partition.acquire(&member, &slice, records_max, self.now);
@@ -92,8 +101,12 @@ impl Queue {
         member: &str,
         offsets: impl IntoIterator<Item = (u64, AcknowledgeType)>,
     ) -> Result<Version, AcknowledgeError> {
-        let one =
-            |(at, kind)| Acknowledgement { first: Offset::new(at), last: Offset::new(at), types: vec![kind] };
+        let one = |(at, kind)| Acknowledgement {
+            first: Offset::new(at),
+            last: Offset::new(at),
+            types: vec![kind],
+            reason: None,
+        };
         let acknowledgements: Vec<_> = offsets.into_iter().map(one).collect();
         self.partition.acknowledge(&member.into(), &acknowledgements, self.now)
     }

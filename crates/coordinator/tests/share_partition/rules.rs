@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use vltava_coordinator::share_partition::AcknowledgeType::{Accept, Gap, Reject, Release, Renew};
+use vltava_coordinator::share_partition::AcknowledgeType::{
+    Accept, Gap, GiveBack, Reject, Release, ReleaseAfter, Renew,
+};
 use vltava_coordinator::share_partition::{
     AcknowledgeError, AcknowledgeType, Acknowledgement, Backoff, DeadLetterCause, InvalidState, Key,
     Settings, SharePartition, StoredRun, StoredState,
@@ -89,7 +91,7 @@ fn one_record_that_waits_does_not_stop_its_partition() {
     assert_eq!(queue.offsets("slow", 1), [0]);
     while queue.work("quick", Duration::ZERO) > 0 {}
     let first = StoredRun { first: Offset::ZERO, count: 1, deliveries: 0, dead_letter: None };
-    assert_eq!(queue.stored, StoredState { end: Offset::new(5_000), unfinished: vec![first] });
+    assert_eq!(queue.stored, StoredState { unfinished: vec![first], ..StoredState::at(Offset::new(5_000)) });
     assert_eq!(queue.stored.lag(Offset::new(5_002)), 3);
 }
 
@@ -100,8 +102,12 @@ fn a_wrong_acknowledgement_changes_nothing() {
     assert_eq!((queue.offsets("a", 4), queue.offsets("b", 1)), (vec![3, 4, 5, 6], vec![7]));
     queue.settle("a", &[5], Accept);
     let at = Offset::new;
-    let range =
-        |first, last, types: &[_]| Acknowledgement { first: at(first), last: at(last), types: types.into() };
+    let range = |first, last, types: &[_]| Acknowledgement {
+        first: at(first),
+        last: at(last),
+        types: types.into(),
+        reason: None,
+    };
     for (member, wrong, error) in [
         ("a", range(6, 4, &[Accept]), AcknowledgeError::OutOfOrder),
         ("a", range(3, 4, &[Accept]), AcknowledgeError::OutOfOrder),
@@ -278,11 +284,59 @@ fn a_lower_delivery_limit_applies_to_records_that_wait() {
 fn a_damaged_state_is_refused() {
     let run = |first, count| StoredRun { first: Offset::new(first), count, deliveries: 0, dead_letter: None };
     let load = |end, unfinished| {
-        let state = StoredState { end: Offset::new(end), unfinished };
+        let state = StoredState { unfinished, ..StoredState::at(Offset::new(end)) };
         SharePartition::load(&state, Offset::MAX, Settings::default()).err()
     };
     assert_eq!(load(9, vec![run(0, 2), run(2, 7)]), None);
     assert_eq!(load(9, vec![run(0, 2), run(1, 1)]), Some(InvalidState::OutOfOrder));
     assert_eq!(load(9, vec![run(8, 2)]), Some(InvalidState::OutOfOrder));
     assert_eq!(load(1 << 40, vec![run(0, u32::MAX)]), Some(InvalidState::TooLarge));
+}
+
+#[test]
+fn a_record_expires_when_it_is_met_unless_a_member_holds_it() {
+    let mut queue = queue(Settings { has_dead_letters: true, ..Settings::default() }, 5);
+    assert_eq!([queue.offsets("a", 1), queue.offsets("b", 1)], [[0], [1]]);
+    queue.settle("b", &[1], Release);
+    queue.expired_below = 4;
+    assert_eq!(queue.offsets("b", 1), [4]);
+    queue.settle("a", &[0], Accept);
+    queue.change_leader();
+    let letters: Vec<_> =
+        queue.partition.dead_letters().map(|it| (it.offset.get(), it.deliveries, it.cause)).collect();
+    assert_eq!(
+        letters,
+        [(1, 1), (2, 0), (3, 0)].map(|(offset, count)| (offset, count, DeadLetterCause::Expired))
+    );
+}
+
+#[test]
+fn a_member_chooses_the_delay_and_may_give_a_record_back_for_free() {
+    let mut queue = queue(Settings::default(), 1);
+    assert_eq!(queue.fetch("a", 1), [(0, 1)]);
+    queue.settle("a", &[0], GiveBack);
+    assert_eq!(queue.fetch("a", 1), [(0, 1)]);
+    queue.settle("a", &[0], ReleaseAfter(2 * SECOND));
+    queue.pass(SECOND);
+    assert_eq!(queue.fetch("a", 1), []);
+    queue.pass(SECOND);
+    assert_eq!(queue.fetch("a", 1), [(0, 2)]);
+}
+
+#[test]
+fn a_reason_is_kept_until_its_dead_letter_is_written() {
+    let mut queue = queue(Settings { has_dead_letters: true, ..Settings::default() }, 1);
+    for (kind, reason) in [(Release, "no end".to_owned()), (Reject, format!("x{}", "é".repeat(200)))] {
+        assert_eq!(queue.offsets("a", 1), [0]);
+        let (first, last) = (Offset::ZERO, Offset::ZERO);
+        let said = Acknowledgement { first, last, types: vec![kind], reason: Some(reason.into()) };
+        queue.partition.acknowledge(&"a".into(), &[said], queue.now).expect("it holds it");
+        queue.store();
+    }
+    queue.change_leader();
+    let reason = queue.partition.dead_letters().next().and_then(|letter| letter.reason);
+    assert_eq!(reason, Some(format!("x{}", "é".repeat(127)).into()));
+    queue.partition.dead_letter_written(Offset::ZERO);
+    queue.store();
+    assert_eq!(queue.stored, StoredState::at(Offset::new(1)));
 }

@@ -115,7 +115,7 @@ impl Simulation {
 
     /// Whether a leader that began now would deliver a record.
     fn would_come_again(&self, offset: u64) -> bool {
-        let StoredState { end, unfinished } = &self.queue.stored;
+        let StoredState { end, unfinished, .. } = &self.queue.stored;
         let mut waiting = unfinished.iter().filter(|run| run.dead_letter.is_none());
         offset >= end.get()
             || waiting.any(|run| (run.first.get()..run.first.get() + u64::from(run.count)).contains(&offset))

@@ -8,7 +8,7 @@ use super::header::{
     Author, BatchHeader, CRC_AT, CRC_COVERS_FROM, HEADER_BYTES, ProducerStamp, TimestampType,
 };
 use super::record::{self, MAX_RECORD_HEADERS, RecordHeader, record_len_bound};
-use super::{Batch, BatchError, Compression};
+use super::{Batch, BatchError, Compression, EncodedRecord};
 use crate::Offset;
 
 /// The limit of a batch before compression, in bytes: its length must fit Kafka's 31 bits even if a codec
@@ -68,7 +68,6 @@ impl BatchBuilder {
     /// # Errors
     /// When the record has too many headers, its timestamp delta overflows 64 bits, or the batch would exceed
     /// 1 GiB. The batch is then unchanged.
-    /// would pass 1 GiB. The batch is as it was then.
     pub fn append(
         &mut self,
         timestamp_ms: i64,
@@ -79,7 +78,25 @@ impl BatchBuilder {
         if headers.len() > MAX_RECORD_HEADERS {
             return Err(BatchError::InvalidRecord("a record has more than 10,000 headers"));
         }
-        let bytes = self.buffer.len().saturating_add(record_len_bound(key, value, headers));
+        let deltas = self.next_deltas(timestamp_ms, record_len_bound(key, value, headers))?;
+        record::put(&mut self.buffer, deltas, key, value, headers);
+        Ok(())
+    }
+
+    /// Adds a copy of a record.
+    ///
+    /// # Errors
+    /// As [`Self::append`].
+    pub fn append_encoded(&mut self, timestamp_ms: i64, record: &EncodedRecord) -> Result<(), BatchError> {
+        let deltas = self.next_deltas(timestamp_ms, record.len_bound())?;
+        record::put_encoded(&mut self.buffer, deltas, &record.0);
+        Ok(())
+    }
+
+    /// Counts one more record, and returns its timestamp delta and its offset delta.
+    #[inline]
+    fn next_deltas(&mut self, timestamp_ms: i64, record_bytes: usize) -> Result<(i64, u32), BatchError> {
+        let bytes = self.buffer.len().saturating_add(record_bytes);
         if bytes > MAX_BUILD_BYTES {
             return Err(BatchError::TooLarge { bytes, limit: MAX_BUILD_BYTES });
         }
@@ -90,11 +107,10 @@ impl BatchBuilder {
         let Some(timestamp_delta) = timestamp_ms.checked_sub(self.base_timestamp) else {
             return Err(BatchError::InvalidRecord("a timestamp is too far from the batch's first"));
         };
-        record::put(&mut self.buffer, (timestamp_delta, self.count), key, value, headers);
         self.max_timestamp = self.max_timestamp.max(timestamp_ms);
         // A record has at least 7 bytes, and there are at most 2^30 of them.
         self.count += 1;
-        Ok(())
+        Ok((timestamp_delta, self.count - 1))
     }
 
     /// How many records there are.
@@ -145,6 +161,7 @@ impl BatchBuilder {
             is_transactional: self.is_transactional,
             is_control: false,
             has_delete_horizon: false,
+            is_scheduled: false,
             last_offset_delta: self.count - 1,
             base_timestamp: self.base_timestamp,
             max_timestamp: self.max_timestamp,

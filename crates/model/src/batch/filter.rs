@@ -5,19 +5,8 @@
 use super::builder::seal;
 use super::reader::{MAX_DECOMPRESSED_BYTES, NO_TIMESTAMP};
 use super::record::put_encoded;
-use super::{Author, Batch, BatchError, BatchHeader, Compression, HEADER_BYTES, TimestampType};
+use super::{Author, Batch, BatchError, BatchHeader, Compression, HEADER_BYTES, RecordView, TimestampType};
 use crate::{LeaderEpoch, Offset};
-
-/// A borrowed view of a record.
-#[derive(Debug, Clone, Copy)]
-pub struct RecordView<'a> {
-    /// Its offset in the partition.
-    pub offset: Offset,
-    /// Its key; `None` is Kafka's null.
-    pub key: Option<&'a [u8]>,
-    /// Whether its value is Kafka's null, which deletes the key.
-    pub is_tombstone: bool,
-}
 
 /// The header changes for [`Batch::filter_records`].
 #[derive(Debug, Clone, Copy)]
@@ -44,19 +33,9 @@ impl Batch {
     pub fn visit(&self, mut visit: impl FnMut(RecordView<'_>)) -> Result<(), BatchError> {
         let mut records = self.records()?;
         while let Some(raw) = records.next_raw() {
-            let raw = raw?;
-            visit(RecordView {
-                offset: self.offset_of(raw.offset_delta),
-                key: raw.key.map(|key| &records.bytes()[key]),
-                is_tombstone: raw.value.is_none(),
-            });
+            visit(records.view(&raw?));
         }
         Ok(())
-    }
-
-    fn offset_of(&self, delta: u32) -> Offset {
-        // Parsing the header checked that the last delta fits, and none is larger.
-        Offset::new(self.header.base_offset.get() + u64::from(delta))
     }
 
     /// The batch with only the records that `keeps` accepts, and the same last offset; `None` if there are
@@ -83,13 +62,14 @@ impl Batch {
         let mut newest = NO_TIMESTAMP;
         while let Some(raw) = records.next_raw() {
             let raw = raw?;
-            let offset = self.offset_of(raw.offset_delta);
-            let key = raw.key.clone().map(|key| &records.bytes()[key]);
-            if !keeps(RecordView { offset, key, is_tombstone: raw.value.is_none() }) {
+            let view = records.view(&raw);
+            let offset = view.offset;
+            if !keeps(view) {
                 continue;
             }
             assert!(offset >= options.base, "the record at {offset} lies before {}", options.base);
-            let create_time = records.create_time(&raw)?;
+            // In a scheduled batch the deltas no longer relate to the base timestamp.
+            let create_time = if header.is_scheduled { base_timestamp } else { records.create_time(&raw)? };
             let timestamp_delta = create_time
                 .checked_sub(base_timestamp)
                 .ok_or(BatchError::InvalidRecord("a timestamp is too far from the batch's first"))?;
@@ -127,6 +107,8 @@ impl Batch {
                 TimestampType::CreateTime => newest,
                 TimestampType::LogAppendTime => header.max_timestamp,
             },
+            // A delete horizon takes the place of the due time.
+            is_scheduled: header.is_scheduled && options.delete_horizon_ms.is_none(),
             is_transactional: header.is_transactional && header.is_control,
             author,
             record_count,
@@ -178,6 +160,7 @@ impl Batch {
             is_transactional: false,
             is_control: false,
             has_delete_horizon: false,
+            is_scheduled: false,
             last_offset_delta,
             base_timestamp: NO_TIMESTAMP,
             max_timestamp: NO_TIMESTAMP,
@@ -301,7 +284,7 @@ mod tests {
         let mut seen = Vec::new();
         batch(Compression::Gzip)
             .visit(|record| {
-                seen.push((record.offset.get(), record.key.unwrap().to_vec(), record.is_tombstone))
+                seen.push((record.offset.get(), record.key.unwrap().to_vec(), record.value.is_none()))
             })
             .unwrap();
         assert_eq!(seen.len(), 10);

@@ -6,9 +6,10 @@
 //! 12 leader epoch     i32   not covered by the checksum: set by the leader
 //! 16 magic            i8    2
 //! 17 checksum         u32   CRC-32C of everything from 21 to the end
-//! 21 attributes       i16   0-2 compression, 3 timestamp type, 4 transactional, 5 control, 6 delete horizon
+//! 21 attributes       i16   0-2 compression, 3 timestamp type, 4 transactional, 5 control, 6 delete horizon;
+//!                           14 scheduled, which Kafka does not have and its clients ignore
 //! 23 last offset delta i32
-//! 27 base timestamp   i64   ms; the delete horizon where there is one
+//! 27 base timestamp   i64   ms; the delete horizon or the default due time where there is one
 //! 35 max timestamp    i64   ms
 //! 43 producer id      i64   -1 for none
 //! 51 producer epoch   i16
@@ -37,7 +38,7 @@ pub(super) const MAX_TIMESTAMP_AT: usize = 35;
 
 const LENGTH_AT: usize = 8;
 const LAST_OFFSET_DELTA_AT: usize = 23;
-const BASE_TIMESTAMP_AT: usize = 27;
+pub(super) const BASE_TIMESTAMP_AT: usize = 27;
 const PRODUCER_ID_AT: usize = 43;
 const PRODUCER_EPOCH_AT: usize = 51;
 const BASE_SEQUENCE_AT: usize = 53;
@@ -48,6 +49,7 @@ const LOG_APPEND_TIME_BIT: u16 = 1 << 3;
 const TRANSACTIONAL_BIT: u16 = 1 << 4;
 const CONTROL_BIT: u16 = 1 << 5;
 const DELETE_HORIZON_BIT: u16 = 1 << 6;
+const SCHEDULED_BIT: u16 = 1 << 14;
 
 /// The source of a batch's timestamps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -114,6 +116,9 @@ pub struct BatchHeader {
     pub is_control: bool,
     /// Compaction found tombstones in it, and `base_timestamp` is the time from which they may be removed.
     pub has_delete_horizon: bool,
+    /// It was appended to a topic with `deliver.to`, and `base_timestamp` is when its records are due unless
+    /// their headers say otherwise.
+    pub is_scheduled: bool,
     /// The last record's offset minus the base offset, even if compaction removed that record.
     pub last_offset_delta: u32,
     /// What the timestamps of the records are relative to, in ms since 1970.
@@ -171,6 +176,7 @@ impl BatchHeader {
             is_transactional: attributes & TRANSACTIONAL_BIT != 0,
             is_control,
             has_delete_horizon: attributes & DELETE_HORIZON_BIT != 0,
+            is_scheduled: attributes & SCHEDULED_BIT != 0,
             last_offset_delta,
             base_timestamp: i64::from_be_bytes(field(header, BASE_TIMESTAMP_AT)),
             max_timestamp: i64::from_be_bytes(field(header, MAX_TIMESTAMP_AT)),
@@ -226,6 +232,9 @@ impl BatchHeader {
         }
         if self.has_delete_horizon {
             attributes |= DELETE_HORIZON_BIT;
+        }
+        if self.is_scheduled {
+            attributes |= SCHEDULED_BIT;
         }
         attributes.to_be_bytes()
     }

@@ -6,6 +6,7 @@
 //!
 //! - `header`: the first 61 bytes.
 //! - `record`, `varint`, `reader`: one record, and all records of a batch.
+//! - `view`: a record that is borrowed from its batch, and copies of it.
 //! - `builder`: builds batches.
 //! - `compression`, `lz4`, `recompress`: the codecs, and conversion between them.
 //! - `filter`: removes records from a batch.
@@ -25,17 +26,19 @@ mod record;
 #[cfg(test)]
 mod tests;
 mod varint;
+mod view;
 
 use bytes::{Bytes, BytesMut};
 
 pub use builder::BatchBuilder;
 pub use compression::Compression;
 pub use error::BatchError;
-pub use filter::{FilterOptions, RecordView};
+pub use filter::FilterOptions;
 pub use header::{Author, BatchHeader, HEADER_BYTES, MAGIC, PREFIX_BYTES, ProducerStamp, TimestampType};
 pub use marker::{EndMarker, TransactionResult};
 pub use reader::{MAX_DECOMPRESSED_BYTES, NO_TIMESTAMP, Records, RecordsSummary};
 pub use record::{MAX_RECORD_HEADERS, Record, RecordHeader, record_len_bound};
+pub use view::{EncodedRecord, HeaderViews, RecordView};
 
 use crate::{LeaderEpoch, Offset};
 
@@ -156,27 +159,36 @@ impl Batch {
     /// checksum. Copies the bytes if they are shared.
     #[must_use]
     pub fn with_append_time(self, now_ms: i64) -> Self {
-        self.with_times(TimestampType::LogAppendTime, now_ms)
+        self.with_times(TimestampType::LogAppendTime, now_ms, None)
+    }
+
+    /// As [`Self::with_append_time`], and marks the batch as scheduled: its records are due at `due_ms`, unless
+    /// their headers say otherwise.
+    #[must_use]
+    pub fn with_due_time(self, now_ms: i64, due_ms: i64) -> Self {
+        self.with_times(TimestampType::LogAppendTime, now_ms, Some(due_ms))
     }
 
     /// Makes the records' own timestamps count, whatever the client wrote into the header. `newest_ms` is the
     /// newest of them, from [`Self::validate_records`]. Copies nothing if the header is already right.
     #[must_use]
     pub fn with_create_time(self, newest_ms: i64) -> Self {
-        self.with_times(TimestampType::CreateTime, newest_ms)
+        self.with_times(TimestampType::CreateTime, newest_ms, None)
     }
 
     /// Also clears unknown attribute bits, which a later reader might interpret.
-    fn with_times(self, timestamp_type: TimestampType, max_timestamp: i64) -> Self {
+    fn with_times(self, timestamp_type: TimestampType, max_timestamp: i64, due_ms: Option<i64>) -> Self {
         // Only compaction may set the delete horizon, but a client may have.
         let own = BatchHeader { has_delete_horizon: false, ..self.header };
-        let mut header = BatchHeader { timestamp_type, max_timestamp, ..own };
+        let (is_scheduled, base_timestamp) = (due_ms.is_some(), due_ms.unwrap_or(own.base_timestamp));
+        let mut header = BatchHeader { timestamp_type, max_timestamp, is_scheduled, base_timestamp, ..own };
         let attributes = header.attributes();
         if header == self.header && self.bytes[header::ATTRIBUTES_AT..].starts_with(&attributes) {
             return self;
         }
         let mut bytes = writable(self.bytes);
         bytes[header::ATTRIBUTES_AT..][..2].copy_from_slice(&attributes);
+        bytes[header::BASE_TIMESTAMP_AT..][..8].copy_from_slice(&base_timestamp.to_be_bytes());
         bytes[header::MAX_TIMESTAMP_AT..][..8].copy_from_slice(&max_timestamp.to_be_bytes());
         header.crc = crc32c::crc32c(&bytes[header::CRC_COVERS_FROM..]);
         bytes[header::CRC_AT..][..4].copy_from_slice(&header.crc.to_be_bytes());

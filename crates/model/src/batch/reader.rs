@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::record::{RawRecord, Record};
 use super::varint::Cursor;
-use super::{Batch, BatchError, BatchHeader, Compression, HEADER_BYTES, TimestampType};
+use super::{Batch, BatchError, BatchHeader, Compression, HEADER_BYTES, RecordView, TimestampType};
 
 /// Kafka's timestamp for a record without one.
 pub const NO_TIMESTAMP: i64 = -1;
@@ -87,6 +87,25 @@ impl Batch {
     /// # Errors
     /// When one of these rules is broken.
     pub fn validate_records_within(&self, limit: usize) -> Result<RecordsSummary, BatchError> {
+        self.validate_each(limit, |_, _| {})
+    }
+
+    /// As [`Self::validate_records`], and calls `visit` for every record, so that it is decompressed only once.
+    ///
+    /// # Errors
+    /// As [`Self::validate_records_within`].
+    pub fn validate_and_visit(
+        &self,
+        mut visit: impl FnMut(RecordView<'_>),
+    ) -> Result<RecordsSummary, BatchError> {
+        self.validate_each(MAX_DECOMPRESSED_BYTES, |records, raw| visit(records.view(raw)))
+    }
+
+    fn validate_each(
+        &self,
+        limit: usize,
+        mut visit: impl FnMut(&Records, &RawRecord),
+    ) -> Result<RecordsSummary, BatchError> {
         let header = &self.header;
         if header.is_control {
             return Err(BatchError::InvalidRecord("clients may not write control batches"));
@@ -118,6 +137,7 @@ impl Batch {
                 summary.oldest_timestamp = summary.oldest_timestamp.min(timestamp);
             }
             summary.has_null_key |= raw.key.is_none();
+            visit(&records, &raw);
         }
         // Yields `NO_TIMESTAMP` if no record has a timestamp.
         summary.oldest_timestamp = summary.oldest_timestamp.min(summary.newest_timestamp);
@@ -177,6 +197,11 @@ impl Records {
     pub(super) fn create_time(&self, raw: &RawRecord) -> Result<i64, BatchError> {
         let timestamp = self.header.base_timestamp.checked_add(raw.timestamp_delta);
         timestamp.ok_or(BatchError::InvalidRecord("a timestamp does not fit 64 bits"))
+    }
+
+    #[inline]
+    pub(super) fn view(&self, raw: &RawRecord) -> RecordView<'_> {
+        RecordView::new(self.header.base_offset, raw, &self.bytes)
     }
 
     fn record(&self, raw: &RawRecord) -> Result<Record, BatchError> {

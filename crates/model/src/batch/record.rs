@@ -60,8 +60,8 @@ pub(super) struct RawRecord {
     pub(super) offset_delta: u32,
     pub(super) key: Option<Range<usize>>,
     pub(super) value: Option<Range<usize>>,
-    header_count: usize,
-    headers_at: usize,
+    pub(super) header_count: usize,
+    pub(super) headers_at: usize,
     /// Everything after the deltas.
     pub(super) content: Range<usize>,
 }
@@ -156,11 +156,11 @@ fn content_len(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[RecordHeader
     bytes_len(key) + bytes_len(value) + varint::len(headers.len() as i64) + headers_len
 }
 
-fn bytes_len(bytes: Option<&[u8]>) -> usize {
+pub(super) fn bytes_len(bytes: Option<&[u8]>) -> usize {
     bytes.map_or(1, |bytes| varint::len(bytes.len() as i64) + bytes.len())
 }
 
-fn put_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     match bytes {
         None => varint::put(out, -1),
         Some(bytes) => {

@@ -23,7 +23,7 @@ pub use broker::BrokerConfig;
 pub use cluster::{ClusterConfig, SessionTimeoutTooShort};
 pub use error::{ConfigError, Remedy};
 pub use nearest::{in_millis, nearest};
-pub use topic::{CleanupPolicy, TopicConfig};
+pub use topic::{CleanupPolicy, DeliveryConfig, TopicConfig};
 
 /// What a config is set on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -90,6 +90,8 @@ pub enum ConfigKind {
     OffsetReset,
     /// The name of a topic that is not internal; empty for none.
     TopicName,
+    /// Any text.
+    Text,
 }
 
 impl ConfigKind {
@@ -123,6 +125,7 @@ impl fmt::Display for ConfigKind {
             Self::RecordFormat => f.write_str("a release of Kafka from 0.11.0 on, such as 3.0-IV1"),
             Self::OffsetReset => f.write_str("latest, earliest, or an age as in by_duration:P1DT12H"),
             Self::TopicName => f.write_str("the name of a topic that does not begin with __, or nothing"),
+            Self::Text => f.write_str("text"),
         }
     }
 }
@@ -148,8 +151,8 @@ pub enum ConfigValue {
     Replicas,
     /// Of [`ConfigKind::OffsetReset`].
     OffsetReset(share::OffsetReset),
-    /// Of [`ConfigKind::TopicName`]: the text is the name.
-    TopicName,
+    /// Of [`ConfigKind::TopicName`] or [`ConfigKind::Text`]: the text is the value.
+    Text,
 }
 
 /// The definition of one config.
@@ -242,8 +245,9 @@ impl ConfigKind {
             ConfigKind::OffsetReset => share::OffsetReset::parse(trimmed).map(ConfigValue::OffsetReset),
             ConfigKind::TopicName => {
                 let is_name = crate::topic_name::validate(trimmed).is_ok() && !trimmed.starts_with("__");
-                (trimmed.is_empty() || is_name).then_some(ConfigValue::TopicName)
+                (trimmed.is_empty() || is_name).then_some(ConfigValue::Text)
             }
+            ConfigKind::Text => Some(ConfigValue::Text),
         }
     }
 }

@@ -45,9 +45,12 @@ keys! {
         "How long it waits, or waits after its first attempt, in milliseconds.");
     RELEASE_BACKOFF_MAX_MS = group("share.release.backoff.max.ms", integer(0, HOUR_MS), "60000", "10m",
         "The longest wait with the mode exponential, in milliseconds.");
+    RECORD_TTL_MS = group("share.record.ttl.ms", ConfigKind::Limit { min: 1 }, "-1", "1h",
+        "The age from which a record is given up instead of delivered, in milliseconds since its timestamp; \
+         -1 means no limit. While it is set, a record's header ttl can shorten it. Kafka has no such config.");
     DEAD_LETTER_TOPIC = group("errors.deadletterqueue.topic.name", ConfigKind::TopicName, "", "dlq.billing",
-        "The topic that gets a dead letter for each record that is rejected or reaches the delivery limit. \
-         Without one, such records are skipped.");
+        "The topic that gets a dead letter for each record that is rejected, expires or reaches the delivery \
+         limit. Without one, such records are skipped.");
     DEAD_LETTER_COPY_RECORD = group("errors.deadletterqueue.copy.record.enable", ConfigKind::Boolean, "false",
         "true",
         "Whether a dead letter has the record's key, value and headers, and not only where it is.");
@@ -106,6 +109,8 @@ pub struct ShareConfig {
     pub backoff: Duration,
     /// `share.release.backoff.max.ms`.
     pub backoff_max: Duration,
+    /// `share.record.ttl.ms`.
+    pub record_ttl_ms: Option<u64>,
     /// `errors.deadletterqueue.topic.name`.
     pub dead_letter_topic: Option<Arc<str>>,
     /// `errors.deadletterqueue.copy.record.enable`.
@@ -142,6 +147,7 @@ impl ShareConfig {
             },
             backoff: duration(&RELEASE_BACKOFF_MS)?,
             backoff_max: duration(&RELEASE_BACKOFF_MAX_MS)?,
+            record_ttl_ms: layers.limit(&RECORD_TTL_MS)?,
             dead_letter_topic: (!dead_letter_topic.is_empty()).then(|| dead_letter_topic.into()),
             copies_dead_letters: layers.boolean(&DEAD_LETTER_COPY_RECORD)?,
         })

@@ -6,6 +6,7 @@
 use super::{ConfigKey, ConfigKind};
 
 const NEVER_MS: &str = "9223372036854775807";
+const CENTURY_MS: i64 = 36_500 * 86_400_000;
 const INT: i64 = i32::MAX as i64;
 
 pub(super) const fn integer(min: i64, max: i64) -> ConfigKind {
@@ -301,6 +302,18 @@ keys! {
         "errors.deadletterqueue.group.enable", ConfigKind::Boolean, "false", "true",
         "Whether share groups may write their dead letters to this topic. Whoever may alter the configs of \
          any group can then have records written to it.");
+    DELIVER_TO = cluster_wide_default("deliver.to", "deliver.to", ConfigKind::TopicName, "", "orders",
+        "The topic into which each record is copied when it is due: at the time of its header deliver-at, \
+         after that of deliver-after, or else after deliver.after.ms. It applies to records that are \
+         appended while it is set, and needs the permission to write there. Kafka has no such config.");
+    DELIVER_AFTER_MS = cluster_wide_default("deliver.after.ms", "deliver.after.ms", integer(0, CENTURY_MS),
+        "0", "5m",
+        "With deliver.to: how long a record waits that has neither header, in milliseconds since its \
+         append. A change applies to later records.");
+    DELIVER_SET_BY = cluster_wide_default("deliver.set.by", "deliver.set.by", ConfigKind::Text, "",
+        "User:alice@10.0.0.7",
+        "Who has set deliver.to, and from which address. Records are held back while that user may not \
+         write to the target. The cluster sets it, and ignores requests to change it.");
     LEADER_REPLICATION_THROTTLED_REPLICAS = ignored("leader.replication.throttled.replicas", "0:1,1:2",
         "Has no effect: leader.replication.throttled.rate applies to all replicas that a reassignment adds, \
          and to no others. Kafka's tools set and clear it.");

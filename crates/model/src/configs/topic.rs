@@ -21,6 +21,17 @@ impl CleanupPolicy {
     pub const KEEP: Self = Self { delete: false, compact: false };
 }
 
+/// The configs of a topic with scheduled delivery.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeliveryConfig {
+    /// `deliver.to`.
+    pub target: Arc<str>,
+    /// `deliver.after.ms`.
+    pub delay_ms: u64,
+    /// `deliver.set.by`.
+    pub set_by: Arc<str>,
+}
+
 /// The effective configs of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicConfig {
@@ -76,6 +87,8 @@ pub struct TopicConfig {
     pub is_delete_protected: bool,
     /// `errors.deadletterqueue.group.enable`.
     pub takes_dead_letters: bool,
+    /// Present with `deliver.to`.
+    pub delivery: Option<DeliveryConfig>,
 }
 
 impl TopicConfig {
@@ -90,6 +103,15 @@ impl TopicConfig {
 
     fn from_layers(layers: &Resolver<'_, '_>) -> Result<Self, ConfigError> {
         let min_compaction_lag_ms = layers.integer(&table::MIN_COMPACTION_LAG_MS)?;
+        layers.value(&table::DELIVER_TO)?;
+        let delivery = match layers.text(&table::DELIVER_TO).trim() {
+            "" => None,
+            target => Some(DeliveryConfig {
+                target: target.into(),
+                delay_ms: layers.integer(&table::DELIVER_AFTER_MS)?,
+                set_by: layers.text(&table::DELIVER_SET_BY).into(),
+            }),
+        };
         Ok(Self {
             retention_ms: layers.limit(&table::RETENTION_MS)?,
             retention_bytes: layers.limit(&table::RETENTION_BYTES)?,
@@ -118,6 +140,7 @@ impl TopicConfig {
             flush_ms: layers.integer(&table::FLUSH_MS)?,
             timestamp_type: match layers.value(&table::MESSAGE_TIMESTAMP_TYPE)? {
                 ConfigValue::Word("LogAppendTime") => TimestampType::LogAppendTime,
+                _ if delivery.is_some() => TimestampType::LogAppendTime,
                 _ => TimestampType::CreateTime,
             },
             timestamp_before_max_ms: layers.integer(&table::MESSAGE_TIMESTAMP_BEFORE_MAX_MS)?,
@@ -125,7 +148,11 @@ impl TopicConfig {
             unclean_leader_election: layers.boolean(&table::UNCLEAN_LEADER_ELECTION_ENABLE)?,
             cleanup: match layers.value(&table::CLEANUP_POLICY)? {
                 // In the order of the table's words.
-                ConfigValue::List(words) => CleanupPolicy { delete: words & 1 != 0, compact: words & 2 != 0 },
+                ConfigValue::List(words) => CleanupPolicy {
+                    delete: words & 1 != 0,
+                    // Also if the cluster's default asks for it: all records of a key are delivered.
+                    compact: words & 2 != 0 && delivery.is_none(),
+                },
                 _ => CleanupPolicy::DELETE,
             },
             delete_retention_ms: layers.integer(&table::DELETE_RETENTION_MS)?,
@@ -137,6 +164,7 @@ impl TopicConfig {
             max_compaction_lag_ms: layers.integer(&table::MAX_COMPACTION_LAG_MS)?.max(min_compaction_lag_ms),
             is_delete_protected: layers.boolean(&table::DELETE_PROTECTION)?,
             takes_dead_letters: layers.boolean(&table::DEAD_LETTER_GROUP_ENABLE)?,
+            delivery,
         })
     }
 

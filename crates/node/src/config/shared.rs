@@ -66,7 +66,7 @@ pub(super) fn check(key: &'static ConfigKey, setting: &Setting) -> Result<Value,
             | ConfigValue::Groups
             | ConfigValue::Replicas
             | ConfigValue::OffsetReset(_)
-            | ConfigValue::TopicName,
+            | ConfigValue::Text,
         ) => Ok(Value::Text(text.trim().to_owned())),
         Err(_) => Err(mismatch(key, setting)),
     }

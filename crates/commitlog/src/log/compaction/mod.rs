@@ -15,12 +15,14 @@
 //! ```
 //!
 //! - `pass`: the steps of a pass.
+//! - `delivery`: the rule for topics with scheduled delivery.
 //! - `offset_map`: the last offset of each key.
 //! - `output`: the new segment.
 //! - `state`: the progress, on disk.
 //!
 //! The caller decides when to compact, up to which offset, and what time it is.
 
+mod delivery;
 mod offset_map;
 mod output;
 mod pass;
@@ -28,6 +30,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+pub use delivery::{DeliveryRule, DeliveryStatus};
 pub use pass::{CompactError, CompactionSettings, CompactionStats, CompactionStep, Compactor};
 pub(crate) use state::{CompactionProgress, NAME, read, remove, write};
 

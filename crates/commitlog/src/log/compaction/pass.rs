@@ -14,6 +14,7 @@ use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Offset, ProducerId};
 use vltava_storage::StorageFile;
 
+use super::delivery::{DeliveryRule, DeliveryStatus};
 use super::offset_map::OffsetMap;
 use super::output::SegmentWriter;
 use super::state::{CompactionProgress, NEVER_MS};
@@ -115,6 +116,7 @@ pub struct Compactor {
     truncation_count: u64,
     segment_bytes: u32,
     settings: CompactionSettings,
+    delivery: Option<Box<dyn DeliveryRule>>,
     keys: OffsetMap,
     phase: PassPhase,
     tombstones_due_ms: i64,
@@ -171,6 +173,7 @@ impl Compactor {
         let tombstones_below = settings.tombstones_below.min(progress.clean_to);
         let settings = CompactionSettings { tombstones_below, ..settings };
         Self {
+            delivery: None,
             keys: OffsetMap::with_capacity(0),
             phase: if segments.is_empty() { PassPhase::Over } else { PassPhase::Beginning { next, end } },
             reader,
@@ -195,6 +198,11 @@ impl Compactor {
     /// segment is given up.
     pub fn limit_space(&mut self, free_space: impl Fn() -> u64 + Send + 'static) {
         self.free_space = Box::new(free_space);
+    }
+
+    /// Has the pass remove scheduled records that are delivered or replaced, and no others.
+    pub fn remove_delivered(&mut self, rule: impl DeliveryRule + 'static) {
+        self.delivery = Some(Box::new(rule));
     }
 
     /// Does the next step, and also returns how many bytes it has read and written.
@@ -304,7 +312,10 @@ impl Compactor {
         let keys = &mut self.keys;
         let mut fits = true;
         let visited = batch.visit(|record| {
-            fits = fits && record.key.is_none_or(|key| keys.put(key, record.offset).is_ok());
+            let replaces =
+                |rule: &dyn DeliveryRule| rule.status(batch.header(), &record).is_some_and(|it| it.replaces);
+            let key = record.key.filter(|_| self.delivery.as_deref().is_none_or(replaces));
+            fits = fits && key.is_none_or(|key| keys.put(key, record.offset).is_ok());
         });
         visited.map_err(|error| self.malformed(batch.header().base_offset, &error))?;
         Ok(fits)
@@ -417,15 +428,25 @@ impl Compactor {
             (has_old_tombstones && offset < tombstones_below) || seeded(SeededBug::DropsTombstonesAtOnce)
         };
         let is_last = |last: Offset, offset| last <= offset && !seeded(SeededBug::CompactsLastValues);
+        let is_replaced = |record: &RecordView<'_>| {
+            record.key.and_then(|key| keys.last(key)).is_some_and(|last| !is_last(last, record.offset))
+        };
+        let delivery = self.delivery.as_deref();
+        let is_needed = |record: &RecordView<'_>| match delivery.map(|rule| rule.status(header, record)) {
+            None => {
+                let is_deleted = record.value.is_none() && is_removable(record.offset);
+                record.key.is_some() && !is_deleted && !is_replaced(record)
+            }
+            Some(None) => true,
+            Some(Some(DeliveryStatus { replaces, is_finished })) => {
+                let is_held = replaces && record.offset >= tombstones_below;
+                let is_held = is_held && !seeded(SeededBug::DropsReplacementsAtOnce);
+                (!is_finished || is_held) && !is_replaced(record)
+            }
+        };
+        // Records beyond the map of keys are left to the next pass.
         let keeps = |record: RecordView<'_>| {
-            // Records beyond the map of keys are left to the next pass.
-            let is_live = record.offset >= end
-                || (record.offset >= log_start
-                    && !(record.is_tombstone && is_removable(record.offset))
-                    && record
-                        .key
-                        .is_some_and(|key| keys.last(key).is_none_or(|last| is_last(last, record.offset))));
-            is_live && !is_aborted
+            !is_aborted && (record.offset >= end || (record.offset >= log_start && is_needed(&record)))
         };
         let mut removed = 0;
         let mut has_tombstones = false;
@@ -433,7 +454,12 @@ impl Compactor {
         let visited = batch.visit(|record| {
             if !keeps(record) {
                 removed += 1;
-            } else if record.is_tombstone && record.offset < end {
+            } else if let Some(rule) = delivery {
+                if record.offset < end && rule.status(header, &record).is_some_and(|it| it.is_finished) {
+                    held = held.or(Some(record.offset));
+                    self.tombstones_due_ms = i64::MIN;
+                }
+            } else if record.value.is_none() && record.offset < end {
                 has_tombstones = true;
                 held = held.or(has_old_tombstones.then_some(record.offset));
             }

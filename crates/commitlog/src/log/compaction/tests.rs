@@ -8,7 +8,8 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use vltava_model::batch::{
-    Batch, BatchBuilder, Compression, EndMarker, ProducerStamp, Record, TransactionResult,
+    Batch, BatchBuilder, BatchHeader, Compression, EndMarker, ProducerStamp, Record, RecordView,
+    TransactionResult,
 };
 use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
@@ -56,7 +57,10 @@ fn append(log: &mut Log, epoch: u32, records: &[(&str, Option<&str>)]) -> Batch 
 
 /// One pass over all that is sealed.
 fn compact(log: &mut Log, settings: CompactionSettings) -> CompactionStats {
-    let mut compactor = log.compactor(log.log_end(), settings);
+    run(log.compactor(log.log_end(), settings), log)
+}
+
+fn run(mut compactor: Compactor, log: &mut Log) -> CompactionStats {
     loop {
         match compactor.step().unwrap().0 {
             CompactionStep::More => {}
@@ -661,4 +665,49 @@ fn a_truncation_inside_a_merged_batch_survives_repeated_crashes() {
             }
         }
     }
+}
+
+/// Goes by a record's value.
+struct ByValue;
+
+impl DeliveryRule for ByValue {
+    fn status(&self, _: &BatchHeader, record: &RecordView<'_>) -> Option<DeliveryStatus> {
+        let (replaces, is_finished) = match record.value {
+            Some(b"waits") => (false, false),
+            Some(b"delivered") => (false, true),
+            Some(b"replaces") => (true, false),
+            None => (true, true),
+            Some(_) => return None,
+        };
+        Some(DeliveryStatus { replaces, is_finished })
+    }
+}
+
+#[test]
+fn a_scheduled_log_loses_only_what_is_delivered_or_replaced() {
+    let mut log = open(&MemoryStorage::new(), RecoveryInput::default());
+    let (waits, delivered) = (Some("waits"), Some("delivered"));
+    append(
+        &mut log,
+        1,
+        &[("a", Some("unscheduled")), ("a", waits), ("b", waits), ("c", waits), ("c", delivered)],
+    );
+    append(&mut log, 1, &[("c", waits), ("a", Some("replaces")), ("b", None), ("b", waits)]);
+    while log.active().base() < Offset::new(9) {
+        append(&mut log, 1, &[("filler", delivered)]);
+    }
+    let mut clean = |tombstones_below| {
+        let mut compactor =
+            log.compactor(log.log_end(), CompactionSettings { tombstones_below, ..settings(0) });
+        compactor.remove_delivered(ByValue);
+        run(compactor, &mut log);
+        let sealed = records(&log).into_iter().filter(|record| record.offset < log.active().base());
+        sealed.map(|record| record.offset.get()).collect::<Vec<_>>()
+    };
+    assert_eq!(
+        clean(Offset::ZERO),
+        [0, 3, 5, 6, 7, 8],
+        "another replica may still have the cancelled record"
+    );
+    assert_eq!(clean(Offset::MAX), [0, 3, 5, 6, 8]);
 }

@@ -2,17 +2,39 @@
 
 use std::ops::Range;
 
-use vltava_model::Offset;
+use crate::Offset;
 
 /// The ranges are in order, not empty, and do not touch.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct OffsetRanges(Vec<Range<Offset>>);
 
 impl OffsetRanges {
+    /// In order.
     pub fn ranges(&self) -> &[Range<Offset>] {
         &self.0
     }
 
+    /// How many offsets there are.
+    pub fn count(&self) -> u64 {
+        self.0.iter().map(|range| range.end.since(range.start)).sum()
+    }
+
+    /// The lowest offset.
+    pub fn first(&self) -> Option<Offset> {
+        self.0.first().map(|range| range.start)
+    }
+
+    /// Each offset from `from` on, in order.
+    pub fn offsets_from(&self, from: Offset) -> impl Iterator<Item = Offset> {
+        self.0.iter().flat_map(move |range| range.start.max(from).get()..range.end.get()).map(Offset::new)
+    }
+
+    /// Only the offsets within `bounds`.
+    pub fn within(&self, bounds: Range<Offset>) -> Self {
+        self.0.iter().map(|range| range.start.max(bounds.start)..range.end.min(bounds.end)).collect()
+    }
+
+    /// Whether the set has an offset.
     pub fn contains(&self, offset: Offset) -> bool {
         self.first_missing(offset) != offset
     }
@@ -40,6 +62,7 @@ impl OffsetRanges {
         distances.chunks(2).map(range).collect()
     }
 
+    /// The union.
     pub fn with(&self, more: impl IntoIterator<Item = Range<Offset>>) -> Self {
         self.0.iter().cloned().chain(more).collect()
     }
@@ -65,29 +88,25 @@ impl FromIterator<Range<Offset>> for OffsetRanges {
 mod tests {
     use std::collections::BTreeSet;
 
-    use rand::rngs::StdRng;
-    use rand::{RngExt, SeedableRng};
+    use proptest::prelude::*;
 
     use super::*;
 
-    #[test]
-    fn it_is_a_set_in_the_fewest_ranges() {
-        for seed in 0..200 {
-            let mut random = StdRng::seed_from_u64(seed);
+    proptest! {
+        #[test]
+        fn it_is_a_set_in_the_fewest_ranges(added in prop::collection::vec((0..40_u64, 0..6_u64), 12)) {
             let (mut set, mut model) = (OffsetRanges::default(), BTreeSet::new());
-            for _ in 0..12 {
-                let start = random.random_range(0..40);
-                let end = start + random.random_range(0..6);
-                set = set.with(std::iter::once(Offset::new(start)..Offset::new(end)));
-                model.extend(start..end);
+            for (start, length) in added {
+                set = set.with(std::iter::once(Offset::new(start)..Offset::new(start + length)));
+                model.extend(start..start + length);
                 for offset in 0..50 {
                     let missing = (offset..).find(|it| !model.contains(it)).unwrap();
-                    assert_eq!(set.first_missing(Offset::new(offset)).get(), missing, "seed {seed}: {set:?}");
+                    prop_assert_eq!(set.first_missing(Offset::new(offset)).get(), missing);
                 }
                 let distances: Vec<_> = set.distances().collect();
-                assert_eq!(OffsetRanges::from_distances(&distances).as_ref(), Some(&set), "seed {seed}");
+                prop_assert_eq!(OffsetRanges::from_distances(&distances), Some(set.clone()));
                 let ends = model.iter().filter(|it| !model.contains(&(*it + 1))).count();
-                assert_eq!(set.ranges().len(), ends, "seed {seed}: {set:?}");
+                prop_assert_eq!(set.ranges().len(), ends);
             }
         }
     }
