@@ -16,6 +16,7 @@ use vltava_load::transactional::Version;
 use vltava_load::workload::grpc::PollErrors;
 use vltava_load::workload::kafka::{Group, TRANSACTION_TOPICS};
 use vltava_load::workload::queues::{self, Queues};
+use vltava_load::workload::schedules::{self, Schedules};
 use vltava_load::workload::{BurstOptions, grpc, kafka};
 use vltava_load::{Endpoints, Harness, Run};
 
@@ -64,6 +65,8 @@ pub struct LoadOptions {
     pub partitions: u32,
     /// Gets the histories of the share groups.
     pub queues: Queues,
+    /// Gets the history of scheduled delivery.
+    pub schedules: Schedules,
     pub seed: u64,
 }
 
@@ -125,6 +128,8 @@ impl Load {
             administrator.create_topic(name, options.partitions, &[]).await?;
         }
         queues::create(&administrator, QUEUE_PARTITIONS).await?;
+        schedules::create(&administrator).await?;
+        tasks.spawn(schedules::watch(run.clone(), options.schedules.clone()));
         tasks.spawn(grpc::recreate_topic(run.clone(), RECREATED_TOPIC, rate));
         for number in 0..3 {
             tasks.spawn(grpc::sample(run.clone(), format!("sampler {number}"), 60, true));
@@ -149,6 +154,13 @@ impl Load {
                 let name = format!("transactional producer {number}");
                 tasks.spawn(kafka::transact(run.clone(), name, version, bursts));
             }
+            tasks.spawn(schedules::send(
+                run.clone(),
+                format!("scheduler {number}"),
+                options.schedules.clone(),
+            ));
+            let name = format!("planner {number}");
+            tasks.spawn(schedules::send_in_transactions(run.clone(), name, options.schedules.clone()));
             let name = format!("cashier {version:?}");
             tasks.spawn(kafka::process(run.clone(), name, version, bursts.delivery_timeout));
         }
@@ -228,7 +240,7 @@ impl Moves {
 }
 
 /// The final read. A partition that can't be read to its end within `timeout` is a violation, and so is a
-/// share group that can't finish its records within as much again.
+/// share group or schedule that can't finish its records within as much again.
 pub async fn read_everything(
     options: &LoadOptions,
     harness: &Arc<RunLog>,
@@ -240,4 +252,5 @@ pub async fn read_everything(
     grpc::read_to_end(&run, topics, Duration::from_secs(5), deadline).await;
     kafka::read_transactions_to_end(&run, topics, deadline).await;
     queues::finish(&run, topics, &options.queues, Instant::now() + timeout).await;
+    schedules::finish(&run, &options.schedules, Instant::now() + timeout).await;
 }

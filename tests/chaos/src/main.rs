@@ -49,6 +49,7 @@ use tokio::runtime::Runtime;
 use vltava_history::check::{self, Verdict};
 use vltava_history::report;
 use vltava_load::workload::queues::Queues;
+use vltava_load::workload::schedules::Schedules;
 use vltava_tests::cargo;
 
 use args::{Args, NetworkKind};
@@ -205,6 +206,7 @@ fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
         runtime: &runtime,
         run_log: Arc::new(run_log),
         queues: Queues::default(),
+        schedules: Schedules::new(faults::UNNOTICED_CLOCK_STEP),
         stop: &stop,
     };
     let outcome = run.execute(cluster, &plan, &history);
@@ -249,6 +251,7 @@ struct Run<'a> {
     runtime: &'a Runtime,
     run_log: Arc<RunLog>,
     queues: Queues,
+    schedules: Schedules,
     stop: &'a AtomicBool,
 }
 
@@ -286,6 +289,7 @@ impl Run<'_> {
             rate: self.args.rate,
             partitions: self.args.partitions,
             queues: self.queues.clone(),
+            schedules: self.schedules.clone(),
             seed: self.seed,
         };
         let load = self.runtime.block_on(Load::start(options.clone(), self.run_log.clone()))?;
@@ -318,6 +322,7 @@ impl Run<'_> {
         let summary = Summary {
             verdict,
             queues: &self.queues,
+            schedules: &self.schedules,
             stats,
             testbed,
             comparison,

@@ -7,6 +7,7 @@ use vltava_history::At;
 use vltava_history::check::{Judgement, Recovery, Verdict};
 use vltava_load::workload::kafka::TRANSACTION_TOPICS;
 use vltava_load::workload::queues::{JOBS, Queues};
+use vltava_load::workload::schedules::Schedules;
 
 use crate::disk::DiskCounts;
 use crate::faults::Testbed;
@@ -16,6 +17,7 @@ use crate::nemesis::FaultStats;
 pub struct Summary<'a> {
     pub verdict: &'a Verdict,
     pub queues: &'a Queues,
+    pub schedules: &'a Schedules,
     pub stats: &'a FaultStats,
     pub testbed: &'a Testbed,
     pub comparison: &'a ReplicaComparison,
@@ -159,7 +161,7 @@ impl Summary<'_> {
             counts.read_during_load, counts.read_after_load, counts.commits, counts.admin
         );
         let _ = writeln!(text, "transactions committed {}, aborted {}", counts.committed, counts.aborted);
-        let _ = writeln!(text, "{}", self.queues.summary());
+        let _ = writeln!(text, "{}\n{}", self.queues.summary(), self.schedules.summary());
         let _ = writeln!(
             text,
             "faults {}: kills {}, network cuts {}, power cuts {} of one and {} of all; skipped {}",

@@ -118,15 +118,16 @@ fn compare_compacted(dirs: &[(u32, PathBuf)], partition: &str) -> Result<Agreeme
 }
 
 /// Checks that two independently compacted replicas have the same records in `range`; the error is the last
-/// difference. Either may lack tombstones, end markers, aborted records, and records whose key has a later
-/// one.
+/// difference. Either may lack tombstones, end markers, aborted and scheduled records, and records whose
+/// key has a later one.
 pub fn compare_records(one: &[Batch], other: &[Batch], range: Range<Offset>) -> Result<(), String> {
     let results = TransactionResults::of(one.iter().chain(other));
     let mut all: BTreeMap<Offset, [Option<Record>; 2]> = BTreeMap::new();
     let mut removable = BTreeSet::new();
     for (replica, batches) in [one, other].into_iter().enumerate() {
         for batch in batches {
-            let is_removable = batch.header().is_control || results.is_aborted(batch.header());
+            let header = batch.header();
+            let is_removable = header.is_control || header.is_scheduled || results.is_aborted(header);
             for record in batch.records().map_err(|error| error.to_string())? {
                 let record = record.map_err(|error| error.to_string())?;
                 let offset = record.offset;

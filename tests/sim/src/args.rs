@@ -11,7 +11,7 @@ vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--limit
 
   --seed S      the seed; everything follows from it
   --seconds N   how long faults are injected, in simulated seconds; by default drawn from the seed
-  --queues 0|1  whether share groups are among the clients; by default drawn from the seed
+  --queues 0|1  whether there are share groups and scheduled records; by default drawn from the seed
   --trace       print every event
   --seeds N     how many seeds
   --from S      the first of them (1)

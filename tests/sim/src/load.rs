@@ -15,6 +15,7 @@ use vltava_load::moves::{self, ExpectedReplicas, MoveOptions};
 use vltava_load::transactional::Version;
 use vltava_load::workload::kafka::{Group, TRANSACTION_TOPICS};
 use vltava_load::workload::queues::{self, Queues};
+use vltava_load::workload::schedules::{self, Schedules};
 use vltava_load::workload::{BurstOptions, grpc, kafka};
 use vltava_load::{Endpoints, Harness, MemoryHistory, Run};
 use vltava_model::{Offset, TopicPartition};
@@ -40,6 +41,9 @@ const QUEUE_PARTITIONS_MAX: u32 = 2;
 /// The pause before a request to create something is repeated.
 const CREATE_BACKOFF: Duration = Duration::from_millis(200);
 
+/// How far the brokers' time may be behind: they learn each other's from messages, which faults delay.
+const CLOCK_LAG: Duration = Duration::from_secs(1);
+
 /// Drawn from the seed.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadOptions {
@@ -53,6 +57,7 @@ pub struct LoadOptions {
     /// `delete.retention.ms` of the compacted topic.
     pub delete_retention: Millis,
     pub moves: Option<Moves>,
+    /// Share groups and scheduled delivery.
     pub has_queues: bool,
 }
 
@@ -113,6 +118,7 @@ pub struct Load {
     /// The replicas that moved partitions must end up with.
     pub expected_replicas: ExpectedReplicas,
     pub queues: Queues,
+    pub schedules: Schedules,
     options: LoadOptions,
     harness: Arc<SimHarness>,
 }
@@ -134,6 +140,7 @@ impl Load {
             run,
             expected_replicas: ExpectedReplicas::default(),
             queues: Queues::default(),
+            schedules: Schedules::new(CLOCK_LAG),
             options,
             harness,
         }
@@ -175,6 +182,10 @@ impl Load {
             load.spawn(kafka::process(run(), format!("cashier {number}"), version, bursts.delivery_timeout));
             if load.options.has_queues {
                 load.spawn(queues::produce(run(), format!("job producer {number}")));
+                let schedules = || load.schedules.clone();
+                load.spawn(schedules::send(run(), format!("scheduler {number}"), schedules()));
+                load.spawn(schedules::send_in_transactions(run(), format!("planner {number}"), schedules()));
+                load.spawn(schedules::watch(run(), schedules()));
                 for group in queues::GROUPS {
                     // Three members in all, on two hosts.
                     for which in 0..number {
@@ -202,7 +213,11 @@ impl Load {
             let administrator = grpc::Administrator::new(run, "administrator", None);
             if options.has_queues {
                 let partitions = options.partitions.min(QUEUE_PARTITIONS_MAX);
-                while let Err(error) = queues::create(&administrator, partitions).await {
+                let create = async || {
+                    queues::create(&administrator, partitions).await?;
+                    schedules::create(&administrator).await
+                };
+                while let Err(error) = create().await {
                     tracing::debug!(%error, "the queues are not created yet");
                     tokio::time::sleep(CREATE_BACKOFF).await;
                 }
@@ -231,15 +246,16 @@ impl Load {
         }))
     }
 
-    /// The program that reads everything in the end, and finishes the records of share groups.
+    /// The program that reads everything in the end, and finishes the records of share groups and schedules.
     pub fn final_reader(&self, timeout: Millis) -> Program {
         let run = self.run.clone();
-        let queues = self.queues.clone();
+        let (queues, schedules) = (self.queues.clone(), self.schedules.clone());
         let timeout = Duration::from_millis(timeout);
         Box::pin(self.counted(async move {
             grpc::read_to_end(&run, &run.topics(), Duration::from_secs(10), Instant::now() + timeout).await;
             kafka::read_transactions_to_end(&run, &run.topics(), Instant::now() + timeout).await;
             queues::finish(&run, &run.topics(), &queues, Instant::now() + timeout / 2).await;
+            schedules::finish(&run, &schedules, Instant::now() + timeout / 2).await;
         }))
     }
 

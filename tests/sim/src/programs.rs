@@ -36,6 +36,7 @@ pub const LOG_DIR: &str = "/data";
 const SCRUB_RATE: NonZeroU64 = NonZeroU64::new(1 << 20).expect("it is not 0");
 const SCRUB_INTERVAL: Duration = Duration::from_secs(10);
 
+const RETENTION_INTERVAL: Duration = Duration::from_secs(4);
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(5);
 /// How much compaction reads and writes, in bytes a second.
 const COMPACTION_RATE: NonZeroU64 = NonZeroU64::new(16 << 20).expect("it is not 0");
@@ -251,7 +252,7 @@ fn broker(machine: &Machine, node: u32, handles: Arc<Mutex<ProcessHandles>>, sto
             connections_idle_max: Duration::from_secs(600),
             max_batch_bytes: 4 << 20,
             replica_window_bytes: 8 << 20,
-            retention_interval: Duration::from_secs(300),
+            retention_interval: RETENTION_INTERVAL,
             scrubber: Some(Pace { bytes_per_second: SCRUB_RATE, interval: SCRUB_INTERVAL }),
             compaction: compaction::Pace {
                 backoff: COMPACTION_INTERVAL,

@@ -42,7 +42,7 @@ pub struct Plan {
     pub seed: u64,
     /// How long faults are injected; by default drawn from the seed.
     pub duration: Option<Millis>,
-    /// Whether share groups are among the clients; by default drawn from the seed.
+    /// Whether share groups and scheduled delivery are among the clients; by default drawn from the seed.
     pub has_queues: Option<bool>,
     /// Whether every event is printed.
     pub trace: bool,
@@ -95,7 +95,7 @@ pub fn run(plan: Plan) -> Outcome {
     outcome.problems.extend(problems);
     let mut verdict = summarize(&verdict);
     if has_queues {
-        verdict = format!("{verdict}; {}", load.queues.summary());
+        verdict = format!("{verdict}; {}; {}", load.queues.summary(), load.schedules.summary());
     }
     let unexplained = world.exits.iter().filter(|exit| exit.causes.is_empty());
     outcome.problems.extend(unexplained.map(|exit| {
@@ -172,6 +172,8 @@ fn run_phases(
         |_, nemesis| format!("{RECOVERY_TIMEOUT} ms after that: {}", nemesis.pending_repairs().join("; ")),
     )?;
     load.run.stop();
+    // A broker that has started while most clocks are wrong does not know the time, and delivers no scheduled record.
+    world.machines.iter_mut().for_each(|machine| machine.set_wall_offset(0));
     let ended = |_: &World, _: &Nemesis| load.has_ended();
     step_until(world, nemesis, 3 * RECOVERY_TIMEOUT, ended, |_, _| "clients do not end".to_owned())?;
     world.terminate(

@@ -1,5 +1,7 @@
 //! Steps a node's wall clock forward or back, and later corrects it.
 
+use std::time::Duration;
+
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -11,6 +13,9 @@ use crate::disk::pick;
 pub struct ClockStep {
     node: Option<u32>,
 }
+
+/// The largest of the steps with which a clock still agrees with the others, and a second for the messages that tell of it.
+pub const UNNOTICED_CLOCK_STEP: Duration = Duration::from_secs(21);
 
 const SECOND: i64 = 1_000_000_000;
 const DAY: i64 = 86_400 * SECOND;

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rand::rngs::StdRng;
 
+pub use self::clock::UNNOTICED_CLOCK_STEP;
 use self::disk::{DiskFault, DiskFaultKind};
 use self::kill::{Kill, KillTarget};
 use self::partition::{Partition, PartitionKind};

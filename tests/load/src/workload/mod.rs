@@ -6,6 +6,7 @@
 pub mod grpc;
 pub mod kafka;
 pub mod queues;
+pub mod schedules;
 
 use std::time::Duration;
 
