@@ -41,6 +41,9 @@
 //! | `share_consumers` | members of share groups by gRPC, the Rust client and `vltava consume` |
 //! | `dead_letters` | dead letters that are listed, redriven and discarded |
 //! | `share_races` | share groups while sessions, leaders, logs and feature levels change; their memory |
+//! | `workers` | `vltava work` and the service `Queue`; records that expire |
+//! | `scheduled_delivery` | topics with `deliver.to`, while targets, permissions and nodes come and go |
+//! | `schedule_figures` | ten million scheduled records; their speed |
 //! | `lag` | the lag of groups in topics with transactions |
 //! | `transactions` | open, committed and aborted transactions at both isolation levels |
 //! | `transaction_commands` | transactions as administrators see and abort them |
@@ -103,6 +106,8 @@ mod quorum;
 mod replicas;
 mod requests;
 mod restarts;
+mod schedule_figures;
+mod scheduled_delivery;
 mod security;
 mod serving;
 mod share_consumers;
@@ -123,3 +128,4 @@ mod transactions;
 mod upgrades;
 mod warnings;
 mod watermarks;
+mod workers;

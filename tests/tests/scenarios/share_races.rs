@@ -470,8 +470,19 @@ fn share_groups_are_refused_until_the_upgrade_is_finalized() {
         call(to, 0, &DeleteShareGroupOffsetsRequest { group_id: name(), topics: Vec::new() }).error_code,
     ];
     assert_eq!(codes.map(result), [Err(ErrorCode::UnsupportedVersion); 7]);
+    let schedule = ["configs", "alter", "--topic", JOBS, "--add-config", "deliver.to=orders"];
+    let of_the_same_level = [
+        &schedule[..],
+        &["topics", "create", "later", "--config", "deliver.to=orders"],
+        &["work", JOBS, "--group", WORKERS, "--", "true"],
+    ];
+    for command in of_the_same_level {
+        let refused = cluster.cli(command);
+        assert!(refused.code != Some(0) && refused.err.contains("upgrade finalize"), "{refused:?}");
+    }
 
     cluster.cli(&["upgrade", "finalize"]).ok();
+    cluster.cli(&schedule).ok();
     configure(&cluster, WORKERS, &[]);
     let mut member = ShareMember::join(&cluster, WORKERS, "a", JOBS);
     assert_eq!(member.fetch_one(&cluster), ("from before".to_owned(), 1));
