@@ -1,4 +1,4 @@
-"""Share groups with librdkafka and franz-go: others.py BOOTSTRAP FRANZ_PROGRAM.
+"""Share groups with librdkafka and franz-go, and scheduled delivery: others.py BOOTSTRAP FRANZ_PROGRAM.
 
 Each client works off the same jobs: it accepts `ok` ones, releases `retry` ones once, and rejects `bad` ones.
 """
@@ -8,7 +8,7 @@ import sys
 import time
 from collections.abc import Callable
 
-from confluent_kafka import AcknowledgeType, ShareConsumer, libversion
+from confluent_kafka import OFFSET_BEGINNING, AcknowledgeType, Consumer, KafkaError, Message, Producer, ShareConsumer, TopicPartition, libversion
 from programs import PATIENCE, equal, producer, soon, tell, vltava
 
 BOOTSTRAP, FRANZ = sys.argv[1:]
@@ -61,19 +61,49 @@ def works_off(group: str, work: Callable[[str], list[str]]) -> None:
     equal("the dead letters", sorted(letters), sorted(job for job in JOBS if job.startswith("bad")))
 
 
+def first_record(topic: str) -> Message:
+    with Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "unused", "check.crcs": True}) as consumer:
+        consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
+        message = consumer.poll(PATIENCE)
+    if message is None or message.error():
+        raise AssertionError(f"no record of {topic}: {message and message.error()}")
+    return message
+
+
+def schedules() -> None:
+    vltava("topics", "create", "due", "--partitions", "1")
+    vltava("topics", "create", "later", "--partitions", "1", "--config", "deliver.to=due", "--config", "deliver.after.ms=1h")
+    sender = Producer({"bootstrap.servers": BOOTSTRAP, "enable.idempotence": True, "compression.type": "lz4"})
+    errors: list[KafkaError | None] = []
+    for delay in ["1s", "soon"]:
+        headers: list[tuple[str, str | bytes | None]] = [("deliver-after", delay), ("trace", "7")]
+        sender.produce("later", "v" * 1000, "k", headers=headers, on_delivery=lambda error, _: errors.append(error))
+        sender.flush(PATIENCE)
+    equal("the errors", [error and error.name() for error in errors], [None, "INVALID_RECORD"])
+    copy, due_ms = first_record("due"), first_record("later").timestamp()[1] + 1000
+    expected = (b"k", b"v" * 1000, [("trace", b"7"), ("delivered-at", str(due_ms).encode())], True)
+    equal("the copy", (copy.key(), copy.value(), copy.headers(), copy.timestamp()[1] >= due_ms), expected)
+
+
 def main() -> int:
     vltava("topics", "create", TOPIC, "--partitions", "3")
     with producer(TOPIC) as lines:
         lines.write("".join(f"{job}\n" for job in JOBS))
     version = subprocess.run([FRANZ], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
     failed = False
-    for client, work in [(f"librdkafka {libversion()[0]}", librdkafka), (f"franz-go {version}", franz)]:
+    rdkafka, queue = f"librdkafka {libversion()[0]}", "accept, release and reject, with dead letters"
+    scenarios: list[tuple[str, str, Callable[[], None]]] = [
+        (rdkafka, queue, lambda: works_off("librdkafka", librdkafka)),
+        (f"franz-go {version}", queue, lambda: works_off("franz", franz)),
+        (rdkafka, "scheduled delivery", schedules),
+    ]
+    for client, name, scenario in scenarios:
         try:
-            works_off(work.__name__, work)
+            scenario()
             result = "ok"
         except Exception as error:  # whatever it is, the next one runs
             failed, result = True, f"FAILED: {error}"
-        tell("share", client, "accept, release and reject, with dead letters", result)
+        tell("share", client, name, result)
     return int(failed)
 
 
