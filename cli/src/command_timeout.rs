@@ -131,8 +131,8 @@ mod tests {
         for command in Cli::command().get_subcommands().filter(|it| !local.contains(&it.get_name())) {
             examples(command, &mut commands);
         }
-        // It outlasts a cluster that does not answer, and reports that.
-        commands.retain(|command| !command.starts_with("cluster watch"));
+        // These outlast a cluster that does not answer, and report that. The `--timeout` of `work` is that of a job.
+        commands.retain(|command| !command.starts_with("cluster watch") && !command.starts_with("work "));
         let run = |command: &String| {
             let (server, command) = (server.clone(), command.clone());
             std::thread::spawn(move || {

@@ -8,7 +8,17 @@ import sys
 import time
 from collections.abc import Callable
 
-from confluent_kafka import OFFSET_BEGINNING, AcknowledgeType, Consumer, KafkaError, Message, Producer, ShareConsumer, TopicPartition, libversion
+from confluent_kafka import (
+    OFFSET_BEGINNING,
+    AcknowledgeType,
+    Consumer,
+    KafkaError,
+    Message,
+    Producer,
+    ShareConsumer,
+    TopicPartition,
+    libversion,
+)
 from programs import PATIENCE, equal, producer, soon, tell, vltava
 
 BOOTSTRAP, FRANZ = sys.argv[1:]
@@ -72,7 +82,8 @@ def first_record(topic: str) -> Message:
 
 def schedules() -> None:
     vltava("topics", "create", "due", "--partitions", "1")
-    vltava("topics", "create", "later", "--partitions", "1", "--config", "deliver.to=due", "--config", "deliver.after.ms=1h")
+    configs = ["--config", "deliver.to=due", "--config", "deliver.after.ms=1h"]
+    vltava("topics", "create", "later", "--partitions", "1", *configs)
     sender = Producer({"bootstrap.servers": BOOTSTRAP, "enable.idempotence": True, "compression.type": "lz4"})
     errors: list[KafkaError | None] = []
     for delay in ["1s", "soon"]:
