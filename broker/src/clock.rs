@@ -76,6 +76,12 @@ impl Clock {
         monotonic_ms().saturating_add(self.lead.load(Ordering::Relaxed))
     }
 
+    /// The time from which a delay counts, so that it does not end early.
+    pub fn latest_ms(&self) -> i64 {
+        let (now, own) = (monotonic_ms(), own_lead());
+        self.state().time.latest_at(now, own)
+    }
+
     /// Updates the time from the brokers' clocks, as sent by the active controller. `registered` is the
     /// number of brokers in the cluster.
     pub fn update(&self, me: NodeId, clocks: &[BrokerClock], registered: usize) {

@@ -62,6 +62,13 @@ impl ClusterTime {
         own.saturating_sub(self.lead)
     }
 
+    /// The later of the time and this machine's wall clock, unless that is wrong. Reports of other clocks are as old as
+    /// the network is slow, so their median may be behind although all clocks are right.
+    pub fn latest_at(&self, monotonic_ms: i64, own: i64) -> i64 {
+        let ahead_ms = Some(self.error_ms(own)).filter(|error_ms| (0..=AGREEMENT_MS).contains(error_ms));
+        self.at(monotonic_ms).saturating_add(ahead_ms.unwrap_or(0))
+    }
+
     /// Compares this machine's clock with those that other brokers reported. `brokers` counts all that have a
     /// vote, including this one.
     pub fn compare(&mut self, monotonic_ms: i64, own: i64, others: &[i64], brokers: usize) {
@@ -197,6 +204,16 @@ mod tests {
             assert!(time.at(50) >= RIGHT + 50, "what is appended now does not seem old after a restart");
             time.compare(60, RIGHT, &[RIGHT, RIGHT], 3);
             assert_eq!(time.certain(70, RIGHT), Ok(RIGHT + 70), "other brokers confirm the time");
+        }
+    }
+
+    #[test]
+    fn reports_that_come_late_do_not_set_the_latest_time_back() {
+        let mut time = ClusterTime::new(50_000);
+        time.compare(0, 50_000, &[48_000, 48_100], 3);
+        assert_eq!((time.at(7), time.latest_at(7, 50_000)), (48_107, 50_007));
+        for wrong in [20_000, 500_000] {
+            assert_eq!(time.latest_at(7, wrong), 48_107);
         }
     }
 }

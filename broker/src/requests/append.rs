@@ -212,7 +212,7 @@ fn prepare(
     }
     let max =
         config.max_message_bytes.min(state.options.max_batch_bytes.min(MAX_BATCH_BYTES) as u64) as usize;
-    let wall_ms = state.clock.now_ms();
+    let wall_ms = if config.delivery.is_some() { state.clock.latest_ms() } else { state.clock.now_ms() };
     let encoded = encoded(wall_ms)?;
     if encoded.len() > max {
         let bytes = encoded.len();

@@ -41,8 +41,8 @@ const QUEUE_PARTITIONS_MAX: u32 = 2;
 /// The pause before a request to create something is repeated.
 const CREATE_BACKOFF: Duration = Duration::from_millis(200);
 
-/// How far the brokers' time may be behind: they learn each other's from messages, which faults delay.
-const CLOCK_LAG: Duration = Duration::from_secs(1);
+/// How far the time of a broker whose own clock is wrong may be behind: it goes by messages, which faults delay.
+const CLOCK_LAG: Duration = Duration::from_secs(4);
 
 /// Drawn from the seed.
 #[derive(Clone, Copy, Debug)]
