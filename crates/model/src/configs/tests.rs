@@ -39,6 +39,9 @@ fn topics_have_the_configs_that_are_promised() {
         "compression.zstd.level",
         "delete.protection",
         "delete.retention.ms",
+        "deliver.after.ms",
+        "deliver.set.by",
+        "deliver.to",
         "errors.deadletterqueue.group.enable",
         "file.delete.delay.ms",
         "flush.messages",
@@ -323,9 +326,18 @@ proptest! {
     fn what_is_accepted_resolves(value in prop_oneof![any::<i64>().prop_map(|n| n.to_string()), "-?[0-9]{1,12}"]) {
         for (name, _) in all(ConfigScope::Topic).into_iter().filter(|(_, key)| key.has_effect) {
             let accepted = validate(ConfigScope::Topic, name, &value).is_ok();
-            let set = BTreeMap::from([(name, value.as_str())]);
+            let mut set = prerequisites(name);
+            set.insert(name, &value);
             prop_assert_eq!(TopicConfig::resolve(&layer(&set), &[]).is_ok(), accepted);
         }
+    }
+}
+
+/// The configs without which this one is not read.
+fn prerequisites<'a>(name: &str) -> BTreeMap<&'a str, &'a str> {
+    match name {
+        "deliver.after.ms" | "deliver.set.by" => BTreeMap::from([("deliver.to", "orders")]),
+        _ => BTreeMap::new(),
     }
 }
 
@@ -359,7 +371,9 @@ fn every_config_has_a_reader() {
         let set = BTreeMap::from([(key.cluster_name, value.as_str())]);
         let cluster = ClusterConfig::resolve(&[&layer(&set)]).unwrap() != ClusterConfig::default();
         let broker = BrokerConfig::resolve(&[&layer(&set)]).unwrap() != BrokerConfig::default();
-        let topics = TopicConfig::resolve(&|_| None, &[&layer(&set)]).unwrap() != TopicConfig::default();
+        let mut own = prerequisites(key.name());
+        let unset = TopicConfig::resolve(&layer(&own), &[]).unwrap();
+        let topics = TopicConfig::resolve(&layer(&own), &[&layer(&set)]).unwrap() != unset;
         assert_eq!(key.has_effect, !key.doc.starts_with("Has no effect"), "{}", key.name());
         let expected = if key.has_effect {
             (key.topic_name.is_none(), key.topic_name.is_some())
@@ -368,8 +382,8 @@ fn every_config_has_a_reader() {
         };
         assert_eq!((cluster != broker, topics), expected, "{}", key.name());
         if let Some(name) = key.topic_name.filter(|_| key.has_effect) {
-            let set = BTreeMap::from([(name, value.as_str())]);
-            assert_ne!(TopicConfig::resolve(&layer(&set), &[]).unwrap(), TopicConfig::default(), "{name}");
+            own.insert(name, &value);
+            assert_ne!(TopicConfig::resolve(&layer(&own), &[]).unwrap(), unset, "{name}");
         }
     }
 }
