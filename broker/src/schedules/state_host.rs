@@ -176,6 +176,7 @@ mod tests {
 
     #[test]
     fn only_the_last_load_stores_and_only_forwards() {
+        vltava_model::seeded::plant(std::env::var(vltava_model::seeded::VARIABLE).ok().as_deref()).unwrap();
         let partition = TopicPartition::new(TopicId::new(7), PartitionIndex::new(0));
         let progress = |waiting| ScheduleProgress { waiting, ..ScheduleProgress::default() };
         let mut states = States::default();

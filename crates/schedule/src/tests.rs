@@ -309,13 +309,20 @@ fn simulate(seed: u64) {
     }
 }
 
+/// For `cargo xtask mutants`.
+fn plant_bug() {
+    vltava_model::seeded::plant(std::env::var(vltava_model::seeded::VARIABLE).ok().as_deref()).unwrap();
+}
+
 #[test]
 fn every_record_is_delivered_once_when_it_is_due() {
+    plant_bug();
     (0..25).for_each(simulate);
 }
 
 #[test]
 fn a_copy_has_the_record_without_the_headers_that_delay_it() {
+    plant_bug();
     let mut it = Partition::new(100);
     let headers = [
         ("deliver-after", "1s"),
@@ -350,6 +357,7 @@ fn a_copy_has_the_record_without_the_headers_that_delay_it() {
 
 #[test]
 fn a_refused_record_holds_up_no_other_and_goes_when_the_target_takes_it() {
+    plant_bug();
     let mut it = Partition::new(100);
     it.target.needs_keys = true;
     let large = Sent { value: Some(vec![1; 5000]), ..due_at(0, Some("k")) };

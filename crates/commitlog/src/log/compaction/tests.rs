@@ -12,7 +12,7 @@ use vltava_model::batch::{
     TransactionResult,
 };
 use vltava_model::epochs::LeaderEpochs;
-use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
+use vltava_model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, seeded};
 use vltava_storage::{CrashMode, MemoryStorage, Storage};
 
 use super::*;
@@ -685,6 +685,7 @@ impl DeliveryRule for ByValue {
 
 #[test]
 fn a_scheduled_log_loses_only_what_is_delivered_or_replaced() {
+    seeded::plant(std::env::var(seeded::VARIABLE).ok().as_deref()).unwrap();
     let mut log = open(&MemoryStorage::new(), RecoveryInput::default());
     let (waits, delivered) = (Some("waits"), Some("delivered"));
     append(
