@@ -128,6 +128,13 @@ fn scheduled_records_beside_plain_ones() {
     const BATCHES: u64 = 2_000;
     const ROUNDS: usize = 5;
     let mut cluster = single("");
+    // First: after the rounds the disk is busy with gigabytes that were deleted.
+    create(&cluster, ORDERS, 1, 1, &[]);
+    create(&cluster, LATER, 1, 1, &[TO_ORDERS]);
+    eprintln!(
+        "at 1,000 a second, 99 % reach a consumer at most {} ms after they are due",
+        lateness_ms(&cluster, 10)
+    );
     let batches: Vec<Bytes> = (0..BATCHES).map(|number| batch(number * BATCH_RECORDS, |_| 0)).collect();
     let (mut accepted, mut delivered, mut rates) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..ROUNDS {
@@ -160,11 +167,5 @@ fn scheduled_records_beside_plain_ones() {
     });
     eprintln!("of {rate:.0} plain records a second: {accepted:.2} are accepted, {delivered:.2} delivered");
 
-    create(&cluster, ORDERS, 1, 1, &[]);
-    create(&cluster, LATER, 1, 1, &[TO_ORDERS]);
-    eprintln!(
-        "at 1,000 a second, 99 % reach a consumer at most {} ms after they are due",
-        lateness_ms(&cluster, 10)
-    );
     cluster.assert_healthy();
 }

@@ -46,6 +46,7 @@ impl<'a> Cursor<'a> {
         self.bytes.len() - self.at
     }
 
+    #[inline]
     pub(super) fn byte(&mut self) -> Result<u8, BatchError> {
         let byte =
             *self.bytes.get(self.at).ok_or(BatchError::InvalidRecord("the bytes end within a record"))?;
@@ -54,7 +55,20 @@ impl<'a> Cursor<'a> {
     }
 
     /// A number of up to 64 bits.
+    #[inline]
     pub(super) fn varlong(&mut self) -> Result<i64, BatchError> {
+        // Nearly all numbers of a record have one or two bytes.
+        let (value, length) = match self.bytes[self.at..] {
+            [low @ ..0x80, ..] => (i64::from(low), 1),
+            [low, high @ ..0x80, ..] => (i64::from(low & 0x7f) | i64::from(high) << 7, 2),
+            _ => return self.long_varlong(),
+        };
+        self.at += length;
+        Ok((value >> 1) ^ -(value & 1))
+    }
+
+    #[inline(never)]
+    fn long_varlong(&mut self) -> Result<i64, BatchError> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
@@ -71,17 +85,20 @@ impl<'a> Cursor<'a> {
     }
 
     /// A number of up to 32 bits.
+    #[inline]
     pub(super) fn varint(&mut self) -> Result<i32, BatchError> {
         let value = self.varlong()?;
         i32::try_from(value).map_err(|_| BatchError::InvalidRecord("a number does not fit 32 bits"))
     }
 
     /// A varint that must not be negative.
+    #[inline]
     pub(super) fn count(&mut self) -> Result<usize, BatchError> {
         usize::try_from(self.varint()?).map_err(|_| BatchError::InvalidRecord("a count is negative"))
     }
 
     /// The range of a length-prefixed field; `None` for the length -1.
+    #[inline]
     pub(super) fn span(&mut self) -> Result<Option<std::ops::Range<usize>>, BatchError> {
         let length = self.varint()?;
         if length == -1 {

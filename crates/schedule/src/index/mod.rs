@@ -33,6 +33,9 @@ use crate::timing::{Effect, Timing};
 pub(crate) struct Index {
     files: IndexFiles,
     content: Manifest,
+    /// Entries by key that are not in their table yet. Most are never looked up, and sorting them all at once takes a
+    /// third of the time of inserting each.
+    unsorted_keys: Vec<KeyEntry>,
     /// How many entries each table may have in memory.
     pub memory_max: usize,
     waiting: u64,
@@ -57,7 +60,16 @@ impl Index {
     }
 
     const fn new(files: IndexFiles, content: Manifest, last_id: u64) -> Self {
-        Self { files, content, memory_max: usize::MAX, waiting: 0, last_due_ms: None, last_id, merging: None }
+        Self {
+            files,
+            content,
+            unsorted_keys: Vec::new(),
+            memory_max: usize::MAX,
+            waiting: 0,
+            last_due_ms: None,
+            last_id,
+            merging: None,
+        }
     }
 
     pub const fn end(&self) -> Offset {
@@ -94,7 +106,7 @@ impl Index {
             if timing.effect != Effect::Add {
                 replaced = self.remove_key(hash, taken)?;
             }
-            self.content.by_key.memory.insert(key_entry(hash, position, timing.effect));
+            self.unsorted_keys.push(key_entry(hash, position, timing.effect));
         }
         if waits {
             self.content.by_time.memory.insert(time_entry(position));
@@ -107,6 +119,7 @@ impl Index {
 
     /// Removes the records that wait with a key, from the newest back to the last replacement. Returns how many.
     fn remove_key(&mut self, hash: KeyHash, taken: Taken<'_>) -> Result<u64, IndexError> {
+        self.sort_keys();
         let (first, waiting) = ([hash[0], hash[1], 0, 0], self.waiting);
         let is_of_key = |entry: &KeyEntry| entry[..2] == hash;
         let mut goes_on = true;
@@ -167,6 +180,7 @@ impl Index {
         self.waiting = if next.is_some() { self.waiting.saturating_sub(count as u64).max(1) } else { 0 };
         self.content.by_time.remove_below(next.map_or([u64::MAX; 2], tombstone));
         if next.is_none() {
+            self.unsorted_keys.clear();
             self.content.by_key.remove_below([u64::MAX; 4]);
         }
     }
@@ -218,14 +232,27 @@ impl Index {
 
     /// Whether memory is full even without the keys of records that were taken.
     pub fn is_full(&mut self, taken: Taken<'_>) -> bool {
-        if self.content.by_key.memory.len() >= self.memory_max {
+        if self.content.by_key.memory.len() + self.unsorted_keys.len() >= self.memory_max {
             self.prune_keys(taken);
             return self.content.by_key.memory.len() >= self.memory_max / 2;
         }
         self.content.by_time.memory.len() >= self.memory_max
     }
 
+    fn sort_keys(&mut self) {
+        let memory = &mut self.content.by_key.memory;
+        // Appending builds the whole set anew.
+        if self.unsorted_keys.len() < memory.len() / 4 {
+            memory.extend(self.unsorted_keys.drain(..));
+        } else {
+            self.unsorted_keys
+                .sort_unstable_by(|one, other| one[0].cmp(&other[0]).then_with(|| one.cmp(other)));
+            memory.append(&mut std::mem::take(&mut self.unsorted_keys).into_iter().collect());
+        }
+    }
+
     fn prune_keys(&mut self, taken: Taken<'_>) {
+        self.sort_keys();
         let mut filter = KeyFilter::new(taken, !self.content.by_key.runs.is_empty());
         self.content.by_key.memory.retain(|entry| filter.keeps(*entry));
     }
