@@ -152,14 +152,24 @@ pub fn describe(
     let end = |query: &CompactionQuery| {
         let topic = TopicId::from_slice(&query.topic_id)
             .ok_or_else(|| invalid_request("a topic id has 16 bytes".to_owned()))?;
-        let replica = state.partition(TopicPartition::new(topic, PartitionIndex::new(query.partition)));
-        let reader = replica.and_then(|replica| replica.shared().reader());
-        Ok(reader.map_or(0, |reader| reader.compacted_to().get()))
+        Ok(compacted_end(state, TopicPartition::new(topic, PartitionIndex::new(query.partition)))
+            .map_or(0, Offset::get))
     };
     Ok(DescribeCompactionResponse {
         incarnation_id: state.registration.incarnation.to_bytes().to_vec().into(),
         compacted_end_offsets: request.partitions.iter().map(end).collect::<Result<_, Refusal>>()?,
     })
+}
+
+/// Below it this replica needs no tombstone; `None` if it is offline.
+fn compacted_end(state: &BrokerState, partition: TopicPartition) -> Option<Offset> {
+    let replica = state.partition(partition)?;
+    let end = replica.shared().reader()?.compacted_to();
+    // The index of a schedule is used again only if no other replica has led meanwhile.
+    let is_led_elsewhere =
+        state.image().partition(partition)?.leader.is_some_and(|leader| leader != state.node_id);
+    let has_index = state.topic_config(partition.topic).delivery.is_some() && !is_led_elsewhere;
+    Some(if has_index { end.min(replica.shared().replacements_from()) } else { end })
 }
 
 fn compaction_query(partition: &TopicPartition) -> CompactionQuery {

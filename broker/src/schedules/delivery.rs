@@ -201,6 +201,7 @@ impl Leadership {
 
     async fn serve(&self) -> Result<Infallible, Interruption> {
         let (state, shared) = (self.state(), self.handle.shared());
+        shared.set_replacements_from(Offset::ZERO);
         // Until then, records that an earlier leader has indexed may not count as committed here.
         let log = loop {
             let changed = shared.changed();
@@ -448,6 +449,7 @@ impl Deliverer<'_> {
         if !self.is_maintained {
             let summary = joined(offload_waiting(self.work(|schedule, _| schedule.maintain()))).await?;
             self.leadership.update_status(|status| status.summary = summary);
+            self.leadership.handle.shared().set_replacements_from(self.schedule().replacements_needed_from());
             let merge = self.schedule().begin_merge();
             if let Some(merge) = merge {
                 self.merge = Some(offload_waiting(move || merge.run()));

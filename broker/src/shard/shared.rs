@@ -71,6 +71,7 @@ pub struct PartitionShared {
     log_end: AtomicU64,
     durable_end: AtomicU64,
     scheduled_from: AtomicU64,
+    replacements_from: AtomicU64,
     moved: Notify,
     on_damage: DamageHook,
 }
@@ -89,6 +90,7 @@ impl PartitionShared {
             log_end: AtomicU64::new(0),
             durable_end: AtomicU64::new(0),
             scheduled_from: AtomicU64::new(0),
+            replacements_from: AtomicU64::new(0),
             moved: Notify::new(),
             on_damage,
         }
@@ -190,6 +192,16 @@ impl PartitionShared {
     /// Called by the task that delivers the partition's records; with 0 when it ends.
     pub fn set_scheduled_from(&self, offset: Offset) {
         self.scheduled_from.store(offset.get(), Ordering::Release);
+    }
+
+    /// With `deliver.to`: the index of this replica needs the replacements from this offset on, as of when it last led.
+    pub fn replacements_from(&self) -> Offset {
+        Offset::new(self.replacements_from.load(Ordering::Acquire))
+    }
+
+    /// Called by the task that delivers the partition's records.
+    pub fn set_replacements_from(&self, offset: Offset) {
+        self.replacements_from.store(offset.get(), Ordering::Release);
     }
 
     /// Completes at the next change of role or watermark. Call it before reading the state, then await it.

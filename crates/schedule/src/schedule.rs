@@ -206,6 +206,12 @@ impl Schedule {
         Ok(())
     }
 
+    /// From this offset on the cleaner has to leave replacements in the log: the index on disk may have what they replace,
+    /// and would count it again after a restart.
+    pub fn replacements_needed_from(&self) -> Offset {
+        self.index.replacements_needed_from()
+    }
+
     /// When the next record is due, as of the last piece that was indexed or the last step.
     pub fn next_due_ms(&self) -> Option<i64> {
         self.next.map(|next| next.due_ms)

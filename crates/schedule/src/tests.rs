@@ -462,3 +462,20 @@ fn any_damage_of_the_index_is_noticed() {
         }
     }
 }
+
+#[test]
+fn a_cancellation_is_needed_until_the_index_on_disk_has_it() {
+    let cancel = |key| replacing(Sent { value: None, ..due_at(0, Some(key)) });
+    let mut it = Partition::new(100);
+    it.append(&[due_at(START_MS + 10, Some("written")), due_at(START_MS + 10, None)], Compression::None);
+    it.index();
+    it.append(&[due_at(START_MS + 10, Some("in memory")), cancel("in memory")], Compression::None);
+    let needed = it.append(&[cancel("written")], Compression::None);
+    it.append(&[due_at(START_MS + 10, None)], Compression::None);
+    assert_eq!((it.index().waiting, it.schedule.replacements_needed_from()), (2, needed));
+
+    // As if the cleaner had removed all that it may.
+    it.log.batches.remove(1);
+    it.change_leader(it.disk.clone());
+    assert_eq!((it.index().waiting, it.schedule.replacements_needed_from()), (2, it.log.end()));
+}

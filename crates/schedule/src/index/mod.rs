@@ -36,6 +36,10 @@ pub(crate) struct Index {
     /// Entries by key that are not in their table yet. Most are never looked up, and sorting them all at once takes a
     /// third of the time of inserting each.
     unsorted_keys: Vec<KeyEntry>,
+    /// The first replacement since the last checkpoint that has removed a record of a run.
+    first_unwritten_removal: Option<Offset>,
+    /// Whether the current replacement has done so.
+    has_removed_from_run: bool,
     /// How many entries each table may have in memory.
     pub memory_max: usize,
     waiting: u64,
@@ -64,6 +68,8 @@ impl Index {
             files,
             content,
             unsorted_keys: Vec::new(),
+            first_unwritten_removal: None,
+            has_removed_from_run: false,
             memory_max: usize::MAX,
             waiting: 0,
             last_due_ms: None,
@@ -82,6 +88,10 @@ impl Index {
 
     pub const fn waiting(&self) -> u64 {
         self.waiting
+    }
+
+    pub fn replacements_needed_from(&self) -> Offset {
+        self.first_unwritten_removal.unwrap_or(self.end())
     }
 
     /// All records below `end` of the log of this epoch are added.
@@ -105,6 +115,9 @@ impl Index {
             let hash = [(hash >> 64) as u64, hash as u64];
             if timing.effect != Effect::Add {
                 replaced = self.remove_key(hash, taken)?;
+                if std::mem::take(&mut self.has_removed_from_run) {
+                    self.first_unwritten_removal.get_or_insert(offset);
+                }
             }
             self.unsorted_keys.push(key_entry(hash, position, timing.effect));
         }
@@ -147,6 +160,7 @@ impl Index {
             let by_time = &mut self.content.by_time.memory;
             if !by_time.remove(&time_entry(position)) {
                 by_time.insert(tombstone(position));
+                self.has_removed_from_run = true;
             }
             // One key may have millions.
             if by_time.len() > self.memory_max.saturating_mul(2) {
@@ -285,7 +299,9 @@ impl Index {
         self.prune_keys(taken);
         let id = self.next_id();
         self.content.by_key.spill(&self.files, id, Offset::ZERO)?;
-        self.content.write(&self.files, self.merging)
+        self.content.write(&self.files, self.merging)?;
+        self.first_unwritten_removal = None;
+        Ok(())
     }
 
     /// The next merge, unless one is under way. `taken` must be saved.
