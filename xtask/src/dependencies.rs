@@ -19,6 +19,8 @@ const ALLOWED: &[&str] = &[
     "Zlib",
     "Unicode-3.0",
     "Unlicense",
+    // For data, without conditions on what uses them: a list of root certificates that only builds for WebAssembly have.
+    "CDLA-Permissive-2.0",
     // Its copyleft covers only the library's own files.
     "MPL-2.0",
     "MPL-2.0+",

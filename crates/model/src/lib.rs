@@ -36,6 +36,7 @@ pub mod level;
 pub mod offset_ranges;
 pub mod refusal;
 pub mod seeded;
+pub mod store_url;
 pub mod text;
 pub mod time;
 pub mod topic_name;

@@ -15,6 +15,8 @@ pub(super) enum Harness {
     Cluster,
     /// The same with share groups and scheduled delivery.
     ClusterWithQueues,
+    /// The same with tiered storage.
+    ClusterWithTiers,
     /// Log directories that are crashed.
     DirectoryCrashes,
     /// Log directories whose files are damaged.
@@ -39,6 +41,8 @@ pub(super) enum Harness {
     ScheduleStates,
     /// Passes of the cleaner over a scheduled log.
     ScheduleCleaner,
+    /// The leaders of one partition, and a store that fails.
+    RemoteLog,
 }
 
 /// How a harness is run.
@@ -97,6 +101,11 @@ impl Harness {
             Self::ClusterWithQueues => Recipe {
                 name: "cluster simulation with queues",
                 tests: &["seeds_with_queues_pass"],
+                ..Self::Cluster.recipe()
+            },
+            Self::ClusterWithTiers => Recipe {
+                name: "cluster simulation with tiers",
+                tests: &["seeds_with_tiers_pass"],
                 ..Self::Cluster.recipe()
             },
             Self::DirectoryCrashes => {
@@ -169,6 +178,10 @@ impl Harness {
                     "tests::a_copy_has_the_record_without_the_headers_that_delay_it",
                     "tests::a_refused_record_holds_up_no_other_and_goes_when_the_target_takes_it",
                 ],
+            ),
+            Self::RemoteLog => unit_tests(
+                ("remote log simulation", "remote-log", "vltava_remote_log"),
+                &["tests::simulation::nothing_saved_is_lost_and_nothing_deleted_comes_back"],
             ),
             Self::ScheduleStates => unit_tests(
                 ("states of schedules", "broker", "vltava_broker"),
@@ -279,6 +292,13 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         | SeededBug::CleansWhatWaits
         | SeededBug::ForgetsRefused
         | SeededBug::CopiesScheduleHeaders => &[Harness::Schedule],
+        SeededBug::DeletesBeforeUpload | SeededBug::TakesLocalStartForLogStart => {
+            &[Harness::ClusterWithTiers]
+        }
+        SeededBug::IgnoresLaterManifest
+        | SeededBug::TrustsFreeManifestNumber
+        | SeededBug::DeletesBeforeManifest
+        | SeededBug::DeletesSuccessorsObjects => &[Harness::RemoteLog],
         SeededBug::StoresScheduleOfOldLeader => &[Harness::ScheduleStates],
         SeededBug::DropsReplacementsAtOnce => &[Harness::ScheduleCleaner],
         SeededBug::ConfirmsBeforeStoring

@@ -19,6 +19,7 @@
 //! | `aborted` | aborted transactions |
 //! | `leader_epoch_file`, `state_file`, `kept_frames` | checkpoints |
 //! | `truncation_history` | what recovery must know of truncations |
+//! | `summary` | what tiered storage needs |
 //! | `inspect` | decodes side files for tools |
 //! | `config`, `damage`, `error` | shared types |
 //!
@@ -47,6 +48,7 @@ mod retention;
 mod scan;
 mod segment;
 mod state_file;
+mod summary;
 mod tail;
 mod truncate;
 mod truncation_history;
@@ -70,6 +72,7 @@ pub use producers::{
 pub use reader::{LogReader, ReadBatches, ReadError, TailBatches, TimestampHit};
 pub use recovery::{RecoveryError, RecoveryInput, RecoveryReport, ScanMode};
 pub use retention::{DeletedSegment, DeletionReason, LastAppend, RetentionScope};
+pub use summary::SegmentSummary;
 pub use tail::TailBudget;
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ impl ProducerSnapshot {
     }
 }
 
-fn encode(
+pub(crate) fn encode(
     seed: CheckSeed,
     offset: Offset,
     producers: &Producers,

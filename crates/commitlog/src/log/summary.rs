@@ -1,0 +1,70 @@
+//! What tiered storage has to know of a log's segments, and the producer state at its start.
+
+use bytes::Bytes;
+use vltava_model::Offset;
+
+use super::check::CheckSeed;
+use super::error::LogError;
+use super::log::Log;
+use super::producer_snapshot;
+use super::reader::{LogReader, ReadError};
+
+/// A segment, or its rest from some offset on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SegmentSummary {
+    pub base: Offset,
+    pub end: Offset,
+    pub bytes: u64,
+    /// When the segment got its first batch, in milliseconds since 1970.
+    pub created_ms: i64,
+    /// When it got its last one.
+    pub last_append_ms: i64,
+}
+
+impl LogReader {
+    /// The segments from an offset on, or from the log start. The last one is active, and may be empty.
+    pub fn segments_from(&self, offset: Offset) -> Result<Vec<SegmentSummary>, ReadError> {
+        let _gate = self.shared.enter();
+        let view = self.shared.view.load();
+        let offset = offset.max(view.log_start);
+        let mut summaries = Vec::new();
+        for segment in &view.segments[view.position_of(offset).unwrap_or(0)..] {
+            let extent = segment.extent()?;
+            let base = offset.clamp(segment.base(), extent.end);
+            let before = match base == segment.base() {
+                true => 0,
+                false => segment.locate(base, 1, extent.end)?.map_or(extent.bytes, |span| span.position),
+            };
+            summaries.push(SegmentSummary {
+                base,
+                end: extent.end,
+                bytes: extent.bytes.saturating_sub(before).into(),
+                created_ms: extent.created_ms,
+                last_append_ms: extent.last_append_ms,
+            });
+        }
+        Ok(summaries)
+    }
+}
+
+impl Log {
+    /// The state of the producers at the log start, for a replica that is to begin there. `None` if that is not the base of
+    /// a segment, or its snapshot is lost.
+    pub fn producers_at_start(&self) -> Result<Option<Bytes>, LogError> {
+        let start = self.log_start();
+        let seed = CheckSeed::new(self.partition(), start);
+        let snapshot = producer_snapshot::read(&self.location, start)?;
+        // The replica has none of the transactions that were aborted before.
+        Ok(snapshot.map(|it| producer_snapshot::encode(seed, start, &it.producers, None).into()))
+    }
+
+    /// Takes what [`Self::producers_at_start`] of another replica has returned, right after
+    /// [`Self::delete_all_and_start_at`]. Ignores the state of another offset.
+    pub fn restore_producers(&mut self, snapshot: &[u8]) -> Result<(), LogError> {
+        let start = self.log_start();
+        let snapshot = producer_snapshot::decode(CheckSeed::new(self.partition(), start), start, snapshot);
+        let Some(snapshot) = snapshot.filter(|_| self.log_end() == start) else { return Ok(()) };
+        self.producers = snapshot.producers;
+        self.change(|log| log.save_producers(start))
+    }
+}

@@ -1,0 +1,99 @@
+//! The names of objects.
+//!
+//! ```text
+//! CLUSTER/conditional-writes                      see `Store::check_conditions`
+//! CLUSTER/deleted/TOPIC                           the topic's objects are to be deleted
+//! CLUSTER/topics/TOPIC/PARTITION/manifests/NUMBER.json
+//! CLUSTER/topics/TOPIC/PARTITION/data/OFFSET-EPOCH-RANDOM.segment
+//! CLUSTER/topics/TOPIC/PARTITION/data/OFFSET-EPOCH-RANDOM.json     a page of the list of segments
+//! CLUSTER/topics/TOPIC/PARTITION/superseded/NUMBER.json            see `ManifestWriter::take_over`
+//! ```
+
+use std::sync::Arc;
+
+use vltava_model::{ClusterId, LeaderEpoch, Offset, TopicId, TopicPartition};
+
+pub fn conditions_check(cluster: ClusterId) -> String {
+    format!("{cluster}/conditional-writes")
+}
+
+pub fn deletion_marks(cluster: ClusterId) -> String {
+    format!("{cluster}/deleted")
+}
+
+pub fn deletion_mark(cluster: ClusterId, topic: TopicId) -> String {
+    format!("{}/{topic}", deletion_marks(cluster))
+}
+
+pub fn topic(cluster: ClusterId, topic: TopicId) -> String {
+    format!("{cluster}/topics/{topic}")
+}
+
+/// The folder with all objects of one log.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct LogFolder(Arc<str>);
+
+/// Names a segment or a page. No name is written twice.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct ObjectId {
+    /// The first offset that it is about.
+    pub base: Offset,
+    /// Of the leader that wrote it.
+    pub epoch: LeaderEpoch,
+    pub random: u64,
+}
+
+impl LogFolder {
+    pub fn of(cluster: ClusterId, partition: TopicPartition) -> Self {
+        Self(format!("{}/{}", topic(cluster, partition.topic), partition.partition).into())
+    }
+
+    pub(crate) fn manifests(&self) -> String {
+        format!("{}/manifests", self.0)
+    }
+
+    pub(crate) fn manifest(&self, number: u64) -> String {
+        format!("{}/{number:020}.json", self.manifests())
+    }
+
+    pub(crate) fn superseded(&self, number: u64) -> String {
+        format!("{}/superseded/{number:020}.json", self.0)
+    }
+
+    pub(crate) fn data(&self) -> String {
+        format!("{}/data", self.0)
+    }
+
+    pub(crate) fn segment(&self, id: ObjectId) -> String {
+        format!("{}/{id}.segment", self.data())
+    }
+
+    pub(crate) fn page(&self, id: ObjectId) -> String {
+        format!("{}/{id}.json", self.data())
+    }
+}
+
+/// Of a name within [`LogFolder::manifests`].
+pub(crate) fn manifest_number(name: &str) -> Option<u64> {
+    name.strip_suffix(".json").filter(|digits| digits.len() == 20)?.parse().ok()
+}
+
+impl ObjectId {
+    /// Takes it with or without its extension.
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let stem = name.strip_suffix(".segment").or_else(|| name.strip_suffix(".json")).unwrap_or(name);
+        let mut parts = stem.split('-');
+        let id = Self {
+            base: Offset::from_wire(parts.next()?.parse().ok()?)?,
+            epoch: LeaderEpoch::from_wire(parts.next()?.parse().ok()?)?,
+            random: u64::from_str_radix(parts.next()?, 16).ok()?,
+        };
+        (id.to_string() == stem).then_some(id)
+    }
+}
+
+impl std::fmt::Display for ObjectId {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "{:020}-{}-{:016x}", self.base.get(), self.epoch, self.random)
+    }
+}

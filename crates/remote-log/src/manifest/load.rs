@@ -1,0 +1,71 @@
+//! Reads the manifest that counts: the one with the highest number.
+
+use futures_util::{StreamExt, TryStreamExt};
+use vltava_model::Offset;
+
+use super::Manifest;
+use super::format::{self, FormatError};
+use crate::layout::{self, LogFolder, ObjectId};
+use crate::store::{Store, StoreError};
+
+/// A million segments and as many leader epochs take less.
+const OBJECT_BYTES_MAX: u64 = 64 << 20;
+const PAGES_AT_ONCE: usize = 8;
+
+/// Of the manifests that exist, ascending.
+pub(crate) async fn numbers(store: &Store, folder: &LogFolder) -> Result<Vec<u64>, StoreError> {
+    let objects = store.list(&folder.manifests()).await?;
+    let mut numbers: Vec<u64> = objects.iter().filter_map(|it| layout::manifest_number(&it.name)).collect();
+    numbers.sort_unstable();
+    Ok(numbers)
+}
+
+async fn read<T>(
+    store: &Store,
+    name: String,
+    decode: impl FnOnce(&[u8]) -> Result<T, FormatError>,
+) -> Result<T, StoreError> {
+    decode(&store.get(&name, OBJECT_BYTES_MAX).await?).map_err(|error| match error {
+        FormatError::Damaged(reason) => store.damaged(&name, reason),
+        FormatError::Newer => StoreError::NewerFormat(store.address(&name)),
+    })
+}
+
+/// A damaged one is an error: an earlier one may list segments that are deleted, and lack some that only the store has.
+async fn read_highest(store: &Store, folder: &LogFolder) -> Result<(Manifest, Vec<ObjectId>), StoreError> {
+    store.check_exists().await?;
+    let Some(number) = numbers(store, folder).await?.pop() else { return Ok(Default::default()) };
+    let (manifest, pages) = read(store, folder.manifest(number), format::decode).await?;
+    if manifest.number != number || number == u64::MAX {
+        return Err(store.damaged(&folder.manifest(number), "it has another number than its name"));
+    }
+    Ok((manifest, pages))
+}
+
+impl Manifest {
+    /// An empty one if none was written yet.
+    pub async fn load(store: &Store, folder: &LogFolder) -> Result<Self, StoreError> {
+        let (mut manifest, pages) = read_highest(store, folder).await?;
+        let pages = pages
+            .into_iter()
+            .map(|id| read(store, folder.page(id), move |bytes| format::decode_page(id, bytes)));
+        let pages: Vec<_> = pages.collect();
+        manifest.pages = futures_util::stream::iter(pages).buffered(PAGES_AT_ONCE).try_collect().await?;
+        let all = manifest.pages.iter().flat_map(|page| &page.segments[..]).chain(&manifest.newest);
+        let is_whole = all.clone().is_sorted_by(|one, next| one.end <= next.base())
+            && all.last().map_or(manifest.log_start, |last| last.end) == manifest.end;
+        if !is_whole {
+            return Err(store.damaged(&folder.manifest(manifest.number), "its segments do not fit together"));
+        }
+        Ok(manifest)
+    }
+
+    /// Its log start and its end, without reading its pages.
+    pub async fn load_offsets(
+        store: &Store,
+        folder: &LogFolder,
+    ) -> Result<std::ops::Range<Offset>, StoreError> {
+        let (manifest, _) = read_highest(store, folder).await?;
+        Ok(manifest.log_start..manifest.end)
+    }
+}
