@@ -37,6 +37,7 @@ use crate::quorum::reconcile::{FEED_QUEUE, Reconciler};
 use crate::quorum::session::{self, SessionControl};
 use crate::quorum::{damage, deleted_topics, isr};
 use crate::registration::Registration;
+use crate::remote_store::RemoteStore;
 use crate::replication::follower::Followers;
 use crate::request_memory::RequestMemory;
 use crate::requests::disks::{self, Directory};
@@ -50,7 +51,7 @@ use crate::shard::{MAINTENANCE_INTERVAL, Shards};
 use crate::state::BrokerState;
 use crate::state::verified_partitions::VerifiedPartitions;
 use crate::transactions::{TOPIC as TRANSACTIONS, open};
-use crate::{compaction, connections, kafka, listener};
+use crate::{compaction, connections, kafka, listener, tiering};
 
 /// How long in-flight requests get to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -135,6 +136,8 @@ impl Broker {
         spawn(Box::pin(queues::host::run_all(queues)));
         spawn(Box::pin(schedules.clone().keep_states()));
         spawn(Box::pin(crate::schedules::tasks::run(schedules)));
+        spawn(Box::pin(tiering::tasks::run(state.clone())));
+        spawn(Box::pin(tiering::upkeep::run(state.clone())));
         spawn(Box::pin(transactions.clone().run()));
         spawn(Box::pin(TRANSACTIONS.keep_replicated(state.clone())));
         spawn(Box::pin(open::run(transactions)));
@@ -172,7 +175,10 @@ pub(crate) fn new_state(
     let window = options.replica_window_bytes;
     let connection_limits =
         ConnectionLimits::new(options.connections_max).per_address(options.connections_per_address);
+    let remote =
+        options.tiering.clone().map(|tiering| RemoteStore::new(tiering, &options, directories.clone()));
     Ok(BrokerState {
+        remote: remote.map(Arc::new),
         node_id: options.node_id,
         clean_epoch: directories.clean_shutdown_epoch(),
         read_index: ReadIndex::new(controller.clone(), published.subscribe()),
@@ -432,6 +438,7 @@ impl BrokerHandle {
         samples.extend(self.services.groups.lags.load().samples(self.state.clock.now_ms()));
         samples.extend(queues::metrics::samples(&self.services.queues));
         samples.extend(crate::schedules::status::samples(&self.services.schedules));
+        samples.extend(tiering::status::samples(&self.state));
         samples.extend(self.services.transactions.open.load().samples(self.state.clock.now_ms()));
         samples.extend(file_samples(&self.state.directories.file_metrics()));
         samples.extend(connections::samples(&self.state.connection_limits));

@@ -5,7 +5,6 @@
 //! the results. `tombstones` finds the tombstones that other replicas still need.
 
 mod delivered;
-mod rate_limiter;
 mod tombstones;
 
 use std::io::ErrorKind;
@@ -25,10 +24,10 @@ use vltava_schedule::ScheduleState;
 use vltava_storage::{is_full, is_out_of_descriptors};
 
 use self::delivered::{Delivered, Passes};
-use self::rate_limiter::RateLimiter;
 use self::tombstones::Tombstones;
 pub use self::tombstones::describe;
 pub use crate::options::CompactionPace as Pace;
+use crate::rate_limiter::RateLimiter;
 use crate::schedules::{Schedules, state_requests};
 use crate::scrubber;
 use crate::shard::command::Command;

@@ -1,6 +1,7 @@
 //! Effective configs of this broker: values of the topic, the broker, the cluster and the config file, in
 //! this order of precedence; and the node's other properties, which are fixed until its next start.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use vltava_metadata::{ConfigTarget, Image, TopicImage};
@@ -205,6 +206,22 @@ pub fn check_allowed<'a>(
         }
     }
     Ok(())
+}
+
+/// Rejects, with `INVALID_CONFIG`, the configs of a tiered topic if this node has no store.
+pub fn check_store(options: &BrokerOptions, set: &HashMap<String, String>) -> Result<(), Refusal> {
+    let name = configs::table::REMOTE_STORAGE_ENABLE.name();
+    if options.tiering.is_some()
+        || !set.get(name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    {
+        return Ok(());
+    }
+    let message = format!(
+        "{name} needs a store, and node {} has none: set remote.log.storage.url in the config files of all brokers, or \
+         leave it out, and all records stay on the brokers' disks",
+        options.node_id
+    );
+    Err(Refusal::new(ErrorCode::InvalidConfig, message))
 }
 
 /// Rejects changes of configs that a node reads at startup, as Kafka does (`INVALID_REQUEST`), and of configs

@@ -52,7 +52,9 @@ pub mod options;
 pub mod peers;
 pub mod queues;
 pub mod quorum;
+mod rate_limiter;
 pub mod registration;
+pub mod remote_store;
 pub mod replication;
 pub mod replication_window;
 pub mod request_memory;
@@ -66,6 +68,8 @@ pub mod shard_calls;
 pub mod state;
 #[cfg(test)]
 mod testing;
+pub mod tier_state;
+mod tiering;
 pub mod transactions;
 pub mod wake_set;
 

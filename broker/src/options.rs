@@ -11,8 +11,9 @@ use std::time::{Duration, SystemTime};
 
 use vltava_access::ListenerAccess;
 use vltava_model::{ClusterId, NodeId};
-use vltava_node::config::EffectiveProperty;
+use vltava_node::config::{EffectiveProperty, TieringConfig};
 use vltava_proto::diagnostics::DiagnosticsHook;
+use vltava_remote_log::Store;
 use vltava_storage::FilePool;
 use vltava_transport::Dialer;
 
@@ -70,6 +71,13 @@ pub struct CompactionPace {
 }
 
 #[derive(Clone)]
+pub struct TieringOptions {
+    /// The one that the config names, or a simulated one.
+    pub store: Store,
+    pub config: TieringConfig,
+}
+
+#[derive(Clone)]
 pub struct BrokerOptions {
     /// `node.id`.
     pub node_id: NodeId,
@@ -109,6 +117,8 @@ pub struct BrokerOptions {
     /// `None` disables the scrubber, so that only readers find damage.
     pub scrubber: Option<ScrubberPace>,
     pub compaction: CompactionPace,
+    /// `None` without a remote store.
+    pub tiering: Option<TieringOptions>,
     /// `metrics.topics.max`: how many topics have metrics of their own.
     pub topic_metrics_max: usize,
     /// A log directory refuses appends below this much free space.

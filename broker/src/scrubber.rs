@@ -59,7 +59,7 @@ async fn round(state: &BrokerState, pace: Pace) {
 /// Reads a replica up to its current durable end.
 async fn scrub(state: &BrokerState, shared: &PartitionShared, pace: Pace) {
     let end = shared.durable_end();
-    let mut next = shared.log_start();
+    let mut next = shared.local_log_start();
     while let Some(reader) = shared.reader() {
         match read(&reader, next, end).await {
             Ok(read) if read.bytes.is_empty() => return,

@@ -29,6 +29,7 @@ use crate::metrics::topics::TopicMetrics;
 use crate::options::BrokerOptions;
 use crate::peers::Peers;
 use crate::registration::Registration;
+use crate::remote_store::RemoteStore;
 use crate::replication::follower::Followers;
 use crate::request_memory::RequestMemory;
 use crate::shard::handle::PartitionHandle;
@@ -75,6 +76,8 @@ pub struct BrokerState {
     /// The time for retention and timestamps.
     pub clock: Clock,
     pub directories: Arc<Directories>,
+    /// For tiered topics, if the config file names one.
+    pub remote: Option<Arc<RemoteStore>>,
     pub(crate) received: AtomicU64,
     pub(crate) active: watch::Sender<bool>,
     pub(crate) image: Arc<ArcSwap<Image>>,

@@ -73,6 +73,7 @@ pub fn options(storage: &MemoryStorage) -> BrokerOptions {
         replica_window_bytes: 1 << 20,
         retention_interval: Duration::from_secs(300),
         scrubber: None,
+        tiering: None,
         compaction: CompactionPace {
             backoff: Duration::from_secs(15),
             buffer_bytes: 1 << 20,

@@ -186,6 +186,7 @@ interface Schedule { waiting: number; next_due_ms: number | null; last_due_ms: n
 
 interface TopicAbout extends Rated {
   schedule: Schedule | null;
+  remote: RemoteTotals | null;
   replication_factor: number;
   min_insync_replicas: number | null;
   configs: Record<string, string>;
@@ -193,6 +194,7 @@ interface TopicAbout extends Rated {
   records: number;
 }
 interface DeletedRow { name: string; topic_id: string; partition_count: number; deleted_at_ms: number | null; time_left_ms: number; is_name_taken: boolean }
+interface RemoteTotals { segments: number; bytes: number; unsaved_bytes: number; unsaved_age_ms: number }
 interface PartitionRow {
   partition: number;
   leader: number | null;
@@ -201,6 +203,8 @@ interface PartitionRow {
   arriving: number[];
   damaged: { broker: number; what: string }[];
   log_start_offset: number | null;
+  local_log_start_offset: number | null;
+  remote_end_offset: number | null;
   high_watermark: number | null;
   records: number | null;
   size_bytes: number | null;
@@ -247,7 +251,8 @@ interface BrokerRow extends Rated {
   arriving: number;
   disk: Directory | null;
 }
-interface BrokerAbout extends BrokerRow { endpoints: { name: string; address: string }[]; directories: Directory[] | null }
+interface RemoteRequests { kind: string; requests: number; errors: number; bytes: number }
+interface BrokerAbout extends BrokerRow { endpoints: { name: string; address: string }[]; directories: Directory[] | null; remote_requests: RemoteRequests[] }
 interface ReplicaRow { topic: string; partition: number; role: string; not_in_sync: number; arriving: boolean; size_bytes: number | null }
 
 interface MoveRow {

@@ -1,21 +1,24 @@
 //! Brokers with their disks, and the replicas on one.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::Serialize;
-use vltava_client::ClientError;
+use vltava_client::{Admin, ClientError};
 use vltava_model::ErrorCode;
-use vltava_proto::v1::{BrokerMetadata, BrokerState, PartitionMetadata, TopicDescription};
+use vltava_model::configs::table::REMOTE_STORAGE_ENABLE;
+use vltava_proto::v1::{BrokerMetadata, BrokerState, PartitionMetadata, RemoteRequests, TopicDescription};
 
 use crate::disks::{Directory, Disks};
 use crate::list::{Cell, Columns, Page, count, page};
 use crate::moves::Moves;
 use crate::overview::{Rates, Traffic};
 use crate::response::{ApiError, Json};
-use crate::sessions::ApiRequest;
+use crate::sessions::{ApiRequest, BrowserSession};
 
 /// The listener whose address stands for the broker in a list.
 const GRPC: &str = "GRPC";
+const CONDITION_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, PartialEq, Debug)]
 pub struct Broker {
@@ -63,6 +66,16 @@ pub struct BrokerDetails {
     endpoints: Vec<Endpoint>,
     /// `None` while the broker does not respond.
     directories: Option<Vec<Directory>>,
+    /// Since its start; none without a remote store, or while it does not respond.
+    remote_requests: Vec<RemoteRequestCounts>,
+}
+
+#[derive(Serialize, PartialEq, Debug)]
+struct RemoteRequestCounts {
+    kind: String,
+    requests: u64,
+    errors: u64,
+    bytes: u64,
 }
 
 #[derive(Serialize, PartialEq, Debug)]
@@ -107,6 +120,27 @@ pub async fn list(ApiRequest { session, query }: ApiRequest) -> Result<Json<Page
     Ok(Json(page(brokers, BROKERS, &query)?))
 }
 
+/// Asks only if a topic is tiered, and does not hold the page up for a broker that is down.
+async fn remote_requests(
+    session: &BrowserSession,
+    id: u32,
+    topics: &[TopicDescription],
+) -> Vec<RemoteRequestCounts> {
+    if !topics.iter().any(|topic| topic.configs.contains_key(REMOTE_STORAGE_ENABLE.name())) {
+        return Vec::new();
+    }
+    let admin = Admin::new(session.client.clone());
+    let conditions = tokio::time::timeout(CONDITION_TIMEOUT, admin.describe_conditions()).await;
+    let of_broker = conditions.into_iter().flatten().flatten().filter(|condition| condition.broker_id == id);
+    let counts = |RemoteRequests { kind, requests, errors, bytes }| RemoteRequestCounts {
+        kind,
+        requests,
+        errors,
+        bytes,
+    };
+    of_broker.flat_map(|condition| condition.remote_requests).map(counts).collect()
+}
+
 /// `/api/broker?id=`.
 pub async fn describe(
     ApiRequest { session, query }: ApiRequest,
@@ -129,6 +163,7 @@ pub async fn describe(
         broker: view(broker, &loads(&topics, &moves), &disks, rates.as_deref()),
         endpoints: broker.endpoints.iter().map(endpoint).collect(),
         directories: disks.directories(id),
+        remote_requests: remote_requests(&session, id, &topics).await,
     };
     Ok(Json(page(replicas(id, &topics, &disks, &moves), REPLICAS, &query)?.with_about(about)))
 }

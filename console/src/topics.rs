@@ -7,7 +7,7 @@ use vltava_client::{ClientError, TopicSchedule};
 use vltava_model::ErrorCode;
 use vltava_model::access::AclOperation;
 use vltava_model::access::acl::ANY;
-use vltava_proto::v1::{PartitionDescription, PartitionMetadata, TopicDescription, TopicMetadata};
+use vltava_proto::v1::{PartitionDescription, PartitionMetadata, RemoteLog, TopicDescription, TopicMetadata};
 
 use crate::activity;
 use crate::disks::Disks;
@@ -57,6 +57,27 @@ pub struct TopicDetails {
     traffic: Option<Traffic>,
     /// With `deliver.to`.
     schedule: Option<Schedule>,
+    /// With `remote.storage.enable`, of the partitions whose leaders responded.
+    remote: Option<RemoteTotals>,
+}
+
+#[derive(Serialize, Clone, Copy, Default, PartialEq, Debug)]
+struct RemoteTotals {
+    segments: u64,
+    bytes: u64,
+    unsaved_bytes: u64,
+    unsaved_age_ms: u64,
+}
+
+impl RemoteTotals {
+    fn with(self, log: RemoteLog) -> Self {
+        Self {
+            segments: self.segments + log.segments,
+            bytes: self.bytes + log.bytes,
+            unsaved_bytes: self.unsaved_bytes + log.unsaved_bytes,
+            unsaved_age_ms: self.unsaved_age_ms.max(log.unsaved_age_ms),
+        }
+    }
 }
 
 #[derive(Serialize, PartialEq, Debug)]
@@ -94,6 +115,10 @@ pub struct Partition {
     not_in_sync: usize,
     damaged: Vec<DamagedReplica>,
     log_start_offset: Option<u64>,
+    /// With `remote.storage.enable`: the first offset on the leader's disk.
+    local_log_start_offset: Option<u64>,
+    /// The first offset behind the segments in the remote store, if it has any.
+    remote_end_offset: Option<u64>,
     high_watermark: Option<u64>,
     /// The number of offsets between the two. There may be fewer records: end markers and compaction take
     /// offsets.
@@ -225,11 +250,16 @@ fn details(topic: TopicDescription, disks: &Disks, moves: &Moves) -> (TopicDetai
                 .map(|damaged| DamagedReplica { broker: damaged.broker_id, what: damaged.what })
                 .collect(),
             log_start_offset: described.log_start_offset,
+            local_log_start_offset: described.remote_log.map(|log| log.local_log_start_offset),
+            remote_end_offset: described.remote_log.filter(|log| log.segments > 0).map(|log| log.end_offset),
             high_watermark: described.high_watermark,
             records: offsets.map(|(start, end)| end.saturating_sub(start)),
             replicas: at.replicas,
         }
     };
+    let remote_logs = topic.partitions.iter().filter_map(|described| described.remote_log);
+    let remote =
+        remote_logs.fold(None::<RemoteTotals>, |totals, log| Some(totals.unwrap_or_default().with(log)));
     let mut partitions: Vec<Partition> = topic.partitions.into_iter().map(partition).collect();
     partitions.sort_by_key(|at| at.partition);
     let about = TopicDetails {
@@ -241,6 +271,7 @@ fn details(topic: TopicDescription, disks: &Disks, moves: &Moves) -> (TopicDetai
         records: partitions.iter().filter_map(|at| at.records).sum(),
         traffic: None,
         schedule: None,
+        remote,
         name,
     };
     (about, partitions)
@@ -260,6 +291,7 @@ mod tests {
                 ..PartitionMetadata::default()
             }),
             log_start_offset: leader.map(|_| 5),
+            remote_log: None,
             high_watermark: leader.map(|_| 12),
             damaged_replicas: Vec::new(),
         };

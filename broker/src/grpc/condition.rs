@@ -22,6 +22,7 @@ use crate::requests::{Caller, Operation, Resource, authorise, disks, may};
 use crate::schedules;
 use crate::services::Services;
 use crate::state::BrokerState;
+use crate::tiering;
 
 /// How long to wait for one broker; the response is sent without its part.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -72,6 +73,7 @@ async fn describe(
         let may_describe = |resource: Resource<'_>| may(caller, Operation::Describe, &resource);
         broker.abandoned_groups.retain(|it| may_describe(Resource::Group(&it.group_id)));
         broker.delivery_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
+        broker.tiering_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
         broker.unwritten_dead_letters.retain(|it| may_describe(Resource::Group(&it.group_id)));
         broker
             .overdue_transactions
@@ -136,6 +138,8 @@ fn describe_local(services: &Services) -> BrokerCondition {
         throttled_clients: state.access().throttled_clients().into_iter().map(throttled_client).collect(),
         unwritten_dead_letters: status::unwritten_dead_letters(&services.queues),
         delivery_problems: schedules::status::problems(&services.schedules),
+        tiering_problems: tiering::status::problems(state),
+        remote_requests: tiering::status::requests(state),
     }
 }
 

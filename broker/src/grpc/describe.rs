@@ -6,23 +6,32 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use vltava_metadata::{ConfigTarget, DamagedReplica, Image, TopicImage};
-use vltava_model::{NodeId, PartitionIndex, Refusal, TopicPartition};
+use vltava_model::{NodeId, Offset, PartitionIndex, Refusal, TopicPartition};
 use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeTopicsRequest, DescribeTopicsResponse,
-    ListOffsetsRequest, OffsetAnswer, OffsetQuery, PartitionDescription, TopicDescription, offset_query,
+    ListOffsetsRequest, OffsetAnswer, OffsetQuery, PartitionDescription, RemoteLog, TopicDescription,
+    offset_query,
 };
 
 use super::metadata;
 use crate::admission::AdmissionPhase;
 use crate::requests::{Caller, Operation, Resource, authorise, may};
 use crate::state::BrokerState;
+use crate::tiering;
 
 /// How long to wait for one leader's offsets; the description is sent without them.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The log start offset and high watermark of the partitions whose leaders responded.
-type LogBounds = BTreeMap<TopicPartition, (u64, u64)>;
+/// Of the partitions whose leaders responded.
+type LogBounds = BTreeMap<TopicPartition, Bounds>;
+
+struct Bounds {
+    /// `None` while the leader of a tiered partition can't read the store.
+    log_start: Option<u64>,
+    high_watermark: u64,
+    remote_log: Option<RemoteLog>,
+}
 
 /// Needs a current image if all topics are requested, a named one is missing, or this broker has left the
 /// cluster.
@@ -83,8 +92,9 @@ fn partitions(topic: &TopicImage, offsets: &LogBounds) -> Vec<PartitionDescripti
             let found = offsets.get(&topic.topic_partition(index));
             PartitionDescription {
                 metadata: Some(metadata::partition_metadata(index, partition)),
-                log_start_offset: found.map(|(start, _)| *start),
-                high_watermark: found.map(|(_, end)| *end),
+                log_start_offset: found.and_then(|it| it.log_start),
+                high_watermark: found.map(|it| it.high_watermark),
+                remote_log: found.and_then(|it| it.remote_log),
                 damaged_replicas: partition.damaged.iter().map(DamagedReplica::to_proto).collect(),
             }
         })
@@ -106,7 +116,11 @@ async fn offsets<'a>(
                 by_leader.entry(leader).or_default().push(index);
             } else if let Some(handle) = state.partition(topic.topic_partition(index)) {
                 let shared = handle.shared();
-                let offsets = (shared.log_start().get(), shared.high_watermark().get());
+                let offsets = Bounds {
+                    log_start: shared.known_log_start().map(Offset::get),
+                    high_watermark: shared.high_watermark().get(),
+                    remote_log: tiering::status::remote_log(state, shared),
+                };
                 known.insert(topic.topic_partition(index), offsets);
             }
         }
@@ -136,7 +150,14 @@ async fn remote_offsets(
     let (earliest, latest) = results.split_at_checked(indexes.len())?;
     let pairs = earliest.iter().zip(latest).filter_map(|(earliest, latest)| {
         let key = topic.topic_partition(PartitionIndex::new(earliest.partition));
-        Some((key, (earliest.offset?, latest.offset?)))
+        Some((
+            key,
+            Bounds {
+                log_start: earliest.offset,
+                high_watermark: latest.offset?,
+                remote_log: earliest.remote_log,
+            },
+        ))
     });
     Some(pairs.collect())
 }

@@ -12,6 +12,7 @@ use crate::requests::offsets::{self, OffsetSpec};
 use crate::requests::read::Isolation;
 use crate::requests::{Caller, Operation, TopicRef, target};
 use crate::state::BrokerState;
+use crate::tiering;
 
 /// Each query succeeds or fails independently.
 pub async fn list(state: &BrokerState, caller: &Caller, request: ListOffsetsRequest) -> ListOffsetsResponse {
@@ -51,6 +52,9 @@ async fn find_offset(
         offset: found.offset.map(Offset::get),
         timestamp_ms: found.timestamp_ms,
         leader_epoch: found.leader_epoch.map(LeaderEpoch::get),
+        remote_log: (at == OffsetSpec::Earliest)
+            .then(|| tiering::status::remote_log(state, handle.shared()))
+            .flatten(),
         ..OffsetAnswer::default()
     })
 }

@@ -17,18 +17,19 @@ use crate::requests::offsets::{self, OffsetLookup, OffsetSpec};
 use crate::requests::read::Isolation;
 use crate::requests::{Operation, TopicRef, target};
 
-/// Converts a timestamp; negative ones are Kafka's special values. There is no tiered storage.
-fn parse_timestamp(timestamp: i64) -> Result<Option<OffsetSpec>, Refusal> {
+/// Converts a timestamp; negative ones are Kafka's special values.
+fn parse_timestamp(timestamp: i64) -> Result<OffsetSpec, Refusal> {
     match timestamp {
-        -1 => Ok(Some(OffsetSpec::Latest)),
-        -2 | -4 => Ok(Some(OffsetSpec::Earliest)),
-        -3 => Ok(Some(OffsetSpec::MaxTimestamp)),
-        // The latest tiered offset, and the earliest one that awaits upload.
-        -5 | -6 => Ok(None),
+        -1 => Ok(OffsetSpec::Latest),
+        -2 => Ok(OffsetSpec::Earliest),
+        -3 => Ok(OffsetSpec::MaxTimestamp),
+        -4 => Ok(OffsetSpec::EarliestLocal),
+        -5 => Ok(OffsetSpec::LatestTiered),
+        -6 => Ok(OffsetSpec::EarliestPendingUpload),
         other if other < 0 => {
             Err(Refusal::new(ErrorCode::InvalidRequest, format!("timestamp {other} is invalid")))
         }
-        other => Ok(Some(OffsetSpec::Timestamp(other))),
+        other => Ok(OffsetSpec::Timestamp(other)),
     }
 }
 
@@ -84,13 +85,8 @@ async fn find(
         topic,
         partition(requested.partition_index)?,
     )?;
-    match parse_timestamp(requested.timestamp)? {
-        Some(at) => {
-            let expected = epoch(requested.current_leader_epoch);
-            offsets::find(&context.state, &handle, expected, at, isolation).await
-        }
-        None => Ok(OffsetLookup::default()),
-    }
+    let at = parse_timestamp(requested.timestamp)?;
+    offsets::find(&context.state, &handle, epoch(requested.current_leader_epoch), at, isolation).await
 }
 
 /// Deletes the records below an offset; -1 means the high watermark.

@@ -253,6 +253,7 @@ impl Reconciler {
         if shared.is_deleted() != topic.is_deleted() || shared.topic_name() != topic.name {
             shared.set_topic(self.traffic_of(topic), topic.is_deleted());
         }
+        shared.tier().set_enabled(config.tiering.is_enabled());
         let recorded = image.directory_of(self.state.node_id);
         let directory = self.state.directories.place(partition, recorded);
         let topic_name = topic.name.clone();

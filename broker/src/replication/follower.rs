@@ -30,7 +30,7 @@ use crate::channel::broker_address;
 use crate::channel::{self, MAX_MESSAGE_BYTES};
 use crate::registration::Registration;
 use crate::replication_window::{ReleasedBytes, WindowPermit};
-use crate::shard::command::{Command, LeaderResponse};
+use crate::shard::command::{Command, LeaderResponse, LeaderStart};
 use crate::shard::handle::ShardHandle;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -512,7 +512,9 @@ async fn handle_reply(slots: &mut Slots, reply: FollowReply) {
             epoch: LeaderEpoch::new(diverging.epoch),
             end: Offset::new(diverging.end_offset),
         },
-        Some(follow_reply::Outcome::StartAt(offset)) => LeaderResponse::StartAt(Offset::new(offset)),
+        Some(follow_reply::Outcome::StartAt(offset)) => {
+            LeaderResponse::StartAt(LeaderStart { offset: Offset::new(offset), producers: reply.producers })
+        }
         Some(follow_reply::Outcome::Error(detail)) => {
             slots.remove(followed.partition);
             let code = status::code_of(&detail);

@@ -30,7 +30,7 @@ use copier::{Copier, InFlightCopies};
 use sender::{Credit, Sender, SenderCommand};
 use subscription::Subscription;
 
-use crate::shard::command::{Command, Subscribe, SubscribeOutcome};
+use crate::shard::command::{Command, LeaderStart, Subscribe, SubscribeOutcome};
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 use crate::wake_set::WakeSet;
@@ -192,7 +192,7 @@ impl StreamReader {
         let event =
             FollowerSuspended { follower: ReplicaIdentity { node, broker_epoch, directory }, leader_epoch };
         handle.send_waiting(Command::FollowerSuspended { partition, suspension: event }).await;
-        let log_start = handle.shared().log_start();
+        let log_start = handle.shared().local_log_start();
         // Check after reading the offset: a shard gives up leadership before it publishes later offsets.
         if handle.shared().leader_epoch() != Some(leader_epoch) {
             return Ok(());
@@ -233,20 +233,20 @@ impl StreamReader {
             self.report_gone(slot, &accepted.handle).await;
             self.send_to_sender(SenderCommand::Leave(slot)).await?;
         }
-        let outcome = match self.subscribe(&follow).await {
+        let reply = match self.subscribe(&follow).await {
             Ok(NewSubscription { handle, follower, subscription, watermark }) => {
                 self.slots.insert(slot, AcceptedSubscription { handle, epoch: subscription.epoch, follower });
                 // The sender must know the slot before its reply and its data go out.
                 self.send_to_sender(SenderCommand::Join(slot, *subscription)).await?;
                 self.wake.mark(slot);
-                follow_reply::Outcome::Accepted(watermark)
+                reply_with(follow_reply::Outcome::Accepted(watermark))
             }
-            Err(outcome) => *outcome,
+            Err(reply) => *reply,
         };
-        self.send_to_sender(SenderCommand::Reply(FollowReply { slot, outcome: Some(outcome) })).await
+        self.send_to_sender(SenderCommand::Reply(FollowReply { slot, ..reply })).await
     }
 
-    async fn subscribe(&self, follow: &Follow) -> Result<NewSubscription, Box<follow_reply::Outcome>> {
+    async fn subscribe(&self, follow: &Follow) -> Result<NewSubscription, Box<FollowReply>> {
         let (Some(topic), Some(directory)) =
             (TopicId::from_slice(&follow.topic_id), DirectoryId::from_slice(&follow.directory_id))
         else {
@@ -299,11 +299,12 @@ impl StreamReader {
             }
             Ok(SubscribeOutcome::Diverging { epoch, end }) => {
                 let diverging = Diverging { epoch: epoch.get(), end_offset: end.get() };
-                Err(Box::new(follow_reply::Outcome::Diverging(diverging)))
+                Err(Box::new(reply_with(follow_reply::Outcome::Diverging(diverging))))
             }
-            Ok(SubscribeOutcome::StartAt(offset)) => {
-                Err(Box::new(follow_reply::Outcome::StartAt(offset.get())))
-            }
+            Ok(SubscribeOutcome::StartAt(LeaderStart { offset, producers })) => Err(Box::new(FollowReply {
+                producers,
+                ..reply_with(follow_reply::Outcome::StartAt(offset.get()))
+            })),
             Ok(SubscribeOutcome::Refused(code)) => Err(refused(code, "the leader refused the subscription")),
             Err(_) => Err(refused(ErrorCode::NotLeaderOrFollower, "the partition is closing")),
         }
@@ -317,6 +318,11 @@ struct NewSubscription {
     watermark: Watermark,
 }
 
-fn refused(code: ErrorCode, message: &str) -> Box<follow_reply::Outcome> {
-    Box::new(follow_reply::Outcome::Error(status::detail(code, message)))
+fn refused(code: ErrorCode, message: &str) -> Box<FollowReply> {
+    Box::new(reply_with(follow_reply::Outcome::Error(status::detail(code, message))))
+}
+
+/// Without its slot.
+fn reply_with(outcome: follow_reply::Outcome) -> FollowReply {
+    FollowReply { outcome: Some(outcome), ..FollowReply::default() }
 }

@@ -13,7 +13,7 @@ use vltava_transport::client_log;
 
 use super::item_results::{merge_in_order, remove_refused};
 use super::{Caller, Operation, Resource, TopicRef, authorise, may, target};
-use crate::configs::{self, check_allowed, check_changeable};
+use crate::configs::{self, check_allowed, check_changeable, check_store};
 use crate::controller_client::controller_channel;
 use crate::quorum::survey;
 use crate::state::BrokerState;
@@ -83,6 +83,7 @@ pub async fn create_topics(
     let refused = remove_refused(&mut request.topics, |topic| {
         let refusal = authorise_create(caller, &topic.name)
             .and_then(|()| authorise_target(caller, &topic.configs))
+            .and_then(|()| check_store(&state.options, &topic.configs))
             .err()?;
         let name = topic.name.clone();
         Some(v1::CreatedTopic { name, error: Some(refusal.into()), ..v1::CreatedTopic::default() })
@@ -321,7 +322,10 @@ pub async fn alter_configs(
     match resource {
         Resource::Cluster => check_changeable(request.set.keys().chain(&request.clear))?,
         Resource::Group(_) => check_allowed(&state.options, &request.set)?,
-        Resource::Topic(_) => authorise_target(caller, &request.set)?,
+        Resource::Topic(_) => {
+            authorise_target(caller, &request.set)?;
+            check_store(&state.options, &request.set)?;
+        }
         Resource::TransactionalId(_) | Resource::User(_) => {}
     }
     forward_and_wait!(state, caller, request, admin::alter_configs)

@@ -104,7 +104,7 @@ impl PendingAppend {
             let refusal = target::explain(state, handle.partition(), code);
             // This lets Kafka's producers tell a log that lost their state to retention from one that has not
             // seen them yet: they reset.
-            let log_start = (code == ErrorCode::UnknownProducerId).then(|| handle.shared().log_start());
+            let log_start = (code == ErrorCode::UnknownProducerId).then(|| handle.shared().local_log_start());
             let is_in_doubt = matches!(unacknowledged, ProduceFailure::InDoubt(_));
             AppendFailure { refusal: Refusal { log_start, ..refusal }, records: Vec::new(), is_in_doubt }
         })?;

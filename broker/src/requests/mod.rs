@@ -29,6 +29,7 @@ pub mod markers;
 pub mod membership;
 pub mod offsets;
 pub mod read;
+pub mod remote;
 pub mod target;
 mod unread;
 pub mod validation;

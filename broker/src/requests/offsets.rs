@@ -6,7 +6,7 @@ use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
 
 use super::read::Isolation;
 use super::target::explain;
-use super::{Caller, Operation, Resource, TopicRef, target};
+use super::{Caller, Operation, Resource, TopicRef, remote, target};
 use crate::shard::command::Command;
 use crate::shard::handle::PartitionHandle;
 use crate::shard::shared::PartitionShared;
@@ -23,6 +23,12 @@ pub enum OffsetSpec {
     Timestamp(i64),
     /// The first record that has the largest timestamp of all.
     MaxTimestamp,
+    /// The first offset that can be read without the remote store.
+    EarliestLocal,
+    /// The last offset in the remote store.
+    LatestTiered,
+    /// The first offset that has yet to be uploaded, once the store has any.
+    EarliestPendingUpload,
 }
 
 /// The result of an offset lookup.
@@ -51,7 +57,27 @@ pub async fn find(
     // Before the high watermark is read: it may reach the epoch meanwhile.
     let is_behind = is_behind(shared, epoch_start);
     match at {
-        OffsetSpec::Earliest => Ok(found(shared.log_start())),
+        OffsetSpec::Earliest => shared
+            .known_log_start()
+            .map(found)
+            .ok_or_else(|| remote::unavailable(shared, ErrorCode::OffsetNotAvailable)),
+        OffsetSpec::EarliestLocal => Ok(found(shared.local_log_start().max(shared.log_start()))),
+        OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload if !shared.tier().is_enabled() => {
+            Ok(OffsetLookup::default())
+        }
+        OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => {
+            let led = shared
+                .led_tier()
+                .ok_or_else(|| remote::unavailable(shared, ErrorCode::OffsetNotAvailable))?;
+            Ok(match led.manifest.end() {
+                _ if led.manifest.is_empty() => OffsetLookup::default(),
+                end if at == OffsetSpec::EarliestPendingUpload => found(end),
+                end => {
+                    let last = Offset::new(end.get() - 1);
+                    OffsetLookup { leader_epoch: led.manifest.epoch_of(last), ..found(last) }
+                }
+            })
+        }
         OffsetSpec::Latest | OffsetSpec::MaxTimestamp if is_behind => {
             Err(explain(ErrorCode::OffsetNotAvailable))
         }
@@ -63,18 +89,28 @@ pub async fn find(
                 OffsetSpec::Timestamp(timestamp) => reader.offset_for_timestamp(timestamp, committed),
                 _ => reader.offset_of_latest_timestamp(committed),
             };
-            let hit = vltava_threads::offload(search).await;
-            match hit {
-                Ok(Ok(Some(hit))) => Ok(OffsetLookup {
+            let local = match vltava_threads::offload(search).await {
+                Ok(hit) => hit.map_err(|error| unreadable(handle, &searched, &error))?,
+                Err(error) => std::panic::resume_unwind(error.into_panic()),
+            };
+            let timestamp_ms =
+                if let OffsetSpec::Timestamp(timestamp_ms) = at { Some(timestamp_ms) } else { None };
+            let older =
+                Box::pin(remote::find(state, shared, timestamp_ms, local.map(|hit| hit.timestamp_ms)))
+                    .await?;
+            match older.or(local) {
+                // Retention of the whole log may be ahead of that of the local one.
+                Some(hit) if shared.tier().is_enabled() && hit.offset < shared.log_start() => {
+                    Ok(found(shared.log_start()))
+                }
+                Some(hit) => Ok(OffsetLookup {
                     offset: Some(hit.offset),
                     timestamp_ms: Some(hit.timestamp_ms),
                     leader_epoch: hit.leader_epoch,
                 }),
                 // An acknowledged record above the high watermark may match.
-                Ok(Ok(None)) if is_behind => Err(explain(ErrorCode::OffsetNotAvailable)),
-                Ok(Ok(None)) => Ok(OffsetLookup::default()),
-                Ok(Err(error)) => Err(unreadable(handle, &searched, &error)),
-                Err(error) => std::panic::resume_unwind(error.into_panic()),
+                None if is_behind => Err(explain(ErrorCode::OffsetNotAvailable)),
+                None => Ok(OffsetLookup::default()),
             }
         }
     }
@@ -114,28 +150,37 @@ pub async fn delete_records(
     if is_behind(handle.shared(), epoch_start) && !before.is_some_and(is_known) {
         return Err(explain(ErrorCode::OffsetNotAvailable));
     }
+    let mut before = before;
+    if handle.shared().tier().is_enabled() {
+        // The store first: the next leader would find the records there.
+        let committed = handle.shared().high_watermark();
+        match *before.get_or_insert(committed) {
+            offset if offset <= committed => remote::delete(handle.shared(), offset).await?,
+            offset => return Err(beyond_end(handle.shared(), offset)),
+        }
+    }
     let (reply, receiver) = oneshot::channel();
     let command = Command::DeleteRecords { partition: handle.partition(), before, reply };
     handle.send(command).map_err(|_| explain(ErrorCode::ThrottlingQuotaExceeded))?;
     let deleted =
         receiver.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower)).map_err(|code| match before {
-            Some(before) if code == ErrorCode::OffsetOutOfRange => {
-                let start = handle.shared().log_start();
-                let committed = handle.shared().high_watermark();
-                let message = format!(
-                    "the partition holds offsets {start} to {committed}, and {before} is beyond them"
-                );
-                Refusal {
-                    log_start: Some(start),
-                    high_watermark: Some(committed),
-                    ..Refusal::new(code, message)
-                }
-            }
+            Some(before) if code == ErrorCode::OffsetOutOfRange => beyond_end(handle.shared(), before),
             _ => explain(code),
         })?;
+    let deleted = if handle.shared().tier().is_enabled() { handle.shared().log_start() } else { deleted };
     // Kafka Streams does this constantly with the records that it has processed.
     let topic = Resource::Topic(&handle.shared().topic_name()).to_string();
     let change = format!("records of partition {partition} below {deleted} deleted");
     caller.log_change_of_series("delete_records", &topic, &change);
     Ok(deleted)
+}
+
+fn beyond_end(shared: &PartitionShared, before: Offset) -> Refusal {
+    let (start, committed) = (shared.log_start(), shared.high_watermark());
+    let message = format!("the partition holds offsets {start} to {committed}, and {before} is beyond them");
+    Refusal {
+        log_start: Some(start),
+        high_watermark: Some(committed),
+        ..Refusal::new(ErrorCode::OffsetOutOfRange, message)
+    }
 }

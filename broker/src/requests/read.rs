@@ -5,11 +5,14 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::select_ok;
 use tokio::time::Instant;
 use vltava_commitlog::log::{AbortedTransaction, LogReader, ReadError};
 use vltava_model::batch::BatchHeader;
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal};
 
+use super::remote;
 use super::target::explain;
 use crate::shard::handle::PartitionHandle;
 pub use crate::shard::shared::Isolation;
@@ -17,6 +20,8 @@ use crate::state::BrokerState;
 
 /// A read from several partitions lets the worker's other connections run after so many bytes.
 const YIELD_BYTES: usize = 512 << 10;
+/// For how many of its partitions one read has downloads from the remote store under way.
+const DOWNLOADS_MAX: usize = 8;
 
 /// Where to read.
 #[derive(Clone)]
@@ -29,6 +34,12 @@ pub struct Position {
     /// The leader epoch that the client expects.
     pub epoch: Option<LeaderEpoch>,
     pub isolation: Isolation,
+}
+
+impl Position {
+    fn is_remote(&self) -> bool {
+        remote::is_remote(self.handle.shared(), self.offset)
+    }
 }
 
 /// Committed batches.
@@ -69,6 +80,9 @@ struct AvailableBytes {
 /// Reads from several partitions. Returns when `min_bytes` are available, the deadline has passed, or one
 /// partition can't be read: one result per position, in order. `grant` is called before reading with the
 /// number of bytes, and may allow fewer.
+///
+/// If some records have to come from the remote store, it returns as soon as there are any, and `remote.fetch.max.wait.ms`
+/// takes the place of the deadline. It never holds back the records of other partitions for them.
 pub async fn read_any(
     state: &Arc<BrokerState>,
     positions: &[Position],
@@ -77,11 +91,23 @@ pub async fn read_any(
 ) -> Vec<Result<Slice, Refusal>> {
     let mut measured: Vec<_> =
         positions.iter().map(|position| AvailableBytes { bytes: 0, up_to: position.offset }).collect();
+    let (limits, mut download) = match state
+        .remote
+        .as_ref()
+        .filter(|_| positions.iter().any(Position::is_remote))
+    {
+        Some(remote) => {
+            let deadline = Instant::now() + remote.config.fetch_wait;
+            (Limits { min_bytes: 1, deadline, ..limits }, Some(Box::pin(first_download(state, positions))))
+        }
+        None => (limits, None),
+    };
+    let mut is_downloaded = false;
     loop {
         // Register before checking, so that no wakeup is missed.
         let mut moved: Vec<_> =
             positions.iter().map(|position| Box::pin(position.handle.shared().changed())).collect();
-        let is_expired = limits.deadline <= Instant::now();
+        let is_expired = is_downloaded || limits.deadline <= Instant::now();
         if is_expired || is_enough(positions, &mut measured, limits).await {
             let results = read_all(state, positions, grant(limits.max_bytes)).await;
             if is_expired || limits.min_bytes == 0 || !results.iter().all(is_empty) {
@@ -90,10 +116,24 @@ pub async fn read_any(
         }
         let any = poll_fn(|context| {
             let has_moved = moved.iter_mut().any(|moved| moved.as_mut().poll(context).is_ready());
-            if has_moved { Poll::Ready(()) } else { Poll::Pending }
+            is_downloaded =
+                download.as_mut().is_some_and(|download| download.as_mut().poll(context).is_ready());
+            if has_moved || is_downloaded { Poll::Ready(()) } else { Poll::Pending }
         });
         // After a timeout, whatever is available is read.
         let _ = tokio::time::timeout_at(limits.deadline, any).await;
+    }
+}
+
+/// Completes when the remote store's batches for one position are in memory. Errors wait for the deadline, since clients
+/// repeat a failed fetch at once.
+async fn first_download(state: &BrokerState, positions: &[Position]) {
+    let remote = positions.iter().filter(|position| position.is_remote()).take(DOWNLOADS_MAX);
+    let reads: Vec<_> = remote
+        .map(|it| Box::pin(remote::read(state, it.handle.shared(), it.offset, (it.offset, 1))))
+        .collect();
+    if reads.is_empty() || select_ok(reads).await.is_err() {
+        std::future::pending().await
     }
 }
 
@@ -111,6 +151,9 @@ async fn is_enough(positions: &[Position], measured: &mut [AvailableBytes], limi
         let Ok((_, _, reader)) = shared.check_leader(position.epoch) else { return true };
         if position.offset < shared.log_start() || position.offset > shared.log_end() {
             return true;
+        }
+        if position.is_remote() {
+            continue;
         }
         let committed = shared.readable_end(position.isolation);
         while measured.up_to < committed && measured.bytes < position.max_bytes.max(1) {
@@ -151,6 +194,7 @@ async fn read_all(
     let mut results = Vec::with_capacity(positions.len());
     let mut bytes = 0;
     let mut yielded_at = 0;
+    let mut downloads = 0;
     for position in positions {
         if bytes - yielded_at >= YIELD_BYTES {
             tokio::task::yield_now().await;
@@ -162,8 +206,15 @@ async fn read_all(
             results.push(Ok(empty));
             continue;
         }
-        let result =
-            read(state, &Position { max_bytes: position.max_bytes.min(remaining), ..position.clone() }).await;
+        let position = Position { max_bytes: position.max_bytes.min(remaining), ..position.clone() };
+        let result = if position.is_remote() {
+            let at_hand =
+                (downloads < DOWNLOADS_MAX).then(|| read(state, &position).now_or_never()).flatten();
+            downloads += usize::from(at_hand.is_none());
+            at_hand.unwrap_or_else(|| Ok(empty.clone()))
+        } else {
+            read(state, &position).await
+        };
         match result {
             // This partition's first batch exceeds the remaining bytes.
             Ok(slice) if bytes > 0 && slice.bytes.len() > remaining => results.push(Ok(empty)),
@@ -215,8 +266,15 @@ pub async fn read_uncounted(state: &Arc<BrokerState>, position: &Position) -> Re
         // At the end, or beyond the high watermark of a new leader that has not caught up with it yet.
         return Ok(Slice::empty(position.offset));
     }
+    if position.is_remote() {
+        return Box::pin(read_remote(state, position, committed)).await;
+    }
     match read_isolated(&reader, position, committed).await {
         Ok(slice) => Ok(slice),
+        // The records have left the local log meanwhile.
+        Err(ReadError::OutOfRange { start, .. }) if shared.tier().is_enabled() && position.offset < start => {
+            Box::pin(read_remote(state, position, committed)).await
+        }
         Err(ReadError::OutOfRange { .. }) => {
             Err(out_of_range(position.offset, shared.log_start(), committed))
         }
@@ -224,6 +282,21 @@ pub async fn read_uncounted(state: &Arc<BrokerState>, position: &Position) -> Re
             shared.report_read_error(&reader, &error);
             Err(explain(ErrorCode::KafkaStorageError))
         }
+    }
+}
+
+async fn read_remote(state: &BrokerState, position: &Position, committed: Offset) -> Result<Slice, Refusal> {
+    let shared = position.handle.shared();
+    match remote::read(state, shared, position.offset, (committed, position.max_bytes)).await {
+        Ok(read) => {
+            let aborted =
+                if position.isolation == Isolation::ReadCommitted { read.aborted } else { Vec::new() };
+            Ok(Slice { bytes: read.bytes, next: read.end, aborted })
+        }
+        Err(_) if position.offset < shared.log_start() => {
+            Err(out_of_range(position.offset, shared.log_start(), committed))
+        }
+        Err(refusal) => Err(refusal),
     }
 }
 

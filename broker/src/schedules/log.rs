@@ -32,7 +32,7 @@ impl ScheduleLog for LedLog {
 
     fn start(&self) -> Offset {
         // The reader's moves first.
-        self.shared.log_start().max(self.reader.log_start())
+        self.shared.local_log_start().max(self.reader.log_start())
     }
 
     fn read(&self, from: Offset, bytes_max: usize) -> Result<CommittedBatches, LogError> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use tokio::sync::oneshot;
 use vltava_commitlog::log::{CompactionResult, EpochRule, Log, LogReader};
 use vltava_metadata::PartitionImage;
@@ -117,7 +118,7 @@ pub enum SubscribeOutcome {
         end: Offset,
     },
     /// The follower's log ends below the leader's log start.
-    StartAt(Offset),
+    StartAt(LeaderStart),
     Refused(ErrorCode),
 }
 
@@ -133,7 +134,14 @@ pub enum LeaderResponse {
         end: Offset,
     },
     /// The local log ends below the leader's log start.
-    StartAt(Offset),
+    StartAt(LeaderStart),
+}
+
+/// Where a follower begins anew.
+pub struct LeaderStart {
+    pub offset: Offset,
+    /// The state of the producers there, or nothing. A tiered topic's local log may be much shorter than their sessions.
+    pub producers: Bytes,
 }
 
 /// A partition's state in committed metadata.
@@ -220,6 +228,10 @@ pub enum Command {
         before: Option<Offset>,
         /// The new log start.
         reply: oneshot::Sender<Result<Offset, ErrorCode>>,
+    },
+    /// A follower has read a manifest, and may delete more of what its leader has deleted.
+    ManifestRead {
+        partition: TopicPartition,
     },
     /// Runs a callback on a partition's log. The callback must be quick.
     Inspect {

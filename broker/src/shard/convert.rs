@@ -7,7 +7,7 @@ use vltava_commitlog::log::{Log, LogConfig};
 use vltava_metadata::PartitionImage;
 use vltava_model::Offset;
 use vltava_model::batch::Batch;
-use vltava_model::configs::{ClusterConfig, TopicConfig};
+use vltava_model::configs::{ClusterConfig, Tiering, TopicConfig};
 use vltava_partition::{
     Assignment, Durability, LeaderRecovery, LocalLog, PartitionSettings, PartitionState, UncleanElection,
 };
@@ -69,7 +69,13 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         takes_dead_letters: _,
         // Read by `schedules/`, by retention, and when a client's batch is checked.
         delivery: _,
+        tiering,
     } = config;
+    // The limits of the whole log apply in `tiering/`.
+    let (retention_ms, retention_bytes) = match tiering {
+        Tiering::Copying(copy) => (copy.local_retention_ms, copy.local_retention_bytes),
+        Tiering::Off | Tiering::ReadOnly | Tiering::Deleting => (retention_ms, retention_bytes),
+    };
     // The active segment is never compacted.
     let segment_ms = if cleanup.compact { segment_ms.min(max_compaction_lag_ms) } else { segment_ms };
     LogConfig {

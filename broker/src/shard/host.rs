@@ -4,11 +4,13 @@ mod effects;
 mod flush;
 mod maintenance;
 mod produce;
+mod tiering;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::oneshot;
 use vltava_commitlog::durability::EntryBody;
 use vltava_commitlog::log::{Log, LogReader};
@@ -20,7 +22,7 @@ use vltava_partition::{
 };
 
 use self::flush::{EpochSaveState, FlushState};
-use super::command::{Assign, ProduceAck, ProduceFailure, Subscribe};
+use super::command::{Assign, LeaderResponse, LeaderStart, ProduceAck, ProduceFailure, Subscribe};
 use super::convert::{are_contiguous, assignment, local_log, log_config, settings};
 use super::group::Durable;
 use super::shared::PartitionShared;
@@ -76,6 +78,8 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Payload {
     /// Batches from clients or the leader, in order, with their offsets set.
     pub batches: Vec<Batch>,
+    /// The leader's state of the producers, for a log that begins anew.
+    producers: Bytes,
     /// The requests that this step completes.
     acks: Vec<Ack>,
     status: StepStatus,
@@ -286,11 +290,11 @@ impl Host {
         self.shared.set_durable_end(offsets.durable_end);
         let moved = offsets.log_end != self.shared.log_end()
             || offsets.high_watermark != self.shared.high_watermark()
-            || offsets.log_start != self.shared.log_start();
+            || offsets.log_start != self.shared.local_log_start();
         if !moved {
             return;
         }
-        let has_log_start_moved = offsets.log_start != self.shared.log_start();
+        let has_log_start_moved = offsets.log_start != self.shared.local_log_start();
         let grew = offsets.log_end != self.shared.log_end();
         if offsets.high_watermark != self.shared.high_watermark() {
             self.log.commit(offsets.high_watermark);
@@ -420,10 +424,33 @@ impl Host {
                 batch_epochs.push((epoch, header.base_offset));
             }
         }
+        let log_start = self.accepted_start(leader_epoch, log_start);
         let data =
             LeaderData { leader_epoch, base_offset, end_offset, batch_epochs, high_watermark, log_start };
         let event = Event::LeaderData(data);
         self.step(turn, event, Payload { batches, ..Payload::default() });
+    }
+
+    /// Acts on a message of the leader that has no batches.
+    pub fn leader_response(
+        &mut self,
+        turn: &mut Turn<'_>,
+        leader_epoch: LeaderEpoch,
+        response: LeaderResponse,
+    ) {
+        let mut payload = Payload::default();
+        let event = match response {
+            LeaderResponse::Watermark { high_watermark, log_start } => {
+                let log_start = self.accepted_start(leader_epoch, log_start);
+                Event::LeaderWatermark { leader_epoch, high_watermark, log_start }
+            }
+            LeaderResponse::Diverging { epoch, end } => Event::LeaderDiverging { leader_epoch, epoch, end },
+            LeaderResponse::StartAt(LeaderStart { offset, producers }) => {
+                payload.producers = producers;
+                Event::LeaderStartAt { leader_epoch, log_start: offset }
+            }
+        };
+        self.step(turn, event, payload);
     }
 
     /// Suspends appends temporarily, and tells the other replicas.

@@ -1,7 +1,7 @@
 //! The state of a partition that can be read without asking its shard: role, epoch, offsets, and access to
 //! its log.
 //!
-//! Written by the owning shard only, except for its topic and what its schedule needs. Readers see a consistent snapshot of (role, epoch,
+//! Written by the owning shard only, except for its topic, its tier and what its schedule needs. Readers see a consistent snapshot of (role, epoch,
 //! log) and watermarks that only rise within it.
 
 use std::io;
@@ -11,10 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 use vltava_commitlog::log::{LogReader, NewerFormat, ReadError};
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
 
 use crate::damage_tracker::Cause;
 use crate::metrics::traffic::{TopicTraffic, Traffic};
+use crate::tier_state::{LedTier, TierState};
 
 /// Which records a reader gets: Kafka's `isolation.level`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,6 +74,7 @@ pub struct PartitionShared {
     durable_end: AtomicU64,
     scheduled_from: AtomicU64,
     replacements_from: AtomicU64,
+    tier: TierState,
     moved: Notify,
     on_damage: DamageHook,
 }
@@ -91,6 +94,7 @@ impl PartitionShared {
             durable_end: AtomicU64::new(0),
             scheduled_from: AtomicU64::new(0),
             replacements_from: AtomicU64::new(0),
+            tier: TierState::default(),
             moved: Notify::new(),
             on_damage,
         }
@@ -148,8 +152,36 @@ impl PartitionShared {
         }
     }
 
-    /// The first offset that can be read.
+    pub const fn tier(&self) -> &TierState {
+        &self.tier
+    }
+
+    /// The store's part of the log, if this broker leads and has read its manifest.
+    pub fn led_tier(&self) -> Option<LedTier> {
+        self.tier.led(self.leader_epoch().filter(|_| self.tier.is_enabled())?)
+    }
+
+    /// The first offset that can be read, from the local log or from the remote store; `None` until the manifest is read.
+    pub fn known_log_start(&self) -> Option<Offset> {
+        // In this order: a manifest is published before its records leave the local log.
+        let local = self.local_log_start();
+        if !self.tier.is_enabled() {
+            return Some(local);
+        }
+        let Some(LedTier { manifest, .. }) = self.led_tier() else {
+            return Some(local)
+                .filter(|local| *local == Offset::ZERO || seeded(SeededBug::TakesLocalStartForLogStart));
+        };
+        Some(if manifest.is_empty() { manifest.log_start().max(local) } else { manifest.log_start() })
+    }
+
+    /// As [`Self::known_log_start`]; 0 while that is not known, so that nobody skips records.
     pub fn log_start(&self) -> Offset {
+        self.known_log_start().unwrap_or(Offset::ZERO)
+    }
+
+    /// The first offset of the log on this broker's disk, which is all that replication knows of.
+    pub fn local_log_start(&self) -> Offset {
         Offset::new(self.log_start.load(Ordering::Acquire))
     }
 
@@ -164,7 +196,7 @@ impl PartitionShared {
         // In this order: a transaction that begins meanwhile lies above this watermark.
         let committed = self.high_watermark();
         let unstable = Offset::new(self.first_unstable.load(Ordering::Acquire));
-        committed.min(unstable.max(self.log_start()))
+        committed.min(unstable.max(self.local_log_start()))
     }
 
     /// The first offset that a reader does not get yet.

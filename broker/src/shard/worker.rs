@@ -13,7 +13,7 @@ use vltava_partition::{Event, Time};
 use vltava_threads::Notifier;
 use vltava_threads::queue::{self, Disconnected, Receiver};
 
-use super::command::{Assign, Command, LeaderResponse, Produce, ProduceFailure, SubscribeOutcome};
+use super::command::{Assign, Command, Produce, ProduceFailure, SubscribeOutcome};
 use super::group::{Completion, JournalGroups};
 use super::handle::ShardHandle;
 use super::host::{Host, Payload};
@@ -353,17 +353,11 @@ impl Worker {
                 });
                 drop(permit);
             }
-            Command::LeaderResponse { partition, epoch: leader_epoch, response } => {
-                let event = match response {
-                    LeaderResponse::Watermark { high_watermark, log_start } => {
-                        Event::LeaderWatermark { leader_epoch, high_watermark, log_start }
-                    }
-                    LeaderResponse::Diverging { epoch, end } => {
-                        Event::LeaderDiverging { leader_epoch, epoch, end }
-                    }
-                    LeaderResponse::StartAt(log_start) => Event::LeaderStartAt { leader_epoch, log_start },
-                };
-                self.with_host(partition, |host, turn| host.step(turn, event, Payload::default()));
+            Command::LeaderResponse { partition, epoch, response } => {
+                self.with_host(partition, |host, turn| host.leader_response(turn, epoch, response));
+            }
+            Command::ManifestRead { partition } => {
+                self.with_host(partition, |host, turn| host.follow_leader_start(turn));
             }
             Command::StreamLost { partition, epoch } => {
                 let event = Event::StreamLost { leader_epoch: epoch };

@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use vltava_access::Access;
+use vltava_broker::options::{BrokerOptions, TieringOptions};
 use vltava_broker::{Broker, BrokerHandle};
 use vltava_controller::{Controller, ControllerHandle};
 use vltava_model::NodeId;
@@ -23,6 +24,7 @@ use vltava_node::limits::Descriptors;
 use vltava_node::metrics::Metrics;
 use vltava_node::shutdown::Stages;
 use vltava_node::watchdog::Watchdog;
+use vltava_remote_log::Store;
 use vltava_storage::{FilePool, RealStorage};
 use vltava_transport::Listener;
 
@@ -54,6 +56,8 @@ pub enum StartError {
     Listener(#[from] io::Error),
     #[error("the controller did not start: {0}")]
     Controller(#[from] vltava_controller::StartError),
+    #[error("{0}: check remote.log.storage.url, and the settings for it in the environment")]
+    RemoteStore(#[from] vltava_remote_log::StoreError),
     #[error("the broker did not start: {0}")]
     Broker(#[from] vltava_broker::StartError),
     #[error("the node did not start: {0}")]
@@ -170,6 +174,10 @@ pub async fn run_node(
         watchers.push(tokio::spawn(certificates.clone().watch()));
     }
 
+    let tiering = match config.tiering.clone().filter(|_| config.roles.broker()) {
+        Some(config) => Some(TieringOptions { store: Store::open(&config.url)?, config }),
+        None => None,
+    };
     let files = FilePool::new(RealStorage::shared(), descriptors.files, std::thread::sleep);
     if let Some((listener, access)) = control {
         let options = options::controller(
@@ -202,6 +210,7 @@ pub async fn run_node(
                 &diagnostics,
                 &fatal,
             );
+            let options = BrokerOptions { tiering, ..options };
             let listener = certificates.secure(&ListenerName::Grpc, listener);
             // Reads journals, which blocks.
             let start = tokio::task::spawn_blocking(move || Broker::start(options, listener));

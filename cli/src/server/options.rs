@@ -155,6 +155,8 @@ pub fn broker(
             buffer_bytes: usize::try_from(*cleaner_buffer_bytes).unwrap_or(usize::MAX),
             bytes_per_second: NonZeroU64::new(*cleaner_bytes_per_second).unwrap_or(NonZeroU64::MIN),
         },
+        // Opening its store may fail.
+        tiering: None,
         min_free_bytes: *free_bytes_min,
         tail_bytes: *tail_bytes,
         shutdown_timeout: *controlled_shutdown_timeout,

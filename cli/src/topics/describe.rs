@@ -7,6 +7,7 @@ use clap::Args;
 use serde::Serialize;
 use vltava_proto::v1::{PartitionDescription, TopicDescription};
 
+use super::remote_view::RemoteView;
 use super::schedule_view::ScheduleView;
 use super::topic_id;
 use crate::args::Context;
@@ -74,6 +75,9 @@ struct Partition {
     high_watermark: Option<u64>,
     /// Of the largest replica; `None` if brokers did not respond.
     size_bytes: Option<u64>,
+    /// With `remote.storage.enable`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remote: Option<RemoteView>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     damaged: Vec<DamagedReplicaView>,
     /// The worst one, with `--only-problems`.
@@ -180,6 +184,7 @@ impl From<PartitionDescription> for Partition {
             elr: metadata.elr,
             log_start_offset: description.log_start_offset,
             high_watermark: description.high_watermark,
+            remote: description.remote_log.map(RemoteView::from),
             size_bytes: None,
             problem: None,
             damaged: description
@@ -206,7 +211,9 @@ fn block(topic: &Topic) -> String {
     let headings =
         ["partition", "leader", "epoch", "replicas", "isr", "elr", "log start", "high watermark", "size"];
     let has_problems = topic.partitions.iter().any(|partition| partition.problem.is_some());
-    let headings: Vec<&str> = headings.into_iter().chain(has_problems.then_some("problem")).collect();
+    let is_tiered = topic.partitions.iter().any(|partition| partition.remote.is_some());
+    let headings = headings.into_iter().chain(RemoteView::HEADINGS.into_iter().filter(|_| is_tiered));
+    let headings: Vec<&str> = headings.chain(has_problems.then_some("problem")).collect();
     let mut rows = Rows::new(&headings);
     for partition in &topic.partitions {
         let cells = [
@@ -220,7 +227,8 @@ fn block(topic: &Topic) -> String {
             or_dash(partition.high_watermark),
             disk_usage::size_text(partition.size_bytes),
         ];
-        rows.add(cells.into_iter().chain(partition.problem.map(str::to_owned)));
+        let remote = RemoteView::cells(partition.remote.as_ref()).into_iter().filter(|_| is_tiered);
+        rows.add(cells.into_iter().chain(remote).chain(partition.problem.map(str::to_owned)));
     }
     let mut table: String = rows.render().lines().map(|line| format!("  {line}\n")).collect();
     for partition in &topic.partitions {
@@ -266,6 +274,7 @@ mod tests {
                 PartitionDescription {
                     metadata: Some(metadata(1, None)),
                     log_start_offset: None,
+                    remote_log: None,
                     high_watermark: None,
                     damaged_replicas: vec![DamagedReplica {
                         broker_id: 1,
@@ -276,6 +285,7 @@ mod tests {
                 PartitionDescription {
                     metadata: Some(metadata(0, Some(2))),
                     log_start_offset: Some(0),
+                    remote_log: None,
                     high_watermark: Some(10),
                     damaged_replicas: Vec::new(),
                 },

@@ -11,6 +11,7 @@ mod list;
 mod purge;
 mod reassign;
 mod records;
+mod remote_view;
 mod schedule_view;
 mod undelete;
 pub mod usage;

@@ -47,6 +47,12 @@ export const brokers = listPage(/** @type {List<BrokerRow>} */ ({
 /** @param {Directory} of */
 const directory = (of) => h("li", { key: of.path }, h("code", {}, of.path), room(of), h("span", { class: "quiet" }, `of ${bytes(of.disk_bytes)}; logs take ${bytes(of.log_bytes)}`));
 
+/** @type {(of: RemoteRequests) => Fact} */
+const remoteRequests = (of) => [
+  `Remote store: ${of.kind}`,
+  [count(of.requests, "request"), of.bytes > 0 && bytes(of.bytes), of.errors > 0 && `${number(of.errors)} failed`].filter(Boolean).join(", "),
+];
+
 export const broker = listPage(/** @type {List<ReplicaRow, BrokerAbout>} */ ({
   ...BROKER,
   title: "Replicas",
@@ -62,6 +68,7 @@ export const broker = listPage(/** @type {List<ReplicaRow, BrokerAbout>} */ ({
     ["Leads", count(about.leaders, "partition")],
     ["Rack", about.rack ?? NONE],
     ...about.endpoints.map(({ name, address }) => /** @type {Fact} */ ([name, address])),
+    ...about.remote_requests.map(remoteRequests),
   ],
   more: (about) => about.directories && h("ul", { class: "disks" }, about.directories.map(directory)),
   key: (row) => `${row.topic}/${row.partition}`,

@@ -4,7 +4,7 @@ import { createTopic, deleteTopic, restoreTopic, sendRecord } from "../changes.j
 import { mayChange } from "../cluster.js";
 import { changeButton } from "../dialog.js";
 import { h } from "../dom.js";
-import { ZONE, bytes, duration, inBothZones, local, number } from "../format.js";
+import { ZONE, bytes, count, duration, inBothZones, local, number } from "../format.js";
 import { listPage } from "../list.js";
 import { READ, WRITTEN, command, moving, none, rateFacts, to, toBroker, toTopic, warned } from "../parts.js";
 import { link, nameIn, withQuery } from "../route.js";
@@ -38,6 +38,18 @@ const scheduleFacts = (schedule) => (schedule ? [
   schedule.refused > 0 && ["Refused by the target", warned(number(schedule.refused), "warn")],
   schedule.hold !== null && ["Held back", warned(schedule.hold, "warn")],
 ] : []);
+
+/** @type {(remote: RemoteTotals | null) => Fact[]} */
+const remoteFacts = (remote) => (remote ? [
+  ["In the remote store", `${bytes(remote.bytes)} in ${count(remote.segments, "segment")}`],
+  ["Not copied yet", remote.unsaved_bytes ? `${bytes(remote.unsaved_bytes)}, for ${duration(remote.unsaved_age_ms)}` : "nothing"],
+] : []);
+
+/** @param {PartitionRow} row */
+const firstOffset = (row) => [
+  number(row.log_start_offset),
+  row.remote_end_offset !== null && h("small", {}, `remote below ${number(row.remote_end_offset)}, local from ${number(row.local_log_start_offset)}`),
+];
 
 export const topics = listPage(/** @type {List<TopicRow>} */ ({
   title: "Topics",
@@ -94,6 +106,7 @@ export const topic = listPage(/** @type {List<PartitionRow, TopicAbout>} */ ({
     ...scheduleFacts(about.schedule),
     ["Records", number(about.records)],
     ["Size", bytes(about.size_bytes)],
+    ...remoteFacts(about.remote),
     ["Replicas", number(about.replication_factor)],
     ["In-sync replicas needed", number(about.min_insync_replicas)],
     ...Object.entries(about.configs).map(([name, value]) => /** @type {Fact} */ ([name, configValue(name, value)])),
@@ -104,7 +117,7 @@ export const topic = listPage(/** @type {List<PartitionRow, TopicAbout>} */ ({
     { name: "leader", label: "Leader", show: (row) => (row.leader === null ? warned("none") : toBroker(row.leader)) },
     { label: "Replicas", show: (row) => row.replicas.join(", "), wide: 1 },
     { name: "not_in_sync", label: "Not in sync", number: true, show: behind },
-    { name: "log_start_offset", label: "First offset", show: (row) => number(row.log_start_offset), number: true, wide: 2 },
+    { name: "log_start_offset", label: "First offset", show: firstOffset, number: true, wide: 2 },
     { name: "high_watermark", label: "Next offset", show: (row) => number(row.high_watermark), number: true, wide: 2 },
     { name: "records", label: "Records", show: (row, params) => to("records", { name: nameIn(params), partition: row.partition }, number(row.records)), number: true },
     { name: "size_bytes", label: "Size", show: (row) => bytes(row.size_bytes), number: true, wide: 1 },

@@ -56,6 +56,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     warnings.extend(unwritten_dead_letters(&snapshot.conditions));
     warnings.extend(held_deliveries(&snapshot.conditions));
     warnings.extend(refused_deliveries(&snapshot.conditions));
+    warnings.extend(tiering_problems(&snapshot.conditions));
     warnings.extend(overdue_transactions(&snapshot.conditions));
     warnings.extend(throttled_clients(&snapshot.conditions));
     warnings
@@ -313,6 +314,24 @@ fn unwritten_dead_letters(conditions: &[BrokerCondition]) -> Option<Problem> {
         some_of(&names.into_iter().collect::<Vec<_>>())
     );
     Some(Problem::new("dead-letters", what, worst.cause.clone()))
+}
+
+fn tiering_problems(conditions: &[BrokerCondition]) -> impl Iterator<Item = Problem> {
+    [false, true].into_iter().filter_map(|is_read| {
+        let all = conditions.iter().flat_map(|broker| broker.tiering_problems.iter().map(|it| (broker.broker_id, it)));
+        let found: Vec<_> = all.filter(|(_, it)| it.is_read == is_read).collect();
+        let (broker, worst) = found.iter().max_by_key(|(_, it)| it.unsaved_bytes)?;
+        let topics: BTreeSet<String> = found.iter().map(|(_, it)| it.topic.clone()).collect();
+        let (topics, cause) = (some_of(&Vec::from_iter(topics)), &worst.cause);
+        if is_read {
+            let what = format!("broker {broker} can't read old records of {topics} from the remote store: {cause}");
+            let advice = "mend the store, or put the object back; `vltava topics delete-records` gives up its records and all before them";
+            return Some(Problem::new("remote-read", what, advice));
+        }
+        let unsaved = brokers::size(found.iter().map(|(_, it)| it.unsaved_bytes).sum());
+        let what = format!("broker {broker} can't use the remote store for {topics}, so records stay on the disks ({unsaved} not copied): {cause}");
+        Some(Problem::new("remote-store", what, "mend that before the disks are full, or enlarge them: copying goes on by itself"))
+    })
 }
 
 /// The first partition that `has_problem` with its topic, and the names of all topics that have one.

@@ -12,7 +12,7 @@ use vltava_model::{ErrorCode, Level, NodeId};
 use vltava_proto::v1::{AlterConfigsRequest, AlterConfigsResponse, MetadataRecord};
 
 use super::topic_rules::TopicRules;
-use super::{Decision, Refusal, View, delivery_rules};
+use super::{Decision, Refusal, View, delivery_rules, tiering_rules};
 use crate::elections::UncleanElection;
 
 /// The longest group id, in bytes: the longest string of Kafka's protocol.
@@ -43,11 +43,12 @@ pub fn decide(view: &View, request: &AlterConfigsRequest) -> Result<Decision<Alt
     }
     let known = view.image.configs();
     let is_changed = |key: &configs::ConfigKey| changes.contains_key(key.name());
-    if let ConfigTarget::Topic(topic) = &target
-        && (is_changed(&table::DELIVER_TO) || is_changed(&table::CLEANUP_POLICY))
-    {
+    if let ConfigTarget::Topic(topic) = &target {
         let own = |name: &str| changes.get(name).copied().unwrap_or_else(|| known.value(&target, name));
-        delivery_rules::check(view, topic, own, &BTreeMap::new())?;
+        if is_changed(&table::DELIVER_TO) || is_changed(&table::CLEANUP_POLICY) {
+            delivery_rules::check(view, topic, own, &BTreeMap::new())?;
+        }
+        tiering_rules::check(view, topic, own)?;
     }
     changes.retain(|name, value| known.value(&target, name) != *value);
     if let ConfigTarget::Topic(name) = &target
@@ -176,6 +177,11 @@ const GATED_CONFIGS: &[GatedConfig] = &[
     gated(&table::DRAINED, Level::DRAINED_BROKERS),
     gated(&table::DELETE_PROTECTION, Level::DELETE_PROTECTION),
     gated(&table::DELIVER_TO, Level::SCHEDULED_DELIVERY),
+    GatedConfig {
+        key: &table::REMOTE_STORAGE_ENABLE,
+        level: Level::TIERED_STORAGE,
+        is_readable: |_, value| value.eq_ignore_ascii_case("false"),
+    },
     GatedConfig {
         key: &table::MAX_MESSAGE_BYTES,
         level: Level::MESSAGES_OF_ANY_SIZE,

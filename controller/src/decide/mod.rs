@@ -25,6 +25,7 @@ mod access_rules;
 mod delivery_rules;
 mod entries;
 mod isr_removal;
+mod tiering_rules;
 mod topic_rules;
 mod view;
 

@@ -49,6 +49,8 @@ impl Level {
     pub const SHARE_GROUPS: Self = Self(3);
     /// `deliver.to`: brokers of earlier releases would deliver nothing, and delete what waits.
     pub const SCHEDULED_DELIVERY: Self = Self(3);
+    /// `remote.storage.enable`: brokers of earlier releases would serve none of the records in the store.
+    pub const TIERED_STORAGE: Self = Self(3);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

@@ -4,14 +4,15 @@ use crate::run::Plan;
 use crate::search::Search;
 
 pub const HELP: &str = "\
-vltava-sim --seed S [--seconds N] [--queues 0|1] [--trace]
+vltava-sim --seed S [--seconds N] [--queues 0|1] [--tiers 0|1] [--trace]
                                               runs one seed
-vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--limit S]
+vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers 0|1] [--limit S]
                                               runs many, each in a process of its own
 
   --seed S      the seed; everything follows from it
   --seconds N   how long faults are injected, in simulated seconds; by default drawn from the seed
   --queues 0|1  whether there are share groups and scheduled records; by default drawn from the seed
+  --tiers 0|1   whether old records go to a remote store; by default drawn from the seed
   --trace       print every event
   --seeds N     how many seeds
   --from S      the first of them (1)
@@ -26,7 +27,7 @@ pub enum Command {
 
 /// An empty error means `--help`.
 pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> {
-    let mut plan = Plan { seed: 0, duration: None, has_queues: None, trace: false };
+    let mut plan = Plan { seed: 0, duration: None, has_queues: None, has_tiers: None, trace: false };
     let mut search = Search { seeds: 0, from: 1, jobs: 1, limit: 300, run_args: Vec::new() };
     let mut seed = None;
     while let Some(arg) = args.next() {
@@ -47,6 +48,10 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
             }
             "--queues" => {
                 plan.has_queues = Some(number != 0);
+                search.run_args.extend([arg, value]);
+            }
+            "--tiers" => {
+                plan.has_tiers = Some(number != 0);
                 search.run_args.extend([arg, value]);
             }
             "--seeds" => search.seeds = number,

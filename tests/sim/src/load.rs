@@ -25,6 +25,7 @@ use crate::host::Program;
 use crate::invariants::ClientWatermarks;
 use crate::programs;
 use crate::random::{self, Random};
+use crate::tiers;
 
 const GROUPS: [Group; 2] = [
     Group { id: "billing", topic: "lasting-0", protocol: Protocol::Classic },
@@ -231,6 +232,7 @@ impl Load {
                     let mut configs = draw_configs(&mut random);
                     let mut partitions = options.partitions;
                     if name == COMPACTED_TOPIC {
+                        configs.retain(|(name, _)| *name != "remote.storage.enable");
                         partitions = 1;
                         configs.push(("cleanup.policy", "compact".to_owned()));
                         configs.push(("delete.retention.ms", options.delete_retention.to_string()));
@@ -275,5 +277,6 @@ impl Load {
 
 fn draw_configs(random: &mut Random) -> Vec<(&'static str, String)> {
     let segment_bytes = [16 << 10, 64 << 10, 1 << 30][random.random_range(0..3)];
-    vec![("min.insync.replicas", "2".to_owned()), ("segment.bytes", segment_bytes.to_string())]
+    let configs = vec![("min.insync.replicas", "2".to_owned()), ("segment.bytes", segment_bytes.to_string())];
+    [configs, tiers::draw_configs(random)].concat()
 }

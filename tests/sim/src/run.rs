@@ -44,6 +44,8 @@ pub struct Plan {
     pub duration: Option<Millis>,
     /// Whether share groups and scheduled delivery are among the clients; by default drawn from the seed.
     pub has_queues: Option<bool>,
+    /// Whether topics keep their old records in a remote store; by default drawn from the seed.
+    pub has_tiers: Option<bool>,
     /// Whether every event is printed.
     pub trace: bool,
 }
@@ -83,6 +85,9 @@ pub fn run(plan: Plan) -> Outcome {
     let has_queues = plan.has_queues.unwrap_or_else(|| random::stream(plan.seed, "queues").random());
     let options =
         LoadOptions { topics, partitions, bursts, admin_pause_max, delete_retention, moves, has_queues };
+    if plan.has_tiers.unwrap_or_else(|| random::stream(plan.seed, "tiers").random_ratio(1, 3)) {
+        crate::tiers::enable(plan.seed);
+    }
     let client_watermarks = ClientWatermarks::default();
     let load = Load::new(plan.seed, options, client_watermarks.clone());
     let mut world = World::new(plan.seed, brokers, Invariants::new(client_watermarks));
@@ -96,6 +101,9 @@ pub fn run(plan: Plan) -> Outcome {
     let mut verdict = summarize(&verdict);
     if has_queues {
         verdict = format!("{verdict}; {}; {}", load.queues.summary(), load.schedules.summary());
+    }
+    if let Some(store) = crate::tiers::summary() {
+        verdict = format!("{verdict}; {store}");
     }
     let unexplained = world.exits.iter().filter(|exit| exit.causes.is_empty());
     outcome.problems.extend(unexplained.map(|exit| {

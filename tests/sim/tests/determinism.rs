@@ -12,7 +12,7 @@ fn run(args: &[&str]) -> String {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    let args = ["--seed", "7", "--seconds", "3", "--queues", "0", "--trace"];
+    let args = ["--seed", "7", "--seconds", "3", "--queues", "0", "--tiers", "1", "--trace"];
     let one = run(&args);
     let other = run(&args);
     let differs = one.lines().zip(other.lines()).position(|(one, other)| one != other);

@@ -4,22 +4,27 @@ use std::process::Command;
 
 #[test]
 fn seeds_pass() {
-    assert_seeds_pass("30", "0");
+    assert_seeds_pass("30", "0", "0");
 }
 
 /// Shorter, so that it takes as long as the other test, beside which it runs.
 #[test]
 fn seeds_with_queues_pass() {
-    assert_seeds_pass("15", "1");
+    assert_seeds_pass("15", "1", "0");
+}
+
+#[test]
+fn seeds_with_tiers_pass() {
+    assert_seeds_pass("20", "0", "1");
 }
 
 /// Faults are injected for `seconds` of simulated time.
-fn assert_seeds_pass(seconds: &str, queues: &str) {
+fn assert_seeds_pass(seconds: &str, queues: &str, tiers: &str) {
     let seeds =
         std::env::var("VLTAVA_SIM_SEEDS").map_or(1, |seeds| seeds.parse().expect("a number of seeds"));
     for seed in 1..=seeds {
         let seed: u64 = seed;
-        let args = ["--seed", &seed.to_string(), "--seconds", seconds, "--queues", queues];
+        let args = ["--seed", &seed.to_string(), "--seconds", seconds, "--queues", queues, "--tiers", tiers];
         let output = Command::new(env!("CARGO_BIN_EXE_vltava-sim")).args(args).output();
         let output = output.expect("the simulator can be started");
         let text = String::from_utf8_lossy(&output.stdout);

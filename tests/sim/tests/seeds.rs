@@ -24,14 +24,13 @@ fn kept_seeds_pass() {
 }
 
 fn assert_passes(line: &str) {
-    let words: Vec<&str> = line.split_whitespace().take(3).collect();
-    let [seed, seconds, queues] = words[..] else { panic!("'{line}' is not SEED SECONDS QUEUES and why") };
-    let args = ["--seed", seed, "--seconds", seconds, "--queues", queues];
+    let words: Vec<&str> = line.split_whitespace().take(4).collect();
+    let [seed, seconds, queues, tiers] = words[..] else {
+        panic!("'{line}' is not SEED SECONDS QUEUES TIERS and why")
+    };
+    let args = ["--seed", seed, "--seconds", seconds, "--queues", queues, "--tiers", tiers];
     let output = Command::new(env!("CARGO_BIN_EXE_vltava-sim")).args(args).output();
     let output = output.expect("the simulator can be started");
     let text = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success(),
-        "replay with `cargo xtask sim --seed {seed} --seconds {seconds} --queues {queues}`:\n{text}"
-    );
+    assert!(output.status.success(), "replay with `cargo xtask sim {}`:\n{text}", args.join(" "));
 }

@@ -119,6 +119,8 @@ mod streams;
 mod subscribers;
 mod support;
 mod support_bundle;
+mod tier_figures;
+mod tiered_storage;
 mod topics;
 mod transaction_commands;
 mod transactional;

@@ -345,7 +345,11 @@ impl Sender {
         self.pending_watermarks.remove(&slot);
         let detail =
             status::detail(ErrorCode::NotLeaderOrFollower, "the subscription ended: subscribe again");
-        message.replies.push(FollowReply { slot, outcome: Some(follow_reply::Outcome::Error(detail)) });
+        message.replies.push(FollowReply {
+            slot,
+            outcome: Some(follow_reply::Outcome::Error(detail)),
+            ..FollowReply::default()
+        });
     }
 
     /// Sends the new watermarks of partitions without recent data, and keeps the slots whose watermark will

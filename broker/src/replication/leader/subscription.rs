@@ -30,7 +30,8 @@ pub(super) struct Subscription {
 impl Subscription {
     /// Whether the high watermark or the log start has moved since it was sent.
     pub(super) fn is_stale(&self) -> bool {
-        self.shared.high_watermark() > self.sent_watermark || self.shared.log_start() > self.sent_log_start
+        self.shared.high_watermark() > self.sent_watermark
+            || self.shared.local_log_start() > self.sent_log_start
     }
 
     /// Whether a watermark is or will be due without another batch, for records that the follower already
@@ -48,7 +49,7 @@ impl Subscription {
     /// follower by now, and then its watermarks belong to another log than the one that it sent.
     pub(super) fn take_watermark(&mut self, slot: u32) -> Option<Watermark> {
         let high_watermark = self.shared.high_watermark();
-        let log_start = self.shared.log_start();
+        let log_start = self.shared.local_log_start();
         // Check after reading the offsets: a shard gives up leadership before it publishes later offsets.
         if self.shared.leader_epoch() != Some(self.epoch) {
             return None;

@@ -234,7 +234,8 @@ impl Host {
         self.settle(turn);
         turn.state.directories.forget_synced(self.partition);
         tracing::info!(partition = self.shared.name(), %offset, "deleting the log and restarting at the leader's log start");
-        match self.log.delete_all_and_start_at(offset, self.epoch()) {
+        let emptied = self.log.delete_all_and_start_at(offset, self.epoch());
+        match emptied.and_then(|()| self.log.restore_producers(&payload.producers)) {
             Ok(()) => {
                 // Later appends may be journaled in the same epoch: a replay must see that they follow the
                 // reset.
@@ -311,7 +312,7 @@ impl Host {
                 SubscribeOutcome::Accepted { from, high_watermark, log_start, reader: self.reader.clone() }
             }
             SubscribeReply::Diverging { epoch, end } => SubscribeOutcome::Diverging { epoch, end },
-            SubscribeReply::StartAt(offset) => SubscribeOutcome::StartAt(offset),
+            SubscribeReply::StartAt(offset) => SubscribeOutcome::StartAt(self.start_for_follower(offset)),
             SubscribeReply::Refused(code) => SubscribeOutcome::Refused(code),
         };
         respond(request.reply, outcome);

@@ -68,7 +68,7 @@ impl Host {
                 let to = self.log.log_start();
                 let is_unread =
                     |gone: &DeletedSegment| gone.expiry != DeletionReason::LogStart && gone.end > consumed;
-                if self.waits_for_groups() && deleted.iter().any(is_unread) {
+                if self.waits_for_groups() && self.saved_below().is_none() && deleted.iter().any(is_unread) {
                     tracing::warn!(
                         partition = self.shared.name(), %consumed, log_start = %to,
                         "retention.until.consumed.max.bytes is reached: records were deleted that a group has not read"
@@ -118,6 +118,10 @@ impl Host {
         let mut limit = self.machine.offsets().high_watermark;
         if self.assign.config.delivery.is_some() && !seeded(SeededBug::RetainsNothingThatWaits) {
             limit = limit.min(self.shared.scheduled_from().max(self.log.log_start()));
+        }
+        if let Some(saved) = self.saved_below() {
+            // Groups can still read these records from the store.
+            return Ok(limit.min(saved.max(self.log.log_start())));
         }
         if !self.waits_for_groups() {
             return Ok(limit);

@@ -19,6 +19,7 @@ use vltava_storage::{CrashMode, Fault, FaultPoint, MemoryStorage};
 
 use super::*;
 use crate::shard::command::{AppendOrigin, Produce, Subscribe, SubscribeOutcome};
+use crate::shard::command::{LeaderResponse, LeaderStart};
 use crate::shard::shared::{PartitionShared, ReplicaRole};
 use crate::testing::{DIR, ME, open, state};
 use crate::wake_set::WakeSet;
@@ -170,6 +171,10 @@ impl Follower {
     }
 }
 
+fn start_at(offset: u64) -> LeaderResponse {
+    LeaderResponse::StartAt(LeaderStart { offset: Offset::new(offset), producers: bytes::Bytes::new() })
+}
+
 #[test]
 fn appends_after_a_truncation_are_journaled_in_its_epoch() {
     let mut follower = Follower::new(1);
@@ -199,7 +204,7 @@ fn a_reset_to_a_new_start_offset_survives_a_power_cut_once_it_counts() {
     follower.get(0..5, 1);
     follower.wait_until_durable(5);
     follower.assign(3);
-    follower.respond(LeaderResponse::StartAt(Offset::new(90)));
+    follower.respond(start_at(90));
     assert_eq!(follower.shared.durable_end(), Offset::new(90));
     let log = follower.after_power_cut();
     assert_eq!((log.log_start(), log.log_end()), (Offset::new(90), Offset::new(90)));

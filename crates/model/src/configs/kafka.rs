@@ -37,7 +37,6 @@ const fn broker(name: &'static str, kind: ConfigKind, default: &'static str) -> 
 }
 
 const MANAGED_BY_BROKER: &str = "Has no effect: brokers manage this automatically.";
-const NO_TIERS: &str = "Has no effect: all records stay on the brokers' disks.";
 const LEVEL: &str = "Has no effect: when compression.type makes a broker compress batches, it uses Kafka's \
     default level.";
 
@@ -46,18 +45,6 @@ pub static TOPIC_KEYS: &[&ConfigKey] = &[
     &topic("compression.gzip.level", integer(-1, 9), "-1", LEVEL),
     &topic("compression.lz4.level", integer(1, 17), "9", LEVEL),
     &topic("compression.zstd.level", integer(-131_072, 22), "3", LEVEL),
-    &topic("local.retention.bytes", integer(-2, LONG), "-2", NO_TIERS),
-    &topic("local.retention.ms", integer(-2, LONG), "-2", NO_TIERS),
-    &topic("remote.log.copy.disable", ConfigKind::Boolean, "false", NO_TIERS),
-    &topic("remote.log.delete.on.disable", ConfigKind::Boolean, "false", NO_TIERS),
-    &fixed(
-        "remote.storage.enable",
-        ConfigKind::Boolean,
-        "false",
-        "there is no tiered storage: leave it out, and all records stay on the brokers' disks as long as \
-         retention.ms and retention.bytes say",
-        NO_TIERS,
-    ),
     &topic(
         "segment.jitter.ms",
         integer(0, LONG),
@@ -103,8 +90,6 @@ pub static BROKER_KEYS: &[&ConfigKey] = &[
 
 /// Prefixes of unsupported configs, with the reason why they can be omitted.
 const UNSUPPORTED_PREFIXES: &[(ConfigScope, &str, &str)] = &[
-    (ConfigScope::Topic, "remote.", "all records stay on the brokers' disks"),
-    (ConfigScope::Topic, "local.", "all records stay on the brokers' disks"),
     (ConfigScope::Topic, "confluent.", "only Confluent's brokers have it"),
     (ConfigScope::Topic, "redpanda.", "only Redpanda's brokers have it"),
 ];

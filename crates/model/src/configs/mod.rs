@@ -3,7 +3,7 @@
 //! Names and meanings are Kafka's. Values are not stored here: callers pass them in as layers.
 //!
 //! - `table`: the definitions.
-//! - `topic`, `broker`, `cluster`: the typed values of one resource.
+//! - `topic` with `tiering`, `broker`, `cluster`: the typed values of one resource.
 //! - `share`: the definitions and the typed values of share groups.
 //! - `kafka`: Kafka's configs that have no effect here.
 //! - `nearest`: suggestions for mistyped names, or names in another unit.
@@ -15,6 +15,7 @@ pub mod kafka;
 mod nearest;
 pub mod share;
 pub mod table;
+mod tiering;
 mod topic;
 
 use std::fmt;
@@ -23,6 +24,7 @@ pub use broker::BrokerConfig;
 pub use cluster::{ClusterConfig, SessionTimeoutTooShort};
 pub use error::{ConfigError, Remedy};
 pub use nearest::{in_millis, nearest};
+pub use tiering::{CopyConfig, Tiering};
 pub use topic::{CleanupPolicy, DeliveryConfig, TopicConfig};
 
 /// What a config is set on.

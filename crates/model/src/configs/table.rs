@@ -132,6 +132,14 @@ keys! {
         "604800000", "30d",
         "The minimum time that records are kept, in milliseconds since their append. Older segments are \
          deleted; -1 keeps them for ever. Unlike in Kafka, a producer's timestamp can't shorten it.");
+    LOCAL_RETENTION_MS = per_broker_default("local.retention.ms", "log.local.retention.ms",
+        integer(-2, i64::MAX), "-2", "1d",
+        "With remote.storage.enable: how long records that are in the remote store also stay on the brokers' \
+         disks, in milliseconds; -2 means as long as retention.ms, -1 for ever.");
+    LOCAL_RETENTION_BYTES = per_broker_default("local.retention.bytes", "log.local.retention.bytes",
+        integer(-2, i64::MAX), "-2", "10GiB",
+        "With remote.storage.enable: how many bytes of a partition stay on the brokers' disks once they are \
+         in the remote store; -2 means as many as retention.bytes, -1 all.");
     RETENTION_BYTES = per_broker_default("retention.bytes", "log.retention.bytes",
         ConfigKind::Limit { min: 0 }, "-1", "100GiB",
         "The minimum number of bytes that a partition keeps. The oldest segments beyond that are deleted; \
@@ -314,6 +322,25 @@ keys! {
         "User:alice@10.0.0.7",
         "Who has set deliver.to, and from which address. Records are held back while that user may not \
          write to the target. The cluster sets it, and ignores requests to change it.");
+    REMOTE_STORAGE_ENABLE = cluster_wide_default("remote.storage.enable", "remote.storage.enable",
+        ConfigKind::Boolean, "false", "true",
+        "Whether records are copied to the store that remote.log.storage.url names, so that the brokers' \
+         disks need to keep only what local.retention.ms and local.retention.bytes say.");
+    REMOTE_LOG_COPY_DISABLE = cluster_wide_default("remote.log.copy.disable", "remote.log.copy.disable",
+        ConfigKind::Boolean, "false", "true",
+        "With remote.storage.enable: no more records are copied, and those in the store are served until \
+         they expire.");
+    REMOTE_LOG_DELETE_ON_DISABLE = cluster_wide_default("remote.log.delete.on.disable",
+        "remote.log.delete.on.disable", ConfigKind::Boolean, "false", "true",
+        "Allows remote.storage.enable to be turned off, which deletes the topic's records in the store.");
+    REMOTE_COPY_LAG_MS = cluster_wide_default("remote.copy.lag.ms", "remote.copy.lag.ms",
+        ConfigKind::Limit { min: 0 }, "0", "1h",
+        "With remote.storage.enable: how long a full segment waits before it is copied, in milliseconds, \
+         unless remote.copy.lag.bytes is reached first; -1 means as long as local.retention.ms.");
+    REMOTE_COPY_LAG_BYTES = cluster_wide_default("remote.copy.lag.bytes", "remote.copy.lag.bytes",
+        ConfigKind::Limit { min: 0 }, "-1", "1GiB",
+        "With remote.storage.enable: how many bytes may follow a full segment before it is copied, unless \
+         remote.copy.lag.ms is over first; -1 means as many as local.retention.bytes.");
     LEADER_REPLICATION_THROTTLED_REPLICAS = ignored("leader.replication.throttled.replicas", "0:1,1:2",
         "Has no effect: leader.replication.throttled.rate applies to all replicas that a reassignment adds, \
          and to no others. Kafka's tools set and clear it.");

@@ -63,6 +63,8 @@ fn topics_have_the_configs_that_are_promised() {
         "min.compaction.lag.ms",
         "min.insync.replicas",
         "preallocate",
+        "remote.copy.lag.bytes",
+        "remote.copy.lag.ms",
         "remote.log.copy.disable",
         "remote.log.delete.on.disable",
         "remote.storage.enable",
@@ -166,7 +168,6 @@ fn all_of_kafkas_topic_defaults_are_accepted() {
 #[test]
 fn unsupported_features_are_refused_with_a_remedy() {
     let error_text = |name, value| validate(ConfigScope::Topic, name, value).unwrap_err().to_string();
-    assert!(error_text("remote.storage.enable", "true").contains("leave it out"));
     assert!(
         error_text("message.timestamp.difference.max.ms", "5")
             .contains("write message.timestamp.before.max.ms")
@@ -337,6 +338,13 @@ proptest! {
 fn prerequisites<'a>(name: &str) -> BTreeMap<&'a str, &'a str> {
     match name {
         "deliver.after.ms" | "deliver.set.by" => BTreeMap::from([("deliver.to", "orders")]),
+        "local.retention.ms"
+        | "local.retention.bytes"
+        | "remote.copy.lag.ms"
+        | "remote.copy.lag.bytes"
+        | "remote.log.copy.disable" => {
+            BTreeMap::from([("remote.storage.enable", "true"), ("retention.ms", "-1")])
+        }
         _ => BTreeMap::new(),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{ConfigError, ConfigValue, Layer, Resolver, groups, table};
+use super::{ConfigError, ConfigValue, Layer, Resolver, Tiering, groups, table};
 use crate::batch::{Compression, NO_TIMESTAMP, TimestampType};
 
 /// `cleanup.policy`: what happens to old segments. At least one of the two is set.
@@ -89,6 +89,8 @@ pub struct TopicConfig {
     pub takes_dead_letters: bool,
     /// Present with `deliver.to`.
     pub delivery: Option<DeliveryConfig>,
+    /// `remote.storage.enable`, and the configs that go with it.
+    pub tiering: Tiering,
 }
 
 impl TopicConfig {
@@ -112,6 +114,7 @@ impl TopicConfig {
                 set_by: layers.text(&table::DELIVER_SET_BY).into(),
             }),
         };
+        let tiering = Tiering::from_layers(layers)?;
         Ok(Self {
             retention_ms: layers.limit(&table::RETENTION_MS)?,
             retention_bytes: layers.limit(&table::RETENTION_BYTES)?,
@@ -147,6 +150,8 @@ impl TopicConfig {
             timestamp_after_max_ms: layers.integer(&table::MESSAGE_TIMESTAMP_AFTER_MAX_MS)?,
             unclean_leader_election: layers.boolean(&table::UNCLEAN_LEADER_ELECTION_ENABLE)?,
             cleanup: match layers.value(&table::CLEANUP_POLICY)? {
+                // Also if the cluster's default is changed later: nothing compacts the store.
+                _ if tiering.is_enabled() => CleanupPolicy::DELETE,
                 // In the order of the table's words.
                 ConfigValue::List(words) => CleanupPolicy {
                     delete: words & 1 != 0,
@@ -165,6 +170,7 @@ impl TopicConfig {
             is_delete_protected: layers.boolean(&table::DELETE_PROTECTION)?,
             takes_dead_letters: layers.boolean(&table::DEAD_LETTER_GROUP_ENABLE)?,
             delivery,
+            tiering,
         })
     }
 

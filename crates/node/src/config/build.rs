@@ -66,7 +66,7 @@ pub(super) fn from_text(
 pub(super) struct ConfigBuilder {
     origin: String,
     /// The directory to which relative paths are relative.
-    base: PathBuf,
+    pub(super) base: PathBuf,
     /// The memory that the node may take, in bytes.
     pub(super) memory: Option<u64>,
     pub(super) values: BTreeMap<&'static str, (Value, Option<usize>)>,
@@ -213,6 +213,7 @@ impl ConfigBuilder {
         let broker = self.broker();
         let groups = self.groups();
         let transactions = self.transactions();
+        let tiering = self.tiering();
         let (shared, cluster, topics) = self.shared();
         let limits = self.limits(&topics, &mut warnings);
         let explicit = self.values.iter().filter_map(|(name, (value, line))| {
@@ -244,6 +245,7 @@ impl ConfigBuilder {
             broker,
             groups,
             transactions,
+            tiering,
             limits,
             shared,
             cluster,

@@ -41,7 +41,8 @@ const NO_STREAMS_GROUPS: Replacement = Nothing("there are no streams groups yet"
 const NO_TWO_PHASES: Replacement = Nothing(
     "no other system can have a part in transactions yet: they end by one request, or when their time is over",
 );
-const NO_TIERS: Replacement = Nothing("all records stay on the brokers' disks");
+const NO_PLUGINS: Replacement =
+    Nothing("tiered storage needs no plugins and no topic of metadata, only `remote.log.storage.url`");
 const QUOTAS: Replacement =
     Nothing("quotas are no part of the configuration: `vltava quotas` sets them while the cluster runs");
 const NO_FILE: Replacement =
@@ -142,8 +143,9 @@ const REPLACEMENTS: &[(&str, Replacement)] = &[
     ("transaction.*", AUTOMATIC),
     ("add.partitions.to.txn.*", AUTOMATIC),
     ("log.cleaner.*", AUTOMATIC),
-    ("remote.*", NO_TIERS),
-    ("log.local.retention.*", NO_TIERS),
+    ("remote.*", NO_PLUGINS),
+    ("rsm.config.*", NO_PLUGINS),
+    ("rlmm.config.*", NO_PLUGINS),
     ("quota.consumer.default", QUOTAS),
     ("quota.producer.default", QUOTAS),
     ("client.quota.callback.class", NO_CLASSES),

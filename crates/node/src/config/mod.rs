@@ -8,7 +8,7 @@
 //! | `table`, `shared` | all properties; those that a running cluster can change |
 //! | `source`, `variables` | raw values from TOML and from environment variables |
 //! | `property`, `address`, `units` | the types of values, and their checks |
-//! | `build`, `groups`, `transactions`, `network`, `security` | checks of values against each other |
+//! | `build`, `groups`, `transactions`, `tiering`, `network`, `security` | checks of values against each other |
 //! | `budgets` | the division of memory |
 //! | `names` | properties of single listeners |
 //! | `effective` | effective values with their sources |
@@ -30,6 +30,7 @@ mod security;
 mod shared;
 mod source;
 mod table;
+mod tiering;
 mod transactions;
 mod units;
 mod variables;
@@ -52,6 +53,7 @@ pub use reference::reference_markdown;
 pub use security::{FirstUser, ListenerSecurity, SecurityConfig, TokensConfig};
 pub use source::Setting;
 pub use table::properties;
+pub use tiering::TieringConfig;
 pub use transactions::TransactionsConfig;
 pub use units::{in_own_unit, parse_duration, parse_size};
 pub use vltava_model::Address;
@@ -127,6 +129,8 @@ pub struct Config {
     pub broker: BrokerConfig,
     pub groups: GroupsConfig,
     pub transactions: TransactionsConfig,
+    /// `None` without a remote store.
+    pub tiering: Option<TieringConfig>,
     pub limits: LimitsConfig,
     /// The configs in the file that can also be changed while the cluster runs (`vltava_model::configs`), by
     /// their names on brokers and with plain numbers: `log.retention.ms` = `86400000`. Without those that the

@@ -84,7 +84,7 @@ fn collect_replicas(machine: &Machine, replicas: &mut BTreeMap<TopicPartition, V
         }
         let mut replica = Replica {
             node: broker.node_id,
-            log_start: shared.log_start(),
+            log_start: shared.local_log_start(),
             high_watermark: shared.high_watermark(),
             log_end: shared.log_end(),
             batches: Vec::new(),

@@ -307,7 +307,7 @@ impl ReplicaState {
         };
         Some(Self {
             role,
-            log_start: shared.log_start(),
+            log_start: shared.local_log_start(),
             high_watermark: shared.high_watermark(),
             log_end: shared.log_end(),
             durable_end: shared.durable_end(),

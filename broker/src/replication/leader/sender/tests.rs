@@ -108,7 +108,8 @@ async fn a_watermark_from_after_this_broker_led_is_not_sent() {
     shared.set_offsets(Offset::ZERO, log.log_end(), log.log_end());
     let sent = next(&mut responses).await.unwrap();
     assert!(sent.data.is_empty() && sent.watermarks.is_empty(), "{sent:?}");
-    let [FollowReply { slot: 3, outcome: Some(follow_reply::Outcome::Error(detail)) }] = &sent.replies[..]
+    let [FollowReply { slot: 3, outcome: Some(follow_reply::Outcome::Error(detail)), .. }] =
+        &sent.replies[..]
     else {
         panic!("the subscription is not ended: {sent:?}");
     };
@@ -122,7 +123,7 @@ async fn a_watermark_from_after_this_broker_led_is_not_sent() {
 #[tokio::test]
 async fn the_follower_is_told_when_the_shard_ends_its_subscription() {
     let is_ended = |message: &LeaderMessage, of: u32| {
-        let [FollowReply { slot, outcome: Some(follow_reply::Outcome::Error(detail)) }] =
+        let [FollowReply { slot, outcome: Some(follow_reply::Outcome::Error(detail)), .. }] =
             &message.replies[..]
         else {
             panic!("no subscription is ended: {message:?}");

@@ -62,7 +62,7 @@ fn a_truncation_waits_for_space() {
 #[test]
 fn a_reset_to_a_new_start_offset_waits_for_space() {
     let mut follower = follower();
-    let response = || LeaderResponse::StartAt(Offset::new(90));
+    let response = || start_at(90);
     follower.fill();
     follower.respond(response());
     follower.assert_works();

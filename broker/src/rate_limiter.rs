@@ -1,4 +1,4 @@
-//! The I/O rate limit that the compactions of all log directories share.
+//! A limit on the rate of background work that several tasks share.
 
 use std::num::NonZeroU64;
 use std::sync::Mutex;

@@ -1,0 +1,61 @@
+//! A replica of a tiered topic deletes no record before it has itself seen a manifest that covers it. So a directory that
+//! is not shared after all costs space, and no records.
+
+use bytes::Bytes;
+use vltava_commitlog::durability::EntryBody;
+use vltava_commitlog::log::LogError;
+use vltava_model::{LeaderEpoch, Offset};
+use vltava_partition::Event;
+
+use super::{Host, Payload};
+use crate::shard::command::LeaderStart;
+use crate::shard::turn::Turn;
+
+/// The state of some 40,000 producers. With more a follower begins without it: it has to fit into a message.
+const PRODUCERS_BYTES_MAX: usize = 8 << 20;
+
+impl Host {
+    /// `None` if the store has no say in what is deleted.
+    pub(super) fn saved_below(&self) -> Option<Offset> {
+        self.shared.tier().deletable_below(self.assign.config.tiering, self.epoch())
+    }
+
+    /// How far a follower goes along with the start of its leader's local log for now.
+    pub(super) fn accepted_start(&self, leader_epoch: LeaderEpoch, leader_start: Offset) -> Offset {
+        let Some(saved) = self.saved_below() else { return leader_start };
+        self.shared.tier().set_leader_start(leader_epoch, leader_start);
+        leader_start.min(saved)
+    }
+
+    /// Goes further along, after a manifest was read.
+    pub fn follow_leader_start(&mut self, turn: &mut Turn<'_>) {
+        let leader_start = self.accepted_start(self.epoch(), self.shared.tier().leader_start(self.epoch()));
+        let to = leader_start.min(self.machine.offsets().high_watermark);
+        if to <= self.log.log_start() {
+            return;
+        }
+        match self.log.advance_log_start(to) {
+            Ok(()) => {
+                self.journal(turn, self.epoch(), EntryBody::StartOffset { to });
+                self.step(turn, Event::LogStartMoved { log_start: to }, Payload::default());
+            }
+            // The leader repeats its log start to a follower without space.
+            Err(LogError::DiskFull) => {}
+            Err(error) => turn.handle_error_later(self.partition, self.directory, &error),
+        }
+    }
+
+    /// What a follower needs to begin at an offset of this log.
+    pub(super) fn start_for_follower(&self, offset: Offset) -> LeaderStart {
+        let is_wanted = self.assign.config.tiering.is_enabled() && offset == self.log.log_start();
+        let producers = match is_wanted.then(|| self.log.producers_at_start()) {
+            Some(Ok(producers)) => producers.filter(|it| it.len() <= PRODUCERS_BYTES_MAX).unwrap_or_default(),
+            Some(Err(error)) => {
+                tracing::warn!(partition = self.shared.name(), %error, "a follower begins without the producers' state");
+                Bytes::new()
+            }
+            None => Bytes::new(),
+        };
+        LeaderStart { offset, producers }
+    }
+}

@@ -1,0 +1,150 @@
+//! What a replica of a tiered topic knows of the remote store. Its task in `tiering/` writes it; its shard and requests
+//! read it. All of it holds for one leader epoch.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::Instant;
+use vltava_model::configs::Tiering;
+use vltava_model::seeded::{SeededBug, seeded};
+use vltava_model::{LeaderEpoch, Offset};
+use vltava_remote_log::Manifest;
+use vltava_remote_log::layout::LogFolder;
+
+#[derive(Default)]
+pub struct TierState {
+    is_enabled: AtomicBool,
+    /// Boxed, and absent until it is needed: most partitions are not tiered.
+    known: Mutex<Option<Box<Known>>>,
+    leader_start_moved: Notify,
+}
+
+#[derive(Default)]
+struct Known {
+    led: Option<LedTier>,
+    /// The log start and the end of a manifest that this replica has written or read itself.
+    saved: Option<(LeaderEpoch, Range<Offset>)>,
+    /// Where the leader's local log begins.
+    leader_start: Option<(LeaderEpoch, Offset)>,
+    status: TierStatus,
+}
+
+/// The store's part of a partition that this broker leads.
+#[derive(Clone)]
+pub struct LedTier {
+    pub epoch: LeaderEpoch,
+    pub folder: LogFolder,
+    pub manifest: Arc<Manifest>,
+    /// `None` while the manifest can't be changed.
+    pub deletions: Option<mpsc::Sender<RemoteDeletion>>,
+}
+
+/// Asks for a manifest without the records below an offset. After a failure the reply is dropped.
+pub struct RemoteDeletion {
+    pub before: Offset,
+    pub reply: oneshot::Sender<()>,
+}
+
+/// For operators.
+#[derive(Clone, Default, Debug)]
+pub struct TierStatus {
+    pub unsaved_bytes: u64,
+    /// Since when the oldest record that is not in the store has waited, at most.
+    pub unsaved_since_ms: Option<i64>,
+    /// Since when, and why, the store can't be used.
+    pub hold: Option<(Instant, String)>,
+    /// The last read that has failed.
+    pub read_error: Option<(Instant, String)>,
+}
+
+impl TierState {
+    fn lock(&self) -> MutexGuard<'_, Option<Box<Known>>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether the topic has `remote.storage.enable`.
+    pub fn is_enabled(&self) -> bool {
+        self.is_enabled.load(Ordering::Acquire)
+    }
+
+    /// Called by the reconciler.
+    pub fn set_enabled(&self, is_enabled: bool) {
+        self.is_enabled.store(is_enabled, Ordering::Release);
+    }
+
+    /// `None` until the manifest was read in this epoch.
+    pub fn led(&self, epoch: LeaderEpoch) -> Option<LedTier> {
+        self.lock().as_ref()?.led.clone().filter(|led| led.epoch == epoch)
+    }
+
+    /// Makes a manifest's records readable. Only one that this leader has written lets it delete them locally.
+    pub fn set_led(&self, led: LedTier) {
+        let mut known = self.lock();
+        let known = known.get_or_insert_default();
+        known.saved =
+            led.deletions.as_ref().map(|_| (led.epoch, led.manifest.log_start()..led.manifest.end()));
+        known.led = Some(led);
+    }
+
+    /// The manifest has to be read again: until then nothing is deleted.
+    pub fn suspend(&self) {
+        if let Some(known) = &mut *self.lock() {
+            known.saved = None;
+            known.led.iter_mut().for_each(|led| led.deletions = None);
+        }
+    }
+
+    /// A follower has read the manifest.
+    pub fn set_saved(&self, epoch: LeaderEpoch, offsets: Range<Offset>) {
+        self.lock().get_or_insert_default().saved = Some((epoch, offsets));
+    }
+
+    /// Below which offset the replica may delete its local records; `None` if the store has no say in it.
+    pub fn deletable_below(&self, tiering: Tiering, epoch: LeaderEpoch) -> Option<Offset> {
+        if !tiering.is_enabled() || seeded(SeededBug::DeletesBeforeUpload) {
+            return None;
+        }
+        match self.lock().as_ref().and_then(|known| known.saved.clone()).filter(|(of, _)| *of == epoch) {
+            Some((_, saved)) if saved.is_empty() && tiering == Tiering::ReadOnly => None,
+            Some((_, saved)) => Some(saved.end),
+            None => Some(Offset::ZERO),
+        }
+    }
+
+    pub fn leader_start(&self, epoch: LeaderEpoch) -> Offset {
+        let start = self.lock().as_ref().and_then(|known| known.leader_start);
+        start.filter(|(of, _)| *of == epoch).map_or(Offset::ZERO, |(_, start)| start)
+    }
+
+    /// Called by a follower's shard.
+    pub fn set_leader_start(&self, epoch: LeaderEpoch, start: Offset) {
+        let mut known = self.lock();
+        let known = &mut known.get_or_insert_default().leader_start;
+        if *known < Some((epoch, start)) {
+            *known = Some((epoch, start));
+            self.leader_start_moved.notify_one();
+        }
+    }
+
+    /// For the follower's task alone.
+    pub async fn leader_start_moved(&self) {
+        self.leader_start_moved.notified().await;
+    }
+
+    pub fn status(&self) -> TierStatus {
+        self.lock().as_ref().map(|known| known.status.clone()).unwrap_or_default()
+    }
+
+    pub fn update_status<T>(&self, update: impl FnOnce(&mut TierStatus) -> T) -> T {
+        update(&mut self.lock().get_or_insert_default().status)
+    }
+
+    /// Called when a task has ended.
+    pub fn forget(&self) {
+        if let Some(known) = &mut *self.lock() {
+            **known = Known { leader_start: known.leader_start, ..Known::default() };
+        }
+    }
+}

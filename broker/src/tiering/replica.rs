@@ -1,0 +1,149 @@
+//! A replica of a tiered topic in one leader epoch.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vltava_commitlog::log::{Log, LogReader, ReadError};
+use vltava_metadata::ConfigTarget;
+use vltava_model::configs::TopicConfig;
+use vltava_model::{LeaderEpoch, Refusal};
+use vltava_remote_log::layout::LogFolder;
+use vltava_remote_log::{LocalLog, ManifestError, StoreError, TopicInfo, UploadError};
+
+use crate::remote_store::RemoteStore;
+use crate::requests::inspect;
+use crate::requests::target::explain;
+use crate::shard::handle::PartitionHandle;
+use crate::state::BrokerState;
+use crate::tier_state::TierState;
+
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(15);
+
+#[derive(Clone)]
+pub struct TieredReplica {
+    pub state: Arc<BrokerState>,
+    pub remote: Arc<RemoteStore>,
+    pub handle: PartitionHandle,
+    pub epoch: LeaderEpoch,
+    pub folder: LogFolder,
+}
+
+/// Why the store can't be used now. All of these may pass.
+#[derive(Debug, thiserror::Error)]
+pub enum TieringError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Manifest(#[from] ManifestError),
+    #[error(transparent)]
+    Upload(#[from] UploadError),
+    #[error("the local log can't be read: {0}")]
+    Read(ReadError),
+    #[error("{}", .0.message)]
+    Replica(#[from] Refusal),
+    #[error(
+        "the leader has deleted records that this broker does not find in {0}: all brokers need the same store, and a \
+         directory has to be shared"
+    )]
+    NotShared(String),
+}
+
+/// The pauses between the attempts of one task.
+#[derive(Default)]
+pub struct Backoff {
+    failures: u32,
+}
+
+impl Backoff {
+    pub fn next_attempt(&mut self) -> Instant {
+        self.failures = self.failures.saturating_add(1);
+        Instant::now() + (BACKOFF_MIN * (1 << (self.failures - 1).min(8))).min(BACKOFF_MAX)
+    }
+
+    pub const fn has_failed(&self) -> bool {
+        self.failures > 0
+    }
+}
+
+impl TieredReplica {
+    pub fn tier(&self) -> &TierState {
+        self.handle.shared().tier()
+    }
+
+    pub fn config(&self) -> Arc<TopicConfig> {
+        self.state.topic_config(self.handle.partition().topic)
+    }
+
+    /// Fails unless this broker leads in the epoch.
+    pub fn reader(&self) -> Result<LogReader, Refusal> {
+        let led = self.handle.shared().check_leader(Some(self.epoch));
+        led.map(|(_, _, reader)| reader).map_err(|code| explain(&self.state, self.handle.partition(), code))
+    }
+
+    /// Reads the leader's log on the blocking pool.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&LogReader) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, TieringError> {
+        let reader = self.reader()?;
+        let offloaded = reader.clone();
+        let result = match vltava_threads::offload(move || read(&offloaded)).await {
+            Ok(result) => result,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime is shutting down, and drops this task, too.
+            Err(_) => std::future::pending().await,
+        };
+        // Afterwards, too: a follower may have other records at these offsets.
+        self.reader()?;
+        result.map_err(|error| {
+            if !matches!(error, ReadError::OutOfRange { .. }) {
+                self.handle.shared().report_read_error(&reader, &error);
+            }
+            TieringError::Read(error)
+        })
+    }
+
+    pub async fn local_log(&self) -> Result<LocalLog, Refusal> {
+        let describe =
+            |log: &Log| LocalLog { start: log.log_start(), end: log.log_end(), epochs: log.epochs().clone() };
+        self.reader()?;
+        let local = inspect::log(&self.state, &self.handle, describe).await?;
+        self.reader().map(|_| local)
+    }
+
+    /// `None` if the topic was just deleted.
+    pub fn topic_info(&self) -> Option<TopicInfo> {
+        let image = self.state.image();
+        let topic = image.topic(self.handle.partition().topic)?;
+        let target = ConfigTarget::Topic(topic.name.clone());
+        Some(TopicInfo {
+            name: topic.name.to_string(),
+            replication_factor: topic.replication_factor(),
+            configs: image
+                .configs()
+                .of(&target)
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+        })
+    }
+
+    /// Logs the first of a series of failures.
+    pub fn hold(&self, error: &TieringError) {
+        let since = self.tier().update_status(|status| {
+            let since = status.hold.take().map(|(since, _)| since);
+            status.hold = Some((since.unwrap_or_else(Instant::now), error.to_string()));
+            since
+        });
+        if since.is_none() && !matches!(error, TieringError::Replica(_)) {
+            tracing::warn!(partition = self.handle.shared().name(), %error, "the remote store can't be used: records stay on the disk");
+        }
+    }
+
+    pub fn resume(&self) {
+        if self.tier().update_status(|status| status.hold.take()).is_some() {
+            tracing::info!(partition = self.handle.shared().name(), "the remote store can be used again");
+        }
+    }
+}

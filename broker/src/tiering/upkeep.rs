@@ -1,0 +1,127 @@
+//! What belongs to no replica: the objects of deleted topics, and the disk space of the cache.
+//!
+//! That a topic is unknown is no reason to delete its objects: the metadata may be older than the store, or a new cluster
+//! may have been given the old one's id. So each broker that sees a topic go leaves a mark, and one deletes what is marked.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vltava_metadata::BrokerState as RegistrationState;
+use vltava_model::configs::Tiering;
+use vltava_model::{MetadataOffset, TopicId};
+use vltava_remote_log::{StoreError, layout};
+
+use super::replica::Backoff;
+use crate::remote_store::RemoteStore;
+use crate::state::{BrokerState, Configs};
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
+/// For so long a topic's folder is emptied again: an upload may have been under way.
+const MARK_KEPT_MS: i64 = 24 * 3_600_000;
+
+/// Runs for as long as the broker does.
+pub async fn run(state: Arc<BrokerState>) {
+    let Some(remote) = state.remote.clone() else { return std::future::pending().await };
+    let cache = async {
+        remote.reader.clear_disk().await;
+        loop {
+            tokio::time::sleep(remote.config.task_interval).await;
+            remote.yield_disk_space().await;
+        }
+    };
+    let (gone, unmarked) = tokio::sync::mpsc::unbounded_channel();
+    tokio::select! {
+        biased;
+        () = watch_topics(&state, gone) => {}
+        () = delete_topics(&state, &remote, unmarked) => {}
+        () = cache => {}
+    }
+}
+
+/// Sends each topic that has used the store once it is gone for good.
+async fn watch_topics(state: &BrokerState, gone: tokio::sync::mpsc::UnboundedSender<TopicId>) {
+    let mut published = state.metadata_published();
+    let (mut seen, mut tiered) = (Arc::<Configs>::default(), BTreeSet::new());
+    let mut last_offset = MetadataOffset::ZERO;
+    loop {
+        let offset = *published.borrow_and_update();
+        if offset < std::mem::replace(&mut last_offset, offset) {
+            // The metadata were replaced by older ones: what these lack was not deleted.
+            tiered.clear();
+        }
+        let configs = state.configs.load_full();
+        if !configs.ptr_eq(&seen) {
+            tiered.extend(
+                configs.iter().filter(|(_, config)| config.tiering != Tiering::Off).map(|(id, _)| *id),
+            );
+            seen = configs;
+        }
+        let image = state.image();
+        // The configs are published first, and may have a topic that this image is yet to get.
+        let is_gone = |id: &TopicId| !seen.contains_key(id) && image.stored_topic(*id).is_none();
+        if tiered.extract_if(.., is_gone).any(|id| gone.send(id).is_err())
+            || published.changed().await.is_err()
+        {
+            return;
+        }
+    }
+}
+
+async fn delete_topics(
+    state: &BrokerState,
+    remote: &RemoteStore,
+    mut gone: tokio::sync::mpsc::UnboundedReceiver<TopicId>,
+) {
+    // Only then is the cluster's id known.
+    if state.activity().wait_for(|is_active| *is_active).await.is_err() {
+        return;
+    }
+    let (mut unmarked, mut backoff) = (Vec::new(), Backoff::default());
+    loop {
+        unmarked.extend(std::iter::from_fn(|| gone.try_recv().ok()));
+        let next_at = match remote.manifests.run(sweep(state, remote, &mut unmarked)).await {
+            Ok(()) => {
+                backoff = Backoff::default();
+                Instant::now() + SWEEP_INTERVAL
+            }
+            Err(error) => {
+                if !backoff.has_failed() {
+                    tracing::warn!(%error, "the remote store can't be used");
+                }
+                backoff.next_attempt()
+            }
+        };
+        unmarked.extend(tokio::time::timeout_at(next_at, gone.recv()).await.ok().flatten());
+    }
+}
+
+async fn sweep(
+    state: &BrokerState,
+    remote: &RemoteStore,
+    unmarked: &mut Vec<TopicId>,
+) -> Result<(), StoreError> {
+    let (store, cluster) = (&remote.store, state.cluster_id());
+    remote.check_conditions(cluster).await?;
+    while let Some(topic) = unmarked.last() {
+        store.put(&layout::deletion_mark(cluster, *topic), "The topic is deleted.\n".into()).await?;
+        unmarked.pop();
+    }
+    let image = state.image();
+    let active = image.brokers().filter(|broker| broker.state != RegistrationState::Fenced);
+    if active.map(|broker| broker.node_id).min() != Some(state.node_id) {
+        return Ok(());
+    }
+    for mark in store.list(&layout::deletion_marks(cluster)).await? {
+        let Some(topic) = mark.name.parse().ok().filter(|id| image.stored_topic(*id).is_none()) else {
+            continue;
+        };
+        store.delete_folder(&layout::topic(cluster, topic)).await?;
+        if state.clock.certain_ms().is_ok_and(|now_ms| now_ms.saturating_sub(mark.written_ms) > MARK_KEPT_MS)
+        {
+            store.delete(&[layout::deletion_mark(cluster, topic)]).await?;
+        }
+    }
+    Ok(())
+}

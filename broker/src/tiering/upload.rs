@@ -1,0 +1,69 @@
+//! Copies a range of the leader's log into one object. The replicas' segments end at different offsets, so it reads
+//! batches, which also verifies them, and not files.
+
+use std::ops::Range;
+
+use tokio::sync::oneshot;
+use vltava_commitlog::log::LogReader;
+use vltava_model::Offset;
+use vltava_remote_log::layout::ObjectId;
+use vltava_remote_log::{SegmentUpload, UploadError, UploadedSegment};
+
+use super::replica::{TieredReplica, TieringError};
+
+const READ_BYTES: usize = 1 << 20;
+
+pub type UploadResult = Result<UploadedSegment, TieringError>;
+
+/// Begins an upload of stable records. It ends early, and frees its parts in the store, if the receiver is dropped.
+pub fn spawn(
+    replica: TieredReplica,
+    offsets: Range<Offset>,
+    last_append_ms: i64,
+) -> oneshot::Receiver<UploadResult> {
+    let (mut sender, receiver) = oneshot::channel();
+    tokio::spawn(async move {
+        let id = ObjectId { base: offsets.start, epoch: replica.epoch, random: rand::random() };
+        let mut upload = SegmentUpload::new(replica.remote.store.clone(), &replica.folder, id);
+        let copied = replica.remote.uploads.run(copy(&replica, &mut upload, offsets.end, last_append_ms));
+        let result = tokio::select! {
+            biased;
+            () = sender.closed() => None,
+            result = copied => Some(result),
+        };
+        if !matches!(result, Some(Ok(_))) {
+            upload.abort().await;
+        }
+        if let Some(result) = result {
+            // An object that nobody takes is an orphan, and is deleted as one.
+            let _ = sender.send(result);
+        }
+    });
+    receiver
+}
+
+async fn copy(
+    replica: &TieredReplica,
+    upload: &mut SegmentUpload,
+    end: Offset,
+    last_append_ms: i64,
+) -> UploadResult {
+    while upload.end() < end {
+        let from = upload.end();
+        let read = move |reader: &LogReader| loop {
+            let removals = reader.removals();
+            let read = reader.read(from, READ_BYTES, end)?;
+            if let Some(aborted) = reader.aborted(removals, from, read.end) {
+                return Ok((read.bytes, aborted));
+            }
+        };
+        let (batches, aborted) = replica.read(read).await?;
+        if batches.is_empty() {
+            return Err(UploadError::NotNext(from).into());
+        }
+        let resume_at = replica.remote.upload_rate.reserve(batches.len());
+        upload.push(batches, &aborted).await?;
+        tokio::time::sleep_until(resume_at).await;
+    }
+    Ok(upload.finish(last_append_ms).await?)
+}

@@ -1,0 +1,59 @@
+//! Tiered storage in a run: the store that all brokers share, and the configs of the topics that use it.
+
+use std::num::NonZeroU64;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use rand::RngExt;
+use vltava_broker::options::TieringOptions;
+use vltava_model::store_url::StoreUrl;
+use vltava_node::config::TieringConfig;
+use vltava_remote_log::faulty_store::faulty_store;
+use vltava_remote_log::{RequestKind, Store};
+
+use crate::random::{self, Random};
+
+/// Unset in a run without tiered storage.
+static STORE: OnceLock<Store> = OnceLock::new();
+
+/// Before any broker starts.
+pub fn enable(seed: u64) {
+    STORE.get_or_init(|| faulty_store(Arc::default(), random::stream(seed, "store").random()));
+}
+
+pub fn broker_options() -> Option<TieringOptions> {
+    let config = TieringConfig {
+        url: StoreUrl::Directory("/simulated".into()),
+        task_interval: Duration::from_millis(500),
+        copy_bytes_per_second: NonZeroU64::MAX,
+        fetch_wait: Duration::from_millis(500),
+        cache_bytes: 0,
+        // So little that readers keep asking the store.
+        memory_bytes: 256 << 10,
+    };
+    Some(TieringOptions { store: STORE.get()?.clone(), config })
+}
+
+/// None in a run without tiered storage, which then draws nothing.
+pub fn draw_configs(random: &mut Random) -> Vec<(&'static str, String)> {
+    if STORE.get().is_none() {
+        return Vec::new();
+    }
+    let (name, value) =
+        [("local.retention.ms", 500), ("local.retention.ms", 3_000), ("local.retention.bytes", 20_000)]
+            [random.random_range(0..3)];
+    vec![("remote.storage.enable", "true".to_owned()), (name, value.to_string())]
+}
+
+pub fn summary() -> Option<String> {
+    let [got, put] =
+        [RequestKind::Get, RequestKind::Put].map(|kind| STORE.get().map(|store| store.counts(kind)));
+    let (got, put) = got.zip(put)?;
+    Some(format!(
+        "{} bytes went to the store and {} came from it, in {} requests, of which {} failed",
+        put.bytes,
+        got.bytes,
+        put.requests + got.requests,
+        put.errors + got.errors
+    ))
+}
