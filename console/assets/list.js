@@ -48,7 +48,8 @@ export const listPage = (list) => ({
  * @param {Row[]} rows
  * @param {Context} context
  */
-export function table({ title, key, columns }, rows, context, isSortable = false) {
+export function table({ title, key, columns: all }, rows, context, isSortable = false) {
+  const columns = all.filter((column) => !column.has || rows.some(column.has));
   /** @type {(column: Column<Row>, row: Row) => Described} */
   const cell = (column, row) => {
     const shown = column.show(row, context.params);

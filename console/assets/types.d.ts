@@ -51,6 +51,8 @@ interface Column<Row> {
   name?: string;
   label: string;
   show(row: Row, params: URLSearchParams): Child;
+  /** Leaves the column out unless a row has something for it. */
+  has?(row: Row): boolean;
   number?: boolean;
   /** 1 is left out on phones, 2 on tablets, too. */
   wide?: 1 | 2;

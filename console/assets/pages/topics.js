@@ -46,10 +46,7 @@ const remoteFacts = (remote) => (remote ? [
 ] : []);
 
 /** @param {PartitionRow} row */
-const firstOffset = (row) => [
-  number(row.log_start_offset),
-  row.remote_end_offset !== null && h("small", {}, `remote below ${number(row.remote_end_offset)}, local from ${number(row.local_log_start_offset)}`),
-];
+const isTiered = (row) => row.local_log_start_offset !== null;
 
 export const topics = listPage(/** @type {List<TopicRow>} */ ({
   title: "Topics",
@@ -117,7 +114,9 @@ export const topic = listPage(/** @type {List<PartitionRow, TopicAbout>} */ ({
     { name: "leader", label: "Leader", show: (row) => (row.leader === null ? warned("none") : toBroker(row.leader)) },
     { label: "Replicas", show: (row) => row.replicas.join(", "), wide: 1 },
     { name: "not_in_sync", label: "Not in sync", number: true, show: behind },
-    { name: "log_start_offset", label: "First offset", show: firstOffset, number: true, wide: 2 },
+    { name: "log_start_offset", label: "First offset", show: (row) => number(row.log_start_offset), number: true, wide: 2 },
+    { label: "Remote below", has: isTiered, show: (row) => number(row.remote_end_offset), number: true, wide: 2 },
+    { label: "Local from", has: isTiered, show: (row) => number(row.local_log_start_offset), number: true, wide: 2 },
     { name: "high_watermark", label: "Next offset", show: (row) => number(row.high_watermark), number: true, wide: 2 },
     { name: "records", label: "Records", show: (row, params) => to("records", { name: nameIn(params), partition: row.partition }, number(row.records)), number: true },
     { name: "size_bytes", label: "Size", show: (row) => bytes(row.size_bytes), number: true, wide: 1 },

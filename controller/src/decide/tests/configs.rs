@@ -237,16 +237,23 @@ fn what_earlier_releases_can_not_read_waits_until_the_upgrade_is_final() {
         let mut cluster = Cluster::at(level);
         cluster.start(1, 1);
         cluster.topic("t", &[&[1]], &[]);
-        for (name, value) in
-            [("delete.protection", "true"), ("max.message.bytes", "104857601"), ("deliver.to", "u")]
-        {
+        for (name, value) in [
+            ("delete.protection", "true"),
+            ("max.message.bytes", "104857601"),
+            ("deliver.to", "u"),
+            ("remote.storage.enable", "true"),
+        ] {
             let alter = request(ConfigResource::Topic, "t", &[(name, value)], &[]);
             let refused = alter_configs::decide(&cluster.view(), &alter).err();
             assert_eq!(refused.as_ref().map(|refusal| refusal.code), expected, "{level}, {name}");
             assert!(refused.is_none_or(|refusal| refusal.message.contains("vltava upgrade finalize")));
         }
-        let known =
-            [("delete.protection", "false"), ("max.message.bytes", "104857600"), ("segment.jitter.ms", "5")];
+        let known = [
+            ("delete.protection", "false"),
+            ("max.message.bytes", "104857600"),
+            ("segment.jitter.ms", "5"),
+            ("remote.storage.enable", "False"),
+        ];
         alter_configs::decide(&cluster.view(), &request(ConfigResource::Topic, "t", &known, &[])).unwrap();
     }
 }

@@ -205,10 +205,8 @@ fn only_stable_records_are_uploaded_and_those_of_an_idle_topic_too() {
 }
 
 #[tokio::test]
-async fn a_hundred_thousand_segments_take_little_memory() {
-    const SEGMENTS: usize = 100_000;
-    // Pages are shared between the manifests of a log, and hold nothing else.
-    assert!(SEGMENTS * size_of::<RemoteSegment>() <= 6_400_000);
+async fn the_manifests_of_a_log_share_their_pages() {
+    assert_eq!(size_of::<RemoteSegment>(), 64, "docs/tiered-storage.md says so");
     let writer = filled(&memory_store(), 8, 5).await;
     let before = writer.manifest().clone();
     let after = writer.delete_below(at(1)).await.unwrap().manifest().clone();
