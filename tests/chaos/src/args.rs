@@ -31,6 +31,7 @@ Examples:
   cargo xtask chaos --minutes 2 --faults kill-leader,power-cut --every 5
   cargo xtask chaos --network proxy --disk plain
   cargo xtask chaos --secured                       with TLS, logins and ACLs
+  cargo xtask chaos --tiers                         with tiered storage
   cargo xtask chaos --seed 7 --plan                 only print the plan of faults";
 
 /// Injects faults into a cluster of real processes, and checks that every guarantee holds
@@ -64,6 +65,12 @@ pub struct Args {
     /// With TLS, logins and access control lists on all listeners
     #[arg(long)]
     pub secured: bool,
+    /// With tiered storage: the permanent topics keep seconds of their records on the disks, and the rest in a directory
+    #[arg(long)]
+    pub tiers: bool,
+    /// Instead of the directory, use the S3 server that this program starts, such as tests/tiers/serve
+    #[arg(long, value_name = "PROGRAM", requires = "tiers")]
+    pub s3_server: Option<PathBuf>,
     /// How many nodes are controllers
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=5))]
     pub controllers: u32,
@@ -147,6 +154,12 @@ impl Args {
         }
         if self.secured {
             line.push_str(" --secured");
+        }
+        if self.tiers {
+            line.push_str(" --tiers");
+        }
+        if let Some(program) = &self.s3_server {
+            let _ = write!(line, " --s3-server {}", program.display());
         }
         line
     }

@@ -13,6 +13,7 @@ use crate::Fallible;
 use crate::disk::{Disk, DiskKind};
 use crate::net::{Addresses, Net, NetworkBackend};
 use crate::security::{self, Security};
+use crate::store::RemoteStore;
 
 pub struct Node {
     pub id: u32,
@@ -33,6 +34,9 @@ pub struct ClusterOptions {
     pub overrides: Vec<String>,
     /// Whether all listeners use TLS and authenticate clients.
     pub is_secured: bool,
+    pub has_tiers: bool,
+    /// The program that starts the remote store, unless that is a directory.
+    pub s3_server: Option<PathBuf>,
 }
 
 pub struct Cluster {
@@ -45,6 +49,7 @@ pub struct Cluster {
     dir: PathBuf,
     nodes: Vec<Node>,
     processes: Processes,
+    store: Option<RemoteStore>,
 }
 
 /// The advertised `HOST:PORT` of all brokers, comma-separated.
@@ -85,6 +90,10 @@ impl Cluster {
             let disk = create_disk(dir, id, options.disks)?;
             nodes.push(Node { id, role, disk, is_paused: false });
         }
+        let store = match &options.s3_server {
+            Some(program) => Some(RemoteStore::s3(program, &dir.join("store"), &backend.clients_host())?),
+            None => options.has_tiers.then(|| RemoteStore::directory(&dir.join("store"))).transpose()?,
+        };
         let mut cluster = Self {
             net: Net::new(backend),
             clock_library: clock_library(),
@@ -93,6 +102,7 @@ impl Cluster {
             dir: dir.to_owned(),
             nodes,
             processes: Processes::new(dir, Duration::from_millis(10)),
+            store,
         };
         if options.is_secured {
             let hosts: BTreeSet<String> = cluster.nodes.iter().map(|node| cluster.host(node.id)).collect();
@@ -128,7 +138,8 @@ impl Cluster {
             voters: controllers.map(|id| (id, self.net.addresses(id).controller.1)).collect(),
             listeners,
         };
-        format!("{config}log.retention.ms = {}\n{SETTINGS}", self.options.retention.as_millis())
+        let store = self.store.as_ref().map(RemoteStore::config_lines).unwrap_or_default();
+        format!("{config}log.retention.ms = {}\n{SETTINGS}{store}", self.options.retention.as_millis())
     }
 
     /// A node's address without a port.
@@ -186,6 +197,7 @@ impl Cluster {
         }
         let mut command = self.net.backend().command(id, &self.options.binary);
         command.env("VLTAVA_LOG", std::env::var("VLTAVA_LOG").unwrap_or_else(|_| "info".to_owned()));
+        command.envs(self.store.iter().flat_map(|store| store.environment.clone()));
         if let Some(library) = &self.clock_library {
             self.processes.preload_clock(id, &mut command, library);
         }

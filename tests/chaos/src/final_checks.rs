@@ -15,7 +15,7 @@ use crate::Fallible;
 use crate::cluster::Role;
 use crate::cluster_view::PartitionView;
 use crate::faults::{DataLoss, Testbed};
-use crate::load::{Load, LoadOptions, Moves, Topic, read_everything};
+use crate::load::{Load, LoadOptions, Moves, Topic, UNTRIMMED_TOPIC, read_everything};
 use crate::run_log::RunLog;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -186,7 +186,22 @@ pub fn verify(
     let dirs: Vec<(u32, PathBuf)> =
         brokers.map(|id| (id, testbed.cluster.node(id).disk.path().join("log"))).collect();
     check_placement(&dirs, &partitions, &wishes, run_log)?;
+    if options.has_tiers {
+        check_records_left_disks(&dirs, &topics, run_log);
+    }
     Ok(compare_replicas(&dirs, &topics, run_log))
+}
+
+/// Otherwise the final read would have passed without the remote store.
+fn check_records_left_disks(dirs: &[(u32, PathBuf)], topics: &[Topic], run_log: &RunLog) {
+    let topic = topics.iter().find(|topic| topic.name == UNTRIMMED_TOPIC).expect("it is never deleted");
+    for (index, (node, dir)) in
+        (0..topic.partitions.len()).flat_map(|it| dirs.iter().map(move |dir| (it, dir)))
+    {
+        if dir.join(format!("{}-{index}/{:020}.log", topic.id, 0)).exists() {
+            run_log.violation(&format!("node {node} still has the first segment of {}-{index}", topic.name));
+        }
+    }
 }
 
 /// Partitions must have the replicas that were requested last, and brokers must store no others.

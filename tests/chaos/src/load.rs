@@ -24,10 +24,13 @@ use crate::Fallible;
 use crate::cluster::Servers;
 use crate::run_log::RunLog;
 use crate::security::Security;
+use crate::store;
 
 /// Permanent topics: name, number of gRPC producers, `segment.bytes`.
 const TOPICS: [(&str, u32, Option<u32>); 3] =
-    [("orders", 2, None), ("events", 2, Some(262_144)), (TRIMMED_TOPIC, 1, Some(131_072))];
+    [(UNTRIMMED_TOPIC, 2, None), ("events", 2, Some(262_144)), (TRIMMED_TOPIC, 1, Some(131_072))];
+/// Nothing is ever deleted from it.
+pub const UNTRIMMED_TOPIC: &str = "orders";
 const TRIMMED_TOPIC: &str = "trimmed";
 const RECREATED_TOPIC: &str = "churn";
 /// Those of the permanent topics, and the one of the recreated topic.
@@ -63,6 +66,8 @@ pub struct LoadOptions {
     pub rate: u32,
     /// Partitions of each permanent topic.
     pub partitions: u32,
+    /// Whether the permanent topics and those of transactions use the remote store.
+    pub has_tiers: bool,
     /// Gets the histories of the share groups.
     pub queues: Queues,
     /// Gets the history of scheduled delivery.
@@ -112,9 +117,12 @@ impl Load {
         let administrator = grpc::Administrator::new(&run, "creator", None);
         let rate = options.rate / GRPC_PRODUCERS;
         let mut tasks = JoinSet::new();
+        let tiering = if options.has_tiers { &store::TOPIC_CONFIGS[..] } else { &[] };
+        let tiering: Vec<_> = tiering.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
         for (name, producers, segment_bytes) in TOPICS {
-            let configs = segment_bytes.map(|bytes| ("segment.bytes", bytes.to_string()));
-            let topic = administrator.create_topic(name, options.partitions, configs.as_slice()).await?;
+            let mut configs = tiering.clone();
+            configs.extend(segment_bytes.map(|bytes| ("segment.bytes", bytes.to_string())));
+            let topic = administrator.create_topic(name, options.partitions, &configs).await?;
             for number in 0..producers {
                 let producer = format!("{name} producer {number}");
                 tasks.spawn(grpc::produce_at_rate(run.clone(), producer, topic.clone(), rate));
@@ -125,7 +133,7 @@ impl Load {
             }
         }
         for name in TRANSACTION_TOPICS {
-            administrator.create_topic(name, options.partitions, &[]).await?;
+            administrator.create_topic(name, options.partitions, &tiering).await?;
         }
         queues::create(&administrator, QUEUE_PARTITIONS).await?;
         schedules::create(&administrator).await?;

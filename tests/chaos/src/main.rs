@@ -33,6 +33,7 @@ mod run_dir;
 mod run_log;
 mod sandbox;
 mod security;
+mod store;
 mod summary;
 mod unavailability;
 
@@ -180,6 +181,8 @@ fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
         retention: args.span() + FINAL_CHECKS_MAX,
         overrides: args.overrides.clone(),
         is_secured: args.secured,
+        has_tiers: args.tiers,
+        s3_server: args.s3_server.clone(),
     };
     let backend = network_backend(args, (1..=args.controllers + args.brokers).collect(), &runtime)?;
     let network = backend.describe();
@@ -187,10 +190,11 @@ fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
     let has_lossy_disks = cluster.nodes().iter().all(|node| node.disk.is_lossy());
     let plan = plan::draw(&args.plan_options(seed, has_lossy_disks));
     let title = format!(
-        "chaos: {} controllers, {} brokers{}, {:.1} minutes, seed {seed}; network: {network}; disks: {}",
+        "chaos: {} controllers, {} brokers{}{}, {:.1} minutes, seed {seed}; network: {network}; disks: {}",
         args.controllers,
         args.brokers,
         if args.secured { " with TLS, logins and access control lists" } else { "" },
+        if args.tiers { ", tiered storage" } else { "" },
         args.minutes,
         if has_lossy_disks { "lose unsynced data, fail, fill up, slow down (FUSE)" } else { "plain" }
     );
@@ -288,6 +292,7 @@ impl Run<'_> {
             moved_within: (!self.args.no_moves).then_some(timeout),
             rate: self.args.rate,
             partitions: self.args.partitions,
+            has_tiers: self.args.tiers,
             queues: self.queues.clone(),
             schedules: self.schedules.clone(),
             seed: self.seed,

@@ -53,6 +53,10 @@ pub trait NetworkBackend: Send {
     /// What this backend is and can do, for the report.
     fn describe(&self) -> String;
     fn addresses(&self, node: u32) -> Addresses;
+    /// Where nodes reach a server that runs beside the clients.
+    fn clients_host(&self) -> String {
+        "127.0.0.1".to_owned()
+    }
     /// A command that runs `program` at a node's endpoint.
     fn command(&self, node: u32, program: &Path) -> Command;
     /// Called with the process id whenever a node is started.

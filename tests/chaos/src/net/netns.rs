@@ -137,6 +137,10 @@ impl NetworkBackend for Namespaces {
         Addresses { grpc: both(7092), kafka: both(9092), controller: both(7093), http: at(8092) }
     }
 
+    fn clients_host(&self) -> String {
+        address(Endpoint::Clients)
+    }
+
     fn command(&self, node: u32, program: &Path) -> Command {
         let mut command = Command::new("nsenter");
         command.arg(format!("--net=/run/netns/{}", namespace(node))).arg("--").arg(program);
